@@ -115,20 +115,7 @@ class BlockingTree:
 
     def count_blocked(self, indexes: Collection[int]) -> BlockedCount | None:
         """Count the waiters and locks behind some locks; None if that takes too many steps."""
-        reached = self._find_reachable(indexes)
-        if reached is None:
-            return None
-        waiters = sum(len(self.locks[index].waiters) for index in reached)
-        return BlockedCount(waiters, locks=len(reached) - len(indexes))  # only the further ones
-
-    def _count_waiters(self, index: int) -> int | None:
-        blocked = self.count_blocked([index])
-        return blocked.waiters if blocked else None
-
-    def _find_reachable(self, indexes: Collection[int]) -> set[int] | None:
-        """Return some locks and all their descendants; None once the step budget is used up."""
-        reached = set(indexes)
-        pending = list(indexes)
+        reached, pending = set(indexes), list(indexes)
         while pending:
             for child in self.children.get(pending.pop(), ()):
                 self.steps += 1
@@ -137,4 +124,9 @@ class BlockingTree:
                 if child not in reached:
                     reached.add(child)
                     pending.append(child)
-        return reached
+        waiters = sum(len(self.locks[index].waiters) for index in reached)
+        return BlockedCount(waiters, locks=len(reached) - len(indexes))  # only the further ones
+
+    def _count_waiters(self, index: int) -> int | None:
+        blocked = self.count_blocked([index])
+        return blocked.waiters if blocked else None

@@ -28,14 +28,8 @@ from lockdoctor.inference.sample_schedule import ASSUME_STEADY_LEADER, is_overdu
 from lockdoctor.inference.sessions import MIN_NEW_SESSIONS
 from lockdoctor.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.locks.locks import Lock
-from lockdoctor.model.recent_runs import (
-    REUSED_FOR_S,
-    FollowUp,
-    HoldFacts,
-    RecentRun,
-    RunFacts,
-)
-from lockdoctor.model.verdict import Verdict
+from lockdoctor.model.recent_runs import REUSED_FOR_S, FollowUp, HoldFacts, RecentRun, RunFacts
+from lockdoctor.model.verdict import Verdict, first_evidence
 
 MIN_STILL_ALIVE = 0.9
 """The share of the sessions once kept alive that must not be overdue, or they are sampled anew."""
@@ -147,8 +141,7 @@ def _are_sessions_decided(data: ScanData) -> bool:
         return False
     if _may_pass_idle_limit(alive, limits.max_idle_session_s, data.window_s):
         return False
-    evidence = (fact for verdict in verdicts for fact in verdict.evidence)
-    if proven >= MIN_NEW_SESSIONS and any(isinstance(fact, SessionsGrew) for fact in evidence):
+    if proven >= MIN_NEW_SESSIONS and first_evidence(verdicts, SessionsGrew):
         return True  # the newest sessions only add to a growth that is known
     return len(alive) - proven < MIN_NEW_SESSIONS and not proven < limits.pile_up <= len(alive)
 
@@ -288,12 +281,11 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
         if lock.gave_up_count or lock.leaks_sessions or lock.family_releases
         if lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
     )
-    evidence = (fact for verdict in report.session_verdicts for fact in verdict.evidence)
     return RunFacts(
         options=options,
         holds=tuple(holds),
         sessions=report.session_facts,
-        leak_size=next((fact for fact in evidence if isinstance(fact, SessionLeak)), None),
+        leak_size=first_evidence(report.session_verdicts, SessionLeak),
         processes=tuple(
             (process.process_id, process.leases)
             for process in report.local_processes or ()

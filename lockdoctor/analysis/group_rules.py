@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from lockdoctor.analysis.findings import LockReport, expand_locks
 from lockdoctor.analysis.renewal_evidence import is_renewed
 from lockdoctor.analysis.scan_data import ScanData
+from lockdoctor.analysis.session_rules import build_leases_verdict
 from lockdoctor.evidence import Evidence
 from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.locks.leases import LeaseId
@@ -221,13 +222,7 @@ def _build_group_verdict(
     kind: VerdictKind, evidence: Evidence, keys: Sequence[LockKey], remedy: Advice
 ) -> Verdict:
     """Build a likely WARNING about a group of keys, which is named after its oldest key."""
-    return Verdict(
-        kind=kind,
-        severity=Severity.WARNING,
-        confidence=Confidence.LIKELY,
-        key=min(keys, key=lambda key: key.create_revision).key,
-        leases=tuple(sorted({key.lease_id for key in keys})),
-        reason=evidence,
-        evidence=(evidence,),
-        remedy=remedy,
+    verdict = build_leases_verdict(
+        kind, {key.lease_id for key in keys}, [evidence], remedy, Confidence.LIKELY
     )
+    return replace(verdict, key=min(keys, key=lambda key: key.create_revision).key)

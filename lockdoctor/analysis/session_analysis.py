@@ -11,10 +11,9 @@ from lockdoctor.analysis.prefix import PrefixAnalyzer
 from lockdoctor.analysis.scan_data import ScanData
 from lockdoctor.analysis.session_context import ScanWindow, SessionContext
 from lockdoctor.analysis.session_growth import count_closed
-from lockdoctor.analysis.session_rules import (
-    analyze_sessions,
-)
+from lockdoctor.analysis.session_rules import analyze_sessions, find_replaced_leases
 from lockdoctor.inference.lease_origin import group_by_origin
+from lockdoctor.inference.queue_activity import find_give_up_times
 from lockdoctor.inference.sample_schedule import needed_window_s
 from lockdoctor.inference.sample_spans import trailing_keyless_samples
 from lockdoctor.locks.leases import LeaseId, LeaseSample, Sample
@@ -76,13 +75,11 @@ def _build_session_contexts(
     data: ScanData, analyzers: Collection[PrefixAnalyzer]
 ) -> Iterator[SessionContext]:
     """Yield a SessionContext for every lease whose last sample found no keys attached."""
-    gave_up_at = {
-        lease: at for analyzer in analyzers for lease, at in analyzer.gave_up_times.items()
-    }
-    # When a lease lost its last key because the key was rewritten with another lease.
-    key_replaced_at = {
-        lease: at for analyzer in analyzers for lease, at in analyzer.key_replaced_times.items()
-    }
+    gave_up_at: dict[LeaseId, float] = {}
+    key_replaced_at: dict[LeaseId, float] = {}
+    for analyzer in analyzers:
+        gave_up_at |= find_give_up_times(analyzer.activity)
+        key_replaced_at |= find_replaced_leases(analyzer.prefix.first.keys, analyzer.prefix.events)
     gave_up_on, left_open = _recall_give_ups(data)
     gave_up_on |= _find_abandoned_locks(data, analyzers)
     # Events that the watch missed may show that a session was used again after it lost its key.

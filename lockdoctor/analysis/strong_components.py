@@ -17,7 +17,12 @@ def find_strong_components(edges: Mapping[N, Sequence[N]]) -> list[list[N]]:
 
     Source: Tarjan, SIAM J. Comput. 1 (1972), 146.
     """
-    return list(_Tarjan(edges).components())
+    search = _Tarjan(edges)
+    components: list[list[N]] = []
+    for root in edges:
+        if root not in search.index:
+            components += search.start_from(root)
+    return components
 
 
 class _Tarjan(Generic[N]):
@@ -30,18 +35,8 @@ class _Tarjan(Generic[N]):
         self.stack: list[N] = []  # the visited nodes whose component is not complete yet
         self.on_stack: set[N] = set()
 
-    def components(self) -> Iterator[list[N]]:
-        for root in self.edges:
-            if root not in self.index:
-                yield from self._search(root)
-
-    def _search(self, root: N) -> Iterator[list[N]]:
-        """
-        Run Tarjan's depth-first search from `root`, and yield each component as it is completed.
-
-        `index` is the order in which nodes were first visited. `low` is the lowest index that a
-        node is known to reach among the nodes whose component is still incomplete (`on_stack`).
-        """
+    def start_from(self, root: N) -> Iterator[list[N]]:
+        """Search depth first from `root`, and yield each component as it is completed."""
         # In place of recursion: each node on the current path, with its remaining successors.
         path = [(root, self._enter(root))]
         while path:

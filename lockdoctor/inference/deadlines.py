@@ -16,12 +16,7 @@ from itertools import takewhile
 
 from msgspec import Struct
 
-from lockdoctor.locks.leases import (
-    FOREVER_TTL_S,
-    LeaseNotFound,
-    LeaseSample,
-    Sample,
-)
+from lockdoctor.locks.leases import FOREVER_TTL_S, LeaseNotFound, LeaseSample, Sample
 
 CLOCK_DRIFT = 200e-6
 """
@@ -112,16 +107,12 @@ def gone_since(samples: Sequence[Sample]) -> float | None:
     Returns:
         None unless two samples at least CONFIRM_AFTER_S apart show that it is gone.
     """
-    return _confirmed_since(samples, _is_gone)
+    return _confirmed_since(samples, lambda sample: isinstance(sample, LeaseNotFound))
 
 
 def is_expired_unrevoked(sample: Sample) -> bool:
     """Return whether a sample shows a lease that has expired, but that etcd has not revoked."""
     return isinstance(sample, LeaseSample) and is_usable(sample) and sample.remaining_ttl_s < 0
-
-
-def _is_gone(sample: Sample) -> bool:
-    return isinstance(sample, LeaseNotFound)
 
 
 def _confirmed_since(

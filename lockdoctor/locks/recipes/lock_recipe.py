@@ -63,9 +63,9 @@ class LockRecipe:
     """The keys' role in their product. None for a library that many programs use."""
 
     @cached_property
-    def _placeholder_after_name(self) -> str:
-        """Return "lease" if the lock's name is whatever precedes {lease}, and otherwise ""."""
-        return LEASE if self.has_queue and self.match.placeholder(LOCK) is None else ""
+    def _name_ends_at_lease(self) -> bool:
+        """Return whether the lock's name is whatever precedes {lease}."""
+        return self.has_queue and self.match.placeholder(LOCK) is None
 
     @cached_property
     def has_queue(self) -> bool:
@@ -81,11 +81,10 @@ class LockRecipe:
         """Return the bytes that follow the lock's name in every key of its queue, such as "/"."""
         if not self.has_queue:
             return b""
-        parts = list(self.match.parts)
-        names = [part if isinstance(part, str) else part.name for part in parts]
-        if self._placeholder_after_name:
+        if self._name_ends_at_lease:
             return b"/"
-        after = parts[names.index(LOCK) + 1]
+        names = [part if isinstance(part, str) else part.name for part in self.match.parts]
+        after = self.match.parts[names.index(LOCK) + 1]
         return after.encode() if isinstance(after, str) else b""
 
     def lock_name(self, key: LockKey) -> bytes | None:
@@ -96,9 +95,8 @@ class LockRecipe:
         for condition in self.conditions:
             if not condition.is_met(key, match):
                 return None
-        if self._placeholder_after_name:
-            # Drop the lease ID and the slash before it.
-            return key.key[: match.start(self._placeholder_after_name) - 1]
+        if self._name_ends_at_lease:
+            return key.key[: match.start(LEASE) - 1]  # without the slash before the lease ID
         if not self.has_queue:
             return key.key
         return key.key[: match.end(LOCK)]

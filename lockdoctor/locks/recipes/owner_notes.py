@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import enum
-import uuid
 from collections.abc import Iterator
 from typing import Any
 
 from msgspec import Struct
 
 from lockdoctor.locks.locks import LockKey
-from lockdoctor.locks.recipes.values import parse_json_object, uuid1_written_at
+from lockdoctor.locks.recipes.values import parse_json_object, parse_uuid, uuid1_written_at
 
 _MULTICAST = 1 << 40
 """Set in a uuid1 node that is random, not a MAC address. Source: RFC 9562, section 6.10."""
@@ -76,17 +75,11 @@ def extract_owner_notes(key: LockKey) -> tuple[OwnerNote, ...]:
 
 def _notes_from_uuid(value: bytes) -> list[OwnerNote]:
     """Extract the time and MAC address in a uuid1: python-etcd3 writes bytes, etcd3gw text."""
-    raw = value
-    try:
-        if len(value) == 36:  # noqa: PLR2004 - the text of a UUID
-            raw = uuid.UUID(value.decode("ascii")).bytes
-    except ValueError:
-        return []
-    written_at = uuid1_written_at(raw)
-    if written_at is None:
+    parsed = parse_uuid(value)
+    if parsed is None or (written_at := uuid1_written_at(parsed.bytes)) is None:
         return []
     notes = [OwnerNote(NoteKind.CREATED_AT, written_at)]
-    node = uuid.UUID(bytes=raw).node
+    node = parsed.node
     if not node & _MULTICAST:
         address = ":".join(f"{byte:02x}" for byte in node.to_bytes(6, "big"))
         notes.append(OwnerNote(NoteKind.NETWORK_CARD, address))
@@ -105,8 +98,5 @@ def _notes_from_text(value: bytes) -> list[OwnerNote]:
         text = value.decode("utf-8")
     except UnicodeDecodeError:
         return []
-    return (
-        [OwnerNote(NoteKind.TEXT, text)]
-        if len(text) <= MAX_NOTE_CHARS and text.isprintable()
-        else []
-    )
+    is_shown = len(text) <= MAX_NOTE_CHARS and text.isprintable()
+    return [OwnerNote(NoteKind.TEXT, text)] if is_shown else []
