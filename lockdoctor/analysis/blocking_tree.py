@@ -97,12 +97,7 @@ class BlockingTree:
     def _build_row(
         self, index: int, level: int, parent: int | None, blocks: int | None
     ) -> BlockedLock:
-        """
-        Build the row for the lock at `index`, whose holder waits for the lock at `parent`.
-
-        Args:
-            blocks: For a root, the waiters in its queue and in all queues behind it.
-        """
+        """Build the row for the lock at `index`, whose holder waits for the lock at `parent`."""
         lock = self.locks[index]
         return BlockedLock(
             lock=lock.id,

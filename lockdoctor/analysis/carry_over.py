@@ -8,10 +8,7 @@ from itertools import chain
 from msgspec.structs import replace
 
 from lockdoctor.analysis.scan_data import PrefixData, ScanData, SessionData
-from lockdoctor.evidence.cluster_changes import (
-    REPORTED_FOR_S,
-    merge_ownerships,
-)
+from lockdoctor.evidence.cluster_changes import REPORTED_FOR_S, merge_ownerships
 from lockdoctor.inference.leadership import Leadership
 from lockdoctor.inference.sample_spans import compact_samples
 from lockdoctor.locks.locks import Hold

@@ -46,9 +46,6 @@ def analyze_waits(
     holder that is itself waiting is less likely to have leaked its lock. A holder that blocks other
     locks is more urgent. A leader that may be waiting for itself is not proven healthy.
 
-    Args:
-        in_place_s: Returns how long a key has been in its role as holder or waiter.
-
     Returns:
         The adjusted reports, and the blocking tree.
     """
@@ -95,12 +92,6 @@ class _WaitAnalyzer:
     """Turns the cycles of the wait-for graph into deadlock verdicts."""
 
     def __init__(self, held: Sequence[LockReport], in_place_s: TimeInRole) -> None:
-        """
-        Build the wait-for graph of the held locks.
-
-        Args:
-            in_place_s: Returns how long a key has been in its role as holder or waiter.
-        """
         self.held = held
         self.reports = {report.lock.id: report for report in held if report.lock.waiters}
         self.traces = held[0].traces if held else {}  # all reports share one mapping
@@ -252,7 +243,6 @@ def unify_foreign_holder_verdicts(reports: Sequence[LockReport]) -> list[LockRep
     shared: dict[tuple[bytes | None, VerdictKind], Verdict] = {}
     for report in sorted(blocked, key=lambda report: -len(report.lock.waiters)):
         verdict = report.verdict
-        # Only verdicts about the key itself (leaked, suspected, eternal) hold in every queue.
         if verdict.kind in KEY_VERDICTS:
             shared.setdefault((verdict.key, verdict.kind), verdict)
     if not shared:

@@ -106,7 +106,6 @@ def _find_uncleared_locks(
     for report in reports:
         if report.lock.kind is not Kind.LOCK or report.max_hold_s is not None or not report.age:
             continue
-        # Which of suspected-leak and undetermined the lock has.
         kinds = _NOT_CLEARED.intersection(verdict.kind for verdict in report.verdicts)
         if not kinds:
             continue

@@ -15,10 +15,7 @@ from lockdoctor.inference.holds import (
     min_key_age_s,
     was_seen_waiting,
 )
-from lockdoctor.inference.queue_activity import (
-    HoldStart,
-    QueueActivityIndex,
-)
+from lockdoctor.inference.queue_activity import HoldStart, QueueActivityIndex
 from lockdoctor.locks.locks import Hold, Lock, LockId, LockKey
 from lockdoctor.locks.recipes.pattern import looks_like_lease_id
 
@@ -37,7 +34,6 @@ class HoldAgeCalculator:
         self.prefix = prefix
         self.activity = activity
         self.first_locks, self.last_locks = data.locks[prefix.prefix]
-        # Stays empty if the keys were read only once: both lists are then the same object.
         self._first_by_id: dict[LockId, Lock] = {}
         if self.last_locks is not self.first_locks:
             self._first_by_id = {lock.id: lock for lock in self.first_locks}
@@ -144,12 +140,7 @@ class HoldAgeCalculator:
         )
 
     def _collect_times(self, key: LockKey, lock: Lock, *, held_throughout: bool) -> HoldTimes:
-        """
-        Collect this run's observations of a hold, from which its age is bounded.
-
-        Args:
-            held_throughout: The key was the holder in both the first and the last snapshot.
-        """
+        """Collect this run's observations of a hold, from which its age is bounded."""
         first, last = self.prefix.first, self.prefix.latest
         began = self._find_beginning(key, lock)
         return HoldTimes(
@@ -159,9 +150,7 @@ class HoldAgeCalculator:
             last_asked_at=last.asked_at,
             last_answered_at=last.answered_at,
             held_throughout=held_throughout,
-            # A key that may have waited in a queue can be older than its hold.
             can_wait=self.can_have_waited(key, lock),
-            # A key from another lock's queue may have held this lock too, as a foreign holder.
             was_elsewhere=not held_throughout and self._was_in_other_lock(key, lock),
             began_at=began.seen_at if began else None,
             # The watch reports a beginning late, so `began_at` is the latest time and this the

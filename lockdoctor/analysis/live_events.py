@@ -164,8 +164,6 @@ class LockEventTranslator:
 
         Args:
             watch_events: All events since the snapshot, including those of earlier calls.
-            traces: The renewal traces of the leases.
-            prior_runs: What earlier runs saw of the keys that are in the snapshot.
             flush_until: An end that was seen by this time is yielded even if its cause is unknown.
         """
         for event in watch_events[self._consumed_count :]:
@@ -183,7 +181,6 @@ class LockEventTranslator:
             self._pending.popleft()
             # Only the lock's kind and ID are needed, so build it without keys.
             lock = build_released_lock(move.queue, self._policy)
-            # Only locks and elections get events.
             if lock.kind in CONTENDED_KINDS:
                 built = _build_event(
                     event, move, kind, lock.id, prior_runs.holds.get(move.key.hold)

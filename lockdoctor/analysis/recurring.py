@@ -15,13 +15,8 @@ from lockdoctor.evidence.holds import KeptOut, ReportedBefore, SeenInEarlierRuns
 from lockdoctor.evidence.renewals import NotRenewed
 from lockdoctor.locks.locks import Hold, LockId
 from lockdoctor.model.hold_lengths import HoldRecord, PastHold, family_of, order_by_end
-from lockdoctor.model.prior_runs import (
-    PriorFinding,
-    PriorRuns,
-)
-from lockdoctor.model.run_record import (
-    FindingSeen,
-)
+from lockdoctor.model.prior_runs import PriorFinding, PriorRuns
+from lockdoctor.model.run_record import FindingSeen
 from lockdoctor.model.verdict import FLAGGING_VERDICTS, Verdict, VerdictKind
 
 

@@ -25,12 +25,7 @@ from lockdoctor.inference.sample_schedule import (
 )
 from lockdoctor.locks.leases import LeaseId, NoSampleReason
 from lockdoctor.locks.locks import Lock, Renewal
-from lockdoctor.model.verdict import (
-    Advice,
-    Remedy,
-    UndeterminedReason,
-    WatchLonger,
-)
+from lockdoctor.model.verdict import Advice, Remedy, UndeterminedReason, WatchLonger
 
 
 class UndeterminedCause(NamedTuple):
@@ -44,7 +39,6 @@ class UndeterminedCause(NamedTuple):
 def explain_unproven_renewals(trace: RenewalTrace, needed_window_s: float) -> UndeterminedCause:
     """Explain why too few keepalives are proven for a lease that was sampled and still exists."""
     scan_longer = WatchLonger(math.ceil(needed_window_s))
-    # The last sample with a remaining TTL, and when the deadline that it shows was set.
     last, refreshed = trace.last, trace.last_refresh
     if last is None or refreshed is None:
         return UndeterminedCause(

@@ -96,8 +96,6 @@ def _build_session_contexts(
         if last.attached_keys is None and not trace.is_gone:
             continue
         lost_key_at = None if has_gap else gave_up_at.get(lease_id, key_replaced_at.get(lease_id))
-        # The unbroken series of samples without keys that ends with the latest, including earlier
-        # runs'.
         keyless_samples = trailing_keyless_samples(trace.samples)
         keyless_at = keyless_samples[0].asked_at if keyless_samples else math.inf
         # Keyless since this run's first sample of the lease, or longer.

@@ -6,9 +6,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from lockdoctor.analysis.renewal_evidence import (
-    is_renewed,
-)
+from lockdoctor.analysis.renewal_evidence import is_renewed
 from lockdoctor.inference.renewals import RenewalTrace
 from lockdoctor.inference.sample_schedule import is_overdue
 from lockdoctor.model.prior_runs import KeylessCount

@@ -8,11 +8,7 @@ from itertools import chain
 from msgspec.structs import replace
 
 from lockdoctor.analysis.session_context import ScanWindow, SessionContext
-from lockdoctor.inference.sessions import (
-    MIN_NEW_SESSIONS,
-    Growth,
-    find_growth_over_runs,
-)
+from lockdoctor.inference.sessions import MIN_NEW_SESSIONS, Growth, find_growth_over_runs
 from lockdoctor.locks.leases import LeaseId
 from lockdoctor.model.prior_runs import PriorRuns
 from lockdoctor.model.recent_runs import RecentRun
@@ -59,7 +55,6 @@ def _measure_growth_over_runs(
     candidates = [
         context for context in contexts if context.trace.lease_id in new and context.is_unused
     ]
-    # `is_idle`: renewed while keyless. `is_alive`: not gone or overdue, but maybe not yet renewed.
     renewed = {context.trace.lease_id for context in candidates if context.is_idle}
     alive = {context.trace.lease_id for context in candidates if context.is_alive}
     return find_growth_over_runs(listings, renewed, unproven=alive - renewed)

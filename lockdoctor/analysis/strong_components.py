@@ -57,7 +57,6 @@ class _Tarjan(Generic[N]):
 
     def _enter(self, node: N) -> Iterator[N]:
         """Assign a node its index and push it on the stack. Return its successors."""
-        # `low` is the lowest index that the node is known to reach: so far, its own.
         self.index[node] = self.low[node] = len(self.index)
         self.stack.append(node)
         self.on_stack.add(node)

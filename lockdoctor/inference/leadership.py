@@ -8,11 +8,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from lockdoctor.locks.leases import (
-    LeadershipProbe,
-    LeaseSample,
-    Sample,
-)
+from lockdoctor.locks.leases import LeadershipProbe, LeaseSample, Sample
 
 TERM_CONFIRM_DELAY_S = 1.0
 """
@@ -60,7 +56,6 @@ class Leadership(Struct, frozen=True):
     def merge(self, other: Leadership) -> Leadership:
         """Return the leadership that combines the observations of this one and another."""
         last_asked, leaders = dict(self.last_asked_by_term), dict(self.leaders_by_term)
-        # For each raft term, keep the latest request whose response still carried that term.
         for term, asked_at in other.last_asked_by_term.items():
             last_asked[term] = max(asked_at, last_asked.get(term, -math.inf))
         for term, leader_ids in other.leaders_by_term.items():
@@ -75,7 +70,6 @@ class Leadership(Struct, frozen=True):
 
         Only then is an increase in the remaining TTL the work of a client.
         """
-        # Scheduling sets `assumes_confirmed`: it cannot wait for a response to confirm the term.
         return earlier.raft_term == later.raft_term and (
             self.assumes_confirmed or self._is_confirmed(earlier, later)
         )

@@ -124,12 +124,7 @@ class PreviousHoldsSearch:
         return self.latest_revision - self.held_since_revision
 
     def result(self, revision_times: Sequence[RevisionTime]) -> EarlierHolds | None:
-        """
-        Return what the reads prove; None if nothing from before the hold was readable.
-
-        Args:
-            revision_times: The revisions whose times are known.
-        """
+        """Return what the reads prove; None if nothing from before the hold was readable."""
         # The revisions that were read, up to the start of the current hold.
         reads = sorted(
             revision for revision in self._first_key_at if revision <= self.held_since_revision
@@ -138,11 +133,9 @@ class PreviousHoldsSearch:
             return None
         # A hold that no read saw must fit between two neighboring reads.
         bounds = [pair for pair in pairwise(reads) if not self._has_same_holder(*pair)]
-        # `_spans` has the previous holders that a read did see.
         bounds += [self._enclosing_revisions(holder, reads) for holder in self._spans]
         return EarlierHolds(
             met=len(self._spans),
-            # How many of the latest holds spanned at least as many revisions as the current one.
             alike=self._comparable_count,
             latest=tuple(
                 self._measure_hold(holder, reads, revision_times) for holder in self._latest_holders
@@ -207,7 +200,6 @@ class PreviousHoldsSearch:
         writes.
         """
         # Compare the current hold's maximum length with each previous hold's minimum length.
-        # `_not_before` is the latest revision at which the current hold had not begun.
         at_most = self.latest_revision - self._not_before
         spans = map(self._spans.__getitem__, self._latest_holders)
         return sum(last - first >= at_most for first, last in spans)

@@ -118,7 +118,6 @@ def next_sample_at(
         return None
     if is_expired_unrevoked(last):
         return _next_sample_if_expired(samples, last)
-    # For scheduling, a TTL increase counts as a renewal before its raft term is confirmed.
     proven = builder or TraceBuilder(ASSUME_STEADY_LEADER, samples)
     return None if proven.renewals >= needed else _next_sample_if_live(proven.last_refresh, last)
 
@@ -164,9 +163,6 @@ def estimate_decided_at(samples: Sequence[Sample], needed: int) -> float:
     Estimate when a lease will be decided, assuming that a Go client keeps it alive.
 
     A lease that is already overdue is expected to expire.
-
-    Args:
-        needed: The number of proven renewals that decide the lease.
     """
     last = samples[-1]
     sample_at = next_sample_at(samples, needed)

@@ -98,14 +98,7 @@ def find_growth_over_runs(
 def _measure_growth(
     listings: Sequence[LeaseListDiff], renewed: AbstractSet[LeaseId], unproven: AbstractSet[LeaseId]
 ) -> Growth | None:
-    """
-    Walk back from the latest listing and add up the growth; None if there is too little.
-
-    Args:
-        listings: For each run, in order, the leases that were new and how many sessions ended.
-        renewed: The keyless leases that are proven to be kept alive.
-        unproven: The keyless leases that are too new for that proof.
-    """
+    """Walk back from the latest listing and add up the growth; None if there is too little."""
     leases: set[LeaseId] = set()
     ended = steps = streak = longest_streak = quiet_runs = 0
     since_at = 0.0
