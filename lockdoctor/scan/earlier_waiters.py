@@ -76,7 +76,7 @@ async def read_earlier_waiters(
 
 
 def plan_search(
-    prefixes: Sequence[PrefixReader], prior: PriorRuns, cached: SearchTurn, turn: int
+    prefixes: Sequence[PrefixReader], prior: PriorRuns, cached: SearchTurn
 ) -> list[SearchTurn]:
     """
     Return the holders to search behind, in groups that each have their own budget.
@@ -101,7 +101,5 @@ def plan_search(
             (blocking if holder.hold in prior.blocking_since else others).append(
                 (holder, lock.kind)
             )
-    return [
-        *(choose_holders(group, present, revision, turn) for group in (blocking, others) if group),
-        cached,
-    ]
+    groups = filter(None, (blocking, others))
+    return [*(choose_holders(group, present, revision, prior.turn) for group in groups), cached]

@@ -154,6 +154,7 @@ class RunHistory:
             raft_term=max(status.raft_term, *(snapshot.raft_term for snapshot in snapshots), 0),
             prefixes=self._request.prefixes,
             judged_by=self._request.judged_by,
+            uses_verdict_cache=self._request.uses_verdict_cache,
             keys=keys,
         )
 

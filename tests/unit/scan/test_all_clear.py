@@ -71,6 +71,27 @@ def test_leaks_whose_callers_give_up_between_checks_warn_beside_many_leaders(inc
     assert [name for name in leaks if f"{name} is blocking" not in mail] == []
 
 
+@pytest.mark.parametrize("flags", ["", "-o json"])
+@pytest.mark.parametrize("leak", ["/l/a", "/l/p"])
+def test_checks_search_each_queue_in_turn_while_old_runs_are_deleted(incident, flags, leak):
+    for letter in "abcdefghijklmnop":
+        incident.lock(f"/l/{letter}")
+
+    for number in range(7):
+        if number >= 2:  # from now on, the number of stored runs stays the same
+            lease = incident.lock(leak)
+            for _ in range(100):  # so that any sample of old revisions shows the waiter
+                incident.cluster.put(b"/data")
+            incident.cluster.revoke(lease)
+        incident.run(f"check /l/ {flags}")
+        incident.run("check /other/")  # a second job takes no turn of the first
+        incident.run("history prune --older-than 400s")
+        assert incident.status == 0
+        incident.cluster.clock.advance(301.0)
+
+    assert [finding["lock"] for finding in incident.json("check /l/")["findings"]] == [leak]
+
+
 def test_second_leak_is_still_reported_after_the_first_was_revoked(incident):
     incident.lock("/l/a")
     incident.lock("/l/b")
