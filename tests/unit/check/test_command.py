@@ -96,11 +96,11 @@ def test_usage_error_is_unknown_in_one_line(
     assert re.search(r"\nlockdoctor_up\{cluster=.*\} 0.0\n", Path("x.prom").read_text())
 
 
-def test_misplaced_option_exits_3_for_check_and_2_for_scan(
+def test_unknown_option_exits_3_for_check_and_2_for_scan(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    assert main(["--prefix", "/a", "check"]) == 3
-    assert capsys.readouterr().out.startswith("LOCKDOCTOR UNKNOWN - ")
+    assert main(["--nonsense", "check"]) == 3
+    assert capsys.readouterr().out.startswith("LOCKDOCTOR UNKNOWN - No such option")
     assert main(["scan", "--prefix", "check", "--nonsense"]) == 2
     assert capsys.readouterr().out == ""
 
