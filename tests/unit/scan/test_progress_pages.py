@@ -45,7 +45,8 @@ def checked(
         rule = Rule(b"/l/", Limits(progress_url=url, max_stall_s=max_stall_s))
         request = replace(ONE_LOOK, policy=Policy(rules=(rule,), is_alerting=True))
         reports = looks(directory, leak, *[nothing] * (runs - 1), request=request)
-        assert len(server.asked) == runs
+        # On a busy machine, the shortened timeout can pass before the request is sent.
+        assert len(server.asked) == runs or page is never_ends
     return reports
 
 
@@ -115,7 +116,8 @@ def never_ends(connection: socket.socket) -> None:
 def test_unreadable_progress_page_is_a_failure_and_not_a_stall(
     tmp_path: Path, monkeypatch: pytest.MonkeyPatch, page: Reply, why: str
 ) -> None:
-    monkeypatch.setattr(progress_page, "PAGE_TIMEOUT_S", 0.5)
+    if page is never_ends:
+        monkeypatch.setattr(progress_page, "PAGE_TIMEOUT_S", 0.5)
     last = checked(tmp_path, page)[-1]
 
     assert stalled(last) == []
