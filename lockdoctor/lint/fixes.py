@@ -91,10 +91,12 @@ def _add_context_advice(fix: Fix, code: str, function: Function) -> Fix:
     if "context." not in code:
         return fix
     # etcd's client retries until its context ends, and a detached one has no deadline.
-    text = f"{fix.text} Give the release its own timeout."
-    if "context" not in function.file.imports:
-        return Fix(f"{text} Import `context`.")
-    return Fix(text, fix.single_line)
+    timed = Fix(f"{fix.text} Give the release its own timeout.", fix.single_line)
+    return _add_import_advice(timed, function)
+
+
+def _add_import_advice(fix: Fix, function: Function) -> Fix:
+    return fix if "context" in function.file.imports else Fix(f"{fix.text} Import `context`.")
 
 
 def fix_canceled_release(context: Node, function: Function) -> Fix:
@@ -103,7 +105,7 @@ def fix_canceled_release(context: Node, function: Function) -> Fix:
     # A line that drops the only use of a variable would not compile.
     if not code.isprintable() or leaves_name_unused([context], code, function):
         return Fix()
-    return _add_context_advice(Fix(f"Release the lock with `{code}`."), code, function)
+    return _add_import_advice(Fix(f"Release the lock with `{code}`, plus a timeout."), function)
 
 
 def fix_parked_lock(hold: Hold, parked: Sequence[PathEnd]) -> Fix:

@@ -466,7 +466,7 @@ def test_canceled_release_gets_a_context_that_its_go_release_has(go, context):
 
     (finding,) = lint_sources([go_mod, Source("a.go", (HEAD + code).encode())]).findings
 
-    assert format_fix(finding) == f"Release the lock with `context.{context}`.{TIMEOUT_ADVICE}"
+    assert format_fix(finding) == f"Release the lock with `context.{context}`, plus a timeout."
 
 
 @pytest.mark.parametrize(
