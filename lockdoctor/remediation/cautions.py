@@ -103,13 +103,8 @@ def describe_client_impact(target: Target) -> str:
         return "If a keyless lease is still in use, its client's session ends."
     if not any(hold.is_holder for hold in target.approved_holds):
         return "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
-    effect = "Revoking does not stop the holder."
-    if target.action is not Action.REVOKE:
-        effect = "The holder is neither stopped nor notified."
-    return (
-        f"{effect} If it is still using the lock, two processes will be in the critical section"
-        " at once."
-    )
+    effect = "stopped" if target.action is Action.REVOKE else "told"
+    return f"The holder is not {effect}. If it is still working, two processes hold the lock."
 
 
 def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
@@ -117,11 +112,9 @@ def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
     shared = [format_target_name(target) for target in ended if target.is_session_shared]
     if not shared:
         # After a release, a deadlocked session would go on as if it held both locks.
-        is_deadlock = any(target.verdict in DEADLOCK_VERDICTS for target in ended)
-        return (
-            "Revoking ends the client's session. If the process shares it between locks, every"
-            f" later Lock fails{'' if is_deadlock else '; --how release deletes only the key'}."
-        )
+        if any(target.verdict in DEADLOCK_VERDICTS for target in ended):
+            return "Its session ends. If the process reuses that session, every later Lock fails."
+        return "Its session ends. If it needs that session for other locks, use --how release."
     whose = "The holder's session"
     if is_named:
         whose = f"{'Each' if shared[1:] else 'The'} session that holds {join_names(shared)}"

@@ -66,7 +66,7 @@ def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePl
     groups = list(_group_targets(plan))
     confirmed: list[Target] = []
     if groups[1:]:
-        prompts.write("\nEnter skips one, q skips the rest. Then those you confirmed are freed.\n")
+        prompts.write("\nNothing changes until the last answer. q skips the remaining questions.\n")
     for number, group in enumerate(groups, start=1):
         position = f"[{number}/{len(groups)}] " if groups[1:] else ""
         answer = ask(_build_question(group, position, plan), answers, prompts)
@@ -152,12 +152,13 @@ def _build_question(targets: Sequence[Target], position: str, plan: RevokePlan) 
     ]
     wrapper = textwrap.TextWrapper(terminal_width(), break_long_words=False, break_on_hyphens=False)
     facts = "".join(f"{wrapper.fill(line)}\n" for line in lines)
+    opening = f"{facts}Press Enter to skip, or type"
     first = targets[0]
     lock = _typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
     if targets[1:] or not (lock or first.lease_id):
-        return Question(f"{facts}Type {len(targets)} to confirm: ", str(len(targets)))
+        return Question(f"{opening} {len(targets)} to confirm: ", str(len(targets)))
     if not lock:
-        return Question(f"{facts}Type the lease ID to confirm: ", hex_id(first.lease_id))
+        return Question(f"{opening} the lease ID to confirm: ", hex_id(first.lease_id))
     names = [
         display_name(hold.lock.name)
         for target in (*plan.targets, *plan.offered)
@@ -165,7 +166,7 @@ def _build_question(targets: Sequence[Target], position: str, plan: RevokePlan) 
     ]
     short = (lock.removeprefix(directory) for directory in list_shared_directories(names))
     accepted = [name for name in short if name.lower() not in _REFUSALS] if names[1:] else []
-    return Question(f"{facts}Type the lock name to confirm: ", lock, accepted)
+    return Question(f"{opening} the lock name to confirm: ", lock, accepted)
 
 
 def _build_heading(targets: Sequence[Target]) -> str:

@@ -80,9 +80,8 @@ def treated() -> Iterator[str]:
             f" {describe_action_result(result)}"
         )
     report = full_remediation_report()
-    yield from (
-        f"QueueState: {describe_new_holder(q)}" for result in report.results for q in result.queues
-    )
+    for done in report.results:
+        yield from (f"QueueState: {describe_new_holder(q, done.target)}" for q in done.queues)
     yield from (f"Reacquired: {describe_reacquired_lock(relapse)}" for relapse in report.relapses)
     for target in full_plan().targets:
         yield f"after {target.action.value}: {describe_client_impact(target)}"

@@ -41,9 +41,9 @@ def test_quarantine_plan_shows_when_the_key_is_deleted() -> None:
 def test_result_names_the_new_holders_lease() -> None:
     (queue,) = full_remediation_report().results[0].queues
 
-    assert describe_new_holder(queue) == "Lease a1 acquired the lock."
+    assert describe_new_holder(queue, a_target()) == "Lease a1 acquired the lock."
     assert (
-        describe_new_holder(replace(queue, holder=None), is_named=True)
+        describe_new_holder(replace(queue, holder=None), a_target(), is_named=True)
         == "/my-lock/orders is free."
     )
 

@@ -39,7 +39,7 @@ def test_session_of_one_hold_is_revoked_whatever_other_sessions_did(incident):
 
     assert revoke_steps(incident.run("scan /shop/")) == [REVOKE]
     plan = unwrapped(incident.run(f"{REVOKE} --dry-run"))
-    assert "Revoking ends the client's session" in plan
+    assert "Its session ends" in plan
     assert "--how release" in plan
     assert "is shared" not in plan
 
@@ -80,7 +80,7 @@ def test_prompt_keeps_each_shared_session_unless_told_otherwise(incident, flags,
 
     assert incident.cluster.key_names == set()
     assert incident.cluster.lease_ids == ({shared} if is_kept else set())
-    assert ("neither stopped nor notified" in screen) == is_kept
+    assert ("holder is not told" in screen) == is_kept
     assert screen.index("restart the old holders") < screen.index("Check the result")
 
 
@@ -172,7 +172,7 @@ def test_plan_for_a_deadlock_does_not_suggest_a_release(incident, has_other_key)
 
     plan = unwrapped(incident.run("revoke /shop/a --force --include-outside-keys --dry-run"))
 
-    assert "Revoking ends the client's session" in plan
+    assert "Its session ends" in plan
     assert "--how release" not in plan
 
 

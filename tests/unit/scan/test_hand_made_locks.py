@@ -125,6 +125,8 @@ def test_only_the_oldest_key_of_a_possible_queue_is_offered(incident, flags):
     )
     assert [key in step for key in QUEUE] == [True, False, False]
     assert keys_of(incident) == set(QUEUE[1:])
+    assert "is free" not in prompt
+    assert "the next one takes over" in unwrapped(prompt)
 
 
 def test_later_key_of_a_possible_queue_can_be_named(incident):
