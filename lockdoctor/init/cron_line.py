@@ -20,7 +20,12 @@ from pathlib import Path
 from msgspec import Struct
 
 from lockdoctor.analysis.user_flags import is_descriptor_path
-from lockdoctor.config.connection import FILE_SETTINGS, ConnectionValues, merge_sources
+from lockdoctor.config.connection import (
+    ConnectionValues,
+    find_differences,
+    merge_sources,
+    with_absolute_paths,
+)
 from lockdoctor.config.file import Config
 from lockdoctor.config.user_flags import format_flags, format_limit_flags
 from lockdoctor.history.database.paths import default_path
@@ -84,9 +89,8 @@ def collect_check_settings(
     """
     values = merge_sources(sources)
     preparations = list(_move_secrets_to_files(values, environ))
-    values |= {name: str(Path(values[name]).absolute()) for name in FILE_SETTINGS if name in values}
     return CheckSettings(
-        connection=values,
+        connection=with_absolute_paths(values),
         history=history.absolute() if isinstance(history, Path) else history,
         prefixes=prefixes,
         preparations=tuple(preparations),
@@ -113,7 +117,9 @@ def build_cron_line(
         words += (word for prefix in settings.prefixes for word in _prefix_words(prefix))
     words += file
     scope = words[len(program) :]  # a prefix that is added to the file makes no new job
-    words += format_flags([("cluster", flags.cluster), *_differences(settings.connection, in_file)])
+    words += format_flags(
+        [("cluster", flags.cluster), *find_differences(settings.connection, in_file)]
+    )
     if history := find_unusual_history(settings, config):
         words += ["--history", str(history)]
     is_cut = isinstance(url := settings.history, DatabaseAddress) and url.full_url != str(url)
@@ -241,16 +247,3 @@ def _move_secrets_to_files(
         else:
             sentence = f"First save the {noun} for cron (this waits for it):"
             yield sentence, _build_save_command(path, None)
-
-
-def _differences(
-    values: ConnectionValues, in_file: ConnectionValues
-) -> Iterator[tuple[str, object]]:
-    """Yield the settings that the config file does not already give to cron."""
-    for name, value in values.items():
-        known = in_file.get(name)
-        if value != (str(Path(known).absolute()) if known and name in FILE_SETTINGS else known):
-            yield name, value
-    # An empty flag clears the file's setting.
-    remaining = merge_sources([values, in_file])
-    yield from ((name, "") for name in remaining if name not in values)
