@@ -95,7 +95,6 @@ def find_follow_up(data: ScanData, continuous_since: float) -> FollowUp:
         continuous_since: Since when the cluster is known not to have been restored.
     """
     recent = [run for run in data.prior_runs.recent if run.ended_at <= data.started_at]
-    facts = {seen.hold: seen for run in reversed(recent) for seen in run.facts.holds}
     exited = frozenset(filter(data.has_client_exited, data.exited_at))
     holds, leases = {}, set(exited)
     for lock in (lock for _, locks in data.locks.values() for lock in locks):
@@ -103,7 +102,7 @@ def find_follow_up(data: ScanData, continuous_since: float) -> FollowUp:
             lock.holder.lease_id in exited or _is_hold_proven(lock, data, continuous_since)
         ):
             hold = lock.holder.hold
-            holds[hold] = facts.get(hold) or HoldFacts(hold=hold, gave_up=0)
+            holds[hold] = data.recent_facts.get(hold) or HoldFacts(hold=hold, gave_up=0)
             # Behind a holder that has exited, no waiter's keepalive changes the verdict.
             leases.update(
                 key.lease_id
