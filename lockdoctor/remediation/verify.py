@@ -156,7 +156,6 @@ def _classify_lock(
         if renewals or (lock.gave_up and lock.held_s >= duration_s / 2):
             return Reacquired(
                 lock=hold.lock.name,
-                recipe=hold.lock.recipe,
                 key=holder.key,
                 lease_id=holder.lease_id,
                 was_waiting=holder.hold in (lock.first_queue or ()),

@@ -13,7 +13,6 @@ from rich.console import RenderableType
 from lockdoctor.locks.actions import Action, Result
 from lockdoctor.locks.alarms import ClusterAlarm
 from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Recipe
 from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation import restore
 from lockdoctor.remediation.commands import RevokeSuggestions
@@ -105,7 +104,7 @@ def revoke_screen(width: int) -> str:
     plan, screen = _dialog(
         replace(a_plan(), targets=(), offered=(_suspect(),)), "/my-lock/\n", width
     )
-    lock = {"lock": b"/my-lock/", "recipe": Recipe.GO_MUTEX, "lease_id": 0x0AA7A2AF219021F1}
+    lock = {"lock": b"/my-lock/", "lease_id": 0x0AA7A2AF219021F1}
     queue = QueueState(**lock, holder=b"/my-lock//aa7a2af219021f1", was_waiting=True)
     relapse = Reacquired(
         **lock, key=queue.holder, was_waiting=True, renewals=1, held_s=30.0, waiters=5, gave_up=29

@@ -166,12 +166,8 @@ def an_action_result(
 
 def full_remediation_report() -> RemediationReport:
     """Build a stopped run's report with every result and two reacquired locks."""
-    queue = QueueState(
-        lock=ORDERS, recipe=Recipe.GO_MUTEX, holder=NEXT, lease_id=LeaseId(0xA1), was_waiting=True
-    )
-    empty_queue = QueueState(
-        lock=ORDERS, recipe=Recipe.GO_MUTEX, holder=None, lease_id=NO_LEASE, was_waiting=False
-    )
+    queue = QueueState(lock=ORDERS, holder=NEXT, lease_id=LeaseId(0xA1), was_waiting=True)
+    empty_queue = QueueState(lock=ORDERS, holder=None, lease_id=NO_LEASE, was_waiting=False)
     recreated = (KeyRecreated(a_key().key),)
     treated = (
         an_action_result(queues=(queue,)),
@@ -188,7 +184,6 @@ def full_remediation_report() -> RemediationReport:
     plan = a_plan(*(result.target for result in treated), a_target(), refused=(a_refusal(),))
     relapses = (
         Reacquired(
-            recipe=Recipe.GO_MUTEX,
             lock=ORDERS,
             key=NEXT,
             lease_id=LeaseId(0xA1),
@@ -197,7 +192,6 @@ def full_remediation_report() -> RemediationReport:
             held_s=30.0,
         ),
         Reacquired(
-            recipe=Recipe.GO_MUTEX,
             lock=ORDERS,
             key=NEXT,
             lease_id=LeaseId(0xC1),

@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import uuid
+from pathlib import Path
 
 import pytest
 
 from lockdoctor.remediation.messages import describe_reacquired_lock
 from lockdoctor.remediation.render import render_revoke_plan
+from tests.support.commands.incident import open_incident
 from tests.support.factories.output import page
 from tests.support.factories.remediation import RemediationFixture, run_remediation_scenario
 
@@ -31,6 +33,19 @@ def test_waiter_count_is_unknown_for_python_etcd3_lock(*, is_python: bool) -> No
         assert row.split()[4] == ("?" if is_python else "0")
 
     run_remediation_scenario(scenario)
+
+
+def test_waiter_count_is_unknown_for_a_configured_single_key_recipe(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as incident:
+        Path("lockdoctor.toml").write_text(
+            '[[recipe]]\nname = "jobs"\nmatch = "/l/{job}"\nkind = "lock"\n'
+        )
+        incident.cluster.put(b"/l/report", b"x", incident.cluster.session(15))
+
+        plan = incident.run("revoke /l/report --force --dry-run")
+
+    (row,) = (line for line in plan.splitlines() if "1 key" in line)
+    assert " ? " in row
 
 
 def test_next_holder_is_reported_as_a_possible_waiter() -> None:
