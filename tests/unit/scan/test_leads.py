@@ -238,6 +238,15 @@ def test_shared_session_is_a_fact_and_is_never_to_be_closed():
     assert fact(scan(on_shared("other", DEFERS) + RESERVE), SharedSession) is None
 
 
+def test_shared_session_that_is_already_known_is_listed_once():
+    code = on_shared("reserve", FORGETS)
+
+    report = add_lint_evidence(scan(code), map_module(code, HELPERS))
+
+    kinds = list(map(type, report.all_locks[0].verdict.evidence))
+    assert kinds.count(SharedSession) == 1
+
+
 def test_session_leak_leads_to_the_call_that_leaves_sessions_open():
     helpers = HELPERS.replace("\t\tsession.Close()\n", "")
     report = a_report(session_verdicts=(leaked_sessions(),))
