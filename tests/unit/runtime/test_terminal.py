@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.runtime.terminal import wrap_message
+from lockdoctor.runtime.terminal import drop_typed_input, wrap_message
 
 
 def test_trailing_command_gets_its_own_unquoted_line() -> None:
@@ -25,3 +25,12 @@ def test_long_sentences_wrap_between_words() -> None:
         "ETCDCTL_INSECURE_SKIP_TLS_VERIFY",
         "at once.",
     ]
+
+
+def test_input_that_is_no_terminal_is_kept(tmp_path) -> None:
+    (tmp_path / "answers").write_text("yes\n")
+
+    with (tmp_path / "answers").open() as answers:
+        drop_typed_input(answers)
+
+        assert answers.read() == "yes\n"
