@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from lockdoctor.analysis.report import Report
 from lockdoctor.formatting import brief_name, count, format_time
+from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.prior_runs import ResolvedFinding
 from lockdoctor.model.verdict import LOCK_LEAKS, STUCK_VERDICTS, VerdictKind
 from lockdoctor.output import status
@@ -20,9 +21,13 @@ def describe_resolved(report: Report) -> str:
     on_locks = list({found.lock: found for found in report.resolved if found.lock}.values())
     sentences = list(_describe_ended(on_locks))
     # A restart of the same program looks like a fix, so releases are only counted.
-    if releases := max((found.releases for found in on_locks), default=0):
-        verb = "was" if releases == 1 else "were"
-        sentences.append(f"Since then, {count(releases, 'hold')} {verb} seen released.")
+    busiest = max(on_locks, key=lambda found: found.releases, default=None)
+    if busiest and busiest.lock and busiest.releases:
+        holds = count(busiest.releases, "hold")
+        if len({family_pattern(found.lock.name) for found in on_locks if found.lock}) > 1:
+            holds += f" of {brief_name(family_pattern(busiest.lock.name))}"
+        verb = "was" if busiest.releases == 1 else "were"
+        sentences.append(f"Since then, {holds} {verb} seen released.")
     elif any(found.kind in STUCK_VERDICTS for found in on_locks):
         sentences.append("No release has been seen since.")
     others = (found for found in report.resolved if found.lock is None)
