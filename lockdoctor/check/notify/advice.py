@@ -9,6 +9,7 @@ from lockdoctor.check.summary import find_recurrence
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.holder import is_holder_known
 from lockdoctor.output.messages.steps import (
+    ON_EACH_HOST,
     RELEASABLE,
     Step,
     classify_finding,
@@ -51,7 +52,7 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
     is_familiar = recurrence is not None and recurrence.times >= MIN_FAMILIAR_TIMES
     if init and init in steps and is_familiar and not notification.is_outlier:
         steps.remove(init)
-        lines.append(format_step(init._replace(label="If these are healthy jobs")))
+        lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
     return [*lines, *block_lines(block, steps), *login_lines(block)]
 
 
@@ -65,7 +66,7 @@ def _offer_restart(step: Step, block: Block) -> Step:
 
 def _advise_without_verdict(change: Change, check: CheckResult) -> list[str]:
     command = rescan_command(check.report, {"--local": True})
-    lines = [format_step(Step("Find the process", command, "as root, on its host"))]
+    lines = [format_step(Step("Find the process", command, ON_EACH_HOST))]
     if change.notification.subject == SESSIONS_SUBJECT:
         lines.append("If they are a pool: raise pile_up at the top of lockdoctor.toml.")
     return lines

@@ -105,7 +105,7 @@ def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
         return f"{safe(seen.process)}, which has exited"
     host = f" on {shorten_name(seen.host)}" if seen.host else ""
     seen_at = format_past_time(seen.seen_at, report.ended_at)
-    return f"{safe(seen.process)}{host}, last seen at {seen_at}"
+    return f"{safe(seen.process)}{host}, as of {seen_at}"
 
 
 def has_exited(lock: LockReport) -> bool:
@@ -159,7 +159,7 @@ def keeper_lines(report: Report, leases: Collection[LeaseId], *, is_leak: bool) 
         kept, needed = len(counted & client.leases), MIN_KEYLESS_LEASES
         if is_leak:  # a dump can hide lease IDs, so one is enough there
             needed = min(needed, len(leases)) if client.local else 1
-        if not kept or kept < needed:
+        if kept < needed or client.leases.isdisjoint(leases):
             continue
         may_hide = client.local is None and kept < len(counted)
         amount = f"at least {count(kept, noun)}" if may_hide else count(kept, noun)

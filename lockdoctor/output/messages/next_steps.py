@@ -86,13 +86,15 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
         to_free = to_free[:1]  # a session's locks go together, and take no other along
     findings = [finding for block in to_free for finding in (block.finding, *block.alike)]
     is_one_session = len(to_free) == 1 and to_free[0].is_one_session
+    # One remembered holder must not hide the step that finds the others.
+    unknown = (block for block in leaks if not block.holder)
     steps = [
-        find_holder(underlying_leak(first.finding), report, for_all=len(leaks) > 1),
+        find_holder(underlying_leak(next(unknown, first).finding), report, for_all=len(leaks) > 1),
         release_group_step(findings, report, is_one_session=is_one_session),
     ]
     if doubtful[1:]:
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")
-        steps.append(Step("If one is healthy", command))
+        steps.append(Step("If one is healthy", command, "asks about each"))
     elif doubtful:
         steps.append(healthy_step(doubtful[0].finding, report))
     return [step for step in steps if step and is_short(step)]

@@ -53,6 +53,7 @@ MAX_STEP_CHARS = 1000
 DEFAULT_WINDOW_S = 60
 
 INSPECT = "Inspect it"
+ON_EACH_HOST = "as root, on each host"
 
 _TLS_FLAG = re.compile(r"--(cacert|cert|insecure-)")
 
@@ -168,13 +169,11 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
         if answer or not (is_here or collect_evidence(finding, KeptAliveBy)):
             return None
         return Step(
-            "Find the line", build({"--source": "."}), "" if is_here else "in its Go module"
+            "Find the code", build({"--source": "."}), "" if is_here else "in its Go module"
         )
     if report.local_processes is None:
         command = build({"--local": True, "--source": "." if is_here else None})
-        if for_all:
-            return Step("Find the holders", command, "as root, on each host")
-        return Step("Find the holder", command, "as root, on its host")
+        return Step(f"Find the holder{'s' if for_all else ''}", command, ON_EACH_HOST)
     # --local has failed, so suggest a way that works for a client in any language.
     label = "Find the holder"
     endpoint = report.cluster.endpoint
@@ -196,7 +195,7 @@ def find_process(finding: Finding | None, report: Report) -> Step | None:
         return None
     if report.local_processes is not None:
         return Step(label, "lockdoctor help processes")
-    return Step(label, rescan_command(report, {"--local": True}), "as root, on its host")
+    return Step(label, rescan_command(report, {"--local": True}), ON_EACH_HOST)
 
 
 def release_step(finding: Finding, report: Report) -> Step | None:
@@ -293,7 +292,7 @@ def healthy_step(finding: Finding, report: Report) -> Step | None:
     if finding.lock is None:
         return None
     command = commands.init_command(commands.lock_prefix(finding.lock.lock), report.user_flags)
-    return Step("If it is healthy", command)
+    return Step("If it is healthy", command, "to stop its warning")
 
 
 def scan_at_limit(finding: Finding, report: Report) -> Step | None:

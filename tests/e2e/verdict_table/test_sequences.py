@@ -132,7 +132,7 @@ def keeps_running(incident):
     incident.find(process)
     for args in FOLLOW_UPS:
         text = incident.run(*args)
-        assert re.search(rf"\(pid {process.pid}\) on \S+ last seen at", text), text
+        assert re.search(rf"\(pid {process.pid}\) on \S+ as of", text), text
 
 
 def is_killed(incident):

@@ -140,7 +140,7 @@ def test_holder_that_cannot_be_checked_was_only_last_seen(incident):
     report = incident.run(SHOW, sources=[Search(finds=lambda: False)])
 
     assert not has_exited(report)
-    assert ["last seen at" in line for line in holders(report)] == [True]
+    assert ["as of" in line for line in holders(report)] == [True]
     assert describe_keepalive(report.all_locks[0], report).startswith("its lease was kept alive")
 
 
@@ -260,12 +260,12 @@ def test_lease_that_still_exists_is_not_said_to_have_expired(incident):
 
 
 def test_only_show_recalls_the_holder_of_a_healthy_lock(incident):
-    assert "last seen at" in holders(incident.run(SCAN))[0]
+    assert "as of" in holders(incident.run(SCAN))[0]
     as_election = Policy(overrides=Limits(kind=Kind.ELECTION))
     scanned, shown = (incident.run(replace(it, policy=as_election)) for it in (SCAN, SHOW))
 
     assert (status(scanned), holders(scanned)) == ("leader", [])
-    assert "last seen at" in "".join(render_lines(show_parts(shown, 200), width=200, color=False))
+    assert "as of" in "".join(render_lines(show_parts(shown, 200), width=200, color=False))
 
 
 def test_stopped_holder_takes_no_step_from_the_finding_on_another_lock(incident):

@@ -83,6 +83,17 @@ def test_follow_up_repeats_give_ups_and_session_growth(incident, name):
         assert ([report.reused.leak], session_leaks(report)) == (session_leaks(first), [])
 
 
+def test_give_ups_do_not_fall_when_the_same_scan_is_repeated(incident):
+    incident.leak_per_request()
+    (before,) = incident.run(SCAN).all_locks
+    incident.cluster.compact()
+    report = incident.run(SCAN)
+
+    (now,) = report.all_locks
+    assert report.reused is None
+    assert now.gave_up_count == before.gave_up_count + now.activity.gave_up
+
+
 def test_show_of_a_followed_up_leak_fits_on_one_screen(incident):
     incident.leak_per_request()
     incident.run(SCAN)
@@ -237,10 +248,19 @@ def test_holder_is_remembered_for_as_long_as_its_hold(incident, history_place):
 
     seen = later.seen_holders[incident.lease_id]
     assert (seen.process, seen.seen_at) == ("orders (pid 4711)", pytest.approx(found.ended_at))
-    assert ["seen at" in line.text for line in holder_lines(later)] == [True]
+    assert ["as of" in line.text for line in holder_lines(later)] == [True]
     assert not any("--local" in step.command for step in next_steps(later))
-    assert not any("seen at" in line.text for line in holder_lines(again))
+    assert not any("as of" in line.text for line in holder_lines(again))
     assert incident.run(SHOW).seen_holders == {}
+
+
+def test_remembered_holder_does_not_hide_the_step_that_finds_the_others(incident):
+    incident.run(LOCAL, sources=[Search()])
+    leak(incident.cluster, b"/l/other")
+
+    report = incident.run(SCAN)
+
+    assert next_steps(report)[0].label == "Find the holders"
 
 
 def test_holder_is_on_the_live_screen_long_before_the_verdict(incident):
