@@ -22,7 +22,12 @@ from lockdoctor.locks.recipes.hand_made import possible_queue_of
 from lockdoctor.model.hold_lengths import family_pattern
 from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.clients import HolderLine
-from lockdoctor.output.messages.code_lines import Fixable, code_lines, find_code_answer
+from lockdoctor.output.messages.code_lines import (
+    Fixable,
+    code_lines,
+    find_code_answer,
+    names_leaking_line,
+)
 from lockdoctor.output.messages.findings import (
     MAX_LISTED,
     brief_finding_text,
@@ -109,8 +114,15 @@ class Block(Struct, frozen=True, dict=True):
 
     def describe(self, *, is_brief: bool = False, with_doubt: bool = True) -> str:
         """Say what is wrong. A deadlock adds a line for each of its sessions."""
-        describe = brief_finding_text if is_brief else finding_text
-        text = describe(self.finding, self.report, with_doubt=with_doubt and self.states_doubt)
+        finding, with_doubt = self.finding, with_doubt and self.states_doubt
+        if is_brief:
+            # Above a leaking line, the keepalive no longer matters.
+            with_keepalive = not names_leaking_line(finding)
+            text = brief_finding_text(
+                finding, self.report, with_doubt=with_doubt, with_keepalive=with_keepalive
+            )
+        else:
+            text = finding_text(finding, self.report, with_doubt=with_doubt)
         return "\n".join([text, *cycle_lines(self.finding.verdict)])
 
 

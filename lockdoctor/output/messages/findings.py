@@ -48,7 +48,6 @@ from lockdoctor.model.verdict import (
     first_evidence,
 )
 from lockdoctor.output import status
-from lockdoctor.output.messages.code_lines import names_leaking_line
 from lockdoctor.output.messages.reasons import (
     describe_immortal_lease,
     explain_blocking,
@@ -126,7 +125,9 @@ def find_leaking_lease(finding: Finding) -> LeaseId | None:
     return verdict.leases[0] if is_leak and verdict.leases else None
 
 
-def brief_finding_text(finding: Finding, report: Report, *, with_doubt: bool) -> str:
+def brief_finding_text(
+    finding: Finding, report: Report, *, with_doubt: bool, with_keepalive: bool
+) -> str:
     """Describe a finding under a table, without the numbers that its row already has."""
     verdict, lock = underlying_leak(finding)
     if lock is None or verdict.kind not in LOCK_LEAKS or lock.is_not_kept_alive:
@@ -134,11 +135,10 @@ def brief_finding_text(finding: Finding, report: Report, *, with_doubt: bool) ->
     if lock.max_hold_s is not None or isinstance(verdict.reason, FarBeyondPast):
         return finding_text(finding, report, with_doubt=with_doubt)  # the row lacks the comparison
     # A remembered keepalive needs its time, which the follow-up's note gives once for all locks.
-    # Above a leaking line, the keepalive no longer matters.
-    omits_keepalive = is_keepalive_remembered(lock, report) or names_leaking_line(finding)
+    is_alive = with_keepalive and not is_keepalive_remembered(lock, report)
     word = status.headline_status(verdict)
     state = "held" if word == status.SUSPECT else word  # "suspect" alone does not say of what
-    sentences = [f"{brief_title(lock)} is {state}{'' if omits_keepalive else ' and kept alive'}."]
+    sentences = [f"{brief_title(lock)} is {state}{' and kept alive' if is_alive else ''}."]
     if with_doubt and not (lock.has_own_proof or first_evidence([verdict], HolderWaits)):
         sentences.append(
             "It may be a job or a leader." if lock.may_be_leader else "It may be a job."
