@@ -137,8 +137,11 @@ def brief_finding_text(
     # A remembered keepalive needs its time, which the follow-up's note gives once for all locks.
     is_alive = with_keepalive and not is_keepalive_remembered(lock, report)
     word = status.headline_status(verdict)
-    state = "held" if word == status.SUSPECT else word  # "suspect" alone does not say of what
-    sentences = [f"{brief_title(lock)} is {state}{' and kept alive' if is_alive else ''}."]
+    if word == status.SUSPECT:  # the word alone does not say why
+        state = f"has not been released{', and is kept alive' if is_alive else ''}"
+    else:
+        state = f"is {word}{' and kept alive' if is_alive else ''}"
+    sentences = [f"{brief_title(lock)} {state}."]
     if with_doubt and not (lock.has_own_proof or first_evidence([verdict], HolderWaits)):
         sentences.append(
             "It may be a job or a leader." if lock.may_be_leader else "It may be a job."

@@ -249,7 +249,7 @@ def release_group_step(
     if release.keeps_session and any(
         other.lock and find_sharing(other.lock) for other in releasable
     ):
-        note = f"deletes only the key{'s' if release.lock_count > 1 else ''}"
+        note = f"asks first; deletes only the key{'s' if release.lock_count > 1 else ''}"
     if (lock and lock.leaks_sessions) or first_evidence([verdict], FreedBefore):
         note = "the next holder may leak too"
     if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:

@@ -51,7 +51,9 @@ def test_job_that_a_scan_saw_is_remembered_after_a_compaction(incident):
     cluster.at(cluster.now + 5, cluster.compact)
 
     assert revoke_steps(incident.run("scan /shop/")) == [RELEASE]
-    assert revoke_steps(incident.run(f"show {LOCK}")) == [RELEASE]
+    shown = incident.run(f"show {LOCK}")
+    assert revoke_steps(shown) == [RELEASE]
+    assert "asks first; deletes only the key" in shown
 
 
 def test_plan_that_ends_a_shared_session_says_so_and_how_to_keep_it(incident):
