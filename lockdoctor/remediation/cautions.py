@@ -103,8 +103,9 @@ def describe_client_impact(target: Target) -> str:
         return "If a keyless lease is still in use, its client's session ends."
     if not any(hold.is_holder for hold in target.approved_holds):
         return "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
-    effect = "stopped" if target.action is Action.REVOKE else "told"
-    return f"The holder is not {effect}. If it is still working, two processes hold the lock."
+    if target.action is Action.REVOKE:
+        return "This stops no process. If the holder is still working, two will hold the lock."
+    return "The holder is not told. If it is still working, two processes hold the lock."
 
 
 def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:

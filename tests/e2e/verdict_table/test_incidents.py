@@ -91,7 +91,7 @@ def restart_the_holder(bench, machine):
         step = suggested_revoke(show)
         plan = machine.run(*step, "--dry-run")
         assert "1 key (the lock)" in plan.stdout, plan
-        assert "If it is still using the lock" in unwrapped(plan.stdout), plan  # a child may be
+        assert "is still working" in unwrapped(plan.stdout), plan  # a child may be
         assert suggested_revoke(machine.run("scan", "/restarted/", "--window=2s")) == step
 
 
