@@ -31,7 +31,8 @@ def find_etcd(binary: str | os.PathLike[str] | None = None) -> Path:
     Raises:
         DemoError: No binary was found. The message says where it looked and what to install.
     """
-    for origin, choice in (("asked for", binary), (BINARY_VARIABLE, _from_environment())):
+    from_environment = os.environ.get(BINARY_VARIABLE) or None
+    for origin, choice in (("asked for", binary), (BINARY_VARIABLE, from_environment)):
         if choice is not None:
             binary = shutil.which(choice)
             if binary is None:
@@ -44,10 +45,6 @@ def find_etcd(binary: str | os.PathLike[str] | None = None) -> Path:
             f" {format_install_hint('demo')}, or install an etcd server."
         )
     return path
-
-
-def _from_environment() -> str | None:
-    return os.environ.get(BINARY_VARIABLE) or None
 
 
 def _find_in_path() -> Iterator[Path]:
@@ -150,14 +147,14 @@ class EtcdServer:
             self._process = _spawn([str(self.binary), *self.flags], log)
         self._watchdog = _start_watchdog(self._process.pid, self.directory)
 
-    def wait_until_ready(self, within_s: float = READY_TIMEOUT_S) -> None:
+    def wait_until_ready(self) -> None:
         """
         Wait until the server has a leader and reports that it is healthy.
 
         Raises:
             DemoError: The process exited, or the time ran out.
         """
-        deadline = time.monotonic() + within_s
+        deadline = time.monotonic() + READY_TIMEOUT_S
         while not self._is_healthy():
             if not self.is_running or time.monotonic() > deadline:
                 self.kill()

@@ -13,7 +13,6 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
 from itertools import filterfalse
-from typing import TypeGuard
 
 from msgspec.structs import replace
 
@@ -104,7 +103,8 @@ class LocalProcesses:
             return results
         # A process that keeps leases alive for itself is an application, and no proxy.
         applications = {process.pid for process in _list_applications(results)}
-        proxies = {result.pid for result in results if _is_grpc_proxy(result)}
+        processes = (result for result in results if isinstance(result, LocalProcess))
+        proxies = {process.pid for process in processes if process.is_proxy}
         behind = {pid for proxy in proxies for pid in clients.indirect.get(proxy, ())}
         others = clients.same_port.union(
             *(pids for pid, pids in clients.indirect.items() if pid not in applications)
@@ -134,10 +134,6 @@ def _list_applications(results: Iterable[LocalProcess | CoverageGap]) -> list[Lo
     """Return the processes that keep any of the leases alive for their own use."""
     processes = (result for result in results if isinstance(result, LocalProcess))
     return [process for process in processes if process.leases and not process.is_proxy]
-
-
-def _is_grpc_proxy(result: LocalProcess | CoverageGap) -> TypeGuard[LocalProcess]:
-    return isinstance(result, LocalProcess) and result.is_proxy
 
 
 def _has_function(pid: int, name: bytes) -> bool:

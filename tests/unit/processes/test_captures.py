@@ -26,8 +26,8 @@ from lockdoctor.processes.client_addresses import (
     MAX_PERIOD_S,
     PacketCapture,
     Recording,
-    recordings,
 )
+from lockdoctor.processes.etcd_log import EtcdLog
 from lockdoctor.processes.evidence import LeaseClient
 from lockdoctor.processes.keepalive_finder import KeepAliveFinder, parse_segment
 from lockdoctor.processes.pcap import Packet, read_packets
@@ -213,7 +213,7 @@ def test_open_pipe_yields_packets_received_so_far(
     writer = threading.Thread(target=write)
     writer.start()
     try:
-        (source,) = recordings([str(pipe)], [])
+        source = Recording("--pcap", str(pipe), PacketCapture())
         data = polled(source)
     finally:
         ended.set()
@@ -223,14 +223,14 @@ def test_open_pipe_yields_packets_received_so_far(
 
 
 def test_invalid_capture_file_is_a_coverage_gap() -> None:
-    (source,) = recordings([str(CAPTURES / "truth.json")], [])
+    source = Recording("--pcap", str(CAPTURES / "truth.json"), PacketCapture())
     (coverage_gaps,) = polled(source).coverage_gaps
     assert "not a packet capture" in str(coverage_gaps.why)
 
 
 def test_missing_file_and_second_stdin_are_config_errors() -> None:
     with pytest.raises(ConfigError, match="etcd log /no/such/file"):
-        list(recordings([], ["/no/such/file"]))
+        Recording("--etcd-log", "/no/such/file", EtcdLog())
     flags = ProcessFlags(pcap=["-"], pprof_file=[Path("-")])
     with pytest.raises(ConfigError, match="read only once"):
         create_process_sources(flags, ConnectionSettings(), SystemClock(), has_window=False)
@@ -241,7 +241,7 @@ def test_program_exits_while_capture_pipe_is_open() -> None:
         "import asyncio; from lockdoctor.processes import client_addresses as captures\n"
         "captures.PIPE_S = 0.2\n"
         "async def run():\n"
-        "    (source,) = captures.recordings(['-'], [])\n"
+        "    source = captures.Recording('--pcap', '-', captures.PacketCapture())\n"
         "    await source.poll(is_last=False); print(await source.poll(is_last=True))\n"
         "asyncio.run(run())"
     )
@@ -258,7 +258,7 @@ def test_program_exits_while_capture_pipe_is_open() -> None:
 def test_gzipped_capture_is_read(tmp_path):
     file = tmp_path / "etcd.pcap.gz"
     file.write_bytes(gzip.compress(ETHERNET))
-    (source,) = recordings([str(file)], [])
+    source = Recording("--pcap", str(file), PacketCapture())
 
     data = asyncio.run(source.poll(is_last=True))
 

@@ -11,7 +11,7 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 
-from lockdoctor.processes.client_addresses import recordings
+from lockdoctor.processes.client_addresses import Recording
 from lockdoctor.processes.etcd_log import EtcdLog
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
@@ -68,7 +68,7 @@ FORMS = {
 
 
 def read(file):
-    (source,) = recordings([], [str(file)])
+    source = Recording("--etcd-log", str(file), EtcdLog())
     data = asyncio.run(source.poll(is_last=True))
     return {(client.lease_id, client.address) for client in data.clients}, data.coverage_gaps
 
