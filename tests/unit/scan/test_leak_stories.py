@@ -435,6 +435,53 @@ def test_lock_acquired_during_scan_of_empty_prefix_and_never_released_is_suspect
     assert report.watched_s <= SCAN.window_s
 
 
+def _register(scenario, address=b"192.0.2.7:80"):
+    lease_id = scenario.cluster.session(10)
+    return scenario.cluster.put(b"/l/api.rpc/%d" % lease_id, address, lease_id)
+
+
+@pytest.mark.parametrize("is_released", [False, True])
+def test_first_lock_beside_a_registration_is_sampled(scenario, is_released):
+    _register(scenario)
+    scenario.later(20.0, partial(scenario.lock, ttl_s=10))
+    if is_released:
+        scenario.later(25.0, lambda: scenario.cluster.revoke(max(scenario.cluster.lease_ids)))
+
+    report = scenario.run(replace(SCAN, full_window=True))
+
+    assert {lock.lock.name: lock.verdict.kind for lock in report.all_locks} == {
+        b"/l/job": VerdictKind.HEALTHY if is_released else VerdictKind.SUSPECTED_LEAK,
+        **{key: VerdictKind.HEALTHY for key in scenario.cluster.key_names if b".rpc" in key},
+    }
+
+
+def test_scan_does_not_start_over_if_that_would_drop_a_change_of_an_old_key(scenario):
+    key = _register(scenario)
+    cluster = scenario.cluster
+    scenario.later(5.0, lambda: cluster.put(key.key, key.value, cluster.session(10)))
+    scenario.later(20.0, partial(scenario.lock, ttl_s=10))
+
+    report = scenario.run(replace(SCAN, full_window=True))
+
+    lock = next(lock for lock in report.all_locks if lock.lock.name == b"/l/job")
+    assert lock.activity.arrivals == 1
+
+
+@pytest.mark.parametrize(
+    ("value", "kind"), [(b"worker-1", "lock"), (b"192.0.2.7:80", "registration")]
+)
+def test_key_that_only_the_watch_saw_is_recognized_by_its_value_too(scenario, value, kind):
+    scenario.lock()
+    lease_id = scenario.cluster.session(10)
+    name = b"/l/door-lock/%d" % lease_id
+    scenario.later(5.0, partial(scenario.cluster.put, name, value, lease_id))
+    scenario.later(7.0, partial(scenario.cluster.delete, name))
+
+    kind_of = {lock.lock.name: lock.lock.kind.value for lock in scenario.run().all_locks}
+
+    assert kind_of[name] == kind
+
+
 def test_scan_of_prefix_that_stays_empty_does_not_wait(scenario):
     report = scenario.run()
 
