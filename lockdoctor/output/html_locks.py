@@ -76,7 +76,7 @@ def lock_table(
     shown = families[:MAX_FAMILIES]
     folded = sum(family.size > 1 for family in shown)
     max_members = max(MIN_MEMBERS, MAX_MEMBERS // max(1, folded))
-    has_kinds = any(lock.lock.kind is not Kind.LOCK for lock in report.recognized_groups)
+    has_kinds = any(lock.lock.kind is not Kind.LOCK for lock in report.listed_groups)
     table = _Table(report, title, has_kinds, max_members)
     label = "Filter by name, status or lease"
     search = tag("input", type="search", id="filter", placeholder=label, aria_label=label)
@@ -114,7 +114,7 @@ def _group_by_family(report: Report) -> list[_Family]:
     """
     notable: dict[tuple[bytes, str, Tone], _Family] = {}
     quiet: dict[bytes, _Family] = {}
-    for group in report.recognized_groups:
+    for group in report.listed_groups:
         for pattern, locks in split_by_family(group):
             family = _Family(pattern, [])
             if _is_notable(group):

@@ -185,8 +185,7 @@ def read_holder_name(lock: Lock, *, is_requested: bool = False) -> str:
 
 def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[LockRow]:
     """Return the rows of a report's lock table, with this run's TTL samples. See `lock_rows`."""
-    locks = report.recognized_groups or report.possible_locks
-    return lock_rows(locks, max_rows, report.sampled_since, report.openers)
+    return lock_rows(report.listed_groups, max_rows, report.sampled_since, report.openers)
 
 
 def lock_rows(

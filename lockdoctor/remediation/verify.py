@@ -19,6 +19,7 @@ from lockdoctor.remediation.plan.approval import find_lock
 from lockdoctor.remediation.plan.model import (
     ActionResult,
     ApprovedHold,
+    Doubt,
     Reacquired,
     RemediationReport,
     Target,
@@ -171,4 +172,5 @@ def _classify_lock(
         lease_id=holder.lease_id if holder else None,
         held_s=lock.held_s,
         is_usual_hold=lock.is_usual_hold,
+        may_have_queue=Doubt.MAY_HAVE_WAITED in hold.doubts,
     )

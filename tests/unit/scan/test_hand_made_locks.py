@@ -129,6 +129,25 @@ def test_only_the_oldest_key_of_a_possible_queue_is_offered(incident, flags):
     assert "the next one takes over" in unwrapped(prompt)
 
 
+@pytest.mark.parametrize(("keys", "is_free"), [(QUEUE, False), ([JOB], True)])
+def test_verify_calls_a_lock_free_only_if_it_cannot_have_a_queue(incident, keys, is_free):
+    put(incident, *keys)
+
+    screen = incident.run(f"revoke {keys[0]} --verify 5s", f"{keys[0]}\n")
+
+    verdict = unwrapped(screen.partition("Verifying")[2])
+    assert ("is free" in verdict, "UNKNOWN" in verdict) == (is_free, not is_free)
+
+
+def test_page_has_a_row_for_a_leased_key_of_unknown_kind(incident):
+    put(incident, "/jobs/nightly")
+
+    incident.run("scan /jobs/ --html page.html")
+
+    page = Path("page.html").read_text()
+    assert re.search(r"<td[^>]*>(<[^>]+>)*/jobs/(<wbr>)?nightly", page)
+
+
 def test_later_key_of_a_possible_queue_can_be_named(incident):
     put(incident, *QUEUE)
 
