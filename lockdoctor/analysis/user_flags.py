@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 from itertools import pairwise
-from pathlib import Path
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -55,12 +54,6 @@ class UserFlags(Struct, frozen=True):
         """The value of --cluster; empty if it was not given."""
         return dict(pairwise(self.lockdoctor)).get("--cluster", "")
 
-    def with_config(self, file: Path | None) -> UserFlags:
-        """Return the flags with the config file in use, if there is one."""
-        if file is None or file == Path("/dev/null"):
-            return self
-        return replace(self, config=repeat_value(file.absolute()))
-
     def for_other_machine(self) -> UserFlags:
         """Return the flags for someone who will run the command on another machine."""
         return replace(self, lockdoctor=self.portable, etcdctl=self.portable, is_portable=True)
@@ -71,11 +64,7 @@ class UserFlags(Struct, frozen=True):
 
         Without the file's limits and kinds, a command would judge a lock unlike the page does.
         """
-        flags = self.for_other_machine()
-        if self.configured or self.config is None:
-            return replace(flags, lockdoctor=self.configured or self.portable)
-        cluster = ("--cluster", self.cluster) if self.cluster else ()
-        return replace(flags, lockdoctor=(*cluster, "--config", self.config, *self.portable))
+        return replace(self.for_other_machine(), lockdoctor=self.configured or self.portable)
 
     def for_lock(self, name: bytes) -> UserFlags:
         """

@@ -89,12 +89,19 @@ def with_address(values: ConnectionValues) -> ConnectionValues:
 def merge_connection(
     config: Config, flags: ConnectionFlags, environ: Mapping[str, str], cluster: str | None = None
 ) -> ConnectionValues:
-    """Return the connection of a run. Only a named `cluster` overrides the environment."""
-    given, inherited = settings_from_flags(flags), settings_from_environment(environ)
-    sources = [given, inherited, config.connection]
-    if cluster is not None:
-        sources = [given, config.cluster(cluster), inherited]
+    """Return the connection of a run, as if `cluster` were the value of --cluster."""
+    sources = rank_sources(config, flags, environ, cluster)
     return merge_sources([*sources, read_v2_variables(environ, sources)[0]])
+
+
+def rank_sources(
+    config: Config, flags: ConnectionFlags, environ: Mapping[str, str], cluster: str | None
+) -> list[ConnectionValues]:
+    """Return the settings by precedence. Only a named `cluster` overrides the environment."""
+    given, inherited = settings_from_flags(flags), settings_from_environment(environ)
+    if cluster is None:
+        return [given, inherited, config.connection]
+    return [given, config.cluster(cluster), inherited]
 
 
 def _has_address(values: ConnectionValues) -> bool:

@@ -90,14 +90,14 @@ def with_config_flags(
     """Return `user_flags` plus the config file, and the flags that reach the cluster through it."""
     if is_doubted(config, flags, environ):
         return user_flags  # a command that names the file would make its limits count
-    user_flags = user_flags.with_config(config.file)
-    if user_flags.config is None:
+    if config.file is None or config.file == Path("/dev/null"):
         return user_flags
+    file = repeat_value(config.file.absolute())
     used = with_absolute_paths(merge_connection(config, flags, environ, flags.cluster))
     in_file = config.connection if flags.cluster is None else config.cluster(flags.cluster)
     overrides = (pair for pair in find_differences(used, in_file) if pair[0] in _PAGE_SETTINGS)
-    values = [("cluster", flags.cluster), ("config", user_flags.config), *overrides]
-    return replace(user_flags, configured=tuple(format_flags(values)))
+    values = [("cluster", flags.cluster), ("config", file), *overrides]
+    return replace(user_flags, config=file, configured=tuple(format_flags(values)))
 
 
 def with_scan_flags(

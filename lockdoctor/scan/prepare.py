@@ -18,14 +18,12 @@ from msgspec.structs import replace
 from lockdoctor.analysis.accepted_findings import apply_acceptances
 from lockdoctor.analysis.report import Report
 from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.config.clusters import list_addresses, select_cluster
+from lockdoctor.config.clusters import list_addresses, rank_sources, select_cluster
 from lockdoctor.config.connection import (
     ConnectionValues,
     build_connection_settings,
     find_unknown_variables,
     read_v2_variables,
-    settings_from_environment,
-    settings_from_flags,
 )
 from lockdoctor.config.file import Config, find_config, is_pipe, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags, with_scan_flags
@@ -266,11 +264,7 @@ def list_connection_sources(
     flags: ConnectionFlags, config: Config, environ: Mapping[str, str], warn: Callable[[str], None]
 ) -> list[ConnectionValues]:
     """Return the connection settings of each source, highest precedence first."""
-    sources: list[ConnectionValues] = [settings_from_flags(flags)]
-    if flags.cluster is None:
-        sources += [settings_from_environment(environ), config.connection]
-    else:
-        sources += [config.cluster(flags.cluster), settings_from_environment(environ)]
+    sources = rank_sources(config, flags, environ, flags.cluster)
     # Of the variables for etcdctl's v2 API, only the endpoints are honored, as a last resort.
     legacy_values, warnings = read_v2_variables(environ, sources)
     for warning in warnings:

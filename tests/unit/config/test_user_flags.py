@@ -14,7 +14,7 @@ from lockdoctor.config.connection import (
     settings_from_environment,
     settings_from_flags,
 )
-from lockdoctor.config.file import read_config
+from lockdoctor.config.file import Config, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.run import ScanFlags
@@ -163,7 +163,9 @@ def test_file_that_only_this_process_can_read_is_repeated_as_a_placeholder(path,
     settings = build_connection_settings([], None)
     flags = ConnectionFlags(config=Path(path), password_file=path)
 
-    repeated = build_user_flags(flags, settings, {}).with_config(flags.config)
+    given = build_user_flags(flags, settings, {})
+
+    repeated = with_config_flags(given, flags, Config(file=flags.config), {})
 
     assert repeated.lockdoctor == ("--config", expected, "--password-file", expected)
     assert repeated.for_page().lockdoctor == ("--config", expected)

@@ -28,7 +28,10 @@ from tests.support.output.html_page import write_page
 @pytest.mark.parametrize("config", ["/etc/l.toml", None])
 def test_every_command_has_the_config_file_even_if_flags_reach_the_cluster(config, tmp_path):
     flags = UserFlags(
-        lockdoctor=("--cluster", "prod"), portable=("--endpoints", "a:1"), config=config
+        lockdoctor=("--cluster", "prod"),
+        portable=("--endpoints", "a:1"),
+        configured=("--cluster", "prod", "--config", config) if config else (),
+        config=config,
     )
     page = write_page(tmp_path, a_report(a_leak(), user_flags=flags)).read_text()
 
