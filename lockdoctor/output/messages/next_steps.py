@@ -22,7 +22,7 @@ from lockdoctor.output.messages.findings import (
     finding_status,
     underlying_leak,
 )
-from lockdoctor.output.messages.holder import keeper_lines
+from lockdoctor.output.messages.holder import is_holder_known, keeper_lines
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.steps import (
     DEFAULT_WINDOW_S,
@@ -87,9 +87,10 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     findings = [finding for block in to_free for finding in (block.finding, *block.alike)]
     is_one_session = len(to_free) == 1 and to_free[0].is_one_session
     # One remembered holder must not hide the step that finds the others.
-    unknown = (block for block in leaks if not block.holder)
+    causes = [underlying_leak(block.finding) for block in leaks]
+    unknown = (cause for cause in causes if not is_holder_known(cause, report))
     steps = [
-        find_holder(underlying_leak(next(unknown, first).finding), report, for_all=len(leaks) > 1),
+        find_holder(next(unknown, causes[0]), report, for_all=len(leaks) > 1),
         release_group_step(findings, report, is_one_session=is_one_session),
     ]
     if doubtful[1:]:
