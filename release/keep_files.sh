@@ -24,6 +24,9 @@ $lockdoctor revoke --prefix /my-lock/ --max-hold 5s --no-history --plan "$folder
 $lockdoctor revoke --prefix /my-lock/ --max-hold 5s --how quarantine --yes
 $lockdoctor revoke --undo "$($lockdoctor journal list | grep -m 1 -oE '\b[0-9a-f]{12}\b')" --yes || [ $? = 1 ]
 sed -i 's/"host":"[^"]*"/"host":"example"/' "$LOCKDOCTOR_JOURNAL"
+# A command that only reads the history leaves SQLite's empty log behind.
+[ ! -s "$LOCKDOCTOR_HISTORY-wal" ]
+rm -f "$LOCKDOCTOR_HISTORY"-{wal,shm}
 
 cp docs/operating/lockdoctor.toml "$folder"
 # Every baseline is of the same program, at the same path.
