@@ -9,7 +9,7 @@ import pytest
 from tests.simulation.obedient.story import Story
 
 WORLDS = 18
-WORLDS_PER_TEST = 6
+WORLDS_PER_TEST = 3
 
 MUST_OCCUR = {
     "printed steps",
