@@ -17,6 +17,7 @@ from lockdoctor.history.database.columns import encode_id
 from lockdoctor.history.database.dialect import translate_for_postgres
 from lockdoctor.history.database.paths import resolve_place
 from lockdoctor.history.database.queries import load_queries
+from lockdoctor.history.postgres_retention import prune_database
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.history_location import DatabaseAddress, parse_history_location
@@ -190,6 +191,19 @@ def test_prune_deletes_old_runs_one_cluster_at_a_time(
 
     assert remaining_ids == [[2, 3], [3], [3]]
     assert postgres.ask(f"{left}lineage", database(place)) == [([2],)]
+
+
+def test_prune_on_request_deletes_every_old_run(
+    postgres: PostgresServer, place: DatabaseAddress
+) -> None:
+    for cluster_id in (1, 2, 2):
+        stored(place, a_run(cluster_id=cluster_id, holds=[a_hold_seen()]))
+    postgres.ask("UPDATE lockdoctor.run SET stored_at = 0 WHERE id < 3", database(place))
+
+    pruned = prune_database(place, keep_s=3600)
+
+    assert (pruned.deleted_runs, pruned.remaining_runs) == (2, 1)
+    assert postgres.ask("SELECT id FROM lockdoctor.run", database(place)) == [(3,)]
 
 
 def test_run_is_stored_once_across_a_server_restart(

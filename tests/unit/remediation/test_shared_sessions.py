@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from pathlib import Path
+
 import pytest
 
 from lockdoctor.errors import ClusterError
@@ -9,6 +11,7 @@ from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.scan.earlier_keys import MAX_KEYS
 from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.lint.lock_module import HEAD, HELPERS
 
 LOCK = "/shop/invoice/1001"
 REVOKE = f"lockdoctor revoke {LOCK}"
@@ -42,6 +45,36 @@ def test_session_of_one_hold_is_revoked_whatever_other_sessions_did(incident):
     assert "Its session ends" in plan
     assert "--how release" in plan
     assert "is shared" not in plan
+
+
+LEAK = """func reserve(ctx context.Context, id string) error {
+	lk, err := dlock.Shared(ctx, "stock/"+id)
+	if err != nil {
+		return err
+	}
+	if err := work(); err != nil {
+		return err
+	}
+	return lk.Unlock(context.Background())
+}
+"""
+
+
+def test_sharing_that_the_source_showed_is_remembered_for_that_hold(incident):
+    Path("shop/dlock").mkdir(parents=True)
+    Path("shop/go.mod").write_text("module example.com/shop\n")
+    Path("shop/main.go").write_text(HEAD + LEAK)
+    Path("shop/dlock/dlock.go").write_text(HELPERS)
+    name = "/locks/stock/7"
+    session = incident.lock(name)
+    lines = ["scan /locks/", "scan /locks/ --source shop", "scan /locks/"]
+
+    steps = [revoke_steps(incident.run(line)) for line in lines]
+    incident.cluster.revoke(session)
+    incident.lock(name)
+    steps.append(revoke_steps(incident.run("scan /locks/")))
+
+    assert [step.endswith("--how release") for (step,) in steps] == [False, True, True, False]
 
 
 def test_job_that_a_scan_saw_is_remembered_after_a_compaction(incident):
