@@ -90,9 +90,9 @@ def with_config_flags(
     """Return `user_flags` plus the config file, and the flags that reach the cluster through it."""
     if is_doubted(config, flags, environ):
         return user_flags  # a command that names the file would make its limits count
-    if config.file is None or config.file == Path("/dev/null"):
+    if config.shown_file is None:
         return user_flags
-    file = repeat_value(config.file.absolute())
+    file = repeat_value(config.shown_file.absolute())
     used = with_absolute_paths(merge_connection(config, flags, environ, flags.cluster))
     in_file = config.connection if flags.cluster is None else config.cluster(flags.cluster)
     overrides = (pair for pair in find_differences(used, in_file) if pair[0] in _PAGE_SETTINGS)

@@ -130,6 +130,14 @@ def test_plan_of_a_restore_begins_with_the_cluster_and_the_file(incident):
     assert screen.startswith("On prod (prod:2379), with lockdoctor.toml\n")
 
 
+def test_plan_names_no_file_if_the_config_is_turned_off(incident):
+    incident.lock("/l/job")
+
+    screen = incident.run("revoke /l/job --force --dry-run --config /dev/null")
+
+    assert screen.startswith("On 127.0.0.1:2379\n")
+
+
 def test_reused_port_and_last_scan_prove_nothing_about_a_twin(incident, capfd):
     Path("lockdoctor.toml").write_text(STAGING + LIMIT)
     incident.lock("/l/job")
