@@ -1,6 +1,7 @@
 """A scan names the address that a capture or etcd's log has for the holder's lease."""
 
 import json
+import shlex
 
 import pytest
 
@@ -26,7 +27,8 @@ def test_only_the_client_of_the_holders_lease_is_named(
         incident.cluster.renew_every(lease, 5)
         incident.lock("/l/orders", lease)
 
-        screen = unwrapped(incident.run(f"scan /l/ {flag} {CAPTURES / file}"))
+        screen = unwrapped(incident.run(shlex.join(["scan", "/l/", flag, str(CAPTURES / file)])))
 
+    assert incident.status == 1
     assert (f"the client at {CLIENT['address']} {deed}" in screen) is is_recorded
     assert screen.count("the client at") == is_recorded
