@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import json
 from collections.abc import Iterator
 from typing import Any
 
@@ -45,7 +46,11 @@ def _faults(run: Run, scene: Scene) -> Iterator[str]:
     yield from (f"printed {forbidden!r}" for forbidden in FORBIDDEN_OUTPUT if forbidden in text)
     if run.status not in STATUSES[run.words[0]] | (INTERRUPTED_STATUSES if run.cut else set()):
         yield f"ended with {run.status}"
-    document = run.document
+    try:
+        document = run.document
+    except json.JSONDecodeError as error:
+        yield f"printed broken JSON ({error}), ending in {run.shown[-200:]!r}"
+        return
     if document is not None and "locks" in document:
         yield from _faults_of_report(document, run, scene)
     elif run.words[0] == "watch":  # on_terminal already waited for the lock to appear

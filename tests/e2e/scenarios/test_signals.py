@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import fcntl
 import os
 import pty
 import select
@@ -17,7 +18,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.remediation.prompt import NOTHING_CHANGED
-from lockdoctor.runtime.signals import STOP_SIGNALS
+from lockdoctor.runtime.signals import GRACE_S, STOP_SIGNALS
 from tests.support.commands.revoke import Operator, Run, finish
 from tests.support.commands.scan import PROGRAM
 from tests.support.etcd.connections import connected, watchers, writing
@@ -31,6 +32,9 @@ pytestmark = [pytest.mark.etcd, pytest.mark.timeout(120)]
 WITHIN_S = 40.0
 SOON_S = 5.0
 """Much shorter than the time spent resolving a write that got no response."""
+PIPE_BYTES = 4096
+WAITERS = 50
+"""Enough keys for a report that is several times as large as such a pipe."""
 
 each_signal = pytest.mark.parametrize(
     "number",
@@ -166,6 +170,60 @@ def test_signal_during_a_read_still_prints_the_report(
 
     assert (completed.status, completed.stderr) == (130, "")
     assert says.format(prefix.decode()) in completed.stdout
+
+
+def start_blocked_report(operator: Operator, *args: str) -> subprocess.Popen[str]:
+    """Start a command, and wait until its report has begun to fill a small pipe."""
+    running = operator.start(*args[1:], "--format=json", command=args[0])
+    assert running.stdout
+    fcntl.fcntl(running.stdout, fcntl.F_SETPIPE_SZ, PIPE_BYTES)
+    assert select.select([running.stdout], [], [], WITHIN_S)[0]
+    return running
+
+
+has_pipe_size = pytest.mark.skipif(not hasattr(fcntl, "F_SETPIPE_SZ"), reason="needs Linux")
+
+
+@has_pipe_size
+@pytest.mark.parametrize(
+    "words",
+    [
+        ("scan", "{}", "--window=0"),
+        pytest.param(("list", "{}"), marks=pytest.mark.slow),
+        pytest.param(("show", "{}0", "--window=0"), marks=pytest.mark.slow),
+        pytest.param(("check", "{}"), marks=pytest.mark.slow),
+    ],
+    ids=lambda words: words[0],
+)
+def test_signal_does_not_cut_a_report_that_is_being_written(
+    etcd: EtcdServer, operator: Operator, prefix: bytes, words: tuple[str, ...]
+) -> None:
+    for _ in range(WAITERS):
+        acquire_locks(etcd, prefix, 1)
+    running = start_blocked_report(operator, *(word.format(prefix.decode()) for word in words))
+    running.terminate()
+    time.sleep(0.3)  # so that the signal is handled while the write is blocked
+    completed = finish(running)
+
+    assert (completed.status, completed.stderr) == (130, "")
+    assert len(completed.document["locks"]) == 1
+    assert len(completed.stdout) > 2 * PIPE_BYTES
+
+
+@has_pipe_size
+@pytest.mark.slow
+def test_one_signal_ends_a_report_that_nobody_reads(
+    etcd: EtcdServer, operator: Operator, prefix: bytes
+) -> None:
+    acquire_locks(etcd, prefix, WAITERS)
+    running = start_blocked_report(operator, "scan", prefix.decode(), "--window=0")
+    running.terminate()
+    try:
+        running.wait(GRACE_S + SOON_S)
+    finally:
+        completed = finish(running)
+
+    assert (completed.status, completed.stderr) == (130, "")
 
 
 @pytest.mark.slow

@@ -80,11 +80,10 @@ def test_two_signals_during_send_still_print_result(tmp_path: Path) -> None:
 
 
 @pytest.mark.parametrize("is_first_in_scan", [False, True])
-@pytest.mark.parametrize(("late_signals", "is_printed"), [(1, True), (2, False)])
-def test_late_second_signal_does_not_stop_the_output_but_a_third_does(
+@pytest.mark.parametrize("late_signals", [1, 2])
+def test_late_signals_do_not_stop_the_output(
     late_signals: int,
     *,
-    is_printed: bool,
     is_first_in_scan: bool,
     tmp_path: Path,
     monkeypatch: pytest.MonkeyPatch,
@@ -107,10 +106,8 @@ def test_late_second_signal_does_not_stop_the_output_but_a_third_does(
     reporter = CheckReporter(
         stdout_format="nagios", job=a_job(tmp_path), notifier=None if is_first_in_scan else sender
     )
-    try:
-        status = reporter.report(a_check_result(a_leak()), by_signal=is_first_in_scan)
-    except KeyboardInterrupt:
-        status = None
+    with pytest.raises(KeyboardInterrupt):
+        reporter.report(a_check_result(a_leak()), by_signal=is_first_in_scan)
     ended.set()
 
-    assert (status, printed) == ((130, ["the result"]) if is_printed else (None, []))
+    assert printed == ["the result"]
