@@ -37,6 +37,24 @@ def test_successor_of_a_crashed_holder_is_left_alone(incident, flags):
     assert incident.status == 0
 
 
+# A command reads the keys after 1.002s, and without a lease to sample it reads them again at once.
+@pytest.mark.parametrize(("has_registration", "after_s"), [(False, 1.0025), (True, 2.0)])
+@pytest.mark.parametrize("flags", ["", "--verdict suspect --yes"])
+def test_first_lock_that_is_acquired_after_the_start_is_left_alone(
+    incident, flags, has_registration, after_s
+):
+    cluster, jobs = incident.cluster, []
+    if has_registration:
+        lease = cluster.session(10)
+        cluster.put(b"/l/api.rpc/%d" % lease, b"192.0.2.7:80", lease)
+    cluster.at(cluster.now + after_s, lambda: jobs.append(incident.lock("/l/job")))
+
+    screen = incident.run(f"revoke -p /l/ {flags}", "/l/job\n")
+
+    assert jobs[0] in cluster.lease_ids
+    assert "Nothing to revoke" in screen
+
+
 def test_whole_prefix_says_that_it_skipped_a_successor(incident):
     cluster, holder, successor = incident.cluster, incident.lock("/l/job"), incident.lock("/l/job")
     cluster.at(cluster.now + 2, lambda: cluster.revoke(holder))
