@@ -180,7 +180,7 @@ class LockEventTranslator:
                 return
             self._pending.popleft()
             # Only the lock's kind and ID are needed, so build it without keys.
-            lock = build_released_lock(move.queue, self._policy)
+            lock = build_released_lock(move.queue, self._policy, move.key)
             if lock.kind in CONTENDED_KINDS:
                 built = _build_event(
                     event, move, kind, lock.id, prior_runs.holds.get(move.key.hold)

@@ -119,6 +119,21 @@ def test_each_lock_event_is_emitted_once_with_its_duration() -> None:
     assert lock_events[7].held_s == pytest.approx(5.0, abs=0.1)
 
 
+@pytest.mark.parametrize(
+    ("value", "kinds"), [(b"worker-1", ["taken", "released"]), (b"192.0.2.7:80", [])]
+)
+def test_value_decides_whether_a_key_has_lock_events(value: bytes, kinds: list[str]) -> None:
+    def setup(cluster: FakeCluster) -> None:
+        lease_id = cluster.session(10)
+        name = b"/l/door-lock/%d" % lease_id
+        cluster.at(START + 5, partial(cluster.put, name, value, lease_id))
+        cluster.at(START + 20, partial(cluster.delete, name))
+
+    states = observed(setup, 40.0)
+
+    assert [event.kind.value for state in states for event in state.events] == kinds
+
+
 def test_run_boundaries_preserve_events_and_verdicts() -> None:
     """This takes seconds because it needs complete runs; no faster test covers a boundary."""
 
