@@ -256,6 +256,8 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
     """How often this recipe's clients renew their leases."""
     layout: str = ""
     """The unique name of the `LockRecipe` that matched. Several of those can share one `recipe`."""
+    has_queue: bool = True
+    """Whether its waiters write keys too. A lock that is a single key has no visible queue."""
     queue_is_whole: bool = True
     """False if part of the queue may lie outside the scanned prefix, so the holder is uncertain."""
     seniority: Seniority = Seniority.NONE
@@ -287,9 +289,8 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def hides_waiters(self) -> bool:
-        """Return whether it is held by a single key, so that its waiters cannot be counted."""
-        is_single_key = self.holder is not None and self.holder.key == self.name
-        return is_single_key and self.kind is not Kind.REGISTRATION
+        """Return whether it may have waiters that cannot be counted."""
+        return not self.has_queue and self.kind is not Kind.REGISTRATION
 
     @property
     def known_kind(self) -> KnownKind:

@@ -80,6 +80,7 @@ def a_lock(
     **fields: Any,
 ) -> Lock:
     """Build a mutex whose waiters have the leases 0xa1, 0xa2 and so on."""
+    fields.setdefault("has_queue", holder is None or holder.key != name)
     return Lock(
         name=name,
         recipe=recipe,

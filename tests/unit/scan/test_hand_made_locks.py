@@ -227,3 +227,13 @@ def test_limit_from_init_lets_no_script_delete_a_possible_waiter(incident, keys,
     incident.run("revoke --prefix /lock/ --yes")
 
     assert keys_of(incident) == set(keys)
+
+
+def test_waiters_stay_unknown_after_the_lock_is_released(incident):
+    cluster = incident.cluster
+    cluster.at(cluster.now + 3, lambda: put(incident, JOB))
+    cluster.at(cluster.now + 3.001, lambda: cluster.delete(JOB.encode()))
+
+    screen = incident.run("scan /my-lock/ --window 10s")
+
+    assert next(row for row in screen.splitlines() if row.startswith(JOB)).split()[-1] == "?"

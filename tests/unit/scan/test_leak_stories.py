@@ -15,6 +15,7 @@ from lockdoctor.evidence.holds import ReleasedAfter
 from lockdoctor.evidence.sessions import SessionLeak
 from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
+from tests.support.output.screen import report_messages
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
 
 
@@ -453,6 +454,28 @@ def test_first_lock_beside_a_registration_is_sampled(scenario, is_released):
         b"/l/job": VerdictKind.HEALTHY if is_released else VerdictKind.SUSPECTED_LEAK,
         **{key: VerdictKind.HEALTHY for key in scenario.cluster.key_names if b".rpc" in key},
     }
+
+
+def test_scan_does_not_start_over_for_one_more_registration(scenario):
+    _register(scenario)
+    lease_id = scenario.cluster.session(120)
+    name = b"/l/api.rpc/%d" % lease_id
+    scenario.later(3.0, partial(scenario.cluster.put, name, b"192.0.2.9:80", lease_id))
+
+    report = scenario.run()
+
+    assert scenario.cluster.now - report.started_at < 10  # one TTL of the old registration
+    assert [message.label for message in report_messages(report)] == ["OK"]
+
+
+def test_registrations_are_no_all_clear_for_a_lock_that_was_not_sampled(scenario):
+    gone, _ = _register(scenario), _register(scenario)
+    scenario.later(3.0, partial(scenario.cluster.revoke, gone.lease_id))
+    scenario.later(20.0, partial(scenario.lock, ttl_s=10))
+
+    (message,) = report_messages(scenario.run(replace(SCAN, full_window=True)))
+
+    assert (message.label, message.text.partition(":")[0]) == ("UNKNOWN", "/l/job")
 
 
 def test_scan_does_not_start_over_if_that_would_drop_a_change_of_an_old_key(scenario):

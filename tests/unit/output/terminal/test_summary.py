@@ -17,7 +17,6 @@ from lockdoctor.evidence.processes import KeptAliveFrom
 from lockdoctor.evidence.queue import GaveUp, HolderWaits
 from lockdoctor.inference.queue_activity import QueueActivity
 from lockdoctor.locks.leases import NO_LEASE
-from lockdoctor.locks.locks import Recipe
 from lockdoctor.model.verdict import Severity, UndeterminedReason, VerdictKind
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.next_steps import next_steps
@@ -111,16 +110,14 @@ def test_ok_needs_evidence_for_every_lock():
     assert labels(a_report()) == []
 
 
-@pytest.mark.parametrize(
-    ("recipe", "is_said"), [("mutex", True), ("single-key", False), ("own", False)]
-)
-def test_no_waiter_gave_up_is_said_only_of_a_known_queue(recipe, is_said):
+@pytest.mark.parametrize("has_queue", [True, False])
+def test_no_waiter_gave_up_is_said_only_of_a_visible_queue(has_queue):
     lock = a_healthy_lock()
-    lock = replace(lock, lock=replace(lock.lock, recipe=Recipe(recipe)))
+    lock = replace(lock, lock=replace(lock.lock, has_queue=has_queue))
 
     (message,) = report_messages(a_report(lock))
 
-    assert ("No waiter gave up" in message.text) is is_said
+    assert ("No waiter gave up" in message.text) is has_queue
 
 
 def test_suspect_below_the_warning_threshold_gets_a_note_instead_of_ok():
