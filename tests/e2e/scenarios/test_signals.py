@@ -185,6 +185,7 @@ has_pipe_size = pytest.mark.skipif(not hasattr(fcntl, "F_SETPIPE_SZ"), reason="n
 
 
 @has_pipe_size
+@pytest.mark.parametrize("unbuffered", ["", "1"])
 @pytest.mark.parametrize(
     "words",
     [
@@ -196,8 +197,14 @@ has_pipe_size = pytest.mark.skipif(not hasattr(fcntl, "F_SETPIPE_SZ"), reason="n
     ids=lambda words: words[0],
 )
 def test_signal_does_not_cut_a_report_that_is_being_written(
-    etcd: EtcdServer, operator: Operator, prefix: bytes, words: tuple[str, ...]
+    etcd: EtcdServer,
+    operator: Operator,
+    prefix: bytes,
+    words: tuple[str, ...],
+    unbuffered: str,
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    monkeypatch.setenv("PYTHONUNBUFFERED", unbuffered)
     for _ in range(WAITERS):
         acquire_locks(etcd, prefix, 1)
     running = start_blocked_report(operator, *(word.format(prefix.decode()) for word in words))
