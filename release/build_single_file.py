@@ -61,7 +61,7 @@ def _install(folder: Path, python: str, machine: str, *what: str) -> None:
     uv = Path(sys.executable).with_name("uv")
     place = ("--python", sys.executable, "--target", folder, "--python-version", python)
     platform = ("--python-platform", f"{machine}-manylinux2014")
-    pins = ("--constraints", ROOT / "constraints.txt")
+    pins = ("--constraints", ROOT / "requirements" / "constraints.txt")
     subprocess.run([uv, "pip", "install", "--quiet", *place, *platform, *pins, *what], check=True)
 
 

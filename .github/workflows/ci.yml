@@ -35,7 +35,7 @@ jobs:
           python-version: ${{ matrix.python }}
           allow-prereleases: true
           cache: pip
-          cache-dependency-path: constraints.txt
+          cache-dependency-path: requirements/constraints.txt
       - run: make lint
       - run: sudo .ci/install
       - run: make test

@@ -21,8 +21,8 @@ from lockdoctor.config.toml_values import (
     as_text,
     as_url,
 )
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import (
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import (
     Limits,
     RemediationRule,
     Rule,

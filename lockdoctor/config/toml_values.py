@@ -11,11 +11,11 @@ from datetime import date, datetime
 from typing import Any, TypeVar
 
 from lockdoctor.config.connection import split_endpoints
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.durations import parse_duration
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from lockdoctor.errors import ConfigError
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.durations import parse_duration
-from lockdoctor.locks.locks import Kind
-from lockdoctor.model.verdict import HARMLESS_VERDICTS, VerdictKind
 from lockdoctor.options.parsers import parse_bool
 
 _Member = TypeVar("_Member", bound=enum.Enum)

@@ -12,15 +12,15 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.user_flags import UserFlags, repeat_value
 from lockdoctor.config.clusters import is_doubted, merge_connection
 from lockdoctor.config.connection import (
     find_differences,
     settings_from_environment,
     with_absolute_paths,
 )
-from lockdoctor.locks.durations import format_duration
-from lockdoctor.locks.policy import Policy
+from lockdoctor.core.locks.durations import format_duration
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.report.user_flags import UserFlags, repeat_value
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
 from lockdoctor.output.messages.suggested_commands import prefix_argument, quote_for_shell
 

@@ -23,8 +23,8 @@ from typing import Any
 
 from google.protobuf import descriptor_pb2, descriptor_pool, message_factory
 
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
-from lockdoctor.locks.locks import LockKey
+from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
+from lockdoctor.core.locks.locks import LockKey
 
 PACKAGE = "etcd3.etcdrpc"
 DESCRIPTOR_LITERAL = re.compile(r"""serialized_pb=(?:_b\()?(b?'(?:[^'\\\n]|\\.)*')""")

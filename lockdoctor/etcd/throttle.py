@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import math
 
-from lockdoctor.interfaces import Clock
+from lockdoctor.core.interfaces import Clock
 
 BURST_S = 0.002
 """

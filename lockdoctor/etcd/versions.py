@@ -44,7 +44,7 @@ class LeaseBug(Struct, frozen=True, kw_only=True):
     Lines that are not listed never had the bug.
     """
     source: str
-    """The etcd issue. `selfcheck/render` describes the bug's effect."""
+    """The etcd issue. `commands/selfcheck/render` describes the bug's effect."""
 
     def affects(self, version: Version) -> bool:
         """Return whether a release has the bug."""

@@ -14,6 +14,7 @@ from typing import Any, NamedTuple, TypeAlias
 from msgspec import Struct
 
 from lockdoctor.errors import HistoryError
+from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.database import queries
 from lockdoctor.history.database.queries import Connection, sql, transaction
 from lockdoctor.history.database.sqlite import (
@@ -22,7 +23,6 @@ from lockdoctor.history.database.sqlite import (
     create_additional_tables,
     translating_errors,
 )
-from lockdoctor.history_location import HistoryLocation
 
 COPY_WAIT_S = 5.0
 """How long a copy waits for another run's write lock."""

@@ -12,12 +12,12 @@ import heapq
 from collections.abc import Collection, Iterable
 from operator import attrgetter
 
+from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.model.prior_runs import HistoryQuery
+from lockdoctor.core.model.run_record import HoldSeen
 from lockdoctor.history.clocks import ClockTranslator
 from lockdoctor.history.database.columns import encode_id, encode_prefixes
 from lockdoctor.history.database.queries import Connection, Row, sql
-from lockdoctor.locks.locks import LockKey
-from lockdoctor.model.prior_runs import HistoryQuery
-from lockdoctor.model.run_record import HoldSeen
 
 MAX_WITNESSES = 50
 MAX_RUN_ID = 2**63 - 1

@@ -8,10 +8,10 @@ from pathlib import Path
 
 from lockdoctor.config.file import Config, find_config, read_history_setting
 from lockdoctor.errors import ConfigError
+from lockdoctor.files.history_location import HistoryLocation
+from lockdoctor.files.safe_writes import require_writable
 from lockdoctor.history.database.paths import HISTORY, OPEN_LOCK, is_open, resolve_place
-from lockdoctor.history_location import HistoryLocation
 from lockdoctor.options.run import HistoryFlags
-from lockdoctor.safe_files import require_writable
 
 
 def resolve_history_place(

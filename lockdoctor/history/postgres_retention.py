@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from contextlib import closing
 
+from lockdoctor.files.history_location import DatabaseAddress
 from lockdoctor.history.database.postgres import PostgresConnection, connect
 from lockdoctor.history.database.queries import sql
 from lockdoctor.history.retention import MAX_EXPIRED_RUNS_PER_CALL, PruneResult
-from lockdoctor.history_location import DatabaseAddress
 
 
 def prune_database(address: DatabaseAddress, keep_s: float) -> PruneResult:

@@ -8,21 +8,22 @@ from contextlib import AbstractContextManager
 from functools import partial
 from typing import TypeVar
 
+from lockdoctor.core.model.cached_verdicts import StoredCache
+from lockdoctor.core.model.hold_lengths import PastHold
+from lockdoctor.core.model.notifications import AlertRecord, StoredNotification, UpdateAlertRecord
+from lockdoctor.core.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns
+from lockdoctor.core.model.run_record import ForceReleasedHold, RunRecord
 from lockdoctor.errors import HistoryError
-from lockdoctor.history import alert_records, save_run
+from lockdoctor.files.history_location import DatabaseAddress
 from lockdoctor.history import load_prior_runs as loading
+from lockdoctor.history import save_run
 from lockdoctor.history.database.columns import encode_id
 from lockdoctor.history.database.postgres import PostgresConnection, connect
 from lockdoctor.history.database.queries import sql
 from lockdoctor.history.postgres_retention import delete_expired_runs
+from lockdoctor.history.records import alert_records
+from lockdoctor.history.records.verdict_cache import load_cached_verdicts
 from lockdoctor.history.retention import DEFAULT_KEEP_S
-from lockdoctor.history.verdict_cache import load_cached_verdicts
-from lockdoctor.history_location import DatabaseAddress
-from lockdoctor.model.cached_verdicts import StoredCache
-from lockdoctor.model.hold_lengths import PastHold
-from lockdoctor.model.notifications import AlertRecord, StoredNotification, UpdateAlertRecord
-from lockdoctor.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns
-from lockdoctor.model.run_record import ForceReleasedHold, RunRecord
 
 RESTART_S = 10.0
 """How long to keep reconnecting when the server drops the connection, as in a restart."""

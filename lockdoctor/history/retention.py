@@ -9,11 +9,11 @@ from pathlib import Path
 
 from msgspec import Struct
 
+from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.history.clocks import time_between_runs_s
 from lockdoctor.history.database import paths
 from lockdoctor.history.database.queries import sql, transaction
 from lockdoctor.history.database.sqlite import connect, require_existing_history, translating_errors
-from lockdoctor.model.prior_runs import ClockAnchor
 
 DEFAULT_KEEP_S = timedelta(days=30).total_seconds()
 """How long runs are kept by default."""

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 from itertools import islice
 
-from lockdoctor.analysis.unmatched_tables import is_misspelling
+from lockdoctor.core.analysis.unmatched_tables import is_misspelling
 
 MAX_DIRECTORIES = 100
 """How many directories are compared with a segment. Each takes one query."""

@@ -11,7 +11,7 @@ from pathlib import Path
 from msgspec import Struct
 
 from lockdoctor.errors import ConfigError, InputTooLargeError
-from lockdoctor.input_files import SOURCE, read_text
+from lockdoctor.files.inputs import SOURCE, read_text
 
 SKIPPED_DIRECTORIES = frozenset({"vendor", "testdata", "node_modules", "third_party"})
 

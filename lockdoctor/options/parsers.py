@@ -10,7 +10,7 @@ from typing import Any, TypeVar
 
 import typer
 
-from lockdoctor.locks.durations import parse_duration
+from lockdoctor.core.locks.durations import parse_duration
 
 CONNECTION_HEADING = "Connection"
 """The help heading of the connection options."""

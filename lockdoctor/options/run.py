@@ -6,8 +6,8 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import Any, ClassVar
 
-from lockdoctor.history_location import parse_history_location
-from lockdoctor.locks.leases import MAX_LOOKUPS_PER_S
+from lockdoctor.core.locks.leases import MAX_LOOKUPS_PER_S
+from lockdoctor.files.history_location import parse_history_location
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
 from lockdoctor.options.formats import FormatFlags, ListFormatFlags
 from lockdoctor.options.parsers import RUN_HEADING, duration, option, positive_int

@@ -15,11 +15,11 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, TextIO
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.report import Report
-from lockdoctor.formatting import printable
-from lockdoctor.model.verdict import Verdict
-from lockdoctor.output.json_values import lease_id_json, round_to_ms
+from lockdoctor.core.formatting import printable
+from lockdoctor.core.model.verdict import Verdict
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.json.values import lease_id_json, round_to_ms
 
 _FORMULA_START = re.compile("(?:^|(?<=[;,|\"']))[=+@\\-\uff0b\uff0d\uff1d\uff20]")
 """

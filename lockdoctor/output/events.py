@@ -7,8 +7,8 @@ from collections.abc import Iterable
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.analysis.live_events import EventKind, LockEvent
-from lockdoctor.formatting import BRIEF_WIDTH, display_name, lease_name, lower_bound
+from lockdoctor.core.analysis.live_events import EventKind, LockEvent
+from lockdoctor.core.formatting import BRIEF_WIDTH, display_name, lease_name, lower_bound
 
 _CLUSTER_TEXTS = {
     EventKind.LEADER_CHANGED: "etcd elected a new leader, which may have reset every TTL",

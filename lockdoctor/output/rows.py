@@ -11,13 +11,13 @@ from typing import TYPE_CHECKING, AnyStr, NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor import formatting
-from lockdoctor.analysis.findings import LockReport, expand_in_order, rank_lock
-from lockdoctor.locks.leases import LeaseId, hex_id
-from lockdoctor.locks.locks import Kind, Lock
-from lockdoctor.locks.recipes.owner_notes import NoteKind, extract_owner_notes
-from lockdoctor.locks.recipes.process_names import identifies_process
-from lockdoctor.model.hold_lengths import family_pattern
+from lockdoctor.core import formatting
+from lockdoctor.core.locks.leases import LeaseId, hex_id
+from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.locks.recipes.owner_notes import NoteKind, extract_owner_notes
+from lockdoctor.core.locks.recipes.process_names import identifies_process
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.report.findings import LockReport, expand_in_order, rank_lock
 from lockdoctor.output.status import (
     FINDING_TONES,
     Tone,
@@ -30,8 +30,8 @@ from lockdoctor.output.status import (
 from lockdoctor.output.ttl_history import TtlHistory, ttl_history
 
 if TYPE_CHECKING:
-    from lockdoctor.analysis.report import Report
-    from lockdoctor.evidence.process_data import SessionOpener
+    from lockdoctor.core.evidence.process_data import SessionOpener
+    from lockdoctor.core.report.report import Report
 
 MAX_ROWS = 12
 """With this many rows, the summary and the findings still fit on a 24-line screen."""

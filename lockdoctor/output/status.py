@@ -6,12 +6,12 @@ import enum
 from functools import cache
 from typing import TYPE_CHECKING
 
-from lockdoctor.evidence.queue import HandedOver
-from lockdoctor.locks.locks import Kind
-from lockdoctor.model.verdict import LOCK_LEAKS, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.evidence.queue import HandedOver
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import LOCK_LEAKS, Confidence, Severity, Verdict, VerdictKind
 
 if TYPE_CHECKING:
-    from lockdoctor.analysis.findings import LockReport
+    from lockdoctor.core.report.findings import LockReport
 
 ACTIVE, OK, LEADER, REGISTERED = "active", "ok", "leader", "registered"
 LEAKED, BLOCKING, SUSPECT, UNKNOWN = "leaked", "blocking", "suspect", "unknown"

@@ -9,11 +9,11 @@ from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
 
-from lockdoctor.inference.deadlines import is_usable
-from lockdoctor.locks.leases import LeaseSample
+from lockdoctor.core.inference.deadlines import is_usable
+from lockdoctor.core.locks.leases import LeaseSample
 
 if TYPE_CHECKING:
-    from lockdoctor.inference.renewals import RenewalTrace
+    from lockdoctor.core.inference.renewals import RenewalTrace
 
 BARS = "▁▂▃▄▅▆▇█"
 GAP = "·"

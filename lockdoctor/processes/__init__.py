@@ -1,1 +1,1 @@
-"""Evidence from outside etcd's keys: process memory, goroutine dumps, captures, logs, metrics."""
+"""Find the process that holds a lease, from its memory, profiles, captures and logs."""

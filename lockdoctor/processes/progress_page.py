@@ -5,9 +5,9 @@ from __future__ import annotations
 import hashlib
 import time
 
+from lockdoctor.core.interfaces import Clock
+from lockdoctor.core.locks.progress_page import PageSample
 from lockdoctor.errors import ProcessReadError
-from lockdoctor.interfaces import Clock
-from lockdoctor.locks.progress_page import PageSample
 from lockdoctor.runtime.http_client import http_get, parse_address
 
 PAGE_TIMEOUT_S = 5.0

@@ -6,13 +6,13 @@ from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
-from lockdoctor.evidence.process_data import (
+from lockdoctor.core.evidence.process_data import (
     Frame,
     GoroutineCounts,
     OpenerSite,
     SessionOpener,
 )
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.core.locks.leases import LeaseId
 
 MAX_SITES = 5
 """The maximum number of call sites listed. Those that added the most sessions come first."""

@@ -7,13 +7,13 @@ from typing import Protocol, runtime_checkable
 
 from msgspec import Struct, field
 
-from lockdoctor.evidence.coverage import CoverageGap
-from lockdoctor.evidence.process_data import (
+from lockdoctor.core.evidence.coverage import CoverageGap
+from lockdoctor.core.evidence.process_data import (
     GoroutineCounts,
     LocalProcess,
     MemberCounters,
 )
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.processes.evidence import LeaseClient
 from lockdoctor.processes.session_openers import (
     OpenerHistory,

@@ -1,1 +1,1 @@
-"""The commands that write to etcd: `revoke`, `journal restore` and `check --treat`."""
+"""Everything that writes to etcd: plans, guarded writes, and the journal that records them."""

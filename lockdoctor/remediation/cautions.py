@@ -4,10 +4,10 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from lockdoctor.evidence.holds import LimitSource
-from lockdoctor.formatting import display_name, duration, safe
-from lockdoctor.locks.actions import Action
-from lockdoctor.model.verdict import DEADLOCK_VERDICTS
+from lockdoctor.core.evidence.holds import LimitSource
+from lockdoctor.core.formatting import display_name, duration, safe
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.status import LEAKED
 from lockdoctor.remediation.plan.messages import format_target_name

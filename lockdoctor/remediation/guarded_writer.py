@@ -9,11 +9,11 @@ from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
+from lockdoctor.core.interfaces import MAX_KEYS_PER_WRITE
+from lockdoctor.core.locks.actions import Result, WriteOutcome, WriteResult
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.errors import NO_RESPONSE_ERRORS, ClusterError, JournalError, WrongClusterError
-from lockdoctor.interfaces import MAX_KEYS_PER_WRITE
-from lockdoctor.locks.actions import Result, WriteOutcome, WriteResult
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockKey
 from lockdoctor.remediation.context import RemediationContext, read_keys
 from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.approval import find_key_changes

@@ -6,10 +6,10 @@ import contextlib
 from collections.abc import Iterable
 from pathlib import Path
 
+from lockdoctor.core.locks.actions import Result
+from lockdoctor.core.model.run_record import ForceReleasedHold
 from lockdoctor.errors import ConfigError, FileRefusedError, HistoryError
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.locks.actions import Result
-from lockdoctor.model.run_record import ForceReleasedHold
 from lockdoctor.options.run import SetupFlags
 from lockdoctor.remediation.plan.model import ActionResult, Target
 from lockdoctor.runtime.clock import SystemClock

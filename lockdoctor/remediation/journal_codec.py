@@ -9,8 +9,8 @@ from typing import Annotated
 
 import msgspec
 
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.output.json_values import Json, lease_id_json, parse_lease_json
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.output.json.values import Json, lease_id_json, parse_lease_json
 from lockdoctor.remediation.plan.journal_entry import (
     Intent,
     Line,

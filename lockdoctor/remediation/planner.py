@@ -7,15 +7,22 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.evidence.coverage import CoverageGapReason, Part
+from lockdoctor.core.interfaces import Cluster
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.alarms import NOSPACE, has_alarm
+from lockdoctor.core.locks.leases import (
+    NO_LEASE,
+    FailedSample,
+    LeaseId,
+    LeaseNotFound,
+    Sample,
+    hex_id,
+)
+from lockdoctor.core.locks.recipes.grouping import queue_of_key
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.versions import can_delete_when_full, parse_version
-from lockdoctor.evidence.coverage import CoverageGapReason, Part
-from lockdoctor.interfaces import Cluster
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.alarms import NOSPACE, has_alarm
-from lockdoctor.locks.leases import NO_LEASE, FailedSample, LeaseId, LeaseNotFound, Sample, hex_id
-from lockdoctor.locks.recipes.grouping import queue_of_key
 from lockdoctor.output.messages.clients import shorten_name
 from lockdoctor.output.messages.holder import (
     describe_source_gaps,

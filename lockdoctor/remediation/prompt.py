@@ -11,10 +11,10 @@ from typing import NamedTuple, TextIO
 
 from msgspec.structs import replace
 
-from lockdoctor.formatting import count, display_name, lease_name, lower_bound, printable
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import hex_id
-from lockdoctor.locks.locks import LockKey
+from lockdoctor.core.formatting import count, display_name, lease_name, lower_bound, printable
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.output.terminal.table import list_shared_directories
 from lockdoctor.remediation.cautions import list_doubts, list_holders, list_warnings
 from lockdoctor.remediation.messages import target_status

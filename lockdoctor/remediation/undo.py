@@ -6,11 +6,11 @@ from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import NO_LEASE
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.errors import JournalError
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import NO_LEASE
-from lockdoctor.locks.locks import LockKey
 from lockdoctor.remediation.context import RemediationContext, read_keys, require_cluster
 from lockdoctor.remediation.guarded_writer import GuardedWriter, make_moved_check
 from lockdoctor.remediation.plan.approval import find_key_changes

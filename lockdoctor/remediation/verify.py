@@ -7,13 +7,13 @@ from dataclasses import dataclass, field
 
 from msgspec.structs import replace
 
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import FailedSample, LeadershipProbe, Sample
+from lockdoctor.core.locks.locks import Hold, LockKey
 from lockdoctor.errors import ClusterError, WrongClusterError
-from lockdoctor.inference.leadership import Leadership
-from lockdoctor.inference.renewals import build_trace
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import FailedSample, LeadershipProbe, Sample
-from lockdoctor.locks.locks import Hold, LockKey
 from lockdoctor.remediation.context import RemediationContext, read_queue
 from lockdoctor.remediation.plan.approval import find_lock
 from lockdoctor.remediation.plan.model import (

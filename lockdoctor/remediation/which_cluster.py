@@ -10,13 +10,13 @@ from pathlib import Path
 
 from rich.text import Text
 
-from lockdoctor.analysis.report import Report
 from lockdoctor.config.clusters import is_doubted, is_unknown_address, list_addresses
+from lockdoctor.core.formatting import safe
+from lockdoctor.core.locks.policy import Thresholds
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import FileRefusedError, HistoryError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.formatting import safe
 from lockdoctor.history.reader import open_reader
-from lockdoctor.locks.policy import Thresholds
 from lockdoctor.options.run import SetupFlags
 from lockdoctor.remediation.plan.cluster_doubt import NO_DOUBT, ClusterDoubt
 from lockdoctor.runtime.clock import SystemClock

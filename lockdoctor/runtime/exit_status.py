@@ -10,7 +10,7 @@ import typer
 from lockdoctor.errors import ConfigError, FileRefusedError, LockdoctorError
 
 if TYPE_CHECKING:
-    from lockdoctor.analysis.report import Report
+    from lockdoctor.core.report.report import Report
 
 
 _UsageError = cast("type[Any]", typer.BadParameter.__base__)

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import contextlib
 
-from lockdoctor.analysis.report import ClusterInfo
+from lockdoctor.core.interfaces import Cluster, MemberStatus
+from lockdoctor.core.locks.leases import LeadershipProbe
+from lockdoctor.core.locks.locks import KeySnapshot
+from lockdoctor.core.report.report import ClusterInfo
 from lockdoctor.errors import ClusterError
-from lockdoctor.interfaces import Cluster, MemberStatus
-from lockdoctor.locks.leases import LeadershipProbe
-from lockdoctor.locks.locks import KeySnapshot
 
 
 class ClusterState:

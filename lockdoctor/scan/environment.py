@@ -6,9 +6,8 @@ from collections.abc import Callable, Sequence
 
 from msgspec import Struct, field
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.process_data import ProcessId
-from lockdoctor.interfaces import (
+from lockdoctor.core.evidence.process_data import ProcessId
+from lockdoctor.core.interfaces import (
     Clock,
     Cluster,
     History,
@@ -17,7 +16,8 @@ from lockdoctor.interfaces import (
     ReadProgressPage,
     StopRequest,
 )
-from lockdoctor.processes import liveness
+from lockdoctor.core.report.report import Report
+from lockdoctor.processes.local import liveness
 from lockdoctor.processes.source_types import ProcessSource
 
 

@@ -9,30 +9,37 @@ from datetime import datetime, timezone
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.accepted_findings import apply_acceptances
-from lockdoctor.analysis.carry_over import advance_prior_runs, backdate_holds, merge_prior_runs
-from lockdoctor.analysis.follow_up import (
+from lockdoctor.core.analysis.accepted_findings import apply_acceptances
+from lockdoctor.core.analysis.across_runs.carry_over import (
+    advance_prior_runs,
+    backdate_holds,
+    merge_prior_runs,
+)
+from lockdoctor.core.analysis.across_runs.history_record import (
+    build_run_record,
+    list_reported_holds,
+)
+from lockdoctor.core.analysis.across_runs.recurring import add_ended_holds
+from lockdoctor.core.analysis.follow_up import (
     adds_options,
     collect_run_facts,
     find_log_continuous_since,
     restore_samples,
 )
-from lockdoctor.analysis.history_record import build_run_record, list_reported_holds
-from lockdoctor.analysis.notes import HistoryNotPruned, HistoryReplaced
-from lockdoctor.analysis.recurring import add_ended_holds
-from lockdoctor.analysis.report import Report
-from lockdoctor.analysis.scan_data import ScanData
-from lockdoctor.analysis.shared_sessions import list_shown_sharing
+from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.analysis.shared_sessions import list_shown_sharing
+from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.inference.watch_events import KeyPut
+from lockdoctor.core.interfaces import History, MemberStatus
+from lockdoctor.core.locks.leases import LeaseId, Sample
+from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
+from lockdoctor.core.model.cached_verdicts import StoredCache
+from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, KeySightings, PriorRuns
+from lockdoctor.core.model.run_record import RunRecord
+from lockdoctor.core.model.verdict import FLAGGING_VERDICTS
+from lockdoctor.core.report.notes import HistoryNotPruned, HistoryReplaced
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import HistoryError
-from lockdoctor.evidence.coverage import CoverageGap, Part
-from lockdoctor.inference.watch_events import KeyPut
-from lockdoctor.interfaces import History, MemberStatus
-from lockdoctor.locks.leases import LeaseId, Sample
-from lockdoctor.locks.locks import Hold, KeySnapshot, LockKey
-from lockdoctor.model.cached_verdicts import StoredCache
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, HistoryQuery, KeySightings, PriorRuns
-from lockdoctor.model.run_record import RunRecord
-from lockdoctor.model.verdict import FLAGGING_VERDICTS
 from lockdoctor.scan.known_processes import list_found_holders
 from lockdoctor.scan.request import ScanMode, ScanRequest
 

@@ -7,12 +7,12 @@ from collections.abc import Callable, Iterable, Iterator, Mapping
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import expand_locks
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.process_data import ProcessId
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.prior_runs import PriorRuns
-from lockdoctor.model.recent_runs import SeenHolder
+from lockdoctor.core.evidence.process_data import ProcessId
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.prior_runs import PriorRuns
+from lockdoctor.core.model.recent_runs import SeenHolder
+from lockdoctor.core.report.findings import expand_locks
+from lockdoctor.core.report.report import Report
 
 
 class KnownProcesses:

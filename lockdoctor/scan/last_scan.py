@@ -10,19 +10,19 @@ from typing import TYPE_CHECKING, Any, TypeVar
 from msgspec.structs import replace
 
 from lockdoctor.config.user_flags import format_limit_flags
+from lockdoctor.core.formatting import display_name, format_datetime
+from lockdoctor.core.locks.policy_digest import policy_digest
 from lockdoctor.errors import ConfigError, FileRefusedError, HistoryError
 from lockdoctor.etcd.client import connect
-from lockdoctor.formatting import display_name, format_datetime
 from lockdoctor.history.reader import open_reader
-from lockdoctor.locks.policy_digest import policy_digest
 from lockdoctor.options.cluster import EVERY_KEY, LimitFlags
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
 
 if TYPE_CHECKING:
+    from lockdoctor.core.model.history_rows import StoredScan
     from lockdoctor.etcd.connection.settings import ConnectionSettings
-    from lockdoctor.model.history_rows import StoredScan
     from lockdoctor.options.run import SetupFlags
     from lockdoctor.scan.prepare import Run
 

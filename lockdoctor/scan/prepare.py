@@ -15,9 +15,6 @@ from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.accepted_findings import apply_acceptances
-from lockdoctor.analysis.report import Report
-from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.config.clusters import list_addresses, rank_sources, select_cluster
 from lockdoctor.config.connection import (
     ConnectionValues,
@@ -27,13 +24,16 @@ from lockdoctor.config.connection import (
 )
 from lockdoctor.config.file import Config, find_config, is_pipe, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags, with_scan_flags
+from lockdoctor.core.analysis.accepted_findings import apply_acceptances
+from lockdoctor.core.locks.leases import MAX_LOOKUPS_PER_S
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.report.report import Report
+from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.errors import ConfigError, FileRefusedError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.history.location import resolve_scan_history
-from lockdoctor.history_location import DatabaseAddress, HistoryLocation
-from lockdoctor.locks.leases import MAX_LOOKUPS_PER_S
-from lockdoctor.locks.policy import Policy
 from lockdoctor.options.cluster import ConnectionFlags, PrefixFlags, select_prefixes
 from lockdoctor.options.run import (
     DEFAULT_WINDOW_S,

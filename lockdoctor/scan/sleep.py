@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 
-from lockdoctor.interfaces import Clock, StopRequest
+from lockdoctor.core.interfaces import Clock, StopRequest
 
 
 async def sleep_unless_stopped(clock: Clock, stop: StopRequest, seconds: float) -> None:

@@ -10,13 +10,13 @@ from collections.abc import Iterator
 from dataclasses import dataclass
 from pathlib import Path
 
+from lockdoctor.core.interfaces import MemberStatus
+from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, LeaseSample
+from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockId, Recipe
+from lockdoctor.core.model.prior_runs import ClockAnchor, RevisionTime
+from lockdoctor.core.model.run_record import HoldSeen, RunRecord
+from lockdoctor.core.model.verdict import Severity
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.interfaces import MemberStatus
-from lockdoctor.locks.leases import LeadershipProbe, LeaseId, LeaseSample
-from lockdoctor.locks.locks import Hold, KeySnapshot, LockId, Recipe
-from lockdoctor.model.prior_runs import ClockAnchor, RevisionTime
-from lockdoctor.model.run_record import HoldSeen, RunRecord
-from lockdoctor.model.verdict import Severity
 from tests.benchmarks.figures import Spread
 from tests.benchmarks.scans import EXAMINED, LOCKDOCTOR, PREFIX
 from tests.benchmarks.usage import BenchError, RunSpread, Usage, measured

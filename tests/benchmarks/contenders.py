@@ -9,7 +9,7 @@ from dataclasses import dataclass
 from functools import partial
 from pathlib import Path
 
-from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.core.locks.leases import LeaseId, hex_id
 from tests.benchmarks.usage import BenchError, Usage, measured
 from tests.support.go_programs import BuildError, NoGoError, build
 from tests.support.lock_clients import find_etcdctl

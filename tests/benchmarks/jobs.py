@@ -20,7 +20,7 @@ from typing import NamedTuple
 from rich.console import Console
 from rich.table import Table
 
-from lockdoctor.demo.clients import LockClient, Session
+from lockdoctor.commands.demo.clients import LockClient, Session
 from tests.benchmarks.figures import Spread
 from tests.benchmarks.scans import EXAMINED, PREFIX, TIMEOUT
 from tests.benchmarks.usage import BenchError, RunSpread, Usage, measured
@@ -134,7 +134,7 @@ WORKS = {
 STARTS = {
     "Python alone": ["-c", "pass"],
     "--version": ["-m", "lockdoctor", "--version"],
-    "imports of check": ["-c", "import lockdoctor.cli.main, lockdoctor.check.runner"],
+    "imports of check": ["-c", "import lockdoctor.cli.main, lockdoctor.commands.check.runner"],
 }
 
 Rounds = dict[tuple[str, Path], list[Usage]]

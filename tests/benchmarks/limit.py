@@ -15,10 +15,10 @@ import os
 import sys
 from collections import Counter
 
+from lockdoctor.core.locks.leases import LeaseSample
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.locks.leases import LeaseSample
-from lockdoctor.locks.policy import Policy
 from lockdoctor.runtime.clock import SystemClock
 
 

@@ -19,9 +19,9 @@ from typing import NamedTuple
 
 from tree_sitter import Node
 
-from lockdoctor.lint import lint_paths
 from lockdoctor.lint.findings import Finding
 from lockdoctor.lint.go.syntax import parse_go
+from lockdoctor.lint.linter import lint_paths
 
 CORPUS = Path(__file__).with_name("lint_corpus")
 PARTS = ("tune", "held", "later")

@@ -19,7 +19,7 @@ from pathlib import Path
 from rich.console import Console
 from rich.table import Table
 
-from lockdoctor.locks.leases import MAX_LOOKUPS_PER_S
+from lockdoctor.core.locks.leases import MAX_LOOKUPS_PER_S
 from tests.benchmarks.contenders import Leases
 from tests.benchmarks.figures import Spread
 from tests.benchmarks.lookups import granted, machine, say

@@ -16,10 +16,10 @@ from pathlib import Path
 
 import grpc.aio
 
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.protos import rpc, stubs
-from lockdoctor.locks.leases import LeaseId
 from lockdoctor.runtime.clock import SystemClock
 
 WRITERS = 8

@@ -18,10 +18,10 @@ from typing import Any
 
 import grpc.aio
 
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.protos import rpc, stubs
-from lockdoctor.locks.leases import LeaseId, LeaseSample
 from lockdoctor.runtime.clock import SystemClock
 
 CONCURRENCY = 64

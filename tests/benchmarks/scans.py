@@ -11,7 +11,7 @@ from contextlib import closing
 from dataclasses import dataclass
 from pathlib import Path
 
-from lockdoctor.demo.clients import LockClient, Mutex
+from lockdoctor.commands.demo.clients import LockClient, Mutex
 from tests.benchmarks.usage import Usage, measured
 from tests.support.etcd.servers import EtcdServer
 

@@ -16,10 +16,10 @@ from typing import cast
 
 from rich.console import Console
 
-from lockdoctor.interfaces import Cluster, StopRequest
-from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample, Sample
-from lockdoctor.locks.locks import LockKey
-from lockdoctor.scan.lease_sampler import LeaseSampler
+from lockdoctor.core.interfaces import Cluster, StopRequest
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseSample, Sample
+from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.scan.leases.lease_sampler import LeaseSampler
 from tests.support.paths import ROOT
 
 RESULT = ROOT / "build" / "bench-schedule.json"

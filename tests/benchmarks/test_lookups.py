@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.core.locks.leases import LeaseId
 from tests.benchmarks.aged import aged
 from tests.benchmarks.contenders import PYTHON, Leases, contenders
 from tests.benchmarks.jobs import WORKS, cells, measure

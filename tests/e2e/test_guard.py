@@ -17,7 +17,7 @@ import pytest
 from jsonschema import Draft202012Validator
 
 from lockdoctor.cli.main import main
-from lockdoctor.output.schemas import schema_text
+from lockdoctor.output.json.schemas import schema_text
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import NoGoError, build
 from tests.support.lock_clients import eventually

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.demo.clients import LockClient, Mutex
+from lockdoctor.commands.demo.clients import LockClient, Mutex
 from tests.support.commands.revoke import Operator, field_bytes, finish
 from tests.support.etcd.servers import EtcdServer
 

@@ -8,7 +8,7 @@ import subprocess
 
 import pytest
 
-from lockdoctor.lint import lint_paths
+from lockdoctor.lint.linter import lint_paths
 from lockdoctor.lint.messages import format_fix
 from tests.support.go_programs import SOURCES
 from tests.support.paths import ROOT

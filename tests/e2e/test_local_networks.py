@@ -10,7 +10,7 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.processes import KeptAliveFrom
+from lockdoctor.core.evidence.processes import KeptAliveFrom
 from tests.support.commands.scan import scan
 from tests.support.etcd.grpc_proxy import grpc_proxy
 from tests.support.etcd.servers import EtcdServer

@@ -15,10 +15,10 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes.go_memory import ProcessMemory, find_kept_alive
-from lockdoctor.processes.pprof_parser import parse_dump
-from lockdoctor.processes.procfs import read_go_functions
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.processes.local.go_memory import ProcessMemory, find_kept_alive
+from lockdoctor.processes.local.procfs import read_go_functions
+from lockdoctor.processes.pprof.pprof_parser import parse_dump
 from tests.support.commands.scan import Scanned, scan
 from tests.support.etcd.certificates import Authority
 from tests.support.etcd.servers import EtcdServer, EtcdServers, ServerTls

@@ -15,7 +15,7 @@ from lockdoctor.cli.main import main
 from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.options.sources import ProcessFlags
-from lockdoctor.processes.metrics import WANTED_METRICS
+from lockdoctor.processes.server_metrics.metrics import WANTED_METRICS
 from lockdoctor.processes.sources import create_process_sources
 from tests.support.etcd.put_key import put
 from tests.support.etcd.servers import EtcdServer
@@ -199,7 +199,7 @@ def test_source_crash_shows_a_traceback_only_with_debug(
 BROKEN = """
 import sys
 from lockdoctor.cli.main import main
-from lockdoctor.processes import metrics
+from lockdoctor.processes.server_metrics import metrics
 
 async def poll(self, *, is_last):
     1 / 0

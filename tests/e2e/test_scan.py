@@ -117,7 +117,7 @@ def test_only_an_explicit_window_is_sampled_in_full(
         requests.append(request)
         raise ClusterError("stop")
 
-    monkeypatch.setattr(f"lockdoctor.{command}.runner.execute_scan", record)
+    monkeypatch.setattr(f"lockdoctor.commands.{command}.runner.execute_scan", record)
     main([command, "/my-lock/", *window])
 
     assert [(request.window_s, request.full_window) for request in requests] == [(60, bool(window))]

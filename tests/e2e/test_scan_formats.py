@@ -14,9 +14,9 @@ from pathlib import Path
 import pytest
 from jsonschema import Draft202012Validator, FormatChecker
 
-from lockdoctor.demo.clients import LockClient, Mutex
-from lockdoctor.demo.scenarios import run_workloads
-from lockdoctor.output.schemas import schema_text
+from lockdoctor.commands.demo.clients import LockClient, Mutex
+from lockdoctor.commands.demo.scenarios import run_workloads
+from lockdoctor.output.json.schemas import schema_text
 from tests.support.commands.scan import scan
 from tests.support.etcd.servers import EtcdServer
 

@@ -13,7 +13,6 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.errors import format_install_hint
-from lockdoctor.locks.recipes.registry import BUILT_IN_FILES
 from tests.project.pyproject import EXTRAS, PROJECT
 from tests.support.paths import ROOT
 
@@ -40,7 +39,7 @@ def test_classifiers_match_the_supported_platforms() -> None:
 
     assert PROJECT["requires-python"] == f">={PYTHONS[0]}"
     assert named == [f"Programming Language :: Python :: {python}" for python in PYTHONS]
-    assert {"Operating System :: POSIX", "Typing :: Typed"} <= set(PROJECT["classifiers"])
+    assert "Operating System :: POSIX" in PROJECT["classifiers"]
 
 
 def test_no_option_uses_a_bare_classvar() -> None:
@@ -61,7 +60,7 @@ def test_base_install_has_only_the_expected_dependencies() -> None:
 def test_demo_installs_the_base_dependencies_in_the_tested_versions() -> None:
     base, tested = (
         set(re.findall(r"^\S+==\S+", (ROOT / name).read_text(), re.MULTILINE))
-        for name in ("requirements/base.txt", "constraints.txt")
+        for name in ("requirements/base.txt", "requirements/constraints.txt")
     )
 
     assert base < tested
@@ -118,23 +117,7 @@ def _name(requirement: str) -> str:
 
 
 @pytest.mark.slow
-def test_mypy_sees_the_package_annotations(tmp_path: Path) -> None:
-    (tmp_path / "user.py").write_text("from lockdoctor import __version__\nx: int = __version__\n")
-    result = subprocess.run(
-        [sys.executable, "-m", "mypy", "--strict", "--cache-dir", str(tmp_path), "user.py"],
-        cwd=tmp_path,
-        capture_output=True,
-        text=True,
-        timeout=110,
-        check=False,
-    )
-
-    assert 'expression has type "str", variable has type "int"' in result.stdout
-    assert "Found 1 error" in result.stdout
-
-
-@pytest.mark.slow
-def test_wheel_ships_py_typed_verdict_docs_and_recipes(tmp_path: Path) -> None:
+def test_wheel_ships_every_data_file_and_the_pages_of_explain(tmp_path: Path) -> None:
     command = [sys.executable, "-m", "pip", "wheel", "--no-deps", "--wheel-dir", str(tmp_path)]
     result = subprocess.run(
         [*command, str(ROOT)], capture_output=True, text=True, timeout=110, check=False
@@ -148,7 +131,11 @@ def test_wheel_ships_py_typed_verdict_docs_and_recipes(tmp_path: Path) -> None:
         names = content.namelist()
         metadata = next(name for name in names if name.endswith("/METADATA"))
         text = content.read(metadata).decode()
-    recipes = {f"locks/recipes/{name}" for name in BUILT_IN_FILES}
-    shipped = {"py.typed", "verdicts.md", *recipes}
-    assert {f"lockdoctor/{name}" for name in shipped} <= set(names)
+    sources = {
+        str(path.relative_to(ROOT))
+        for path in (ROOT / "lockdoctor").rglob("*")
+        if path.is_file() and "__pycache__" not in path.parts
+    }
+    pages = {f"lockdoctor/{name}.md" for name in ("verdicts", "lint", "glossary")}
+    assert {name for name in names if name.startswith("lockdoctor/")} == sources | pages
     assert "Classifier: Operating System :: POSIX\n" in text

@@ -27,8 +27,8 @@ import sys
 import time
 from collections.abc import Iterator
 
-from lockdoctor.analysis.live_events import EventKind
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.analysis.live_events import EventKind
+from lockdoctor.core.model.verdict import VerdictKind
 from tests.simulation import degrees
 from tests.simulation.batch import check_batch
 from tests.simulation.draw import CLIENTS

@@ -15,19 +15,19 @@ from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple
 
-from lockdoctor.analysis.outlier_rules import (
+from lockdoctor.commands.init.families import Family
+from lockdoctor.commands.init.proposals import propose
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.locks.policy import Limits, Thresholds
+from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold, select_kept_holds
+from lockdoctor.core.model.prior_runs import PriorRuns
+from lockdoctor.core.rules.outlier_rules import (
     BLOCKING_WARNS_AFTER_S,
     compute_excused_age_s,
     compute_suspect_warning_age_s,
 )
-from lockdoctor.evidence.queue import Ending
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.init.families import Family
-from lockdoctor.init.proposals import propose
-from lockdoctor.locks.locks import Hold
-from lockdoctor.locks.policy import Limits, Thresholds
-from lockdoctor.model.hold_lengths import HoldRecord, PastHold, select_kept_holds
-from lockdoctor.model.prior_runs import PriorRuns
 from tests.simulation.companies import MINUTE_S, SPAN_S, LockUse, Use
 from tests.support.factories.reports import a_lock, a_lock_report
 

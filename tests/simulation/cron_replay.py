@@ -10,12 +10,12 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from lockdoctor.check.health import CheckResult, Health
-from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.commands.check.health import CheckResult, Health
+from lockdoctor.commands.check.metrics import MetricLimits
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan

@@ -7,7 +7,7 @@ from collections import Counter
 from collections.abc import Iterator
 from typing import NamedTuple
 
-from lockdoctor.model.verdict import Confidence, Verdict, VerdictKind
+from lockdoctor.core.model.verdict import Confidence, Verdict, VerdictKind
 from tests.simulation.clients.aged import LEADERS_KEPT
 from tests.simulation.companies import Work
 from tests.simulation.play import Played, Run

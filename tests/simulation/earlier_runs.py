@@ -11,11 +11,11 @@ from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
-from lockdoctor.evidence.queue import Ending
-from lockdoctor.interfaces import Clock, History
-from lockdoctor.locks.locks import Hold, LockId, Recipe
-from lockdoctor.model.cached_verdicts import StoredCache
-from lockdoctor.model.hold_lengths import (
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.interfaces import Clock, History
+from lockdoctor.core.locks.locks import Hold, LockId, Recipe
+from lockdoctor.core.model.cached_verdicts import StoredCache
+from lockdoctor.core.model.hold_lengths import (
     MAX_WATCH_JITTER_S,
     HoldRecord,
     HoldRecords,
@@ -23,14 +23,14 @@ from lockdoctor.model.hold_lengths import (
     family_of,
     select_kept_holds,
 )
-from lockdoctor.model.prior_runs import (
+from lockdoctor.core.model.prior_runs import (
     HistoryQuery,
     KeySightings,
     PriorRuns,
     RevisionTime,
     merge_sightings,
 )
-from lockdoctor.model.run_record import RunRecord
+from lockdoctor.core.model.run_record import RunRecord
 from tests.simulation.clients.aged import Aged
 from tests.simulation.companies import Use
 from tests.simulation.truth import START, Truth

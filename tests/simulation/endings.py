@@ -6,10 +6,10 @@ import math
 from collections.abc import Iterator
 from pathlib import Path
 
-from lockdoctor.evidence.queue import Ending
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.model.hold_lengths import PastHold
+from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.history.reader import open_reader
-from lockdoctor.model.hold_lengths import PastHold
-from lockdoctor.model.prior_runs import ClockAnchor
 from tests.simulation.truth import End, KeyLife, Truth
 
 NEAR_S = 0.55

@@ -12,16 +12,16 @@ from unittest import mock
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.live_events import EventKind, LockEvent
-from lockdoctor.analysis.report import Report
-from lockdoctor.analysis.scan_data import ScanData
+from lockdoctor.core.analysis.live_events import EventKind, LockEvent
+from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.inference.watch_events import WatchEvent
+from lockdoctor.core.interfaces import History, StopRequest
+from lockdoctor.core.locks.locks import KeySnapshot
+from lockdoctor.core.locks.recipes.plain_keys import MayMatter
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
-from lockdoctor.inference.watch_events import WatchEvent
-from lockdoctor.interfaces import History, StopRequest
-from lockdoctor.locks.locks import KeySnapshot
-from lockdoctor.locks.recipes.plain_keys import MayMatter
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan import continuous_scan
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.history_access import RunHistory

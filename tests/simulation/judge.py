@@ -6,8 +6,8 @@ from collections import Counter
 from collections.abc import Iterable, Iterator
 from dataclasses import dataclass, field, fields
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.model.verdict import Advice, Confidence, Verdict, VerdictKind
+from lockdoctor.core.model.verdict import Advice, Confidence, Verdict, VerdictKind
+from lockdoctor.core.report.findings import LockReport
 from tests.simulation.degrees import Degree, degrees
 from tests.simulation.draw import smallest, world
 from tests.simulation.endings import judge_past_hold

@@ -10,7 +10,7 @@ from collections.abc import Callable
 from itertools import pairwise
 from typing import NamedTuple
 
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.model.verdict import VerdictKind
 from tests.simulation.predicates.registry import NEAR_S, Claim
 from tests.simulation.truth import LeaseLife
 

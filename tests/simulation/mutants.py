@@ -8,17 +8,18 @@ from typing import Any, NamedTuple
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis import hold_age, lock_rules
-from lockdoctor.analysis.lock_context import LockContext
-from lockdoctor.inference import holds, renewals
-from lockdoctor.inference.deadlines import count_min_renewals
-from lockdoctor.inference.holds import hold_age_bounds
-from lockdoctor.inference.leadership import Leadership
-from lockdoctor.locks.leases import LeaseSample
-from lockdoctor.locks.locks import Basis, Kind, Lock
-from lockdoctor.locks.policy import Policy, Thresholds
-from lockdoctor.locks.recipes import grouping
-from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.analysis import hold_age
+from lockdoctor.core.inference import holds, renewals
+from lockdoctor.core.inference.deadlines import count_min_renewals
+from lockdoctor.core.inference.holds import hold_age_bounds
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.locks.leases import LeaseSample
+from lockdoctor.core.locks.locks import Basis, Kind, Lock
+from lockdoctor.core.locks.policy import Policy, Thresholds
+from lockdoctor.core.locks.recipes import grouping
+from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.rules import lock_rules
+from lockdoctor.core.rules.lock_context import LockContext
 from lockdoctor.remediation.plan.queued_key import QueuedKey
 from tests.simulation.predicates.reasons import REASON
 from tests.simulation.recall import MISSED

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from lockdoctor.analysis import notes
-from lockdoctor.analysis.duplicate_candidates import RepeatedValue
-from lockdoctor.analysis.notes import KeysOutside
-from lockdoctor.evidence import code, keys, leads, processes, queue, renewals
-from lockdoctor.evidence import coverage as coverage_gaps
-from lockdoctor.evidence import holds as held
-from lockdoctor.evidence.coverage import Part
-from lockdoctor.evidence.keys import NoLeader
-from lockdoctor.model.verdict import Advice, UndeterminedReason, VerdictKind
+from lockdoctor.core.evidence import code, keys, leads, processes, queue, renewals
+from lockdoctor.core.evidence import coverage as coverage_gaps
+from lockdoctor.core.evidence import holds as held
+from lockdoctor.core.evidence.coverage import Part
+from lockdoctor.core.evidence.keys import NoLeader
+from lockdoctor.core.model.verdict import Advice, UndeterminedReason, VerdictKind
+from lockdoctor.core.report import notes
+from lockdoctor.core.report.duplicate_candidates import RepeatedValue
+from lockdoctor.core.report.notes import KeysOutside
 from tests.simulation.predicates.registry import Sentence
 
 _PROCESSES = "no world has processes to profile; tests/unit/processes has recordings of real ones"
@@ -20,7 +20,7 @@ _PROGRESS = "no world configures a progress check; tests/unit/scan covers them"
 _ANSWERED = "the fake cluster answers or denies every request; tests/unit/analysis covers the rest"
 _POLICY = "no world has accepted findings; tests/unit/check covers them"
 
-_MAP = "no world has Patroni or the prefix /: tests/unit/analysis/test_cluster_map.py has both"
+_MAP = "no world has Patroni or the prefix /: tests/unit/core/report/test_cluster_map.py has both"
 
 NEVER: dict[Sentence, str] = {
     **dict.fromkeys((VerdictKind.NO_LEADER, NoLeader, Advice.ASK_CANDIDATES, KeysOutside), _MAP),

@@ -13,19 +13,19 @@ from unittest import mock
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.inference.watch_events import WatchEvent
+from lockdoctor.core.interfaces import LeaseList, MemberStatus, StopRequest
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
+from lockdoctor.core.locks.locks import KeySnapshot, Kind, LockKey
+from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.locks.recipes.plain_keys import MayMatter
+from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.core.model.hold_lengths import PastHold
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ClusterUnreachableError, WrongClusterError
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.inference.watch_events import WatchEvent
-from lockdoctor.interfaces import LeaseList, MemberStatus, StopRequest
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import FailedSample, LeaseId, Sample
-from lockdoctor.locks.locks import KeySnapshot, Kind, LockKey
-from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
-from lockdoctor.locks.recipes.plain_keys import MayMatter
-from lockdoctor.locks.recipes.registry import load_built_in_recipes
-from lockdoctor.model.hold_lengths import PastHold
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.plan.model import Selection, Target
 from lockdoctor.remediation.planner import plan_revocation

@@ -6,8 +6,8 @@ from collections.abc import Iterator
 from itertools import pairwise
 from typing import NamedTuple
 
-from lockdoctor.locks.locks import Kind
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import VerdictKind
 from tests.simulation.play import Played, Run
 from tests.simulation.truth import KeyLife, Purpose
 

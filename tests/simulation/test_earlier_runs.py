@@ -12,12 +12,12 @@ from unittest import mock
 
 import pytest
 
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.hold_lengths import HoldRecord
+from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.locks import LockId, Recipe
-from lockdoctor.locks.policy import Policy
-from lockdoctor.model.hold_lengths import HoldRecord
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.simulation.companies import Use, Work

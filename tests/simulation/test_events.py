@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.analysis.live_events import EventKind
+from lockdoctor.core.analysis.live_events import EventKind
 from tests.simulation.draw import world
 from tests.simulation.events import OF_CLUSTER, OF_KEY, check_continuous_scan, check_stored_holds
 from tests.simulation.scenes import SCENES

@@ -5,10 +5,10 @@ from __future__ import annotations
 import enum
 from typing import get_args
 
-from lockdoctor.analysis.findings import CachedLocks
-from lockdoctor.analysis.notes import Note
-from lockdoctor.evidence.coverage import AnyPart, Part
-from lockdoctor.model.verdict import Advice, UndeterminedReason, VerdictKind
+from lockdoctor.core.evidence.coverage import AnyPart, Part
+from lockdoctor.core.model.verdict import Advice, UndeterminedReason, VerdictKind
+from lockdoctor.core.report.findings import CachedLocks
+from lockdoctor.core.report.notes import Note
 from tests.simulation.judge import name_of
 from tests.simulation.never import ASKS_ONLY, NEVER
 from tests.simulation.predicates.reasons import REASON

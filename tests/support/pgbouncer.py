@@ -11,7 +11,7 @@ from collections.abc import Iterator
 from pathlib import Path
 
 from lockdoctor.etcd.local_server import reserve_port
-from lockdoctor.history_location import DatabaseAddress
+from lockdoctor.files.history_location import DatabaseAddress
 from tests.support.postgres_server import PASSWORD, PostgresServer, unprivileged
 from tests.support.programs import installed
 

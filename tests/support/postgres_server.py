@@ -15,8 +15,8 @@ from pathlib import Path
 from typing import TYPE_CHECKING, Any, final
 
 from lockdoctor.etcd.local_server import reserve_port
+from lockdoctor.files.history_location import DatabaseAddress
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.history_location import DatabaseAddress
 from tests.support.etcd.certificates import Pair
 from tests.support.factories.history import a_clock
 

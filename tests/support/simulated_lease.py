@@ -6,7 +6,7 @@ import math
 from collections.abc import Sequence
 from dataclasses import dataclass
 
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
+from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 
 LEASE = LeaseId(0x32698F1C)
 ELECTION_TIMEOUT_S = 1.0

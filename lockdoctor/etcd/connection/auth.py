@@ -12,7 +12,7 @@ from lockdoctor.etcd.connection.errors import is_auth_disabled, is_timeout
 from lockdoctor.etcd.connection.member import Member
 from lockdoctor.etcd.connection.tls import PathName
 from lockdoctor.etcd.protos import rpc
-from lockdoctor.input_files import TOKEN, read_text
+from lockdoctor.files.inputs import TOKEN, read_text
 
 LEADER_REQUIRED = ("hasleader", "true")
 """Makes a member without a leader fail at once. Without this metadata, it takes 7s."""

@@ -19,6 +19,8 @@ import grpc.aio
 from google.protobuf.unknown_fields import UnknownFieldSet
 from msgspec import Struct
 
+from lockdoctor.core.locks.alarms import ClusterAlarm, sort_alarms
+from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.errors import AccessDeniedError, ClusterError, ClusterUnreachableError
 from lockdoctor.etcd.connection.auth import request_metadata
 from lockdoctor.etcd.connection.diagnose import ONLY_HTTP, diagnose_endpoint
@@ -36,8 +38,6 @@ from lockdoctor.etcd.connection.errors import (
 from lockdoctor.etcd.connection.member import Member
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.protos import rpc
-from lockdoctor.locks.alarms import ClusterAlarm, sort_alarms
-from lockdoctor.locks.leases import NO_LEASE
 
 ERRORS_FIELD = 8
 IN_USE_FIELD = 9

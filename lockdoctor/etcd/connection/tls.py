@@ -10,7 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.errors import ConfigError
-from lockdoctor.input_files import CERTIFICATE, PRIVATE_KEY, read_bytes, read_text
+from lockdoctor.files.inputs import CERTIFICATE, PRIVATE_KEY, read_bytes, read_text
 
 PathName: TypeAlias = str | os.PathLike[str]
 

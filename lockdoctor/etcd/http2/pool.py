@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Sequence
 
+from lockdoctor.core.interfaces import Clock
 from lockdoctor.etcd.connection.connection import Attempt, Connection
 from lockdoctor.etcd.http2.frames import ProtocolError
 from lockdoctor.etcd.http2.stream import OK, UnaryCall
 from lockdoctor.etcd.http2.transport import Http2Connection, open_connection
-from lockdoctor.interfaces import Clock
 
 MAX_FAILED_CONNECTIONS = 3
 """Give up on the fast client after this many consecutive connections without a response."""

@@ -5,9 +5,9 @@ from __future__ import annotations
 import json
 from collections.abc import Iterable, Sequence
 
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockId, Recipe
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.model.verdict import VerdictKind
 
 _KINDS = {kind.value: kind for kind in VerdictKind}
 

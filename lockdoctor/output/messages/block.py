@@ -14,13 +14,13 @@ from itertools import islice
 
 from msgspec import Struct
 
-from lockdoctor.analysis.findings import Finding, LockReport
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.code import StillRunning
-from lockdoctor.locks.locks import Seniority
-from lockdoctor.locks.recipes.hand_made import possible_queue_of
-from lockdoctor.model.hold_lengths import family_pattern
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.evidence.code import StillRunning
+from lockdoctor.core.locks.locks import Seniority
+from lockdoctor.core.locks.recipes.hand_made import possible_queue_of
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import (
     Fixable,

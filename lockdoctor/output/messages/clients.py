@@ -5,16 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterator
 from typing import NamedTuple, TypeVar
 
-from lockdoctor.analysis.findings import Finding
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.process_data import LocalProcess, ProcessReport
-from lockdoctor.formatting import (
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.process_data import LocalProcess, ProcessReport
+from lockdoctor.core.formatting import (
     BRIEF_WIDTH,
     safe,
     shorten_middle,
 )
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.report.report import Report
 
 T = TypeVar("T")
 

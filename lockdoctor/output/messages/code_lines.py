@@ -6,27 +6,27 @@ import os
 from collections import Counter
 from collections.abc import Iterator
 
-from lockdoctor.analysis.findings import Finding
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.code import (
+from lockdoctor.core.evidence.code import (
     CodeDoubt,
     CodeUndecided,
     CreatorState,
     LeakingCode,
     StillRunning,
 )
-from lockdoctor.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
-from lockdoctor.evidence.processes import (
+from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
+from lockdoctor.core.evidence.processes import (
     MAX_CALL_LENGTH,
     OpenerEnded,
     OpenerParked,
 )
-from lockdoctor.formatting import (
+from lockdoctor.core.formatting import (
     safe,
     shorten_middle,
 )
-from lockdoctor.locks.leases import hex_id
-from lockdoctor.model.verdict import first_evidence
+from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.core.model.verdict import first_evidence
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
     HolderLine,
     collect_evidence,

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from lockdoctor.analysis.findings import Finding, LockReport
-from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
-from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
     add_connection_flags,

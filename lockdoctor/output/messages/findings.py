@@ -4,10 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from lockdoctor.analysis.findings import Finding, LockReport
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.holds import (
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.holds import (
     EarlierHolds,
     FarBeyondPast,
     FreedBefore,
@@ -15,21 +13,21 @@ from lockdoctor.evidence.holds import (
     ReportedBefore,
     UsualLength,
 )
-from lockdoctor.evidence.keys import (
+from lockdoctor.core.evidence.keys import (
     ForeignHolder,
     OtherLeaseNamed,
     ReplacedSessions,
 )
-from lockdoctor.evidence.queue import (
+from lockdoctor.core.evidence.queue import (
     Blocks,
     HolderWaits,
     WaitCycle,
     WaitersExpired,
     WaitersNotRenewed,
 )
-from lockdoctor.evidence.renewals import LongTtl, NotRenewed
-from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.formatting import (
+from lockdoctor.core.evidence.renewals import LongTtl, NotRenewed
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.formatting import (
     BRIEF_WIDTH,
     at_most,
     brief_name,
@@ -38,15 +36,17 @@ from lockdoctor.formatting import (
     lock_title,
     lower_bound,
 )
-from lockdoctor.locks.leases import LeaseId, hex_id
-from lockdoctor.locks.locks import Basis, Seniority
-from lockdoctor.model.verdict import (
+from lockdoctor.core.locks.leases import LeaseId, hex_id
+from lockdoctor.core.locks.locks import Basis, Seniority
+from lockdoctor.core.model.verdict import (
     LOCK_LEAKS,
     Confidence,
     Verdict,
     VerdictKind,
     first_evidence,
 )
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.reasons import (
     describe_immortal_lease,

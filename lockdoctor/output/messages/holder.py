@@ -6,24 +6,24 @@ import ipaddress
 import math
 from collections.abc import Collection, Iterator
 
-from lockdoctor.analysis.findings import Finding, LockReport
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
-from lockdoctor.evidence.process_data import ProcessReport
-from lockdoctor.evidence.processes import (
+from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
+from lockdoctor.core.evidence.process_data import ProcessReport
+from lockdoctor.core.evidence.processes import (
     KeptAliveFrom,
     ProcessSessions,
     WrittenFrom,
 )
-from lockdoctor.formatting import (
+from lockdoctor.core.formatting import (
     at_most,
     count,
     duration,
     format_past_time,
     safe,
 )
-from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
     Client,
     HolderLine,

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections import Counter
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.formatting import count, duration
-from lockdoctor.model.verdict import SESSION_VERDICTS, VerdictKind
+from lockdoctor.core.formatting import count, duration
+from lockdoctor.core.model.verdict import SESSION_VERDICTS, VerdictKind
+from lockdoctor.core.report.report import Report
 
 MIN_KEYLESS_TO_NOTE = 10
 """Fewer keyless leases are normal: each client has one between two locks."""

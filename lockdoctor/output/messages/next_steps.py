@@ -6,16 +6,16 @@ from collections.abc import Iterator, Sequence
 from itertools import islice
 from operator import itemgetter
 
-from lockdoctor.analysis.findings import Finding, LockReport, expand_locks, find_busiest_lock
-from lockdoctor.analysis.notes import KeysOutside
-from lockdoctor.analysis.report import Report
-from lockdoctor.formatting import duration
-from lockdoctor.locks.locks import Kind
-from lockdoctor.model.verdict import (
+from lockdoctor.core.formatting import duration
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import (
     MAX_WINDOW_S,
     VerdictKind,
     WatchLonger,
 )
+from lockdoctor.core.report.findings import Finding, LockReport, expand_locks, find_busiest_lock
+from lockdoctor.core.report.notes import KeysOutside
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.block import MAX_UNFOLDED, Block, fold_blocks, unflagged_lines
 from lockdoctor.output.messages.findings import (

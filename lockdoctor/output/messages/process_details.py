@@ -4,9 +4,14 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from lockdoctor.evidence.process_data import CallSite, CounterChanges, OpenerSite, ProcessReport
-from lockdoctor.evidence.processes import MAX_CALL_LENGTH, format_ended_leases
-from lockdoctor.formatting import (
+from lockdoctor.core.evidence.process_data import (
+    CallSite,
+    CounterChanges,
+    OpenerSite,
+    ProcessReport,
+)
+from lockdoctor.core.evidence.processes import MAX_CALL_LENGTH, format_ended_leases
+from lockdoctor.core.formatting import (
     at_least,
     count,
     duration,

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import re
 
-from lockdoctor.analysis.findings import LockReport, SessionReport
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.holds import (
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.holds import (
     FarBeyondPast,
     KeptOut,
     LimitSource,
@@ -15,7 +13,7 @@ from lockdoctor.evidence.holds import (
     ReleasedAfter,
     WithinLimit,
 )
-from lockdoctor.evidence.keys import (
+from lockdoctor.core.evidence.keys import (
     ByDesign,
     NoLeader,
     NoLease,
@@ -23,14 +21,14 @@ from lockdoctor.evidence.keys import (
     SessionsGrew,
     SessionsIdle,
 )
-from lockdoctor.evidence.queue import (
+from lockdoctor.core.evidence.queue import (
     HandedOver,
     HoldEnded,
     WaitCycle,
 )
-from lockdoctor.evidence.renewals import LeaseEnded, LongTtl, NotRenewed, Renewed, SlowByDesign
-from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.formatting import (
+from lockdoctor.core.evidence.renewals import LeaseEnded, LongTtl, NotRenewed, Renewed, SlowByDesign
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.formatting import (
     at_most,
     count,
     duration,
@@ -39,14 +37,16 @@ from lockdoctor.formatting import (
     safe,
     times,
 )
-from lockdoctor.locks.locks import Kind
-from lockdoctor.model.verdict import (
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import (
     LOCK_LEAKS,
     UndeterminedReason,
     Verdict,
     VerdictKind,
     first_evidence,
 )
+from lockdoctor.core.report.findings import LockReport, SessionReport
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.run_notes import describe_keepalive, is_keepalive_remembered
 from lockdoctor.output.messages.undetermined import REASON_TEXTS
 from lockdoctor.output.ttl_history import ttl_history

@@ -6,11 +6,11 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import NamedTuple
 
-from lockdoctor.analysis.findings import Finding, LockReport
-from lockdoctor.analysis.report import Report
-from lockdoctor.analysis.shared_sessions import find_sharing
-from lockdoctor.locks.locks import CONTENDED_KINDS
-from lockdoctor.model.hold_lengths import family_pattern
+from lockdoctor.core.analysis.shared_sessions import find_sharing
+from lockdoctor.core.locks.locks import CONTENDED_KINDS
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.findings import underlying_leak
 from lockdoctor.output.messages.suggested_commands import (
     DEFAULT_MAX_TARGETS,

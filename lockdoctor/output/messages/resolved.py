@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.formatting import brief_name, count, format_time
-from lockdoctor.model.hold_lengths import family_pattern
-from lockdoctor.model.prior_runs import ResolvedFinding
-from lockdoctor.model.verdict import LOCK_LEAKS, STUCK_VERDICTS, VerdictKind
+from lockdoctor.core.formatting import brief_name, count, format_time
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.model.prior_runs import ResolvedFinding
+from lockdoctor.core.model.verdict import LOCK_LEAKS, STUCK_VERDICTS, VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.findings import SESSION_LEAKS, join_names
 

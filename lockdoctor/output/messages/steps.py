@@ -12,23 +12,23 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from lockdoctor.analysis.findings import Finding, find_busiest_lock
-from lockdoctor.analysis.report import Report
-from lockdoctor.analysis.shared_sessions import find_sharing
-from lockdoctor.evidence.code import LeakingCode, StillRunning
-from lockdoctor.evidence.holds import FreedBefore, MovesByExpiry
-from lockdoctor.evidence.leads import CodeLead
-from lockdoctor.evidence.processes import KeptAliveBy
-from lockdoctor.evidence.queue import CheapestBreak, HolderWaits
-from lockdoctor.formatting import format_time
-from lockdoctor.locks.locks import CONTENDED_KINDS, Seniority
-from lockdoctor.model.verdict import (
+from lockdoctor.core.analysis.shared_sessions import find_sharing
+from lockdoctor.core.evidence.code import LeakingCode, StillRunning
+from lockdoctor.core.evidence.holds import FreedBefore, MovesByExpiry
+from lockdoctor.core.evidence.leads import CodeLead
+from lockdoctor.core.evidence.processes import KeptAliveBy
+from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
+from lockdoctor.core.formatting import format_time
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Seniority
+from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
     Confidence,
     VerdictKind,
     first_evidence,
 )
+from lockdoctor.core.report.findings import Finding, find_busiest_lock
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, names_leaking_line

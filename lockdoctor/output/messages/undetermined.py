@@ -5,17 +5,22 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Mapping
 
-from lockdoctor.analysis.report import UndeterminedGroup
-from lockdoctor.analysis.unknown_keys import UnknownGroup
-from lockdoctor.evidence.renewals import LeaderChanged, ReadFailed, TermUnconfirmed, Unobservable
-from lockdoctor.formatting import BRIEF_WIDTH, brief_name, count, display_name
-from lockdoctor.locks.leases import hex_id
-from lockdoctor.model.verdict import (
+from lockdoctor.core.evidence.renewals import (
+    LeaderChanged,
+    ReadFailed,
+    TermUnconfirmed,
+    Unobservable,
+)
+from lockdoctor.core.formatting import BRIEF_WIDTH, brief_name, count, display_name
+from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.core.model.verdict import (
     MAX_WINDOW_S,
     UndeterminedReason,
     Verdict,
     WatchLonger,
 )
+from lockdoctor.core.report.report import UndeterminedGroup
+from lockdoctor.core.report.unknown_keys import UnknownGroup
 from lockdoctor.output.messages.remedies import remedy_text
 
 REASON_TEXTS: Mapping[UndeterminedReason, str] = {

@@ -7,8 +7,8 @@ from collections.abc import Iterator
 from rich.console import RenderableType
 from rich.text import Text
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.formatting import ALL_FLAG_HINT, and_more, format_past_time
+from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more, format_past_time
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.cluster_map import (
     CHANGES_TITLE,
     EMPTY_CELL,

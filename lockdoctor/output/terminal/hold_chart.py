@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from lockdoctor.evidence.holds import EarlierHolds
-from lockdoctor.formatting import duration
+from lockdoctor.core.evidence.holds import EarlierHolds
+from lockdoctor.core.formatting import duration
 
 _PARTIAL_BLOCKS = "▏▎▍▌▋▊▉█"
 """Block characters from one eighth of a column to a full column wide."""

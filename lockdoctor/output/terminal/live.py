@@ -9,8 +9,8 @@ from typing import TextIO
 from rich.console import RenderableType
 from rich.text import Text
 
-from lockdoctor.analysis.notes import EmptyPrefix, SimilarPrefix
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.report.notes import EmptyPrefix, SimilarPrefix
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import MAX_UNFOLDED, Block
 from lockdoctor.output.messages.findings import brief_title
 from lockdoctor.output.messages.holder import HOLDER, is_holder_known

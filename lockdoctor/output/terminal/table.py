@@ -13,7 +13,7 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
-from lockdoctor.locks.leases import hex_id
+from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.output.rows import EMPTY_CELL, LeaseRow, LockRow, common_start, ttl_text
 from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.layout import make_encodable

@@ -9,13 +9,13 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from lockdoctor.analysis.blocking_tree import BlockedLock
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.queue import CycleEdge, WaitCycle
-from lockdoctor.formatting import and_more, brief_name, count
-from lockdoctor.locks.leases import hex_id
-from lockdoctor.locks.locks import LockId
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.evidence.queue import CycleEdge, WaitCycle
+from lockdoctor.core.formatting import and_more, brief_name, count
+from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.core.locks.locks import LockId
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.blocking_tree import BlockedLock
+from lockdoctor.core.report.report import Report
 
 MAX_DRAWN_SESSIONS = 8
 """The most sessions drawn for a deadlock; JSON has all sessions of a short cycle."""

@@ -7,10 +7,10 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Policy
-from lockdoctor.model.verdict import LOCK_LEAKS, Verdict, VerdictKind
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.verdict import LOCK_LEAKS, Verdict, VerdictKind
+from lockdoctor.core.report.findings import LockReport
 
 
 class ClusterDoubt(Struct, frozen=True, kw_only=True):

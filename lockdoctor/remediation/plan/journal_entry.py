@@ -14,9 +14,9 @@ from typing import NewType, Protocol, TypeAlias
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockKey
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import LockKey
 
 EntryId = NewType("EntryId", str)
 """The ID of a journal entry, shared by its intent and its outcome."""

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.shared_sessions import find_sharing
-from lockdoctor.locks.durations import DAY_S
-from lockdoctor.locks.locks import Basis, KnownKind, LockKey, Seniority
-from lockdoctor.model.verdict import DEADLOCK_VERDICTS, Confidence, Verdict, VerdictKind
+from lockdoctor.core.analysis.shared_sessions import find_sharing
+from lockdoctor.core.locks.durations import DAY_S
+from lockdoctor.core.locks.locks import Basis, KnownKind, LockKey, Seniority
+from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Confidence, Verdict, VerdictKind
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.output.status import lock_status, verdict_status
 from lockdoctor.remediation.plan.model import (
     SELECTABLE_VERDICTS,

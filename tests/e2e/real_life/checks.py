@@ -6,8 +6,8 @@ import json
 from collections.abc import Iterator
 from typing import Any
 
+from lockdoctor.core.evidence.coverage import Part, part_text
 from lockdoctor.errors import WrongClusterError
-from lockdoctor.evidence.coverage import Part, part_text
 from tests.e2e.real_life.runs import Run
 from tests.e2e.real_life.scene import LEAKED, Scene
 

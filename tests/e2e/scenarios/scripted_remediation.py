@@ -15,13 +15,13 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import TypeVar
 
+from lockdoctor.core.interfaces import KeyWriter, StopRequest
+from lockdoctor.core.locks.actions import Action, WriteResult
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample
+from lockdoctor.core.locks.locks import LockId, LockKey, Recipe
+from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.core.model.verdict import Confidence, VerdictKind
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.interfaces import KeyWriter, StopRequest
-from lockdoctor.locks.actions import Action, WriteResult
-from lockdoctor.locks.leases import LeaseId, LeaseSample
-from lockdoctor.locks.locks import LockId, LockKey, Recipe
-from lockdoctor.locks.recipes.registry import load_built_in_recipes
-from lockdoctor.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.journal_file import FileJournal

@@ -9,10 +9,10 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.analysis.live_events import EventKind, LiveState
+from lockdoctor.core.analysis.live_events import EventKind, LiveState
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.etcd.client import EtcdCluster
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.policy import Policy
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.request import ScanRequest

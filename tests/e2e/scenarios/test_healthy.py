@@ -7,8 +7,8 @@ from contextlib import ExitStack
 
 import pytest
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.locks.policy import Policy
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.report.report import Report
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest

@@ -13,9 +13,9 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.commands.demo.clients import LockClient, Mutex
 from lockdoctor.config.file import read_config
-from lockdoctor.demo.clients import LockClient, Mutex
-from lockdoctor.locks.locks import Kind
+from lockdoctor.core.locks.locks import Kind
 from tests.support.commands.scan import PROGRAM, run_in_process
 from tests.support.etcd.connections import writing
 from tests.support.etcd.servers import EtcdServer

@@ -13,10 +13,10 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import main
+from lockdoctor.commands.init import runner
 from lockdoctor.config.file import read_config
-from lockdoctor.init import runner
-from lockdoctor.locks.locks import Kind, LockId, Recipe
-from lockdoctor.model.hold_lengths import HoldRecord, family_of
+from lockdoctor.core.locks.locks import Kind, LockId, Recipe
+from lockdoctor.core.model.hold_lengths import HoldRecord, family_of
 from lockdoctor.options.run import ScanFlags
 from lockdoctor.scan.prepare import prepare_run
 from lockdoctor.scan.request import ScanMode

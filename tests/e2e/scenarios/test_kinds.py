@@ -16,7 +16,7 @@ from typing import Any
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.demo.clients import LockClient, Mutex
+from lockdoctor.commands.demo.clients import LockClient, Mutex
 from tests.support.commands.check import Checked, Checker
 from tests.support.commands.revoke import Operator
 from tests.support.commands.scan import Scanned, scan

@@ -15,8 +15,8 @@ import pytest
 from jsonschema import Draft202012Validator, FormatChecker
 
 from lockdoctor.cli.main import main
-from lockdoctor.history_location import HistoryLocation
-from lockdoctor.output.schemas import schema_text
+from lockdoctor.files.history_location import HistoryLocation
+from lockdoctor.output.json.schemas import schema_text
 from tests.support.commands.check import Checker, finish_check
 from tests.support.etcd.servers import EtcdServer
 from tests.support.etcd.writer import Writer

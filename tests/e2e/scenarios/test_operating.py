@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.demo.clients import LockClient, Mutex
+from lockdoctor.commands.demo.clients import LockClient, Mutex
 from tests.project.docs.alerts import assert_firing, samples
 from tests.project.docs.operating import PROGRAM, cron_command, unit
 from tests.support.etcd.servers import EtcdServer

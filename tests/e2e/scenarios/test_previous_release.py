@@ -12,7 +12,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.demo.clients import LockClient, Mutex
+from lockdoctor.commands.demo.clients import LockClient, Mutex
 from lockdoctor.history.copying import copy_history
 from tests.support.commands.check import Checker
 from tests.support.commands.scan import PROGRAM

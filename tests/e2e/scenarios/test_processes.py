@@ -14,11 +14,11 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.evidence.process_data import GoroutineCounts
-from lockdoctor.lint import lint_paths
+from lockdoctor.core.evidence.process_data import GoroutineCounts
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.lint.findings import Rule
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes.pprof_parser import parse_dump
+from lockdoctor.lint.linter import lint_paths
+from lockdoctor.processes.pprof.pprof_parser import parse_dump
 from tests.support.commands.scan import Scanned, run_in_process, scan
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import SOURCES, build

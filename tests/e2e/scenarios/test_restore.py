@@ -14,10 +14,10 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.cli.main import main
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, hex_id
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import NO_LEASE, LeaseId, hex_id
-from lockdoctor.locks.locks import LockKey
 from lockdoctor.remediation.journal_file import FileJournal
 from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, EntryId
 from lockdoctor.runtime.clock import SystemClock

@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.locks.leases import LeaseId, hex_id
+from lockdoctor.core.locks.leases import LeaseId, hex_id
 from tests.support.commands.revoke import Operator, field_bytes, finish
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer

@@ -13,14 +13,14 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.commands.revoke.json_output import write_plan_file
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.files.safe_writes import PLAN, write_file
 from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.journal_file import FileJournal
-from lockdoctor.remediation.json_output import write_plan_file
 from lockdoctor.remediation.plan.model import RevokePlan
-from lockdoctor.safe_files import PLAN, write_file
 from tests.e2e.scenarios.scripted_remediation import context_at, plan_for
 from tests.support.commands.revoke import Operator
 from tests.support.etcd.connections import connected, writing

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.demo.clients import LockClient, Mutex
-from lockdoctor.locks.actions import Action, Result
+from lockdoctor.commands.demo.clients import LockClient, Mutex
+from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.support.commands.check import Checked, Checker
 from tests.support.etcd.renewed_keys import put

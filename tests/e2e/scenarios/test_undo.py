@@ -8,7 +8,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.interfaces import MAX_KEYS_PER_WRITE
+from lockdoctor.core.interfaces import MAX_KEYS_PER_WRITE
 from tests.support.commands.revoke import Operator, Run
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.relay import Relay

@@ -11,8 +11,8 @@ from collections.abc import Callable
 import pytest
 from jsonschema import Draft202012Validator
 
-from lockdoctor.output.schemas import schema_text
-from lockdoctor.watch.terminal import ENTER_FULL_SCREEN, LEAVE_FULL_SCREEN
+from lockdoctor.commands.watch.terminal import ENTER_FULL_SCREEN, LEAVE_FULL_SCREEN
+from lockdoctor.output.json.schemas import schema_text
 from tests.support.commands.scan import PROGRAM
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import GoClient

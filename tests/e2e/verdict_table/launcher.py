@@ -26,13 +26,13 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lockdoctor.cli import main
-from lockdoctor.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 
 COMMANDS = ("scan", "show", "check", "revoke")
 PRELOADED = (
-    *(f"lockdoctor.{name}.runner" for name in ("scan", "show", "check")),
-    "lockdoctor.remediation.revoke",
-    "lockdoctor.output.json_report",
+    *(f"lockdoctor.commands.{name}.runner" for name in ("scan", "show", "check")),
+    "lockdoctor.commands.revoke.runner",
+    "lockdoctor.output.json.report",
     "lockdoctor.processes.sources",
 )
 

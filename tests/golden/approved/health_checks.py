@@ -11,17 +11,17 @@ from tempfile import TemporaryDirectory
 
 from msgspec.structs import replace
 
-from lockdoctor.check.changes import ChangePrinter
-from lockdoctor.check.health import CheckOutcome, CheckResult, ClusterChecks
-from lockdoctor.check.nagios import write_nagios
-from lockdoctor.check.notify.messages import format_chat
-from lockdoctor.check.notify.sender import build_test_message
-from lockdoctor.check.prometheus import write_prometheus
+from lockdoctor.commands.check.changes import ChangePrinter
+from lockdoctor.commands.check.health import CheckOutcome, CheckResult, ClusterChecks
+from lockdoctor.commands.check.nagios import write_nagios
+from lockdoctor.commands.check.notify.messages import format_chat
+from lockdoctor.commands.check.notify.sender import build_test_message
+from lockdoctor.commands.check.prometheus import write_prometheus
 from lockdoctor.config.file import Config
-from lockdoctor.evidence.coverage import CoverageGap, Part
-from lockdoctor.evidence.holds import KeptOut
-from lockdoctor.locks.alarms import ClusterAlarm
-from lockdoctor.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.evidence.holds import KeptOut
+from lockdoctor.core.locks.alarms import ClusterAlarm
+from lockdoctor.core.model.verdict import Confidence, VerdictKind
 from tests.support.factories.checks import (
     FAILED,
     LIMITS,

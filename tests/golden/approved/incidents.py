@@ -8,13 +8,13 @@ from collections.abc import Callable
 from functools import cache, partial
 from pathlib import Path
 
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.model.run_record import ForceReleasedHold
+from lockdoctor.core.report.report import Report
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockId, Recipe
-from lockdoctor.locks.policy import Limits, Policy, Rule
-from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.model.run_record import ForceReleasedHold
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts
 from lockdoctor.scan.bootstrap import run_request

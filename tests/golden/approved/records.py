@@ -7,16 +7,16 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from lockdoctor.history.render import MAX_RUNS, render_runs, render_stored
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.alarms import ClusterAlarm
-from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.model.history_rows import Stored, StoredRun
-from lockdoctor.model.verdict import Severity
-from lockdoctor.remediation.journal_query import MAX_KEYS, render_entry, render_entry_list
+from lockdoctor.commands.history.render import MAX_RUNS, render_runs, render_stored
+from lockdoctor.commands.journal.query import MAX_KEYS, render_entry, render_entry_list
+from lockdoctor.commands.selfcheck.render import selfcheck_parts
+from lockdoctor.commands.selfcheck.rules import MemberInfo, SelfCheckData, Step, StepResult, analyze
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.alarms import ClusterAlarm
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.model.history_rows import Stored, StoredRun
+from lockdoctor.core.model.verdict import Severity
 from lockdoctor.remediation.plan.journal_entry import Entry, Reason
-from lockdoctor.selfcheck.render import selfcheck_parts
-from lockdoctor.selfcheck.rules import MemberInfo, SelfCheckData, Step, StepResult, analyze
 from tests.support.factories.output import page
 from tests.support.factories.reports import NOON, a_key, an_intent, an_outcome
 from tests.support.factories.stored import (

@@ -10,12 +10,18 @@ from typing import Any
 from msgspec.structs import replace
 from rich.console import RenderableType
 
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.alarms import ClusterAlarm
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.verdict import Confidence, VerdictKind
-from lockdoctor.remediation import restore
-from lockdoctor.remediation.commands import RevokeSuggestions
+from lockdoctor.commands.journal import restore
+from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
+from lockdoctor.commands.revoke.options import RevokeFlags
+from lockdoctor.commands.revoke.render import (
+    render_revoke_plan,
+    render_undo_result,
+    render_verification,
+)
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.alarms import ClusterAlarm
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation.plan.journal_entry import Entry, EntryId
 from lockdoctor.remediation.plan.model import (
     ActionResult,
@@ -30,12 +36,6 @@ from lockdoctor.remediation.plan.model import (
 )
 from lockdoctor.remediation.plan.refusals import KeyGone, NoSuchLease
 from lockdoctor.remediation.prompt import confirm_plan
-from lockdoctor.remediation.render import (
-    render_revoke_plan,
-    render_undo_result,
-    render_verification,
-)
-from lockdoctor.remediation.revoke_options import RevokeFlags
 from tests.support.factories.output import page
 from tests.support.factories.plans import (
     a_plan,

@@ -8,14 +8,14 @@ from functools import partial
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.check.render import write_check
-from lockdoctor.locks.alarms import ClusterAlarm
-from lockdoctor.locks.locks import Kind, Recipe
-from lockdoctor.manual.explain import explanation_parts, summary_parts
+from lockdoctor.commands.check.render import write_check
+from lockdoctor.commands.manual.explain import explanation_parts, summary_parts
+from lockdoctor.core.locks.alarms import ClusterAlarm
+from lockdoctor.core.locks.locks import Kind, Recipe
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import View, scan_parts
-from lockdoctor.verdict_docs import Explanation
+from lockdoctor.output.verdict_docs import Explanation
 from tests.support.factories.checks import FAILED, a_check_result, a_healthy_lock
 from tests.support.factories.output import page
 from tests.support.factories.remediation_examples import UNATTENDED

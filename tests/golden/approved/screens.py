@@ -6,11 +6,11 @@ import io
 from collections.abc import Callable
 from functools import partial, reduce
 
-from lockdoctor.analysis.live_events import EventKind
-from lockdoctor.watch.keyboard import Key
-from lockdoctor.watch.runner import write_events
-from lockdoctor.watch.screen import render_frame
-from lockdoctor.watch.state import Size, UiState, apply_event
+from lockdoctor.commands.watch.keyboard import Key
+from lockdoctor.commands.watch.runner import write_events
+from lockdoctor.commands.watch.screen import render_frame
+from lockdoctor.commands.watch.state import Size, UiState, apply_event
+from lockdoctor.core.analysis.live_events import EventKind
 from tests.support.factories.live_states import a_live_state, an_event, every_event
 from tests.support.factories.report_examples import everything
 

@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from lockdoctor.analysis.findings import Finding
-from lockdoctor.locks.locks import LockId
-from lockdoctor.model.verdict import Advice, WatchLonger
+from lockdoctor.core.locks.locks import LockId
+from lockdoctor.core.model.verdict import Advice, WatchLonger
+from lockdoctor.core.report.findings import Finding
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import finding_headline
 from lockdoctor.output.messages.process_details import describe_counters, process_lines

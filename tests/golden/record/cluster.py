@@ -6,7 +6,7 @@ import itertools
 from collections.abc import Callable
 from functools import partial
 
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.core.locks.leases import LeaseId
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
 AGE_S = 900.0

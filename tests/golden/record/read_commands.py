@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.init import cron_line
+from lockdoctor.commands.init import cron_line
 from tests.golden.record.cluster import HOSTILE
 from tests.golden.record.connection import AWAY
 from tests.golden.record.readable import readable

@@ -8,8 +8,8 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.locks.leases import hex_id
-from lockdoctor.output.html_locks import OPEN_FAMILIES
+from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.output.html.locks import OPEN_FAMILIES
 from lockdoctor.output.messages.steps import finding_steps
 from tests.support.browser import Browser
 from tests.support.factories.report_examples import (

@@ -8,7 +8,7 @@ from contextlib import closing
 
 import pytest
 
-from lockdoctor.demo.clients import LockClient, Mutex, Session
+from lockdoctor.commands.demo.clients import LockClient, Mutex, Session
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import eventually
 

@@ -9,8 +9,8 @@ from typing import NamedTuple
 
 import pytest
 
-from lockdoctor.demo.clients import LockClient
-from lockdoctor.demo.scenarios import (
+from lockdoctor.commands.demo.clients import LockClient
+from lockdoctor.commands.demo.scenarios import (
     HEALTHY_WORKLOADS,
     LeakyService,
     run_workloads,

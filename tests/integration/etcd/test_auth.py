@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
+from lockdoctor.core.inference.watch_events import KeyPut
+from lockdoctor.core.locks.actions import WriteOutcome
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseSample
 from lockdoctor.errors import AccessDeniedError, ClusterError
 from lockdoctor.etcd.local_server import LOOPBACK, reserve_port
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.inference.watch_events import KeyPut
-from lockdoctor.locks.actions import WriteOutcome
-from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.guarded_member import ROOT_ONLY_METHODS, guarded_member

@@ -16,11 +16,11 @@ import grpc.aio
 import pytest
 
 from lockdoctor.cli.main import main
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.connection.call_log import LOG, logged_channel
 from lockdoctor.etcd.connection.endpoints import Endpoint, parse_endpoint
 from lockdoctor.etcd.protos import rpc
-from lockdoctor.locks.leases import LeaseId
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run

@@ -12,17 +12,17 @@ import grpc
 import grpc.aio
 import pytest
 
-from lockdoctor.etcd.client import connect
-from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.inference.watch_events import (
+from lockdoctor.core.inference.watch_events import (
     KeyDeleted,
     KeyPut,
     WatchEvent,
     WatchGap,
     WatchProgress,
 )
-from lockdoctor.interfaces import Clock, Cluster
-from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseNotFound, LeaseSample, Sample
+from lockdoctor.core.interfaces import Clock, Cluster
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseNotFound, LeaseSample, Sample
+from lockdoctor.etcd.client import connect
+from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer

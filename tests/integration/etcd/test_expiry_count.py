@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.evidence.queue import Ending
+from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.history.reader import open_reader
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.commands.check import Checker

@@ -6,7 +6,7 @@ import time
 
 import pytest
 
-from lockdoctor.inference.lease_origin import LeaseOrigin, decode_lease_origin
+from lockdoctor.core.inference.lease_origin import LeaseOrigin, decode_lease_origin
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run

@@ -14,12 +14,12 @@ import grpc
 import grpc.aio
 import pytest
 
+from lockdoctor.commands.selfcheck.probes import inspect_cluster
+from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.errors import ClusterError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.protos import rpc
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.selfcheck.probes import inspect_cluster
 from tests.support.etcd.connections import connected
 from tests.support.eventually import run
 from tests.support.paths import ROOT

@@ -7,14 +7,14 @@ from typing import NamedTuple
 
 import pytest
 
-from lockdoctor.analysis.scan_data import PrefixData
-from lockdoctor.evidence.holds import EarlierHolds, PastUnread
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockId, Recipe
-from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import group_into_locks
+from lockdoctor.core.analysis.scan_data import PrefixData
+from lockdoctor.core.evidence.holds import EarlierHolds, PastUnread
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.scan.previous_holds import PreviousHoldsReader
+from lockdoctor.scan.past.previous_holds import PreviousHoldsReader
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.etcd.writer import Writer
@@ -101,8 +101,8 @@ def test_reported_bounds_hold_for_every_previous_hold(
 def test_oldest_key_read_returns_one_key_despite_thousands_of_waiters(
     etcd: EtcdServer, prefix: bytes, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr("lockdoctor.scan.previous_holds.MAX_SEARCH_S", 60.0)
-    monkeypatch.setattr("lockdoctor.scan.previous_holds.MAX_EXTRA_READ_S", 60.0)
+    monkeypatch.setattr("lockdoctor.scan.past.previous_holds.MAX_SEARCH_S", 60.0)
+    monkeypatch.setattr("lockdoctor.scan.past.previous_holds.MAX_EXTRA_READ_S", 60.0)
 
     async def oldest() -> int:
         async with connected(etcd.endpoint) as cluster:

@@ -5,10 +5,10 @@ import random
 
 import pytest
 
+from lockdoctor.core.inference.watch_events import KeyPut, WatchGap
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.etcd import watch
 from lockdoctor.etcd.protos import prefix_range, rpc
-from lockdoctor.inference.watch_events import KeyPut, WatchGap
-from lockdoctor.locks.policy import Policy
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.load_balancers import BALANCERS, load_balancer
 from tests.support.etcd.servers import GrpcProxy

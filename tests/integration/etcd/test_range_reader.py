@@ -6,6 +6,8 @@ from typing import Any
 
 import pytest
 
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.recipes.plain_keys import MAX_PLAIN_KEYS
 from lockdoctor.errors import ClusterError
 from lockdoctor.etcd.connection.connection import Connection, KeyRange, Method, Response
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -18,8 +20,6 @@ from lockdoctor.etcd.range_reader import (
     next_page_limit,
     read_keys,
 )
-from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.plain_keys import MAX_PLAIN_KEYS
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, opened, writing
 from tests.support.etcd.servers import EtcdServer

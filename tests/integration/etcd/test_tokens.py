@@ -16,12 +16,12 @@ from cryptography.hazmat.primitives import hashes, serialization
 from cryptography.hazmat.primitives.asymmetric import padding, rsa
 
 from lockdoctor.cli.main import main
+from lockdoctor.core.locks.actions import WriteOutcome
+from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample
 from lockdoctor.errors import AccessDeniedError, ConfigError
 from lockdoctor.etcd.connection.auth import SuppliedToken
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.locks.actions import WriteOutcome
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer

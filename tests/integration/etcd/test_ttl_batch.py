@@ -10,6 +10,7 @@ from typing import Any
 
 import pytest
 
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
 from lockdoctor.errors import ClusterTimeoutError
 from lockdoctor.etcd.client import EtcdCluster, connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -18,7 +19,6 @@ from lockdoctor.etcd.http2.frames import frame
 from lockdoctor.etcd.http2.pool import MAX_FAILED_CONNECTIONS
 from lockdoctor.etcd.throttle import INITIAL_IN_FLIGHT
 from lockdoctor.etcd.ttl_grpc import MAX_TIMEOUTS
-from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.http2_server import (
     RAFT_TERM,

@@ -7,6 +7,7 @@ from typing import Any
 
 import pytest
 
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
 from lockdoctor.errors import (
     AccessDeniedError,
     ClusterError,
@@ -18,7 +19,6 @@ from lockdoctor.etcd.protos import rpc
 from lockdoctor.etcd.throttle import RateLimiter
 from lockdoctor.etcd.ttl_batch import LeaseReader
 from lockdoctor.etcd.ttl_grpc import MAX_GRPC_IN_FLIGHT, MAX_TIMEOUTS
-from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run

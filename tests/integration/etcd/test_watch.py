@@ -13,10 +13,10 @@ import grpc
 import grpc.aio
 import pytest
 
+from lockdoctor.core.inference.watch_events import KeyPut, WatchEvent, WatchGap, WatchProgress
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.etcd import watch
 from lockdoctor.etcd.client import EtcdCluster
-from lockdoctor.inference.watch_events import KeyPut, WatchEvent, WatchGap, WatchProgress
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer, EtcdServers, GrpcProxy
 from tests.support.eventually import eventually, run

@@ -9,11 +9,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.core.interfaces import MAX_KEYS_PER_WRITE, Cluster, KeyWriter
+from lockdoctor.core.locks.actions import WriteOutcome
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, LeaseNotFound, LeaseSample
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.interfaces import MAX_KEYS_PER_WRITE, Cluster, KeyWriter
-from lockdoctor.locks.actions import WriteOutcome
-from lockdoctor.locks.leases import NO_LEASE, LeaseId, LeaseNotFound, LeaseSample
-from lockdoctor.locks.locks import LockKey
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer

@@ -7,13 +7,13 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.locks.actions import WriteOutcome
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.connection.errors import WriteOutcomeUnknownError
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.locks.actions import WriteOutcome
-from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.locks.locks import LockKey
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.grpc_proxy import grpc_proxy

@@ -6,14 +6,14 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.run_record import FindingSeen, ListedLeases
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.errors import HistoryError
+from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history import copying
 from lockdoctor.history.copying import copy_history
 from lockdoctor.history.reader import open_reader
-from lockdoctor.history_location import HistoryLocation
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.run_record import FindingSeen, ListedLeases
-from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.history import (
     ORDERS,
     a_clock,

@@ -4,10 +4,10 @@ from __future__ import annotations
 
 import re
 
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.model.run_record import ListedLeases, RunRecord
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Hold
-from lockdoctor.model.run_record import ListedLeases, RunRecord
 from tests.support.factories.history import a_clock, a_hold_seen, a_run, by_lease, query_prior_runs
 from tests.support.factories.reports import NOON, a_lease_sample
 from tests.support.paths import DATA

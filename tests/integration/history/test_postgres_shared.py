@@ -12,6 +12,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.errors import ConfigError, HistoryBusyError, HistoryError, HistoryTooNewError
+from lockdoctor.files.history_location import DatabaseAddress, parse_history_location
 from lockdoctor.history.database import queries
 from lockdoctor.history.database.columns import encode_id
 from lockdoctor.history.database.dialect import translate_for_postgres
@@ -20,7 +21,6 @@ from lockdoctor.history.database.queries import load_queries
 from lockdoctor.history.postgres_retention import prune_database
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.history_location import DatabaseAddress, parse_history_location
 from tests.support.factories.history import (
     CLUSTER,
     HOLD,

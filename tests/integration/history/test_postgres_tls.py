@@ -11,7 +11,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.history_location import DatabaseAddress
+from lockdoctor.files.history_location import DatabaseAddress
 from tests.project.docs.operating import text, unit
 from tests.support.etcd.certificates import Authority
 from tests.support.factories.history import a_run, load_prior_runs_at, stored

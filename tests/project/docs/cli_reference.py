@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable, Iterator
 
-from lockdoctor.manual.man_pages import ManPage
+from lockdoctor.commands.manual.man_pages import ManPage
 
 URL = re.compile(r"\S*https?://[\w.:-]*\w")
 INTRO = """\

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.cli.main import build_root_command
-from lockdoctor.manual.man_pages import build_man_pages
+from lockdoctor.commands.manual.man_pages import build_man_pages
 from tests.project.docs.cli_reference import markdown
 from tests.support.paths import ROOT
 

@@ -7,7 +7,7 @@ from pathlib import Path
 
 from lockdoctor.config import file
 from lockdoctor.config.rules import LOCK_KEYS, PREFIX_KEYS
-from lockdoctor.locks.recipes.declaration import MATCHING_FIELDS, PRODUCT_FIELDS
+from lockdoctor.core.locks.recipes.declaration import MATCHING_FIELDS, PRODUCT_FIELDS
 from tests.project.docs.pages import SPAN, Page
 from tests.support.paths import ROOT
 

@@ -52,13 +52,13 @@ ADVICE = re.compile(r"[.?] [A-Z<`]|^--[\w-]+ (needs|cannot be combined with) ")
 """Matches a second sentence, or a flag rule that is its own advice."""
 
 NO_ADVICE = {
-    ("check/runner.py", "<> <>: <>."): "the reason says which values are valid",
+    ("commands/check/runner.py", "<> <>: <>."): "the reason says which values are valid",
     ("config/connection.py", "<>: <>."): "as above",
     ("config/toml_reader.py", "<>: <><>"): "as above",
-    ("guard/child_process.py", "Cannot run"): "the system's reason says it",
-    ("remediation/restore.py", "Nothing to restore"): "there is nothing to do",
+    ("commands/guard/child_process.py", "Cannot run"): "the system's reason says it",
+    ("commands/journal/restore.py", "Nothing to restore"): "there is nothing to do",
     ("runtime/terminal.py", "Cannot write"): "the system's reason says it",
-    ("safe_files.py", "Cannot write"): "the system's reason says it",
+    ("files/safe_writes.py", "Cannot write"): "the system's reason says it",
 }
 """Errors that need no advice, by (module, text fragment), each with the reason."""
 

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 import pytest
 
-from lockdoctor.output.schemas import schema_text
+from lockdoctor.output.json.schemas import schema_text
 from tests.support.paths import ROOT
 
 REFERENCE = ROOT / "docs" / "evidence.md"

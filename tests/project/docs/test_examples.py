@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.demo.scenarios import run_workloads
+from lockdoctor.commands.demo.scenarios import run_workloads
 from lockdoctor.etcd.local_server import temporary_etcd
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.project.docs.pages import PAGES, Page

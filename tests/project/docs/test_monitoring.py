@@ -12,14 +12,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.live_events import ScanHealth
-from lockdoctor.analysis.report import Report
-from lockdoctor.check.health import AnyCheckResult
-from lockdoctor.check.prometheus import write_prometheus
-from lockdoctor.locks.alarms import ClusterAlarm
-from lockdoctor.model.verdict import HARMLESS_VERDICTS, VerdictKind
-from lockdoctor.serve.metrics import Exporter
+from lockdoctor.commands.check.health import AnyCheckResult
+from lockdoctor.commands.check.prometheus import write_prometheus
+from lockdoctor.commands.serve.metrics import Exporter
+from lockdoctor.core.analysis.live_events import ScanHealth
+from lockdoctor.core.locks.alarms import ClusterAlarm
+from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, VerdictKind
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
 from tests.project.docs.alerts import MATCHER, Sample, assert_firing, rules, run_promtool, samples
 from tests.project.docs.operating import dashboard
 from tests.project.docs.pages import Page

@@ -8,7 +8,7 @@ import pytest
 
 from lockdoctor.cli import main
 from lockdoctor.cli.arguments import normalize
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.model.verdict import VerdictKind
 from tests.project.docs.pages import PAGES, Page, anchor, arguments
 from tests.support.paths import ROOT
 

@@ -18,7 +18,7 @@ from lockdoctor.cli import main
 from lockdoctor.config import file as config
 from lockdoctor.config import rules
 from lockdoctor.config.file import read_config
-from lockdoctor.locks.recipes.declaration import MATCHING_FIELDS, PRODUCT_FIELDS
+from lockdoctor.core.locks.recipes.declaration import MATCHING_FIELDS, PRODUCT_FIELDS
 from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.typer_adapter import Job
 from lockdoctor.remediation.plan.unattended import MAX_KEEPALIVE_WAIT_S

@@ -16,7 +16,7 @@ import yaml
 from jsonschema import Draft202012Validator
 
 from lockdoctor.cli import main
-from lockdoctor.serve.options import ServeFlags
+from lockdoctor.commands.serve.options import ServeFlags
 from tests.project.docs.operating import PROGRAM, text, unit
 from tests.project.docs.pages import OPERATING
 

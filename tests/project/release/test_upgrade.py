@@ -11,8 +11,8 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import main
+from lockdoctor.commands.guard.baseline import parse_baseline
 from lockdoctor.config.file import read_config
-from lockdoctor.guard.baseline import parse_baseline
 from lockdoctor.remediation.plan.serialization import parse_plan
 from tests.support.factories.history import a_run, stored
 from tests.support.paths import ROOT

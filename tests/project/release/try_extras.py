@@ -71,7 +71,16 @@ def install(uv: str, wheel: Path, extra: str | None, directory: Path) -> Path:
     venv = directory / "venv"
     subprocess.run([uv, "venv", "-q", "--python", sys.executable, venv], check=True)
     requirement = f"{wheel}[{extra}]" if extra else str(wheel)
-    command = [uv, "pip", "install", "-q", "--python", venv, "-c", ROOT / "constraints.txt"]
+    command = [
+        uv,
+        "pip",
+        "install",
+        "-q",
+        "--python",
+        venv,
+        "-c",
+        ROOT / "requirements" / "constraints.txt",
+    ]
     subprocess.run([*command, "--no-verify-hashes", requirement], check=True)
     return venv / "bin"
 

@@ -10,12 +10,12 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.core.interfaces import MemberStatus
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.connection.connection import Connection
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.interfaces import MemberStatus
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes.expiry_count import ExpiryCounter
+from lockdoctor.processes.server_metrics.expiry_count import ExpiryCounter
 from tests.golden.record.machine import _act_as
 from tests.simulation.obedient.services import Service, is_healthy
 from tests.simulation.play import PlayedCluster

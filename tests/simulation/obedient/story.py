@@ -14,7 +14,7 @@ from random import Random
 
 import pytest
 
-from lockdoctor.init import cron_line
+from lockdoctor.commands.init import cron_line
 from tests.golden.record.machine import machine
 from tests.simulation.obedient.cluster import LiveCluster, route
 from tests.simulation.obedient.properties import (

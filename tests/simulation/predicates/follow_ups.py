@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from lockdoctor.analysis.notes import SamplesReused
-from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.locks.locks import Hold
-from lockdoctor.model.recent_runs import REUSED_FOR_S
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.model.recent_runs import REUSED_FOR_S
+from lockdoctor.core.report.notes import SamplesReused
 from tests.simulation.play import Played, Run
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 

@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
-from lockdoctor.evidence.queue import SimilarReleased
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.core.evidence.queue import SimilarReleased
+from lockdoctor.core.model.verdict import VerdictKind
 from tests.simulation.predicates.reasons import RELEASED, without_ids
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from lockdoctor.evidence import renewals
-from lockdoctor.locks.leases import NoSampleReason
+from lockdoctor.core.evidence import renewals
+from lockdoctor.core.locks.leases import NoSampleReason
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End
 

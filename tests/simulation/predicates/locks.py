@@ -5,14 +5,14 @@ from __future__ import annotations
 import math
 from math import inf
 
-from lockdoctor.analysis import notes
-from lockdoctor.analysis.duplicate_candidates import RepeatedValue
-from lockdoctor.analysis.findings import CachedLocks
-from lockdoctor.evidence import holds as held
-from lockdoctor.evidence import keys, queue, shared_sessions
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Kind
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.evidence import holds as held
+from lockdoctor.core.evidence import keys, queue, shared_sessions
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report import notes
+from lockdoctor.core.report.duplicate_candidates import RepeatedValue
+from lockdoctor.core.report.findings import CachedLocks
 from tests.simulation.clients.products import WORKERS
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End, KeyLife, Purpose, looks_like_data

@@ -6,9 +6,9 @@ from collections.abc import Iterable
 from math import inf
 from typing import NamedTuple
 
-from lockdoctor.evidence import holds as held
-from lockdoctor.evidence import renewals
-from lockdoctor.evidence.holds import UnreadReason
+from lockdoctor.core.evidence import holds as held
+from lockdoctor.core.evidence import renewals
+from lockdoctor.core.evidence.holds import UnreadReason
 from tests.simulation.predicates.reasons import RELEASED, SIMILAR, longest_released_s, without_ids
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End, KeyLife

@@ -9,7 +9,7 @@ from __future__ import annotations
 
 import re
 
-from lockdoctor.locks.locks import Kind
+from lockdoctor.core.locks.locks import Kind
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End, Purpose
 

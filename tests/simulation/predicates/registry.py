@@ -11,10 +11,10 @@ from collections.abc import Callable
 from dataclasses import dataclass
 from typing import Any, TypeAlias
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.inference.renewals import RenewalTrace
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.verdict import Verdict, VerdictKind
+from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import Verdict, VerdictKind
+from lockdoctor.core.report.findings import LockReport
 from tests.simulation.play import Played, Run
 from tests.simulation.truth import KeyLife, LeaseLife, Truth
 from tests.simulation.world import Limits

@@ -5,9 +5,9 @@ from __future__ import annotations
 from collections.abc import Mapping
 from itertools import pairwise
 
-from lockdoctor.evidence import keys
-from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.model.recent_runs import REUSED_FOR_S
+from lockdoctor.core.evidence import keys
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.model.recent_runs import REUSED_FOR_S
 from tests.simulation.play import MEMBERS
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import MEMBER, NO_LEASE, LeaseLife

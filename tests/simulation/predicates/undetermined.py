@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.model.verdict import UndeterminedReason
+from lockdoctor.core.model.verdict import UndeterminedReason
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import Purpose, looks_like_data
 

@@ -5,21 +5,21 @@ from __future__ import annotations
 import math
 from dataclasses import replace
 
-from lockdoctor.evidence import queue
-from lockdoctor.evidence.cluster_changes import (
+from lockdoctor.core.evidence import queue
+from lockdoctor.core.evidence.cluster_changes import (
     ClusterChange,
     Disruption,
     DisruptionKind,
     LeaderEnded,
     RegistrationsEnded,
 )
-from lockdoctor.evidence.coverage import Part
-from lockdoctor.evidence.holds import KeptOut, MovesByExpiry
-from lockdoctor.evidence.queue import HandedOver, WaitersExpired
-from lockdoctor.evidence.renewals import NotRenewed
-from lockdoctor.inference.earlier_waiters import MAX_LOCKS
-from lockdoctor.model.hold_lengths import family_pattern
-from lockdoctor.model.verdict import Advice, Confidence, VerdictKind
+from lockdoctor.core.evidence.coverage import Part
+from lockdoctor.core.evidence.holds import KeptOut, MovesByExpiry
+from lockdoctor.core.evidence.queue import HandedOver, WaitersExpired
+from lockdoctor.core.evidence.renewals import NotRenewed
+from lockdoctor.core.inference.earlier_waiters import MAX_LOCKS
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.model.verdict import Advice, Confidence, VerdictKind
 from tests.simulation.predicates.leases import ran_out
 from tests.simulation.predicates.locks import wait_cycle
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds

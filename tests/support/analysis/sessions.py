@@ -2,10 +2,16 @@
 
 from __future__ import annotations
 
-from lockdoctor.analysis.session_context import SessionContext
-from lockdoctor.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
-from lockdoctor.inference.renewals import RenewalTrace, build_trace
-from lockdoctor.locks.leases import LeadershipProbe, LeaseId, LeaseNotFound, LeaseSample, Sample
+from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
+from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.core.locks.leases import (
+    LeadershipProbe,
+    LeaseId,
+    LeaseNotFound,
+    LeaseSample,
+    Sample,
+)
+from lockdoctor.core.rules.session_context import SessionContext
 
 
 def a_trace(lease: int, *remaining: int | None) -> RenewalTrace:

@@ -6,8 +6,8 @@ import io
 
 from prometheus_client.parser import text_string_to_metric_families
 
-from lockdoctor.check.health import CheckOutcome
-from lockdoctor.check.prometheus import write_prometheus
+from lockdoctor.commands.check.health import CheckOutcome
+from lockdoctor.commands.check.prometheus import write_prometheus
 
 Samples = dict[tuple[str, tuple[tuple[str, str], ...]], float]
 

@@ -10,10 +10,10 @@ from typing import Any
 
 import grpc.aio
 
+from lockdoctor.core.locks.leases import MAX_LOOKUPS_PER_S
 from lockdoctor.etcd.client import EtcdCluster, connect
 from lockdoctor.etcd.connection.connection import Connection
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.locks.leases import MAX_LOOKUPS_PER_S
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.servers import EtcdServer
 from tests.support.etcd.writer import Writer

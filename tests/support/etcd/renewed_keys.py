@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.demo.clients import LockClient
+from lockdoctor.commands.demo.clients import LockClient
 
 
 def put(lock_client: LockClient, key: bytes, value: bytes = b"", ttl_s: int = 0) -> int:

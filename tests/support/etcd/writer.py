@@ -6,8 +6,8 @@ from collections.abc import Iterable
 
 import grpc.aio
 
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.etcd.protos import rpc, stubs
-from lockdoctor.locks.leases import LeaseId
 
 
 class Writer:

@@ -6,17 +6,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.check.health import CheckResult, ClusterChecks, FailedCheck
-from lockdoctor.check.metrics import MetricLimits
-from lockdoctor.check.ranges import parse_range
-from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
-from lockdoctor.evidence.holds import Held, KeptOut, SeenInEarlierRuns, WarnsAfter
-from lockdoctor.evidence.queue import GaveUpEarlier, NoHandOver, Waiters
-from lockdoctor.evidence.renewals import Renewed
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.queue_activity import QueueActivity
-from lockdoctor.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.commands.check.health import CheckResult, ClusterChecks, FailedCheck
+from lockdoctor.commands.check.metrics import MetricLimits
+from lockdoctor.commands.check.ranges import parse_range
+from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.core.evidence.holds import Held, KeptOut, SeenInEarlierRuns, WarnsAfter
+from lockdoctor.core.evidence.queue import GaveUpEarlier, NoHandOver, Waiters
+from lockdoctor.core.evidence.renewals import Renewed
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.inference.queue_activity import QueueActivity
+from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.report.findings import LockReport
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_report, a_verdict
 
 FAILED = FailedCheck(at=NOON, took_s=2.0, reason="Cannot reach etcd at 127.0.0.1:1: nobody listens")

@@ -6,9 +6,9 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import Finding
-from lockdoctor.locks.locks import Basis, Kind, Recipe
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.locks import Basis, Kind, Recipe
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.findings import Finding
 from tests.support.factories.report_examples import a_deadlock, an_eternal_lock, leaked_sessions
 from tests.support.factories.reports import a_finding, a_key, a_lock, a_lock_report, a_verdict
 

@@ -6,20 +6,20 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.lock_context import (
+from lockdoctor.core.evidence.queue import EndingDetail
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
+from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
+from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.core.locks.leases import LeadershipProbe
+from lockdoctor.core.locks.locks import Kind, Lock, Recipe
+from lockdoctor.core.locks.policy import Thresholds
+from lockdoctor.core.rules.lock_context import (
     HoldContext,
     LeaseContext,
     LockContext,
     QueueContext,
 )
-from lockdoctor.evidence.queue import EndingDetail
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
-from lockdoctor.inference.queue_activity import QueueActivity, WatchedEnd
-from lockdoctor.inference.renewals import RenewalTrace, build_trace
-from lockdoctor.locks.leases import LeadershipProbe
-from lockdoctor.locks.locks import Kind, Lock, Recipe
-from lockdoctor.locks.policy import Thresholds
 from tests.support.factories.reports import a_key
 from tests.support.simulated_lease import LEASE, SimulatedLease, kept_alive
 

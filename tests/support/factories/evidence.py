@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
-from lockdoctor.evidence.holds import (
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.core.evidence.holds import (
     ClaimedAge,
     EarlierHolds,
     FarBeyondPast,
@@ -28,7 +28,7 @@ from lockdoctor.evidence.holds import (
     WarnsAfter,
     WithinLimit,
 )
-from lockdoctor.evidence.keys import (
+from lockdoctor.core.evidence.keys import (
     AbandonedSessions,
     ByDesign,
     ForeignHolder,
@@ -46,7 +46,7 @@ from lockdoctor.evidence.keys import (
     SessionsIdle,
     UnknownRecipe,
 )
-from lockdoctor.evidence.queue import (
+from lockdoctor.core.evidence.queue import (
     Blocks,
     CheapestBreak,
     CycleEdge,
@@ -70,7 +70,7 @@ from lockdoctor.evidence.queue import (
     WaitersExpired,
     WaitersNotRenewed,
 )
-from lockdoctor.evidence.renewals import (
+from lockdoctor.core.evidence.renewals import (
     Expired,
     KeyWithoutLease,
     LateRenewal,
@@ -87,9 +87,9 @@ from lockdoctor.evidence.renewals import (
     TermUnconfirmed,
     Unobservable,
 )
-from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.evidence.shared_sessions import LeaseReused
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.evidence.shared_sessions import LeaseReused
+from lockdoctor.core.locks.leases import LeaseId
 from tests.support.factories.processes import PROCESS_EVIDENCE
 from tests.support.factories.reports import (
     NOON,

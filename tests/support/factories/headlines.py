@@ -4,14 +4,14 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.notes import SimilarPrefix
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.coverage import CoverageGap, Part
-from lockdoctor.evidence.holds import Held, SeenInEarlierRuns
-from lockdoctor.evidence.queue import NoHandOver, Waiters
-from lockdoctor.evidence.renewals import Renewed
-from lockdoctor.model.verdict import Severity, Verdict, VerdictKind
+from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.evidence.holds import Held, SeenInEarlierRuns
+from lockdoctor.core.evidence.queue import NoHandOver, Waiters
+from lockdoctor.core.evidence.renewals import Renewed
+from lockdoctor.core.model.verdict import Severity, Verdict, VerdictKind
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.notes import SimilarPrefix
+from lockdoctor.core.report.report import Report
 from tests.support.factories.report_examples import (
     a_deadlock,
     a_healthy_lock,

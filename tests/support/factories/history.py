@@ -5,14 +5,14 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from lockdoctor.core.interfaces import History
+from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
+from lockdoctor.core.locks.locks import Hold, LockId, LockKey, Recipe
+from lockdoctor.core.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns, RevisionTime
+from lockdoctor.core.model.run_record import HoldSeen, RunRecord
+from lockdoctor.core.model.verdict import Severity
+from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.history_location import HistoryLocation
-from lockdoctor.interfaces import History
-from lockdoctor.locks.leases import LeadershipProbe, LeaseId, Sample
-from lockdoctor.locks.locks import Hold, LockId, LockKey, Recipe
-from lockdoctor.model.prior_runs import ClockAnchor, HistoryQuery, PriorRuns, RevisionTime
-from lockdoctor.model.run_record import HoldSeen, RunRecord
-from lockdoctor.model.verdict import Severity
 from tests.support.factories.reports import HOLDER, NOON
 
 CLUSTER = 0xCDF818194E3A8C32

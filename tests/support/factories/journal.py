@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from hypothesis import strategies as st
 
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockKey
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.remediation.plan.journal_entry import Actor, EntryId, Intent, Outcome, Reason
 
 _BYTES = st.binary(max_size=20)

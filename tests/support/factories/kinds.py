@@ -6,7 +6,8 @@ from importlib import import_module
 from pkgutil import iter_modules
 from types import ModuleType
 
-from lockdoctor import evidence
+from lockdoctor.core import evidence
+from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.remediation.plan import refusals as reasons
 
 
@@ -21,5 +22,5 @@ _SUBJECTS = [
     import_module(f"{evidence.__name__}.{m.name}") for m in iter_modules(evidence.__path__)
 ]
 
-EVIDENCE_KINDS = _kinds(evidence.Evidence, *_SUBJECTS) - {evidence.Evidence}
+EVIDENCE_KINDS = _kinds(Evidence, *_SUBJECTS) - {Evidence}
 REASON_KINDS = _kinds(reasons.RefusalReason, reasons) - {reasons.RefusalReason, reasons.Change}

@@ -6,16 +6,16 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.live_events import EventKind, LiveState, LockEvent, ScanHealth
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.cluster_changes import (
+from lockdoctor.core.analysis.live_events import EventKind, LiveState, LockEvent, ScanHealth
+from lockdoctor.core.evidence.cluster_changes import (
     Disruption,
     DisruptionKind,
     LeaderEnded,
     OwnershipPeriod,
     RegistrationsEnded,
 )
-from lockdoctor.locks.locks import LockId, Recipe
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.report.report import Report
 from tests.support.factories.reports import HOLDER, NOON, a_report
 
 OF_CLUSTER = {EventKind.LEADER_CHANGED, EventKind.GAP}

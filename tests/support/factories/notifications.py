@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from lockdoctor.check.health import AnyCheckResult
-from lockdoctor.check.notify.findings import Audience, collect_notifications
-from lockdoctor.check.notify.model import Message
-from lockdoctor.check.notify.state_machine import plan_stories, record_told
-from lockdoctor.check.notify.tracking import Observation
-from lockdoctor.model.notifications import AlertRecord
+from lockdoctor.commands.check.health import AnyCheckResult
+from lockdoctor.commands.check.notify.findings import Audience, collect_notifications
+from lockdoctor.commands.check.notify.model import Message
+from lockdoctor.commands.check.notify.state_machine import plan_stories, record_told
+from lockdoctor.commands.check.notify.tracking import Observation
+from lockdoctor.core.model.notifications import AlertRecord
 from tests.support.factories.checks import a_check_result, a_leak
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
 

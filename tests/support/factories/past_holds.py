@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from typing import Any
 
-from lockdoctor.evidence.queue import Ending
-from lockdoctor.locks.locks import Hold, LockId, Recipe
-from lockdoctor.model.hold_lengths import HoldRecord, PastHold
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.locks.locks import Hold, LockId, Recipe
+from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold
 
 ORDERS = LockId(b"/my-lock/orders", Recipe.GO_MUTEX)
 

@@ -6,12 +6,17 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.evidence.coverage import CoverageGap, Part
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.locks.locks import LockId, Recipe
-from lockdoctor.model.verdict import Confidence, VerdictKind
-from lockdoctor.remediation.commands import RevokeSuggestions
+from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
+from lockdoctor.commands.revoke.render import (
+    render_revoke_summary,
+    render_target_result,
+    render_verification,
+)
+from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.model.verdict import Confidence, VerdictKind
 from lockdoctor.remediation.plan.journal_entry import Entry, EntryId
 from lockdoctor.remediation.plan.model import (
     ActionResult,
@@ -29,11 +34,6 @@ from lockdoctor.remediation.plan.refusals import (
     LeaseGoneAlready,
     NotJudged,
     OutsideKeys,
-)
-from lockdoctor.remediation.render import (
-    render_revoke_summary,
-    render_target_result,
-    render_verification,
 )
 from tests.support.factories.report_examples import HOSTILE
 from tests.support.factories.reports import HOLDER, NOON, a_key, an_intent

@@ -6,8 +6,7 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.code import (
+from lockdoctor.core.evidence.code import (
     CodeDoubt,
     CodePlace,
     CodeUndecided,
@@ -15,8 +14,9 @@ from lockdoctor.evidence.code import (
     LeakingCode,
     StillRunning,
 )
-from lockdoctor.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
-from lockdoctor.evidence.process_data import (
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
+from lockdoctor.core.evidence.process_data import (
     CallSite,
     CounterChanges,
     Frame,
@@ -24,7 +24,7 @@ from lockdoctor.evidence.process_data import (
     MemberCounterChanges,
     ProcessReport,
 )
-from lockdoctor.evidence.processes import (
+from lockdoctor.core.evidence.processes import (
     CountComparison,
     KeptAliveBy,
     KeptAliveFrom,
@@ -36,8 +36,8 @@ from lockdoctor.evidence.processes import (
     UnattributedSessions,
     WrittenFrom,
 )
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.processes.counters import combine_member_changes
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.processes.server_metrics.counters import combine_member_changes
 
 
 def live_sessions(**fields: Any) -> ProcessSessions:

@@ -6,7 +6,7 @@ import base64
 import json
 from typing import Any
 
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.core.locks.leases import LeaseId
 from tests.support.fakes.cluster import FakeCluster
 from tests.support.paths import DATA
 

@@ -7,8 +7,8 @@ import json
 import uuid
 from typing import Any
 
-from lockdoctor.locks.leases import NO_LEASE
-from lockdoctor.locks.locks import Basis, Kind, KnownKind, LockKey
+from lockdoctor.core.locks.leases import NO_LEASE
+from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, LockKey
 from tests.support.factories.reports import a_key
 
 LEASE = 0x694D7AEF9C2B3A01

@@ -26,7 +26,7 @@ class Layouts:
     """
     A context manager that writes every layout under a prefix and keeps its leases alive.
 
-    The recipes in lockdoctor.locks cite the source of each layout.
+    The recipes in lockdoctor.core.locks cite the source of each layout.
     """
 
     def __init__(self, address: str, base: bytes) -> None:

@@ -7,17 +7,23 @@ from typing import Any
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.cli import main
+from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
+from lockdoctor.commands.revoke.runner import (
+    build_revoke_scan_request,
+    build_selection,
+    is_interactive,
+    validate_flags,
+)
 from lockdoctor.config.file import Config
 from lockdoctor.config.user_flags import format_limit_flags
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockKey
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.locks.recipes.registry import load_built_in_recipes
-from lockdoctor.remediation.commands import RevokeSuggestions
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.remediation.context import RemediationContext
 from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.plan.journal_entry import Actor, Entry, EntryId
@@ -30,12 +36,6 @@ from lockdoctor.remediation.plan.model import (
     Target,
 )
 from lockdoctor.remediation.planner import plan_revocation
-from lockdoctor.remediation.revoke import (
-    build_revoke_scan_request,
-    build_selection,
-    is_interactive,
-    validate_flags,
-)
 from lockdoctor.remediation.undo import undo_quarantine
 from lockdoctor.remediation.verify import verify_released_locks
 from lockdoctor.scan.bootstrap import run_request

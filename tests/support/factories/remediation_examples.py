@@ -2,9 +2,9 @@
 
 from __future__ import annotations
 
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import NO_LEASE
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import NO_LEASE
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import (
     ActionResult,

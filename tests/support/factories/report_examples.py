@@ -6,19 +6,16 @@ from datetime import date
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.blocking_tree import BlockedLock
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.coverage import CoverageGap, Part
-from lockdoctor.evidence.holds import Held
-from lockdoctor.evidence.keys import (
+from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.evidence.holds import Held
+from lockdoctor.core.evidence.keys import (
     AbandonedSessions,
     ByDesign,
     NoLease,
     SessionsAlike,
     SessionsGrew,
 )
-from lockdoctor.evidence.queue import (
+from lockdoctor.core.evidence.queue import (
     Blocks,
     CheapestBreak,
     CycleEdge,
@@ -29,13 +26,13 @@ from lockdoctor.evidence.queue import (
     WaitCycle,
     Waiters,
 )
-from lockdoctor.evidence.renewals import LeaseEnded, NotRenewed, Renewed, Unobservable
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.queue_activity import QueueActivity
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound, Sample
-from lockdoctor.locks.locks import Kind, LockId, Recipe
-from lockdoctor.model.prior_runs import ResolvedFinding
-from lockdoctor.model.verdict import (
+from lockdoctor.core.evidence.renewals import LeaseEnded, NotRenewed, Renewed, Unobservable
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.inference.queue_activity import QueueActivity
+from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, Sample
+from lockdoctor.core.locks.locks import Kind, LockId, Recipe
+from lockdoctor.core.model.prior_runs import ResolvedFinding
+from lockdoctor.core.model.verdict import (
     Accepted,
     Advice,
     Confidence,
@@ -45,6 +42,9 @@ from lockdoctor.model.verdict import (
     VerdictKind,
     WatchLonger,
 )
+from lockdoctor.core.report.blocking_tree import BlockedLock
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
 from tests.support.factories.reports import (
     NOON,
     a_key,

@@ -5,22 +5,22 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
-from lockdoctor.analysis.findings import Finding, LockReport, SessionReport
-from lockdoctor.analysis.report import ClusterInfo, Report
-from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.holds import Held, KeptOut
-from lockdoctor.evidence.keys import Keyless
-from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, Waiters
-from lockdoctor.evidence.renewals import Renewed
-from lockdoctor.inference import renewals
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.leadership import Leadership
-from lockdoctor.inference.queue_activity import QueueActivity
-from lockdoctor.inference.renewals import RenewalTrace
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import LeaseId, LeaseSample, Sample
-from lockdoctor.locks.locks import Kind, Lock, LockKey, Recipe
-from lockdoctor.model.verdict import Advice, Confidence, Remedy, Severity, Verdict, VerdictKind
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.holds import Held, KeptOut
+from lockdoctor.core.evidence.keys import Keyless
+from lockdoctor.core.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, Waiters
+from lockdoctor.core.evidence.renewals import Renewed
+from lockdoctor.core.inference import renewals
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.inference.queue_activity import QueueActivity
+from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
+from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
+from lockdoctor.core.model.verdict import Advice, Confidence, Remedy, Severity, Verdict, VerdictKind
+from lockdoctor.core.report.findings import Finding, LockReport, SessionReport
+from lockdoctor.core.report.report import ClusterInfo, Report
 from lockdoctor.remediation.plan.journal_entry import Actor, EntryId, Intent, Outcome, Reason
 
 NOON = 1_767_268_800.0

@@ -4,19 +4,19 @@ from __future__ import annotations
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis import lease_rules, lock_rules
-from lockdoctor.analysis.diagnose import STATE_RULES, diagnose
-from lockdoctor.analysis.findings import Finding
-from lockdoctor.analysis.lock_context import DanglingKey
-from lockdoctor.evidence.keys import LeasesLeftBehind
-from lockdoctor.evidence.queue import EndingDetail, SimilarReleased, WaitersNotRenewed
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.inference.leadership import Leadership
-from lockdoctor.inference.queue_activity import QueueActivity, WatchedEnd
-from lockdoctor.inference.renewals import build_trace
-from lockdoctor.locks.leases import NO_LEASE, QUARANTINE_MARK
-from lockdoctor.locks.locks import Kind, Recipe, Renewal
-from lockdoctor.locks.policy import Thresholds
+from lockdoctor.core.evidence.keys import LeasesLeftBehind
+from lockdoctor.core.evidence.queue import EndingDetail, SimilarReleased, WaitersNotRenewed
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
+from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.locks.leases import NO_LEASE, QUARANTINE_MARK
+from lockdoctor.core.locks.locks import Kind, Recipe, Renewal
+from lockdoctor.core.locks.policy import Thresholds
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.rules import lease_rules, lock_rules
+from lockdoctor.core.rules.diagnose import STATE_RULES, diagnose
+from lockdoctor.core.rules.lock_context import DanglingKey
 from tests.support.factories.contexts import (
     CONTENDED,
     HOLDER,

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
-from lockdoctor.analysis.report import ClusterInfo
-from lockdoctor.analysis.scan_data import PrefixData, ScanData, SessionData
-from lockdoctor.inference.leadership import Leadership
-from lockdoctor.inference.watch_events import WatchEvent
-from lockdoctor.locks.leases import LeadershipProbe, Sample
-from lockdoctor.locks.locks import KeySnapshot, LockKey
-from lockdoctor.locks.policy import Policy
-from lockdoctor.locks.recipes.grouping import group_into_locks
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS
+from lockdoctor.core.analysis.scan_data import PrefixData, ScanData, SessionData
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.inference.watch_events import WatchEvent
+from lockdoctor.core.locks.leases import LeadershipProbe, Sample
+from lockdoctor.core.locks.locks import KeySnapshot, LockKey
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.recipes.grouping import group_into_locks
+from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS
+from lockdoctor.core.report.report import ClusterInfo
 from tests.support.factories.reports import a_key
 from tests.support.simulated_lease import LEASE, kept_alive
 

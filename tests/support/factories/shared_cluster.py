@@ -6,9 +6,9 @@ from itertools import product
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.report import Report
-from lockdoctor.model.verdict import Severity
+from lockdoctor.core.model.verdict import Severity
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
 from tests.support.factories.checks import a_suspect
 from tests.support.factories.past_holds import a_record
 from tests.support.factories.report_examples import a_healthy_lock

@@ -4,17 +4,17 @@ from __future__ import annotations
 
 from typing import Any
 
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Hold
-from lockdoctor.model.fleet import TREND_DAYS, FleetCluster
-from lockdoctor.model.history_rows import (
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.model.fleet import TREND_DAYS, FleetCluster
+from lockdoctor.core.model.history_rows import (
     Stored,
     StoredFinding,
     StoredLease,
     StoredRun,
     StoredSightings,
 )
-from lockdoctor.model.verdict import Severity
+from lockdoctor.core.model.verdict import Severity
 from tests.support.factories.reports import HOLDER, NOON
 
 HOUR = 3600.0

@@ -2,8 +2,8 @@
 
 from __future__ import annotations
 
-from lockdoctor.model.history_rows import StoredRun
-from lockdoctor.model.verdict import Severity
+from lockdoctor.core.model.history_rows import StoredRun
+from lockdoctor.core.model.verdict import Severity
 
 
 def a_stored_check(started_at: float, prefix: bytes = b"/my-lock/") -> StoredRun:

@@ -13,17 +13,16 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
-from lockdoctor.errors import AccessDeniedError, ClusterError, JournalError, WrongClusterError
-from lockdoctor.inference.watch_events import (
+from lockdoctor.core.inference.watch_events import (
     KeyDeleted,
     KeyPut,
     WatchEvent,
     WatchGap,
     WatchProgress,
 )
-from lockdoctor.interfaces import LeaseList, MemberStatus
-from lockdoctor.locks.alarms import ClusterAlarm
-from lockdoctor.locks.leases import (
+from lockdoctor.core.interfaces import LeaseList, MemberStatus
+from lockdoctor.core.locks.alarms import ClusterAlarm
+from lockdoctor.core.locks.leases import (
     NO_LEASE,
     FailedSample,
     LeaseId,
@@ -32,8 +31,9 @@ from lockdoctor.locks.leases import (
     NoSampleReason,
     Sample,
 )
-from lockdoctor.locks.locks import KeySnapshot, LockKey
-from lockdoctor.locks.recipes.plain_keys import MayMatter, PlainKeyFilter
+from lockdoctor.core.locks.locks import KeySnapshot, LockKey
+from lockdoctor.core.locks.recipes.plain_keys import MayMatter, PlainKeyFilter
+from lockdoctor.errors import AccessDeniedError, ClusterError, JournalError, WrongClusterError
 from lockdoctor.remediation.plan.journal_entry import (
     Entry,
     EntryId,

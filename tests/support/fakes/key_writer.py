@@ -6,11 +6,11 @@ from collections.abc import Callable, Sequence
 
 from msgspec.structs import replace
 
+from lockdoctor.core.interfaces import MAX_KEYS_PER_WRITE
+from lockdoctor.core.locks.actions import WriteOutcome, WriteResult
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.errors import ClusterError, WrongClusterError
-from lockdoctor.interfaces import MAX_KEYS_PER_WRITE
-from lockdoctor.locks.actions import WriteOutcome, WriteResult
-from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.locks.locks import LockKey
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 Act = Callable[[], WriteOutcome]

@@ -9,7 +9,7 @@ from collections.abc import Iterator
 from pathlib import Path
 from typing import NamedTuple
 
-from lockdoctor.verdict_docs import LINT_DOC_PATHS, load_explanations
+from lockdoctor.output.verdict_docs import LINT_DOC_PATHS, load_explanations
 from tests.project.docs.pages import FENCED
 from tests.support.go_programs import SOURCES, build
 

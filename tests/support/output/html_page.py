@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from pathlib import Path
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.output.html import PageOrigin, write_html_report
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.html.page import PageOrigin, write_html_report
 
 COMMAND = "lockdoctor scan /my-lock/ --html orders.html"
 

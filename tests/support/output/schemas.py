@@ -7,7 +7,7 @@ from typing import Any
 
 from jsonschema import Draft202012Validator, FormatChecker
 
-from lockdoctor.output.schemas import schema_text
+from lockdoctor.output.json.schemas import schema_text
 
 
 def validate(name: str, text: str) -> Any:

@@ -5,7 +5,7 @@ from __future__ import annotations
 import json
 from dataclasses import dataclass
 
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.core.locks.leases import LeaseId
 from tests.support.paths import PROFILES
 
 

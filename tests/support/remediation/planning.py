@@ -2,10 +2,10 @@
 
 from __future__ import annotations
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.locks.leases import NO_LEASE, FailedSample, Sample
-from lockdoctor.locks.locks import LockKey
-from lockdoctor.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
+from lockdoctor.core.locks.leases import NO_LEASE, FailedSample, Sample
+from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.remediation.plan.approval import (
     FreshSamples,
     approve_candidate,

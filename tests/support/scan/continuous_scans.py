@@ -5,11 +5,11 @@ from __future__ import annotations
 import asyncio
 from collections.abc import Callable
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.live_events import LiveState
+from lockdoctor.core.analysis.live_events import LiveState
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.errors import ClusterError, ClusterUnreachableError, WrongClusterError
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.policy import Limits, Policy
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.request import ScanRequest
 from tests.support.eventually import run

@@ -7,15 +7,15 @@ import io
 from datetime import datetime, timezone
 from pathlib import Path
 
-from lockdoctor.analysis.accepted_findings import apply_acceptances
-from lockdoctor.check.changes import ChangePrinter
-from lockdoctor.check.health import CheckResult, FailedCheck
-from lockdoctor.check.job import Job
-from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.commands.check.changes import ChangePrinter
+from lockdoctor.commands.check.health import CheckResult, FailedCheck
+from lockdoctor.commands.check.job import Job
+from lockdoctor.commands.check.metrics import MetricLimits
+from lockdoctor.core.analysis.accepted_findings import apply_acceptances
+from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.errors import ClusterError, OutputError
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan

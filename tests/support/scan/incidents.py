@@ -6,14 +6,14 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from lockdoctor.commands.revoke.options import RevokeFlags
+from lockdoctor.commands.revoke.runner import build_revoke_scan_request, build_selection
 from lockdoctor.config.file import Config
-from lockdoctor.evidence.process_data import LocalProcess, ProcessId
-from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.core.evidence.process_data import LocalProcess, ProcessId
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.output.status import lock_status
 from lockdoctor.processes.source_types import ProcessData
-from lockdoctor.remediation.revoke import build_revoke_scan_request, build_selection
-from lockdoctor.remediation.revoke_options import RevokeFlags
 from lockdoctor.scan.bootstrap import run_request
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.prepare import prepare_run

@@ -6,11 +6,11 @@ import tempfile
 from collections.abc import Callable
 from pathlib import Path
 
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.report.report import Report
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.policy import Policy
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.interfaces import ScanProgress, StopRequest
+from lockdoctor.core.interfaces import ScanProgress, StopRequest
+from lockdoctor.core.report.report import Report
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan

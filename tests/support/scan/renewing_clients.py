@@ -17,10 +17,10 @@ from typing import Any
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.report.report import Report
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan

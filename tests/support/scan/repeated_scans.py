@@ -8,10 +8,10 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.report.report import Report
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.processes.progress_page import read_progress_page
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest

@@ -6,10 +6,10 @@ from collections.abc import Callable
 
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.interfaces import ScanProgress, StopRequest
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.core.interfaces import ScanProgress, StopRequest
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.report.report import Report
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan

@@ -7,10 +7,10 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.policy import Policy
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest

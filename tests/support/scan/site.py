@@ -8,10 +8,10 @@ from types import SimpleNamespace
 
 from msgspec.structs import replace
 
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan import continuous_scan
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode

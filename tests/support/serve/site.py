@@ -10,17 +10,17 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple, final
 
-from lockdoctor.analysis.live_events import LiveState, LockEvent, ScanHealth
-from lockdoctor.analysis.report import Report
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.model.fleet import FleetCluster
+from lockdoctor.commands.serve.monitors import ClusterSource, ViewerTracker
+from lockdoctor.commands.serve.previous_holds import LockHistory
+from lockdoctor.commands.serve.public_url import parse_public_url
+from lockdoctor.commands.serve.reload import Reloader, ServerSetup
+from lockdoctor.commands.serve.server import listen, serve
+from lockdoctor.commands.serve.web_config import WebConfig, read_web_config
+from lockdoctor.core.analysis.live_events import LiveState, LockEvent, ScanHealth
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.model.fleet import FleetCluster
+from lockdoctor.core.report.report import Report
 from lockdoctor.runtime.clock import SystemClock
-from lockdoctor.serve.monitors import ClusterSource, ViewerTracker
-from lockdoctor.serve.previous_holds import LockHistory
-from lockdoctor.serve.public_url import parse_public_url
-from lockdoctor.serve.reload import Reloader, ServerSetup
-from lockdoctor.serve.server import listen, serve
-from lockdoctor.serve.web_config import WebConfig, read_web_config
 from tests.support.factories.reports import NOON
 
 TIMEOUT_S = 100.0

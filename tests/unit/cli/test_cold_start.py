@@ -10,7 +10,7 @@ from collections.abc import Iterator, Sequence
 import pytest
 
 from lockdoctor import __version__
-from lockdoctor.cli.main import COMMANDS, load_command
+from lockdoctor.cli.main import COMMANDS, command_module, load_command
 
 ETCD = {"grpc", "google.protobuf", "etcd3", "lockdoctor.etcd.protos"}
 """Modules that talk to etcd."""
@@ -36,8 +36,8 @@ HEAVY = (
     | {"rich", "humanize", "sqlite3", "asyncio", "ssl", "tomllib"}
 )
 HEAVY |= {
-    "lockdoctor.model.verdict",
-    "lockdoctor.formatting",
+    "lockdoctor.core.model.verdict",
+    "lockdoctor.core.formatting",
     "lockdoctor.history.database.sqlite",
 }
 """Modules that --help must not import."""
@@ -76,14 +76,14 @@ def test_help_and_version_import_nothing_heavy() -> None:
 
     modules = loaded(["--version"], ["--help"], *([*words, "--help"] for words in commands))
 
-    assert "lockdoctor.cli.scan" in modules
+    assert "lockdoctor.commands.scan.command" in modules
     assert not HEAVY & modules
 
 
 def test_top_level_help_imports_no_command() -> None:
     modules = loaded([], ["--help"], ["--version"], ["--bad"], ["scn"], ["--debug", "--version"])
 
-    assert not {f"lockdoctor.cli.{name}" for name in COMMANDS} & modules
+    assert not set(map(command_module, COMMANDS)) & modules
 
 
 def test_usage_error_imports_no_etcd_client() -> None:
@@ -93,9 +93,9 @@ def test_usage_error_imports_no_etcd_client() -> None:
 @pytest.mark.parametrize(
     ("words", "runs"),
     [
-        (["explain", "leaked-lock"], "lockdoctor.manual.explain"),
-        (["history", "runs", "--history", "none"], "lockdoctor.history.runner"),
-        (["journal", "list", "--journal", "none"], "lockdoctor.remediation.journal_query"),
+        (["explain", "leaked-lock"], "lockdoctor.commands.manual.explain"),
+        (["history", "runs", "--history", "none"], "lockdoctor.commands.history.runner"),
+        (["journal", "list", "--journal", "none"], "lockdoctor.commands.journal.query"),
     ],
     ids=["explain", "history", "journal"],
 )
@@ -124,7 +124,7 @@ def test_check_imports_no_unused_modules() -> None:
 def test_scan_and_show_import_the_linter_only_for_source() -> None:
     modules = loaded(*([command, "/my-lock/", *UNREACHABLE] for command in ("scan", "show")))
 
-    assert "lockdoctor.show.runner" in modules
+    assert "lockdoctor.commands.show.runner" in modules
     assert "lockdoctor.lint" not in modules
 
 

@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import COMMANDS, load_command, main
-from lockdoctor.output.schemas import SCHEMA_BY_COMMAND, schema_names
+from lockdoctor.output.json.schemas import SCHEMA_BY_COMMAND, schema_names
 from lockdoctor.remediation.journal_file import FileJournal
 from lockdoctor.runtime.exit_status import ExitStatus
 from tests.support.factories.history import a_run, stored

@@ -18,9 +18,9 @@ from rich.text import Text
 
 from lockdoctor import __version__
 from lockdoctor.cli.main import COMMANDS, load_command, main
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.etcd.connection.identify import no_member_error
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.options.parsers import CONNECTION_HEADING
 from lockdoctor.options.topics import TOPICS
 from lockdoctor.output.terminal.layout import write_renderables

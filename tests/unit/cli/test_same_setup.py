@@ -10,7 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.check.reporter import CheckReporter
+from lockdoctor.commands.check.reporter import CheckReporter
 from lockdoctor.config.file import read_config
 from lockdoctor.errors import ConfigError
 from lockdoctor.scan.request import ScanMode
@@ -33,7 +33,7 @@ EXECUTORS = {
     "scan --cluster prod": "scan.runner.execute_scan",
     "list --cluster prod": "scan.runner.execute_scan",
     "show /shop/stock --cluster prod": "show.runner.execute_scan",
-    "revoke --prefix /shop/ --dry-run --cluster prod": "remediation.revoke.execute_scan",
+    "revoke --prefix /shop/ --dry-run --cluster prod": "revoke.runner.execute_scan",
     "init --cluster prod": "init.runner.execute_scan",
     "watch --cluster prod": "watch.runner.stream_live_states",
     "serve --cluster prod": "serve.bootstrap._comparison_key",
@@ -73,7 +73,7 @@ def test_every_command_gets_the_same_policy_history_and_job(incident, tmp_path, 
 
     monkeypatch.setattr(CheckReporter, "report", lambda self, *_, **__: jobs.append(self.job) or 0)
     for line, executor in EXECUTORS.items():
-        monkeypatch.setattr(f"lockdoctor.{executor}", stop)
+        monkeypatch.setattr(f"lockdoctor.commands.{executor}", stop)
         with from_pipe() as config:
             incident.run(f"{line} --config {config} --max-wait 7s")
 
@@ -118,7 +118,7 @@ def test_reload_keeps_a_piped_config_and_reads_a_file_again(incident, monkeypatc
         settings.extend(source.settings for s in (first, load()) for source in s.sources.values())
         raise ConfigError("stop")
 
-    monkeypatch.setattr("lockdoctor.serve.runner.Reloader", reload)
+    monkeypatch.setattr("lockdoctor.commands.serve.runner.Reloader", reload)
     with from_pipe() as pipe:
         incident.run(f"serve /shop/ --config {pipe if is_piped else 'shop.toml'}")
 

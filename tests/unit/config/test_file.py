@@ -7,15 +7,15 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.analysis.accepted_findings import Acceptance
 from lockdoctor.config.connection import build_connection_settings, settings_from_environment
 from lockdoctor.config.file import find_config, read_config
+from lockdoctor.core.analysis.accepted_findings import Acceptance
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import RemediationRule, Rule
+from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.errors import ConfigError
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import RemediationRule, Rule
-from lockdoctor.locks.recipes.registry import load_built_in_recipes
-from lockdoctor.model.verdict import VerdictKind
 
 FULL_CONFIG = """\
 [connection]

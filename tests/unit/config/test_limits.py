@@ -9,9 +9,9 @@ import pytest
 
 from lockdoctor.cli.main import main
 from lockdoctor.config.file import read_config
+from lockdoctor.core.locks.policy import Policy, Thresholds
 from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.local_server import reserve_port
-from lockdoctor.locks.policy import Policy, Thresholds
 
 LIMITS = ("max_hold", "critical_hold", "max_ttl", "max_stall", "max_idle_session")
 TABLES = {

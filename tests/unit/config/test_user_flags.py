@@ -7,7 +7,6 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.cli import main
 from lockdoctor.config.connection import (
     build_connection_settings,
@@ -16,6 +15,7 @@ from lockdoctor.config.connection import (
 )
 from lockdoctor.config.file import Config, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.run import ScanFlags
 from lockdoctor.scan.prepare import resolve_connection_settings

@@ -5,8 +5,8 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.etcd.protos import EVERYTHING, prefix_range, rpc, to_sample
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 
 
 @given(prefix=st.binary(min_size=1, max_size=8), key=st.binary(max_size=12))

@@ -8,11 +8,11 @@ from google.protobuf.message import DecodeError
 from hypothesis import given
 from hypothesis import strategies as st
 
+from lockdoctor.core.locks.leases import LeaseId, Sample
 from lockdoctor.etcd.connection.connection import Attempt
 from lockdoctor.etcd.http2.stream import DEADLINE_EXCEEDED, OK, UnaryCall
 from lockdoctor.etcd.protos import rpc, to_sample
 from lockdoctor.etcd.ttl_batch import decode_results, encode_request
-from lockdoctor.locks.leases import LeaseId, Sample
 
 ATTEMPT: Any = None
 """A placeholder, because nothing is retried here."""

@@ -4,13 +4,13 @@ from __future__ import annotations
 
 import pytest
 
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.model.run_record import ListedLeases
+from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.clocks import MAX_SKEW_S
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.history_location import HistoryLocation
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Hold
-from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.model.run_record import ListedLeases
 from tests.support.factories.history import (
     HOLD,
     a_clock,

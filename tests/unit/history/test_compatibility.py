@@ -11,16 +11,16 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import main
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Hold, LockId, Recipe
+from lockdoctor.core.model.prior_runs import ClockAnchor, PriorRuns
+from lockdoctor.core.model.run_record import FindingSeen
+from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.history.database.queries import STEPS, schema_version
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.inference.leadership import Leadership
-from lockdoctor.inference.renewals import build_trace
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Hold, LockId, Recipe
-from lockdoctor.model.prior_runs import ClockAnchor, PriorRuns
-from lockdoctor.model.run_record import FindingSeen
-from lockdoctor.model.verdict import Severity, VerdictKind
 from tests.support.factories.history import a_hold_seen, a_revision_time, a_run, query_prior_runs
 from tests.support.paths import DATA
 

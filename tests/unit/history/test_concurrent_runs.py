@@ -20,8 +20,8 @@ RUNS = 15
 WRITER = f"""
 import sys
 from pathlib import Path
-from lockdoctor.model.run_record import FindingSeen
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.model.run_record import FindingSeen
+from lockdoctor.core.model.verdict import VerdictKind
 from tests.support.factories.reports import a_lease_sample
 from tests.support.factories.history import *
 

@@ -8,14 +8,19 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.processes import OpenerPlace
-from lockdoctor.fleet.render import fleet_parts
-from lockdoctor.history.json_output import write_fleet
+from lockdoctor.commands.fleet.render import fleet_parts
+from lockdoctor.commands.history.json_output import write_fleet
+from lockdoctor.core.evidence.processes import OpenerPlace
+from lockdoctor.core.model.fleet import (
+    TREND_DAYS,
+    FleetCluster,
+    find_shared_locks,
+    find_shared_openers,
+)
+from lockdoctor.core.model.run_record import FindingSeen
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.reader import open_reader
-from lockdoctor.history_location import HistoryLocation
-from lockdoctor.model.fleet import TREND_DAYS, FleetCluster, find_shared_locks, find_shared_openers
-from lockdoctor.model.run_record import FindingSeen
-from lockdoctor.model.verdict import Severity, VerdictKind
 from tests.support.factories.history import ORDERS, a_clock, a_revision_time, a_run, stored
 from tests.support.factories.reports import NOON
 from tests.support.output.schemas import validate

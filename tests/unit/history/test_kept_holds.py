@@ -6,8 +6,8 @@ from random import Random
 
 import pytest
 
-from lockdoctor.evidence.queue import Ending
-from lockdoctor.model.hold_lengths import (
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.model.hold_lengths import (
     KEPT_HOURS,
     KEPT_REPORTED,
     HoldRecord,

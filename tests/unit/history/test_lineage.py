@@ -5,13 +5,13 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.cluster_changes import DisruptionKind
+from lockdoctor.core.evidence.cluster_changes import DisruptionKind
+from lockdoctor.core.locks.leases import NO_LEASE
+from lockdoctor.core.locks.locks import Hold, LockKey
+from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS
+from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.history_location import HistoryLocation
-from lockdoctor.locks.leases import NO_LEASE
-from lockdoctor.locks.locks import Hold, LockKey
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS
 from tests.support.factories.history import (
     HOLD,
     a_clock,

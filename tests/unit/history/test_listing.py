@@ -4,19 +4,19 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.history.reader import open_reader
-from lockdoctor.history_location import HistoryLocation
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound
-from lockdoctor.locks.locks import Hold, LockId, Recipe
-from lockdoctor.model.history_rows import (
+from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound
+from lockdoctor.core.locks.locks import Hold, LockId, Recipe
+from lockdoctor.core.model.history_rows import (
     Stored,
     StoredFinding,
     StoredLease,
     StoredRun,
     StoredSightings,
 )
-from lockdoctor.model.run_record import FindingSeen
-from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.core.model.run_record import FindingSeen
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.files.history_location import HistoryLocation
+from lockdoctor.history.reader import open_reader
 from tests.support.factories.history import (
     CLUSTER,
     HOLD,

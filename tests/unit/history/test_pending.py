@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.model.prior_runs import PriorFinding
-from lockdoctor.model.run_record import ListedLeases
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.model.prior_runs import PriorFinding
+from lockdoctor.core.model.run_record import ListedLeases
+from lockdoctor.core.model.verdict import VerdictKind
 from tests.support.factories.history import HOLD, ORDERS, a_run, load_prior_runs_at, stored
 from tests.support.factories.reports import NOON
 

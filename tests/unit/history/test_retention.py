@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.model.run_record import RunRecord
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.retention import DEFAULT_KEEP_S, used_bytes
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.locks.locks import Hold
-from lockdoctor.model.run_record import RunRecord
 from tests.support.factories.history import (
     HOLD,
     a_clock,

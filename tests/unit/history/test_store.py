@@ -4,15 +4,21 @@ from __future__ import annotations
 
 import pytest
 
+from lockdoctor.core.inference.sample_spans import MAX_SPANS
+from lockdoctor.core.locks.leases import (
+    FOREVER_TTL_S,
+    LeadershipProbe,
+    LeaseId,
+    LeaseNotFound,
+    Sample,
+)
+from lockdoctor.core.locks.locks import Hold, LockId, Recipe
+from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorFinding, RevisionTime
+from lockdoctor.core.model.run_record import FindingSeen
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.save_run import SWEEP_AFTER_RUNS
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.history_location import HistoryLocation
-from lockdoctor.inference.sample_spans import MAX_SPANS
-from lockdoctor.locks.leases import FOREVER_TTL_S, LeadershipProbe, LeaseId, LeaseNotFound, Sample
-from lockdoctor.locks.locks import Hold, LockId, Recipe
-from lockdoctor.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorFinding, RevisionTime
-from lockdoctor.model.run_record import FindingSeen
-from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.history import (
     HOLD,
     ORDERS,

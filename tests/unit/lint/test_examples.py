@@ -13,7 +13,7 @@ import pytest
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import OPTIONAL_RULES, Rule
 from lockdoctor.lint.source_files import Source
-from lockdoctor.verdict_docs import LINT_DOC_PATHS, load_explanations
+from lockdoctor.output.verdict_docs import LINT_DOC_PATHS, load_explanations
 from tests.project.docs.pages import FENCED
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import NoGoError

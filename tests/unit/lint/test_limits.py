@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from lockdoctor.input_files import SOURCE
+from lockdoctor.files.inputs import SOURCE
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.source_files import Source
 from tests.support.commands.scan import run_in_process

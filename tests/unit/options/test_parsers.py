@@ -7,8 +7,8 @@ import dataclasses
 import pytest
 import typer
 
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Limits
 from lockdoctor.options.cluster import LimitFlags
 from lockdoctor.options.parsers import bool_option, duration, enum_parser, positive_int
 

@@ -6,9 +6,9 @@ import os
 
 import pytest
 
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Rule
 from lockdoctor.errors import ConfigError
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Rule
 from lockdoctor.options.cluster import PrefixFlags, select_prefixes
 
 RULES = (Rule(b"/a/", {}), Rule(b"", {}), Rule(b"/i/", {"kind": Kind.IGNORE}), Rule(b"\xff", {}))

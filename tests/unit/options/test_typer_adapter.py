@@ -10,12 +10,12 @@ from typing import Any, ClassVar
 import pytest
 import typer
 
-from lockdoctor.check.options import CheckFlags
+from lockdoctor.commands.check.options import CheckFlags
+from lockdoctor.commands.revoke.options import RevokeFlags
+from lockdoctor.commands.show.options import ShowFlags
 from lockdoctor.options.parsers import option
 from lockdoctor.options.run import ScanFlags
 from lockdoctor.options.typer_adapter import SectionedCommand, to_typer_callback
-from lockdoctor.remediation.revoke_options import RevokeFlags
-from lockdoctor.show.options import ShowFlags
 
 
 @dataclass(frozen=True, kw_only=True)

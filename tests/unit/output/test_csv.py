@@ -12,10 +12,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.history import render as history
+from lockdoctor.commands.history import render as history
+from lockdoctor.commands.journal import query as journal
 from lockdoctor.output import csv as report
 from lockdoctor.output.csv import write_rows
-from lockdoctor.remediation import journal_query as journal
 from lockdoctor.remediation.plan.journal_entry import Entry
 from tests.project.docs.pages import SPAN
 from tests.support.factories.report_examples import everything

@@ -8,7 +8,7 @@ from itertools import groupby
 
 import pytest
 
-from lockdoctor.interfaces import ScanProgress
+from lockdoctor.core.interfaces import ScanProgress
 from lockdoctor.output.progress import display_progress
 
 

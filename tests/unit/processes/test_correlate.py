@@ -9,19 +9,19 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.coverage import CoverageGap, Part, ProcessPart
-from lockdoctor.evidence.process_data import MemberCounters
-from lockdoctor.evidence.processes import (
+from lockdoctor.core.evidence.coverage import CoverageGap, Part, ProcessPart
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.process_data import MemberCounters
+from lockdoctor.core.evidence.processes import (
     CountComparison,
     KeptAliveBy,
     ProcessSessions,
     ServerCounted,
     UnattributedSessions,
 )
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.processes.correlate import add_process_evidence
 from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot
 from tests.support.factories.processes import goroutine_counts

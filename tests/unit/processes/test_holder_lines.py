@@ -5,11 +5,11 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.code import CodeDoubt, CodeUndecided, StillRunning
-from lockdoctor.evidence.coverage import CoverageGap, Part, ProcessPart
-from lockdoctor.evidence.process_data import LocalProcess
-from lockdoctor.evidence.processes import KeptAliveBy, KeptAliveFrom, OpenerParked, WrittenFrom
-from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.core.evidence.code import CodeDoubt, CodeUndecided, StillRunning
+from lockdoctor.core.evidence.coverage import CoverageGap, Part, ProcessPart
+from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.evidence.processes import KeptAliveBy, KeptAliveFrom, OpenerParked, WrittenFrom
+from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
 from lockdoctor.processes.correlate import add_local_evidence, find_live_leases
 from lockdoctor.processes.source_types import ProcessData

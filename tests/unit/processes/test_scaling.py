@@ -7,9 +7,9 @@ import pytest
 
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.source_files import Source
-from lockdoctor.processes.client_addresses import PacketCapture
-from lockdoctor.processes.etcd_log import EtcdLog
-from lockdoctor.processes.pprof_parser import parse_dump
+from lockdoctor.processes.addresses.client_addresses import PacketCapture
+from lockdoctor.processes.addresses.etcd_log import EtcdLog
+from lockdoctor.processes.pprof.pprof_parser import parse_dump
 from tests.support.lint.go_source import HEAD
 from tests.support.processes.dump_forms import FORMS, GROUPED
 from tests.support.processes.inputs import ETHERNET, LOG, session

@@ -8,19 +8,19 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
+from lockdoctor.commands.revoke.options import RevokeFlags
+from lockdoctor.commands.revoke.runner import build_revoke_scan_request
 from lockdoctor.config.file import Config
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Policy, RemediationRule, Rule, Scope
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Policy, RemediationRule, Rule, Scope
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.remediation.cautions import list_doubts
-from lockdoctor.remediation.commands import RevokeSuggestions
 from lockdoctor.remediation.plan.model import Doubt, LeftAlone, Selection
 from lockdoctor.remediation.plan.refusals import NearlyDeclared, NotOverLimit
 from lockdoctor.remediation.plan.serialization import parse_plan, plan_to_json
 from lockdoctor.remediation.plan.unattended import choose_locks_to_release
-from lockdoctor.remediation.revoke import build_revoke_scan_request
-from lockdoctor.remediation.revoke_options import RevokeFlags
 from lockdoctor.scan.prepare import prepare_run
 from lockdoctor.scan.request import ScanMode
 from tests.support.eventually import run

@@ -8,10 +8,10 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.locks.locks import Recipe
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.locks import Recipe
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.refusals import (
     KeyGone,

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.commands.revoke.render import render_revoke_plan
 from lockdoctor.remediation.messages import describe_reacquired_lock
-from lockdoctor.remediation.render import render_revoke_plan
 from tests.support.commands.incident import open_incident
 from tests.support.factories.output import page
 from tests.support.factories.remediation import RemediationFixture, run_remediation_scenario

@@ -9,8 +9,8 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.remediation.journal_codec import encode_journal_line
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.support.factories.reports import an_intent, an_outcome

@@ -9,8 +9,8 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.locks.actions import Result
 from lockdoctor.errors import JournalError
-from lockdoctor.locks.actions import Result
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 

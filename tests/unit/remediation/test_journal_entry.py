@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.locks.actions import Action, Result
+from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.remediation.plan.journal_entry import (
     MAX_ENTRY_BYTES,
     MAX_VALUE_BYTES,

@@ -14,8 +14,8 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from lockdoctor.core.locks.actions import Result
 from lockdoctor.errors import FileRefusedError, JournalError
-from lockdoctor.locks.actions import Result
 from lockdoctor.remediation import journal_file as file
 from lockdoctor.remediation.journal_codec import encode_journal_line
 from lockdoctor.remediation.journal_file import FileJournal, journal_path

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.renewals import Quarantined
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.locks import Kind
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.evidence.renewals import Quarantined
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.single_scan import scan
 from tests.support.factories.remediation import ORDERS, RemediationFixture, run_remediation_scenario

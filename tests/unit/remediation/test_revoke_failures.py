@@ -8,14 +8,14 @@ from collections.abc import Callable
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.core.locks.actions import Action, Result, WriteOutcome
+from lockdoctor.core.locks.leases import LeaseId, NoSampleReason
 from lockdoctor.errors import (
     AccessDeniedError,
     ClusterUnreachableError,
     JournalError,
     WrongClusterError,
 )
-from lockdoctor.locks.actions import Action, Result, WriteOutcome
-from lockdoctor.locks.leases import LeaseId, NoSampleReason
 from lockdoctor.remediation.executor import ExecutionOptions
 from lockdoctor.remediation.plan.journal_entry import Intent, Outcome
 from lockdoctor.remediation.plan.model import ActionResult, Selection, Target

@@ -8,9 +8,9 @@ from functools import partial
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.locks.actions import Action, WriteOutcome, WriteResult
-from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.locks.locks import Hold, LockKey
+from lockdoctor.core.locks.actions import Action, WriteOutcome, WriteResult
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.locks import Hold, LockKey
 from lockdoctor.remediation.executor import ExecutionOptions
 from lockdoctor.remediation.plan.journal_entry import Line
 from lockdoctor.remediation.plan.model import Selection

@@ -6,8 +6,8 @@ from collections.abc import Callable
 
 import pytest
 
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import LeaseId
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.refusals import (
     Change,

@@ -9,7 +9,7 @@ import pytest
 from lockdoctor.errors import ClusterError
 from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.scan.earlier_keys import MAX_KEYS
+from lockdoctor.scan.past.earlier_keys import MAX_KEYS
 from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
 from tests.support.lint.lock_module import HEAD, HELPERS
 

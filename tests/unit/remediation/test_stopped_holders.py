@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.remediation import revoke
+from lockdoctor.commands.revoke import runner as revoke
 from tests.support.commands.incident import open_incident, revoke_steps
 
 LOCK = "/shop/stock"

@@ -7,11 +7,11 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import AccessDeniedError
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.refusals import Failure, FailureKind
 from lockdoctor.remediation.plan.unattended import (

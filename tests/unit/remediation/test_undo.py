@@ -8,10 +8,10 @@ from collections.abc import Callable
 
 import pytest
 
+from lockdoctor.core.interfaces import MAX_KEYS_PER_WRITE
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import WrongClusterError
-from lockdoctor.interfaces import MAX_KEYS_PER_WRITE
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.leases import LeaseId
 from lockdoctor.remediation.plan.journal_entry import EntryId
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.refusals import Failure, FailureKind, KeyGone, KeyRewritten

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.actions import Action
 from lockdoctor.errors import ClusterUnreachableError
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.actions import Action
 from tests.support.factories.remediation import (
     ORDERS,
     RemediationFixture,

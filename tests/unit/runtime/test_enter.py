@@ -11,14 +11,14 @@ import termios
 from pathlib import Path
 from typing import TextIO
 
-from lockdoctor.interfaces import StopRequest
+from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.runtime.terminal import stop_sampling_on_enter
 from tests.support.paths import ROOT
 
 PROGRAM = """
 import asyncio, sys
 from lockdoctor.runtime.terminal import stop_sampling_on_enter
-from lockdoctor.interfaces import StopRequest
+from lockdoctor.core.interfaces import StopRequest
 
 async def watch():
     stop = StopRequest()

@@ -4,8 +4,8 @@ import signal
 
 import pytest
 
+from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.errors import ClusterTimeoutError
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.runtime import signals
 from lockdoctor.runtime.signals import SignalAwareRunner, interruptible_analysis, run_with_timeout
 

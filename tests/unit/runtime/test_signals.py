@@ -11,8 +11,8 @@ from collections.abc import Iterator
 
 import pytest
 
+from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.errors import ClusterTimeoutError, ClusterUnreachableError
-from lockdoctor.interfaces import StopRequest
 from lockdoctor.runtime.signals import (
     STOP_SIGNALS,
     SignalAwareRunner,

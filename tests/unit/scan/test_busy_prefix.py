@@ -8,10 +8,10 @@ from functools import partial
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.policy import Policy
-from lockdoctor.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan

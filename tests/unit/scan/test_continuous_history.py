@@ -9,12 +9,12 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.analysis.live_events import LiveState
+from lockdoctor.core.analysis.live_events import LiveState
+from lockdoctor.core.evidence.coverage import Part
+from lockdoctor.core.interfaces import History, StopRequest
+from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.errors import HistoryError
-from lockdoctor.evidence.coverage import Part
 from lockdoctor.history.sqlite_store import UnavailableHistory, open_history
-from lockdoctor.interfaces import History, StopRequest
-from lockdoctor.model.prior_runs import ClockAnchor
 from lockdoctor.scan.continuous_scan import RUN_DURATION_S, scan_continuously
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster

@@ -11,14 +11,14 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.live_events import EventKind, LiveState, LockEvent
+from lockdoctor.core.analysis.live_events import EventKind, LiveState, LockEvent
+from lockdoctor.core.evidence.keys import SessionsIdle
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.errors import ClusterError, ClusterUnreachableError, WrongClusterError
-from lockdoctor.evidence.keys import SessionsIdle
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.leases import LeaseId, LeaseSample
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.scan.continuous_scan import RUN_DURATION_S, scan_continuously
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster

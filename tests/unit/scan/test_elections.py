@@ -6,14 +6,14 @@ from functools import partial
 
 import pytest
 
-from lockdoctor.analysis.duplicate_candidates import (
+from lockdoctor.core.evidence.queue import SameCandidate
+from lockdoctor.core.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.report.duplicate_candidates import (
     RepeatedValue,
     confirm_duplicate,
     find_repeated_values,
 )
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.queue import SameCandidate
-from lockdoctor.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.report.report import Report
 from tests.support.fakes.cluster import FakeCluster
 from tests.support.scan.scans import scanned
 

@@ -8,8 +8,8 @@ from contextlib import closing
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.holder import HOLDER
 from lockdoctor.output.messages.next_steps import next_steps

@@ -10,15 +10,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.keys import OtherKeys
-from lockdoctor.evidence.queue import PossibleAbandonedKey
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.policy import Policy
-from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.core.evidence.keys import OtherKeys
+from lockdoctor.core.evidence.queue import PossibleAbandonedKey
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.lease_sampler import LeaseSampler
+from lockdoctor.scan.leases.lease_sampler import LeaseSampler
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
 from tests.support.effort import examples

@@ -8,8 +8,8 @@ from itertools import count
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.run_record import ForceReleasedHold
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.run_record import ForceReleasedHold
 from lockdoctor.output.messages.resolved import describe_resolved
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
 

@@ -8,8 +8,8 @@ from contextlib import closing
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.history.recent_runs import MAX_RECENT_RUNS
-from lockdoctor.model.recent_runs import REUSED_FOR_S
+from lockdoctor.core.model.recent_runs import REUSED_FOR_S
+from lockdoctor.history.records.recent_runs import MAX_RECENT_RUNS
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.status import lock_status
 from lockdoctor.output.terminal.show import show_parts

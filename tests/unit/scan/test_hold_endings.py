@@ -7,16 +7,16 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.live_events import EventKind
-from lockdoctor.evidence.holds import EarlierHolds, PastUnread
-from lockdoctor.evidence.queue import Ending, HandedOver
-from lockdoctor.inference.queue_activity import replay_events
-from lockdoctor.inference.watch_events import KeyDeleted, KeyPut
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.locks import LockKey
-from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
-from lockdoctor.locks.recipes.grouping import group_into_locks
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.analysis.live_events import EventKind
+from lockdoctor.core.evidence.holds import EarlierHolds, PastUnread
+from lockdoctor.core.evidence.queue import Ending, HandedOver
+from lockdoctor.core.inference.queue_activity import replay_events
+from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.locks.recipes.grouping import group_into_locks
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.output.status import lock_status
 from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
 from lockdoctor.scan import continuous_scan

@@ -13,13 +13,13 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.queue import Ending
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Hold, LockId, Recipe
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.prior_runs import ClockAnchor, PriorRuns
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Hold, LockId, Recipe
-from lockdoctor.locks.policy import Policy
-from lockdoctor.model.prior_runs import ClockAnchor, PriorRuns
 from lockdoctor.scan.continuous_scan import scan_continuously
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest

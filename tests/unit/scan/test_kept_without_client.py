@@ -7,11 +7,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.renewals import ResetByLeaders
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.core.evidence.renewals import ResetByLeaders
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.core.report.report import Report
 from tests.support.fakes.cluster import START, FakeCluster
 from tests.support.scan.repeated_scans import ONE_LOOK, looks
 from tests.support.scan.scans import REQUEST, scanned

@@ -8,8 +8,8 @@ from itertools import pairwise
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.model.verdict import first_evidence
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.output.messages.keyless_leases import (
     are_keyless_leases_growing,
     summarize_keyless_leases,

@@ -3,13 +3,13 @@
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.code import CodeUndecided, CreatorState, LeakingCode, StillRunning
-from lockdoctor.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
-from lockdoctor.evidence.process_data import Frame, LocalProcess, SessionOpener
+from lockdoctor.core.evidence.code import CodeUndecided, CreatorState, LeakingCode, StillRunning
+from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
+from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionOpener
+from lockdoctor.core.locks.locks import Recipe
+from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
-from lockdoctor.lint.source_map import map_source_sessions
-from lockdoctor.locks.locks import Recipe
-from lockdoctor.model.verdict import Confidence
+from lockdoctor.lint.tracing.source_map import map_source_sessions
 from lockdoctor.scan.lint_evidence import add_lint_evidence
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions

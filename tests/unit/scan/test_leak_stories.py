@@ -10,11 +10,11 @@ from uuid import UUID
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.groups import LocksPileUp, RegisteredRepeatedly
-from lockdoctor.evidence.holds import ReleasedAfter
-from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.core.evidence.holds import ReleasedAfter
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from tests.support.output.screen import report_messages
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
 

@@ -11,17 +11,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import count_locks_by_verdict
-from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.check.health import CheckResult, Health
-from lockdoctor.check.metrics import MetricLimits
-from lockdoctor.check.summary import status_line
+from lockdoctor.commands.check.health import CheckResult, Health
+from lockdoctor.commands.check.metrics import MetricLimits
+from lockdoctor.commands.check.summary import status_line
 from lockdoctor.config.user_flags import with_scan_flags
-from lockdoctor.evidence.holds import LimitSource, WarnsAfter
-from lockdoctor.evidence.queue import GaveUpEarlier
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Policy, Rule, Scope
-from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.core.evidence.holds import LimitSource, WarnsAfter
+from lockdoctor.core.evidence.queue import GaveUpEarlier
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Policy, Rule, Scope
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.report.findings import count_locks_by_verdict
+from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.options.cluster import LimitFlags
 from lockdoctor.output.messages.suggested_commands import show_command
 from lockdoctor.output.status import lock_status

@@ -5,13 +5,13 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.code import CodeUndecided, LeakingCode, StillRunning
-from lockdoctor.evidence.leads import CodeLead
-from lockdoctor.evidence.process_data import Frame, LocalProcess, SessionOpener
+from lockdoctor.core.evidence.code import CodeUndecided, LeakingCode, StillRunning
+from lockdoctor.core.evidence.leads import CodeLead
+from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionOpener
+from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
-from lockdoctor.lint.source_map import map_source_sessions
-from lockdoctor.lint.trace import CodeAnswer
-from lockdoctor.model.verdict import Confidence
+from lockdoctor.lint.tracing.source_map import map_source_sessions
+from lockdoctor.lint.tracing.trace import CodeAnswer
 from lockdoctor.scan.lint_evidence import add_lint_evidence, find_leaking_code
 from tests.support.factories.past_holds import a_record
 from tests.support.factories.processes import a_process, goroutine_counts

@@ -5,10 +5,10 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.keys import LeasesLeftBehind
-from lockdoctor.locks.policy import Policy
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.evidence.keys import LeasesLeftBehind
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan

@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.remediation.plan.model import DEFAULT_VERDICTS, SELECTABLE_VERDICTS, Selection
 from lockdoctor.remediation.plan.selection import select_candidates
-from lockdoctor.scan.neighbors import read_neighbors
+from lockdoctor.scan.keys.neighbors import read_neighbors
 from tests.support.eventually import run
 from tests.support.factories.recipe_examples import MAGIC, a_json
 from tests.support.fakes.cluster import FakeClock, FakeCluster

@@ -8,11 +8,11 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.queue import EndingDetail, HoldEnded, HoldExpired
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.evidence.queue import EndingDetail, HoldEnded, HoldExpired
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.report.report import Report
 from tests.support.fakes.cluster import START, FakeCluster
 from tests.support.scan.scans import REQUEST, leak, lock, scanned
 

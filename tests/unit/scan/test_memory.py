@@ -9,10 +9,10 @@ from typing import TextIO, cast
 
 import pytest
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.interfaces import ScanProgress
-from lockdoctor.locks.policy import Policy
-from lockdoctor.output.json_report import write_document
+from lockdoctor.core.interfaces import ScanProgress
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.json.report import write_document
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan

@@ -11,9 +11,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import MAX_CHARTED_UNKNOWN
 from tests.support.effort import examples

@@ -9,8 +9,8 @@ import pytest
 
 from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.config.file import Config
+from lockdoctor.core.locks.policy import Rule, Thresholds
 from lockdoctor.errors import ConfigError
-from lockdoctor.locks.policy import Rule, Thresholds
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.run import ScanFlags
 from lockdoctor.runtime.terminal import should_use_color

@@ -9,14 +9,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.evidence.coverage import CoverageGap, Part, SourcePart
+from lockdoctor.core.evidence.process_data import MemberCounters
+from lockdoctor.core.evidence.processes import KeptAliveBy
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.leases import NoSampleReason
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ClusterTimeoutError
-from lockdoctor.evidence.coverage import CoverageGap, Part, SourcePart
-from lockdoctor.evidence.process_data import MemberCounters
-from lockdoctor.evidence.processes import KeptAliveBy
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.leases import NoSampleReason
-from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot, ProcessSource
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.single_scan import scan

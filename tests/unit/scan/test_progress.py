@@ -8,17 +8,17 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.live_events import LockEvent
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.analysis.live_events import LockEvent
+from lockdoctor.core.evidence.coverage import CoverageGapReason, Part
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.locks import KeySnapshot
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ClusterUnreachableError
-from lockdoctor.evidence.coverage import CoverageGapReason, Part
-from lockdoctor.interfaces import StopRequest
-from lockdoctor.locks.locks import KeySnapshot
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.leases.sample_queue import MAX_BATCH_SIZE
 from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.sample_queue import MAX_BATCH_SIZE
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import LOOKUP_BATCH_SIZE, POLL_S, START, FakeClock, FakeCluster

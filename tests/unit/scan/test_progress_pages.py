@@ -12,12 +12,12 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.coverage import Part
-from lockdoctor.evidence.holds import PageFailed, PageUnchanged
-from lockdoctor.locks.policy import Limits, Policy, Rule
-from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
-from lockdoctor.output.json_report import write_document
+from lockdoctor.core.evidence.coverage import Part
+from lockdoctor.core.evidence.holds import PageFailed, PageUnchanged
+from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.json.report import write_document
 from lockdoctor.processes import progress_page
 from tests.support.processes.http_server import Reply, http, raw, serving_paths
 from tests.support.scan.repeated_scans import ONE_LOOK, leak, looks, nothing

@@ -4,11 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence import Evidence
-from lockdoctor.evidence.queue import OnlyWaits, Waiters, WaitersNotRenewed
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.queue import OnlyWaits, Waiters, WaitersNotRenewed
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.cluster_changes import RegistrationsEnded
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy
+from lockdoctor.core.evidence.cluster_changes import RegistrationsEnded
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Limits, Policy
 from tests.support.fakes.cluster import FakeCluster
 from tests.support.scan.scenario import CHECK, Scenario
 

@@ -8,9 +8,9 @@ from random import Random
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.recent_runs import REUSED_FOR_S
-from lockdoctor.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.recent_runs import REUSED_FOR_S
+from lockdoctor.core.model.verdict import Confidence, VerdictKind
 from tests.support.scan.incidents import AT_ONCE_S, LOCK, SCAN, Incident, session_leaks
 from tests.support.scan.scenario import CHECK
 

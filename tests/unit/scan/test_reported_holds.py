@@ -11,13 +11,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.evidence.holds import ReportedBefore, UsualLength
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.locks import LockId, Recipe
-from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
-from lockdoctor.model.hold_lengths import KEPT_REPORTED, HoldRecord, select_kept_holds
-from lockdoctor.model.run_record import ForceReleasedHold
-from lockdoctor.model.verdict import first_evidence
+from lockdoctor.core.evidence.holds import ReportedBefore, UsualLength
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.model.hold_lengths import KEPT_REPORTED, HoldRecord, select_kept_holds
+from lockdoctor.core.model.run_record import ForceReleasedHold
+from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.output.status import lock_status
 from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
 from tests.support.eventually import run

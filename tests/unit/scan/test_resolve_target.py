@@ -8,12 +8,12 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.analysis.user_flags import NO_USER_FLAGS
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import LeaseId, padded_hex_id
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.report.report import Report
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS
 from lockdoctor.errors import AccessDeniedError, NotFoundError
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import LeaseId, padded_hex_id
-from lockdoctor.locks.policy import Policy
 from lockdoctor.remediation.not_found import NameRecords, explain_not_found
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select_candidates

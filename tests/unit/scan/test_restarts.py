@@ -7,10 +7,10 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.repeated_losses import count_events
-from lockdoctor.evidence.queue import WaitersNotRenewed
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import VerdictKind, first_evidence
+from lockdoctor.core.analysis.across_runs.repeated_losses import count_events
+from lockdoctor.core.evidence.queue import WaitersNotRenewed
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from lockdoctor.output.status import lock_status
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
 

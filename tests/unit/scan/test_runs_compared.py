@@ -11,15 +11,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.holds import SeenInEarlierRuns
-from lockdoctor.evidence.keys import SessionsIdle
+from lockdoctor.core.evidence.holds import SeenInEarlierRuns
+from lockdoctor.core.evidence.keys import SessionsIdle
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Kind
-from lockdoctor.locks.policy import Limits, Policy, Rule
-from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import scan

@@ -7,10 +7,10 @@ from functools import partial
 
 import pytest
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.keys import AbandonedSessions, ReplacedSessions
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.verdict import Confidence, Verdict, VerdictKind
+from lockdoctor.core.evidence.keys import AbandonedSessions, ReplacedSessions
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import Confidence, Verdict, VerdictKind
+from lockdoctor.core.report.report import Report
 from tests.support.fakes.cluster import START, FakeCluster
 from tests.support.scan.scans import cluster_now, leak, lock, scanned
 

@@ -14,15 +14,15 @@ import pytest
 from hypothesis import example, given
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import count_locks_by_verdict
-from lockdoctor.analysis.report import Report
-from lockdoctor.check.health import CheckResult
-from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.commands.check.health import CheckResult
+from lockdoctor.commands.check.metrics import MetricLimits
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.prior_runs import HistoryQuery, PriorRuns
+from lockdoctor.core.model.run_record import RunRecord
+from lockdoctor.core.report.findings import count_locks_by_verdict
+from lockdoctor.core.report.report import Report
 from lockdoctor.history.sqlite_store import SqliteHistory
-from lockdoctor.locks.leases import LeaseId, LeaseSample, Sample
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import HistoryQuery, PriorRuns
-from lockdoctor.model.run_record import RunRecord
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.support.effort import examples
 from tests.support.scan.renewing_clients import Client, World, worlds

@@ -9,21 +9,21 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.notes import SimilarPrefix, suggest_prefixes
-from lockdoctor.analysis.report import Report
-from lockdoctor.check.health import CheckResult, Health
-from lockdoctor.check.metrics import MetricLimits
-from lockdoctor.check.nagios import status_line, write_nagios
-from lockdoctor.formatting import printable
+from lockdoctor.commands.check.health import CheckResult, Health
+from lockdoctor.commands.check.metrics import MetricLimits
+from lockdoctor.commands.check.nagios import status_line, write_nagios
+from lockdoctor.commands.watch.runner import format_start_message
+from lockdoctor.core.formatting import printable
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.notes import SimilarPrefix, suggest_prefixes
+from lockdoctor.core.report.report import Report
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.model.verdict import VerdictKind
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status, show_exit_status
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.single_scan import scan
-from lockdoctor.watch.runner import format_start_message
 from tests.support.eventually import run
 from tests.support.factories.reports import a_lock_report, a_verdict
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster

@@ -10,17 +10,17 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
+from lockdoctor.core.evidence.coverage import Part
+from lockdoctor.core.locks.leases import LeaseId, NoSampleReason
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind, WatchLonger
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import (
     AccessDeniedError,
     ClusterError,
     ClusterUnreachableError,
     WrongClusterError,
 )
-from lockdoctor.evidence.coverage import Part
-from lockdoctor.locks.leases import LeaseId, NoSampleReason
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.verdict import Confidence, Severity, VerdictKind, WatchLonger
 from tests.support.effort import examples
 from tests.support.fakes.cluster import START, FakeCluster
 from tests.support.scan.scans import REQUEST, cluster_now, leak, lock, scanned, with_limit

@@ -9,11 +9,11 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.coverage import Part
-from lockdoctor.evidence.holds import ProgressStopped
-from lockdoctor.locks.policy import Limits, Policy, Rule
-from lockdoctor.model.verdict import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.evidence.coverage import Part
+from lockdoctor.core.evidence.holds import ProgressStopped
+from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select_candidates
 from tests.support.fakes.cluster import START, FakeCluster

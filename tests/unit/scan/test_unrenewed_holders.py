@@ -6,9 +6,9 @@ from functools import partial
 
 import pytest
 
-from lockdoctor.evidence.queue import HoldExpired, WaitersExpired
-from lockdoctor.evidence.renewals import NotRenewed
-from lockdoctor.model.verdict import VerdictKind, first_evidence
+from lockdoctor.core.evidence.queue import HoldExpired, WaitersExpired
+from lockdoctor.core.evidence.renewals import NotRenewed
+from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from tests.support.fakes.cluster import START
 from tests.support.scan.scans import leak, lock, scanned
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario

@@ -11,11 +11,11 @@ from unittest import mock
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis import verdict_cache as cached
-from lockdoctor.analysis.report import Report
-from lockdoctor.check.metrics import compute_metrics
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.commands.check.metrics import compute_metrics
+from lockdoctor.core.analysis.across_runs import verdict_cache as cached
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.scan.verdict_cache import MAX_RECHECKED_LEASES
 from tests.simulation.clients.layouts import Layout
 from tests.simulation.clients.locking import Client

@@ -11,21 +11,21 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.notes import HistoryNotPruned
-from lockdoctor.analysis.report import Report
-from lockdoctor.check.health import CheckResult, Health
-from lockdoctor.check.metrics import MetricLimits
+from lockdoctor.commands.check.health import CheckResult, Health
+from lockdoctor.commands.check.metrics import MetricLimits
+from lockdoctor.core.evidence.holds import SeenInEarlierRuns
+from lockdoctor.core.inference.watch_events import WatchEvent
+from lockdoctor.core.interfaces import MemberStatus
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.prior_runs import ClockAnchor
+from lockdoctor.core.model.run_record import RunRecord
+from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.core.report.notes import HistoryNotPruned
+from lockdoctor.core.report.report import Report
 from lockdoctor.errors import WrongClusterError
-from lockdoctor.evidence.holds import SeenInEarlierRuns
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
-from lockdoctor.inference.watch_events import WatchEvent
-from lockdoctor.interfaces import MemberStatus
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.policy import Limits, Policy
-from lockdoctor.model.prior_runs import ClockAnchor
-from lockdoctor.model.run_record import RunRecord
-from lockdoctor.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.remediation.plan.model import SELECTABLE_VERDICTS, Selection
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.environment import ScanEnvironment

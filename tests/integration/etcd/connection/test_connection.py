@@ -13,6 +13,7 @@ from pathlib import Path
 import grpc
 import pytest
 
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.errors import ClusterError, ClusterUnreachableError, WrongClusterError
 from lockdoctor.etcd.connection.connection import Connection
 from lockdoctor.etcd.connection.diagnose import ONLY_HTTP
@@ -21,7 +22,6 @@ from lockdoctor.etcd.connection.identify import UnreachableMember, identity_call
 from lockdoctor.etcd.connection.member import Member
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.local_server import reserve_port
-from lockdoctor.locks.leases import LeaseId, LeaseSample
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer, EtcdServers

@@ -10,14 +10,14 @@ from typing import Any
 
 import pytest
 
+from lockdoctor.core.locks.actions import WriteOutcome
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.errors import ClusterError, WrongClusterError
 from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.connection.cluster_guard import ClusterGuard
 from lockdoctor.etcd.protos import kv, rpc
 from lockdoctor.etcd.writer import EtcdWriter
-from lockdoctor.locks.actions import WriteOutcome
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import LockKey
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.grpc_proxy import grpc_proxy

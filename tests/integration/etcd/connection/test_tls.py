@@ -13,6 +13,7 @@ from typing import Any
 
 import pytest
 
+from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.errors import ClusterUnreachableError, ConfigError
 from lockdoctor.etcd.connection.diagnose import ONLY_HTTP
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
@@ -20,7 +21,6 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.connection.tls import TlsSettings
 from lockdoctor.etcd.connection.tls_relay import TlsRelay
 from lockdoctor.etcd.local_server import reserve_port
-from lockdoctor.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.options.sources import ProcessFlags
 from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.processes.sources import create_process_sources

@@ -6,6 +6,7 @@ import grpc
 import grpc.aio
 import pytest
 
+from lockdoctor.core.locks.actions import WriteOutcome
 from lockdoctor.errors import (
     AccessDeniedError,
     ClusterError,
@@ -25,7 +26,6 @@ from lockdoctor.etcd.connection.errors import (
     translate_error,
     translate_write_error,
 )
-from lockdoctor.locks.actions import WriteOutcome
 from tests.support.etcd.errors import (
     ETCD,
     FULL,

@@ -5,9 +5,9 @@ from __future__ import annotations
 import pytest
 from google.protobuf.message import Message
 
+from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.etcd.connection.identify import Identity
 from lockdoctor.etcd.protos import rpc
-from lockdoctor.locks.alarms import ClusterAlarm
 
 HEADER = {"cluster_id": 0xC1, "member_id": 7, "raft_term": 3, "revision": 9}
 

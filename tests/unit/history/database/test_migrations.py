@@ -8,11 +8,11 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.model.run_record import FindingSeen
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.history.database.columns import encode_prefixes
 from lockdoctor.history.database.queries import APPLICATION_ID, STEPS, migrate, schema_version
 from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.model.run_record import FindingSeen
-from lockdoctor.model.verdict import VerdictKind
 from tests.support.factories.history import (
     BOOT,
     CLUSTER,

@@ -13,13 +13,13 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.model.run_record import RunRecord
 from lockdoctor.errors import HistoryBusyError, HistoryError, HistoryTooNewError
 from lockdoctor.history.database.paths import default_path
 from lockdoctor.history.database.queries import STEPS
 from lockdoctor.history.database.sqlite import HistoryDamagedError
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
-from lockdoctor.model.run_record import RunRecord
 from tests.support.factories.history import (
     HOLD,
     a_clock,

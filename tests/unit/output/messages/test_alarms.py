@@ -8,19 +8,19 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.report import Report
-from lockdoctor.check.health import CheckResult
-from lockdoctor.check.nagios import write_nagios
-from lockdoctor.locks.alarms import ClusterAlarm
-from lockdoctor.output.json_report import write_document
+from lockdoctor.commands.check.health import CheckResult
+from lockdoctor.commands.check.nagios import write_nagios
+from lockdoctor.commands.revoke.json_output import write_remediation
+from lockdoctor.commands.revoke.render import render_revoke_plan
+from lockdoctor.commands.selfcheck.render import selfcheck_parts
+from lockdoctor.commands.selfcheck.rules import SelfCheckData, analyze
+from lockdoctor.core.locks.alarms import ClusterAlarm
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.json.report import write_document
 from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.show import show_parts
-from lockdoctor.remediation.json_output import write_remediation
 from lockdoctor.remediation.plan.refusals import AlarmForbids
-from lockdoctor.remediation.render import render_revoke_plan
-from lockdoctor.selfcheck.render import selfcheck_parts
-from lockdoctor.selfcheck.rules import SelfCheckData, analyze
 from tests.support.commands.gauges import samples, value
 from tests.support.factories.checks import a_check_result, a_healthy_lock, a_leak
 from tests.support.factories.output import page

@@ -5,14 +5,14 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis import lease_rules, lock_rules
-from lockdoctor.analysis.diagnose import OTHER_RULES, STATE_RULES
-from lockdoctor.analysis.findings import Finding
-from lockdoctor.check.finding_details import describe_in_full
-from lockdoctor.check.summary import summarize_hold
-from lockdoctor.evidence.keys import SessionsGrew, SessionsIdle
-from lockdoctor.evidence.sessions import SessionLeak
-from lockdoctor.model.verdict import Confidence, UndeterminedReason, VerdictKind
+from lockdoctor.commands.check.finding_details import describe_in_full
+from lockdoctor.commands.check.summary import summarize_hold
+from lockdoctor.core.evidence.keys import SessionsGrew, SessionsIdle
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.model.verdict import Confidence, UndeterminedReason, VerdictKind
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.rules import lease_rules, lock_rules
+from lockdoctor.core.rules.diagnose import OTHER_RULES, STATE_RULES
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import finding_headline, finding_text
 from lockdoctor.output.messages.reasons import explain_verdict

@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.locks.locks import LockId, Recipe
-from lockdoctor.model.verdict import Advice, WatchLonger
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.model.verdict import Advice, WatchLonger
 from lockdoctor.output.messages.remedies import ADVICE, remedy_text
 
 

@@ -6,10 +6,10 @@ from datetime import date
 
 import pytest
 
-from lockdoctor.analysis.notes import AcceptanceWithoutEffect
-from lockdoctor.evidence.coverage import PART_NAMES, REASON_TEXTS, CoverageGapReason, Part
-from lockdoctor.locks.leases import NoSampleReason
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.evidence.coverage import PART_NAMES, REASON_TEXTS, CoverageGapReason, Part
+from lockdoctor.core.locks.leases import NoSampleReason
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.notes import AcceptanceWithoutEffect
 from lockdoctor.output.messages.run_notes import note_text
 from tests.support.factories.checks import a_check_result, a_duplicate, a_pile_up, a_suspect
 from tests.support.output.screen import report_messages

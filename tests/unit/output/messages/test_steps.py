@@ -9,11 +9,11 @@ from functools import partial
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.check.finding_details import finding_lines
+from lockdoctor.commands.check.finding_details import finding_lines
 from lockdoctor.config.user_flags import build_user_flags
+from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.locks.policy import Limits, Policy, Rule, Scope
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.next_steps import next_steps

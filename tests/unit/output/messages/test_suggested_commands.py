@@ -7,18 +7,18 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import Finding
-from lockdoctor.analysis.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.cli import main
-from lockdoctor.locks.locks import Basis, Kind, Recipe
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.commands.revoke.options import SelectionFlags
+from lockdoctor.core.locks.locks import Basis, Kind, Recipe
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.suggested_commands import (
     DEFAULT_MAX_TARGETS,
     add_connection_flags,
     revoke_command,
 )
-from lockdoctor.remediation.revoke_options import SelectionFlags
 from tests.support.factories.report_examples import a_deadlock, an_eternal_lock, leaked_sessions
 from tests.support.factories.reports import a_finding, a_key, a_lock, a_lock_report, a_verdict
 

@@ -2,9 +2,15 @@
 
 from __future__ import annotations
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.evidence.renewals import LongTtl, Unobservable
-from lockdoctor.model.verdict import Advice, Severity, UndeterminedReason, VerdictKind, WatchLonger
+from lockdoctor.core.evidence.renewals import LongTtl, Unobservable
+from lockdoctor.core.model.verdict import (
+    Advice,
+    Severity,
+    UndeterminedReason,
+    VerdictKind,
+    WatchLonger,
+)
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.output.messages.undetermined import REASON_TEXTS, describe_undetermined
 from tests.support.factories.reports import a_lock, a_lock_report, a_report, a_verdict
 

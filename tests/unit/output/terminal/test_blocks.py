@@ -3,11 +3,11 @@
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.user_flags import UserFlags
-from lockdoctor.evidence.code import StillRunning
-from lockdoctor.evidence.leads import CodeLead, Fit
-from lockdoctor.evidence.process_data import LocalProcess
-from lockdoctor.output.html import render_lock_article
+from lockdoctor.core.evidence.code import StillRunning
+from lockdoctor.core.evidence.leads import CodeLead, Fit
+from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.html.page import render_lock_article
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.processes.correlate import add_local_evidence

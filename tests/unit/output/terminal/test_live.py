@@ -6,7 +6,7 @@ import io
 
 import pytest
 
-from lockdoctor.interfaces import ReportViewer, ScanProgress
+from lockdoctor.core.interfaces import ReportViewer, ScanProgress
 from lockdoctor.output.progress import display_progress
 from lockdoctor.output.terminal.live import live_view
 from lockdoctor.output.terminal.summary import scan_parts

@@ -8,11 +8,11 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.queue import CycleEdge, WaitCycle
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.model.verdict import VerdictKind
+from lockdoctor.core.evidence.queue import CycleEdge, WaitCycle
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.support.factories.report_examples import (

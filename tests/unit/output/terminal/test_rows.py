@@ -11,12 +11,12 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 from rich.cells import cell_len
 
-from lockdoctor.analysis.findings import LockReport, rank_lock
-from lockdoctor.evidence.holds import KeptOut, WithinLimit
-from lockdoctor.evidence.queue import GaveUp, GaveUpEarlier, HandedOver, NoHandOver, Waiters
-from lockdoctor.locks.locks import Kind
-from lockdoctor.model.hold_lengths import family_pattern
-from lockdoctor.model.verdict import Severity, VerdictKind
+from lockdoctor.core.evidence.holds import KeptOut, WithinLimit
+from lockdoctor.core.evidence.queue import GaveUp, GaveUpEarlier, HandedOver, NoHandOver, Waiters
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.report.findings import LockReport, rank_lock
 from lockdoctor.output.rows import (
     count_kinds,
     format_kind_counts,

@@ -10,7 +10,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.evidence.cluster_changes import Disruption, DisruptionKind
+from lockdoctor.core.evidence.cluster_changes import Disruption, DisruptionKind
 from lockdoctor.output.rows import LockRow
 from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.cluster_map import render_changes

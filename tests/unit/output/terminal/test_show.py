@@ -9,10 +9,10 @@ from xml.etree import ElementTree as ET
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.evidence.renewals import Renewed
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.locks.locks import Kind, Recipe
+from lockdoctor.core.evidence.renewals import Renewed
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.locks.locks import Kind, Recipe
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.svg import render_svg
 from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.show import show_parts

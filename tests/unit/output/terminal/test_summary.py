@@ -7,17 +7,17 @@ import shlex
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.analysis.notes import EmptyPrefix, SharedName, SimilarPrefix
-from lockdoctor.analysis.user_flags import UserFlags
 from lockdoctor.cli import main
-from lockdoctor.evidence.coverage import CoverageGap, Part
-from lockdoctor.evidence.holds import EarlierHolds, KeptOut
-from lockdoctor.evidence.processes import KeptAliveFrom
-from lockdoctor.evidence.queue import GaveUp, HolderWaits
-from lockdoctor.inference.queue_activity import QueueActivity
-from lockdoctor.locks.leases import NO_LEASE
-from lockdoctor.model.verdict import Severity, UndeterminedReason, VerdictKind
+from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.evidence.holds import EarlierHolds, KeptOut
+from lockdoctor.core.evidence.processes import KeptAliveFrom
+from lockdoctor.core.evidence.queue import GaveUp, HolderWaits
+from lockdoctor.core.inference.queue_activity import QueueActivity
+from lockdoctor.core.locks.leases import NO_LEASE
+from lockdoctor.core.model.verdict import Severity, UndeterminedReason, VerdictKind
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.notes import EmptyPrefix, SharedName, SimilarPrefix
+from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.terminal.summary import View, list_parts, scan_parts

@@ -8,13 +8,13 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.evidence.queue import HolderWaits
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseNotFound
-from lockdoctor.locks.locks import Basis, Kind, Recipe
-from lockdoctor.locks.recipes.declaration import parse_user_recipe
-from lockdoctor.locks.recipes.registry import load_built_in_recipes
-from lockdoctor.model.verdict import Accepted, Confidence, VerdictKind
+from lockdoctor.core.evidence.queue import HolderWaits
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseNotFound
+from lockdoctor.core.locks.locks import Basis, Kind, Recipe
+from lockdoctor.core.locks.recipes.declaration import parse_user_recipe
+from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.core.model.verdict import Accepted, Confidence, VerdictKind
 from lockdoctor.remediation.plan.approval import (
     CurrentState,
     find_target_changes,

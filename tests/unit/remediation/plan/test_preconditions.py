@@ -7,9 +7,9 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.leases import FailedSample, LeaseId, LeaseNotFound
-from lockdoctor.locks.locks import Lock, LockKey, Recipe
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseNotFound
+from lockdoctor.core.locks.locks import Lock, LockKey, Recipe
 from lockdoctor.remediation.plan.approval import CurrentState, find_target_changes
 from lockdoctor.remediation.plan.model import Target
 from lockdoctor.remediation.plan.refusals import (

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.locks.actions import Result
+from lockdoctor.core.locks.actions import Result
 from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, Entry, truncate_values
 from lockdoctor.remediation.plan.model import RestoreSkipReason, SkippedKey, build_restore_plan
 from tests.support.factories.reports import a_key, an_intent, an_outcome

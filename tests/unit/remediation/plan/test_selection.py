@@ -8,14 +8,14 @@ from typing import Any
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.analysis.report import Report
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.locks.actions import Action
-from lockdoctor.locks.alarms import CORRUPT, NOSPACE, ClusterAlarm
-from lockdoctor.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.locks.locks import Kind, Lock, Recipe
-from lockdoctor.locks.recipes.registry import load_built_in_recipes
-from lockdoctor.model.verdict import Accepted, Confidence, VerdictKind
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.alarms import CORRUPT, NOSPACE, ClusterAlarm
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.locks import Kind, Lock, Recipe
+from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
+from lockdoctor.core.model.verdict import Accepted, Confidence, VerdictKind
+from lockdoctor.core.report.report import Report
 from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.model import Refusal, Selection, Target
 from lockdoctor.remediation.plan.refusals import (

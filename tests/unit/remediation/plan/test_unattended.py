@@ -9,15 +9,15 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.analysis.findings import LockReport
-from lockdoctor.evidence.holds import SeenInEarlierRuns
-from lockdoctor.inference.holds import HoldAge
-from lockdoctor.locks.actions import Action, Result
-from lockdoctor.locks.durations import DAY_S
-from lockdoctor.locks.leases import LeaseId
-from lockdoctor.locks.locks import Basis, Kind
-from lockdoctor.locks.policy import Limits, Policy, RemediationRule, Rule
-from lockdoctor.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.evidence.holds import SeenInEarlierRuns
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.durations import DAY_S
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Basis, Kind
+from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.unattended import (
     MAX_SAMPLED_LEASES,

@@ -1,0 +1,1 @@
+"""One package per command, with its help, options, runner and own output."""

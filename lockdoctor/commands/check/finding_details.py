@@ -1,0 +1,81 @@
+"""Render a finding's block as plain lines, for plugin output, mails and webhooks."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator, Sequence
+
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.holds import Held, LimitSource
+from lockdoctor.core.evidence.keys import SessionsGrew
+from lockdoctor.core.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, WaitCycle, Waiters
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.formatting import safe
+from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.core.model.verdict import LOCK_LEAKS, VerdictKind
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.findings import finding_context
+from lockdoctor.output.messages.steps import Step, line_steps
+
+_KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
+"""Verdicts whose description is written for them, instead of quoting their reason."""
+_SUMMARIZED_EVIDENCE = (Held, LimitSource, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
+"""The evidence types that the description of a leak, deadlock or blocked queue already states."""
+
+
+def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
+    """Yield a finding with its severity, followed by its evidence and next steps, indented."""
+    block = Block(finding, report)
+    headline, *evidence = describe_in_full(block)
+    yield f"{finding.verdict.severity.name}: {headline}"
+    yield from (f"  {line}" for line in (*evidence, *block_lines(block), *login_lines(block)))
+
+
+def describe_in_full(block: Block) -> list[str]:
+    """Return what is wrong, and the evidence for it."""
+    return [*block.describe().splitlines(), *_evidence_lines(block.finding, block.report)]
+
+
+def _evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
+    """Yield the affected lease, and the evidence that the finding's description does not state."""
+    verdict = finding.verdict
+    holder = finding.lock.lock.holder if finding.lock else None
+    # The lease of a blocked queue's verdict is that of its first waiter, which is not at fault.
+    is_blocked = verdict.kind is VerdictKind.BLOCKED_QUEUE
+    if holder and holder.has_lease and (is_blocked or verdict.leases == (holder.lease_id,)):
+        yield f"The holder's lease is {hex_id(holder.lease_id)}."
+    elif len(verdict.leases) == 1 and not is_blocked:
+        whose = " (not the holder's)" if holder else ""
+        yield f"The affected lease is {hex_id(verdict.leases[0])}{whose}."
+    summarized: tuple[type[Evidence], ...] = ()
+    if verdict.kind in _KINDS_WITH_OWN_DESCRIPTION:
+        summarized = _SUMMARIZED_EVIDENCE
+    elif isinstance(leak := verdict.reason, SessionLeak):
+        summarized = (SessionsGrew,)  # a second count would seem to contradict the first
+        if not (leak.rate_per_s or leak.locks):  # it would only repeat the headline's count
+            summarized += (SessionLeak,)
+    # The description of any other verdict quotes its reason, so skip that.
+    facts = (fact for fact in verdict.evidence if summarized or fact != verdict.reason)
+    context = set(finding_context(finding, report))
+    sentences = (fact.sentence() for fact in facts if not isinstance(fact, summarized))
+    yield from (sentence for sentence in sentences if sentence not in context)
+
+
+def block_lines(block: Block, steps: Sequence[Step] | None = None) -> list[str]:
+    """Return a block's holder, code and fix, then its steps or the given ones."""
+    known = line_steps((*block.holder, *block.code))
+    return [format_step(step) for step in (*known, *(block.steps if steps is None else steps))]
+
+
+def format_step(step: Step) -> str:
+    """Format a step. A command always ends its line, so that it can be pasted."""
+    label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
+    return " ".join(filter(None, (label, step.text, step.command)))
+
+
+def login_lines(block: Block) -> Iterator[str]:
+    """Say what another account needs in order to run a block's commands, if anything."""
+    flags = block.report.user_flags
+    if flags.is_portable and flags.credentials and any(step.command for step in block.steps):
+        yield f"These commands need {safe(flags.credentials)}."

@@ -1,0 +1,145 @@
+"""Write the result of `check` as JSON."""
+
+from __future__ import annotations
+
+import io
+from typing import TextIO
+
+from lockdoctor.commands.check.health import (
+    AnyCheckResult,
+    CheckOutcome,
+    CheckResult,
+    ClusterChecks,
+    FailedCheck,
+)
+from lockdoctor.commands.check.metrics import ExceededLimit
+from lockdoctor.commands.check.summary import status_line
+from lockdoctor.core.formatting import safe
+from lockdoctor.output.json.report import write_document
+from lockdoctor.output.json.values import (
+    SCHEMA_VERSION,
+    Json,
+    dump_json,
+    encode_each,
+    lease_id_json,
+    round_to_ms,
+    scalar_json,
+    text_and_base64,
+)
+from lockdoctor.remediation.messages import describe_action_result, skipped_lock_name
+from lockdoctor.remediation.plan.messages import (
+    REMEDIATION_SKIP_MESSAGES,
+    format_failure,
+    format_refusal_reasons,
+)
+from lockdoctor.remediation.plan.model import ActionResult, Refusal, Target
+from lockdoctor.remediation.plan.unattended import SkippedLock, UnattendedResult
+
+
+def write_check_json(check: CheckOutcome, out: TextIO) -> None:
+    """
+    Write the result of a check as one JSON document.
+
+    For one cluster this is the document of `scan` with an added `check` object; a failed check has
+    no scan data. For several clusters, their documents are nested under `clusters`.
+    """
+    if isinstance(check, ClusterChecks):
+        _write_clusters(check, out)
+    else:
+        _write_cluster(check, out)
+
+
+def _write_clusters(checks: ClusterChecks, out: TextIO) -> None:
+    """Write the overall status, then each cluster's full document, worst first."""
+    fields = {
+        "schema_version": SCHEMA_VERSION,
+        "status": checks.health.name.lower(),
+        "summary": status_line(checks),
+        "took_s": round(checks.took_s, 3),
+        "problems": [safe(problem) for problem in checks.problems],
+    }
+    out.write("{\n")
+    out.writelines(f" {dump_json(name)}: {dump_json(value)},\n" for name, value in fields.items())
+    out.write(' "clusters": [')
+    for index, (name, check) in enumerate(checks.worst_first):
+        buffer = io.StringIO()
+        _write_cluster(check, buffer)
+        header = dump_json({"cluster": safe(name), "status": check.health.name.lower()})
+        document = buffer.getvalue().rstrip()
+        # Drop the header's closing brace to splice in the document, which is already JSON text.
+        out.write(f'{"," if index else ""}\n{header[:-1]}, "document": {document}}}')
+    out.write("]\n}\n")
+
+
+def _write_cluster(check: AnyCheckResult, out: TextIO) -> None:
+    report = None if isinstance(check, FailedCheck) else check.report
+    write_document(report, out, check=_check_json(check))
+
+
+def _check_json(check: AnyCheckResult) -> Json:
+    """Return the `check` object of the document. It has the same keys if the check failed."""
+    common = {
+        "status": check.health.name.lower(),
+        "summary": status_line(check),
+        "took_s": round(check.took_s, 3),
+    }
+    if isinstance(check, FailedCheck):
+        placeholders: Json = {"is_first": None, "metrics": None, "alarms": []}
+        return {**common, **placeholders, "problems": [safe(check.reason)], "treatment": None}
+    return {**common, **_result_fields(check)}
+
+
+def _result_fields(result: CheckResult) -> Json:
+    """Return the fields of the `check` object that need a completed scan."""
+    return {
+        "is_first": result.is_first_run,
+        "metrics": {name: round_to_ms(value) for name, value in result.metrics.by_name.items()},
+        "alarms": [_exceeded_limit_json(exceeded) for exceeded in result.exceeded_limits],
+        "problems": [safe(problem) for problem in result.problems],
+        "treatment": _remediation_json(result.remediation) if result.remediation else None,
+    }
+
+
+def _exceeded_limit_json(exceeded: ExceededLimit) -> Json:
+    return {
+        "metric": exceeded.metric,
+        "severity": exceeded.severity.name.lower(),
+        "value": round(exceeded.value, 3),
+        "range": exceeded.limit.text,
+    }
+
+
+def _remediation_json(unattended: UnattendedResult) -> Json:
+    """Return the `treatment` object: what --treat released, what it spared, and any failure."""
+    return {
+        "count": unattended.action_count,
+        "treated": list(map(_treated_json, unattended.results)),
+        "spared": [
+            *map(_refusal_json, unattended.refused),
+            *map(_skipped_json, unattended.skipped),
+        ],
+        "failure": None if unattended.failure is None else format_failure(unattended.failure),
+    }
+
+
+def _treated_json(treated: ActionResult[Target]) -> Json:
+    return {
+        "locks": encode_each("lock", (hold.lock.name for hold in treated.target.approved_holds)),
+        "lease": lease_id_json(treated.target.lease_id),
+        "action": treated.target.action.value,
+        "result": treated.result.value,
+        "text": describe_action_result(treated),
+        "entry": scalar_json(treated.entry_id),
+    }
+
+
+def _refusal_json(refusal: Refusal) -> Json:
+    lock = refusal.lock or refusal.key or b""
+    return {**text_and_base64("lock", lock), "why": format_refusal_reasons(refusal.reasons)}
+
+
+def _skipped_json(skipped: SkippedLock) -> Json:
+    return {
+        **text_and_base64("lock", skipped_lock_name(skipped)),
+        "why": REMEDIATION_SKIP_MESSAGES[skipped.why],
+    }

@@ -1,0 +1,143 @@
+"""
+Write a check's result in Nagios plugin format: a status line with perfdata, then details.
+
+Source: the guidelines of the Monitoring Plugins project, "Plugin output".
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+from typing import TextIO
+
+from lockdoctor.commands.check.health import (
+    CheckOutcome,
+    CheckResult,
+    ClusterChecks,
+    FailedCheck,
+    Health,
+)
+from lockdoctor.commands.check.metrics import DURATION_METRICS
+from lockdoctor.commands.check.ranges import Range
+from lockdoctor.commands.check.summary import (
+    cluster_line,
+    escape_pipes,
+    recent_changes,
+    status_line,
+)
+from lockdoctor.core.evidence.coverage import gap_text
+from lockdoctor.core.formatting import count, lock_title, safe
+from lockdoctor.core.model.verdict import UndeterminedReason
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
+from lockdoctor.output.messages.run_notes import note_text
+from lockdoctor.output.messages.suggested_commands import show_command
+from lockdoctor.output.messages.undetermined import describe_undetermined
+from lockdoctor.output.status import verdict_status
+
+MAX_LISTED = 10
+"""The limit for each list of findings, accepted findings or changes. JSON lists them all."""
+
+
+def write_nagios(check: CheckOutcome, out: TextIO) -> None:
+    """Write the status line and the details."""
+    lines = [f"{status_line(check)} | {' '.join(_perfdata(check))}"]
+    lines += map(escape_pipes, _detail_lines(check))
+    write_escaped("\n".join([*lines, ""]), out)
+
+
+def write_escaped(text: str, out: TextIO) -> None:
+    """Write text, escaping what the stream cannot encode. Cron's locale is often ASCII."""
+    encoding = getattr(out, "encoding", None) or "utf-8"
+    out.write(text.encode(encoding, "backslashreplace").decode(encoding))
+
+
+def _perfdata(check: CheckOutcome) -> Iterator[str]:
+    """Yield every metric as label=value[UOM];warn;crit;min, with `U` for unknown."""
+    if isinstance(check, CheckResult):
+        limits = check.limits
+        for name, value in check.metrics.by_name.items():
+            unit = "s" if name in DURATION_METRICS else ""
+            value_text = "U" if value is None else f"{_format_number(value)}{unit}"
+            warning, critical = (
+                _format_range(limits.warning.get(name)),
+                _format_range(limits.critical.get(name)),
+            )
+            yield f"{name}={value_text};{warning};{critical};0"
+        return
+    if isinstance(check, ClusterChecks):
+        yield f"clusters={len(check.by_name)};;;0"
+        yield from (f"{health.name.lower()}={check.counts[health]};;;0" for health in Health)
+    yield f"seconds={_format_number(check.took_s)}s;;;0"
+
+
+def _format_range(limit: Range | None) -> str:
+    return limit.text if limit else ""
+
+
+def _format_number(value: float) -> str:
+    """Format a number with up to three decimals and no trailing zeros."""
+    return f"{value:.3f}".rstrip("0").rstrip(".")
+
+
+def _detail_lines(check: CheckOutcome) -> Iterator[str]:
+    """Yield the lines that follow the status line. Each cluster's are indented under its name."""
+    if isinstance(check, ClusterChecks):
+        for name, result in check.worst_first:
+            yield cluster_line(name, result)
+            yield from (f"  {line}" for line in _detail_lines(result))
+    elif not isinstance(check, FailedCheck):
+        if check.remediation:
+            from lockdoctor.remediation.messages import describe_unattended  # noqa: PLC0415  # only with --treat
+
+            yield from describe_unattended(check.remediation)
+        yield from _report_lines(check.report)
+
+
+def _report_lines(report: Report) -> Iterator[str]:
+    """Yield a report's detail lines: etcd alarms and findings first, coverage and notes last."""
+    for alarm in report.cluster.alarms or ():
+        yield f"CRITICAL: {alarm_text(alarm)}"
+        yield f"  What to do: {alarm_remedy(alarm)}"
+    if report.findings or report.resolved:
+        yield from _findings_lines(report)
+    yield from map(_format_accepted, report.accepted[:MAX_LISTED])
+    yield from (f"Changed: {change.sentence()}" for change in recent_changes(report)[-MAX_LISTED:])
+    yield from (
+        f"Not classified: {describe_undetermined(group)}"
+        for group in report.undetermined_groups
+        if group.reason is not UndeterminedReason.LEASE_GONE  # a busy lock, between two requests
+    )
+    contended = next((lock for lock in report.recognized_groups if lock.lock.waiters), None)
+    if contended and not report.findings:
+        yield f"To inspect a lock with waiters: {show_command(contended.lock, report.user_flags)}"
+    if cached := sum(group.lock_count for group in report.cached):
+        yield f"Unchanged since an earlier check, so not sampled: {count(cached, 'lock')}"
+    yield from (f"Did not scan {gap_text(gap)}" for gap in report.coverage_gaps)
+    yield from (f"Note: {note_text(note)}" for note in report.notes)
+
+
+def _findings_lines(report: Report) -> Iterator[str]:
+    """Yield the current findings in full, then those resolved since the last run."""
+    from lockdoctor.commands.check.finding_details import finding_lines  # noqa: PLC0415  # most checks have no finding
+    from lockdoctor.output.messages.resolved import RESOLVED, describe_resolved  # noqa: PLC0415
+
+    findings = report.located_findings
+    for finding in findings[:MAX_LISTED]:
+        yield from finding_lines(finding, report)
+    if findings[MAX_LISTED:]:
+        yield f"... and {count(len(findings) - MAX_LISTED, 'more finding')}"
+    if text := describe_resolved(report):
+        yield f"{RESOLVED}: {text}"
+
+
+def _format_accepted(finding: Finding) -> str:
+    """Describe an accepted finding in one line, with its expiry date and reason."""
+    verdict, lock = finding
+    description = verdict_status(verdict)
+    if lock:
+        description = f"{lock_title(lock.lock)} {description}"
+    accepted = verdict.accepted
+    if not accepted:
+        return ""
+    return f"Accepted until {accepted.until}: {description} ({safe(accepted.reason)})"

@@ -1,0 +1,83 @@
+"""What a message says under a finding: its block's holder, code, fix and own commands."""
+
+from __future__ import annotations
+
+from lockdoctor.commands.check.finding_details import block_lines, format_step, login_lines
+from lockdoctor.commands.check.health import CheckResult
+from lockdoctor.commands.check.notify.model import SESSIONS_SUBJECT, Change, Message
+from lockdoctor.commands.check.summary import find_recurrence
+from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.holder import is_holder_known
+from lockdoctor.output.messages.steps import (
+    ON_EACH_HOST,
+    RELEASABLE,
+    Step,
+    classify_finding,
+    healthy_step,
+    rescan_command,
+)
+
+MIN_FAMILIAR_TIMES = 3
+"""From this warning of a family on, the first step is the one that ends its warnings."""
+
+
+def find_block(change: Change, message: Message) -> Block | None:
+    """Return the block of a change; None unless this check has a verdict for it."""
+    finding = change.notification.finding
+    return Block(finding, message.check.report) if finding and message.check else None
+
+
+def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> list[str]:
+    """
+    Return the lines under a finding or, if --treat acted on its lock, what that means.
+
+    Args:
+        is_brief: Of the steps, give only the one that frees the lock.
+    """
+    notification, check = change.notification, message.check
+    if check is None or change.event.is_end:
+        return []
+    if notification.advice:
+        return [f"What to do: {notification.advice}."]
+    block = find_block(change, message)
+    if block is None:
+        return _advise_without_verdict(change, check) if change.outcome and not is_brief else []
+    if treated := _describe_treatment(block, check):
+        return [*block_lines(block, ()), *treated]
+    steps = [_offer_restart(step, block) for step in block.steps if step.is_revoke or not is_brief]
+    if is_brief:
+        return block_lines(block, steps)
+    lines = []
+    recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
+    is_familiar = recurrence is not None and recurrence.times >= MIN_FAMILIAR_TIMES
+    if init and init in steps and is_familiar and not notification.is_outlier:
+        steps.remove(init)
+        lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
+    return [*lines, *block_lines(block, steps), *login_lines(block)]
+
+
+def _offer_restart(step: Step, block: Block) -> Step:
+    """Name the safer way first if the process is known: a revoked holder may keep running."""
+    is_leak = step.is_revoke and classify_finding(block.finding) in RELEASABLE
+    if is_leak and is_holder_known(block.finding, block.report):
+        return step._replace(label=f"If the holder is stuck, restart it, or {step.label.lower()}")
+    return step
+
+
+def _advise_without_verdict(change: Change, check: CheckResult) -> list[str]:
+    command = rescan_command(check.report, {"--local": True})
+    lines = [format_step(Step("Find the process", command, ON_EACH_HOST))]
+    if change.notification.subject == SESSIONS_SUBJECT:
+        lines.append("If they are a pool: raise pile_up at the top of lockdoctor.toml.")
+    return lines
+
+
+def _describe_treatment(block: Block, check: CheckResult) -> list[str]:
+    if block.finding.lock and check.remediation:
+        from lockdoctor.remediation.cautions import describe_client_impact  # noqa: PLC0415
+        from lockdoctor.remediation.messages import describe_action_result  # noqa: PLC0415  # only with --treat
+
+        for treated in check.remediation.results_for_lock(block.finding.lock.lock.name):
+            result = f"check --treat acted on it: {describe_action_result(treated)}"
+            return [result, describe_client_impact(treated.target)]
+    return []

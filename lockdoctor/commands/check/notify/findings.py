@@ -1,0 +1,264 @@
+"""Turn a check's findings, alarms, failures and notes into notifications."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.commands.check.digest import digest
+from lockdoctor.commands.check.health import (
+    AnyCheckResult,
+    CheckResult,
+    FailedCheck,
+    Health,
+    is_failing,
+)
+from lockdoctor.commands.check.metrics import LONG_HOLD_VERDICTS, finding_prefix
+from lockdoctor.commands.check.notify.model import (
+    FAILURE_SUBJECT,
+    UNJUDGED_SUBJECT,
+    Notification,
+    Stage,
+    incident_of,
+    subject_of,
+)
+from lockdoctor.commands.check.summary import (
+    describe_failure,
+    finding_summary,
+    format_exceeded_limit,
+    recent_changes,
+)
+from lockdoctor.core.evidence.cluster_changes import Disruption, LeaderEnded, RegistrationsEnded
+from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.core.evidence.holds import KeptOut
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.formatting import safe
+from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.locks.policy import is_under_prefix
+from lockdoctor.core.model.verdict import STUCK_VERDICTS, Verdict, VerdictKind
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.notes import HistoryReplaced
+from lockdoctor.core.report.report import Report
+from lockdoctor.output import status
+from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
+from lockdoctor.output.messages.undetermined import describe_unjudged
+
+MAX_SKIPPED = 3
+"""How many locks that --treat refused, and how many that it skipped, are told with a write."""
+
+MIN_REPORTED_HOLDS = 3
+OUTLIER_FACTOR = 2
+"""After that many reported holds, one that lasts this many times the longest may be a hang."""
+
+_STAGES = {
+    status.SUSPECT: Stage.SUSPECT,
+    status.kind_status(VerdictKind.LONG_TTL): Stage.SUSPECT,
+    status.kind_status(VerdictKind.LATE_RENEWAL): Stage.SUSPECT,
+    status.LEAKED: Stage.LEAKED,
+}
+"""The stage of each status. Any other counts as blocking."""
+
+
+class Audience(Struct, frozen=True, kw_only=True):
+    """What a destination wants to be told."""
+
+    is_people: bool
+    """People get one story per incident. Programs get every change of every finding."""
+    wants_failures: bool = True
+    wants_events: bool = False
+    """Whether it wants changes that are no findings, such as a new leader."""
+    wants_repeats: bool = False
+    """Whether it resolves an alert that is not sent again, as Alertmanager does."""
+
+
+def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Notification]:
+    """Return a check's notifications, one per subject, in the order of its report."""
+    notifications: list[Notification] = []
+    if audience.wants_failures and is_failing(check):
+        failure = Notification(
+            subject=FAILURE_SUBJECT,
+            incident=FAILURE_SUBJECT,
+            severity=Health.UNKNOWN,
+            stage=Stage.BLOCKING if isinstance(check, FailedCheck) else Stage.SUSPECT,
+            text=describe_failure(check),
+        )
+        notifications.append(failure)
+    if isinstance(check, CheckResult):
+        notifications += _cluster_notifications(check)
+        notifications += (
+            notify_of_finding(finding, check.report, audience)
+            for finding in check.effective_findings
+        )
+        notifications += _list_notes(check)
+        if audience.is_people and check.report.unjudged:
+            notifications.append(_make_unjudged_note(check.report))
+        if audience.wants_events:
+            notifications += _list_events(check.report)
+    return _keep_worst_per_subject(notifications)
+
+
+def _keep_worst_per_subject(notifications: Iterable[Notification]) -> list[Notification]:
+    worst: dict[str, Notification] = {}
+    for notification in notifications:
+        known = worst.get(notification.subject)
+        if known is None or notification.rank > known.rank:
+            worst[notification.subject] = notification
+    return list(worst.values())
+
+
+def alarm_subject(name: str) -> str:
+    """Return the subject of an etcd alarm."""
+    return digest(b"alarm", name.encode())
+
+
+def threshold_subject(check: CheckResult, metric: str) -> str:
+    """Return the subject of a violated threshold. Each set of prefixes has its own."""
+    return digest(b"limit", metric.encode(), *check.report.prefixes)
+
+
+def _cluster_notifications(check: CheckResult) -> Iterator[Notification]:
+    """Yield a notification for each etcd alarm and violated threshold."""
+    for alarm in check.report.cluster.alarms or ():
+        subject = alarm_subject(alarm.name)
+        yield Notification(
+            subject=subject,
+            incident=subject,
+            severity=Health.CRITICAL,
+            text=alarm_text(alarm),
+            advice=alarm_remedy(alarm),
+        )
+    for exceeded in check.exceeded_limits:
+        subject, text = threshold_subject(check, exceeded.metric), format_exceeded_limit(exceeded)
+        yield Notification(
+            subject=subject, incident=subject, severity=Health(exceeded.severity), text=text
+        )
+
+
+def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> Notification:
+    """Return the notification of one finding."""
+    verdict = finding.verdict
+    kind = verdict.kind
+    # To a person, a blocked queue and the leak that causes it are one problem. Programs know them
+    # by different IDs, which must stay.
+    if audience.is_people and kind is VerdictKind.BLOCKED_QUEUE:
+        kind = VerdictKind.LEAKED_LOCK
+    subject, lock_name = _identify(kind, finding, report)
+    word, hold = status.verdict_status(verdict), _find_guilty_hold(finding)
+    return Notification(
+        subject=subject,
+        incident=subject if lock_name is None else incident_of(kind, lock_name),
+        severity=Health(verdict.severity),
+        stage=_STAGES.get(word, Stage.BLOCKING),
+        status=word,
+        text=finding_summary(finding, report),
+        lock_name=lock_name,
+        finding=finding,
+        hold=hold,
+        is_outlier=_is_outlier(finding.lock, hold),
+        source_lock=find_source_lock(verdict),
+    )
+
+
+def _is_outlier(lock: LockReport | None, hold: Hold | None) -> bool:
+    if lock is None or lock.record is None or hold is None:
+        return False
+    # A quarantine is recorded as the end of the hold, but --undo lets the same hold go on.
+    lengths_s = [past.at_least_s for past in lock.record.reported if past.hold != hold]
+    return len(lengths_s) >= MIN_REPORTED_HOLDS and lock.held_s >= OUTLIER_FACTOR * max(lengths_s)
+
+
+def find_source_lock(verdict: Verdict) -> bytes | None:
+    """Return the lock whose waiters cause a session leak, or the family that piles up."""
+    match verdict.reason:
+        case SessionLeak(locks=(name, *_)) | LocksPileUp(pattern=name):
+            return name
+    return None
+
+
+def _identify(kind: VerdictKind, finding: Finding, report: Report) -> tuple[str, bytes | None]:
+    """
+    Return a finding's subject, and the name by which a later check can resolve it.
+
+    A group of locks is named by its pattern or directory, which stays the same while its keys
+    change. The name must be under a scanned prefix, so that only a check of that prefix resolves
+    it. A finding about keyless leases has no name.
+    """
+    if finding.lock is not None:
+        return subject_of(kind, finding.lock.lock.name), finding.lock.lock.name
+    match finding.verdict.reason:
+        case LocksPileUp(pattern=group):
+            subject = subject_of(kind, group)
+        case RegisteredRepeatedly(prefix=group, address=address):
+            subject = subject_of(kind, group + address.encode())
+        case _:
+            return subject_of(kind, None), None
+    prefix = finding_prefix(finding, report) or b""
+    return subject, group if is_under_prefix(group, prefix) else prefix
+
+
+def _find_guilty_hold(finding: Finding) -> Hold | None:
+    """Return the hold that a finding is about; None if it can outlast the current holder."""
+    verdict, report = finding
+    # A foreign key drops out of the snapshots with the last waiter, although it still exists.
+    if report is None or report.lock.holder is None or report.lock.foreign_holder:
+        return None
+    if verdict.kind is VerdictKind.BLOCKED_QUEUE:  # it may also be behind one holder after another
+        is_kept_out = any(isinstance(fact, KeptOut) for fact in verdict.evidence)
+        return report.lock.holder.hold if is_kept_out or report.leak else None
+    is_stuck = verdict.kind in STUCK_VERDICTS or verdict.kind in LONG_HOLD_VERDICTS
+    return report.lock.holder.hold if is_stuck and verdict.key == report.lock.holder.key else None
+
+
+def make_note(text: str, subject: str = "") -> Notification:
+    """Return a note, which is told once. By default its text identifies it."""
+    subject = subject or digest(safe(text).encode())
+    return Notification(subject=subject, incident=subject, severity=Health.OK, text=text)
+
+
+def _list_notes(check: CheckResult) -> Iterator[Notification]:
+    """Yield a note for each write by --treat, for its failure, and for a lost history."""
+    if check.remediation and (check.remediation.action_count or check.remediation.failure):
+        from lockdoctor.remediation.messages import describe_unattended  # noqa: PLC0415  # only with --treat
+        from lockdoctor.remediation.plan.unattended import UnattendedResult  # noqa: PLC0415
+
+        treated = check.remediation
+        parts = [UnattendedResult(results=(result,)) for result in treated.results]
+        parts.append(UnattendedResult(failure=treated.failure))
+        if treated.action_count:
+            refused, skipped = treated.refused[:MAX_SKIPPED], treated.skipped[:MAX_SKIPPED]
+            parts.append(UnattendedResult(refused=refused, skipped=skipped))
+        for part in parts:
+            if text := "\n".join(describe_unattended(part)):
+                yield make_note(text, digest(text.encode()))
+    for note in check.report.notes:
+        if isinstance(note, HistoryReplaced):
+            yield make_lost_history_note(note.text)
+
+
+def _make_unjudged_note(report: Report) -> Notification:
+    """Return the note on what this job's silence does not cover."""
+    return make_note(
+        f"This check skips {describe_unjudged(report.unjudged)}.\n"
+        "That is right for registrations. If a key is a lock, run `lockdoctor init` with its name,"
+        " or its leaks go unreported.",
+        UNJUDGED_SUBJECT,
+    )
+
+
+def make_lost_history_note(text: str) -> Notification:
+    """Return the note that a damaged history was replaced, with what that means for alerts."""
+    return make_note(
+        f"{safe(text)}.\nHold times start over, and open findings are announced again."
+    )
+
+
+def _list_events(report: Report) -> Iterator[Notification]:
+    """Yield notes about changes to etcd, known products' leaders and services."""
+    for change in recent_changes(report):
+        is_routine = isinstance(change, RegistrationsEnded) and change.is_routine
+        is_unknown_leader = isinstance(change, LeaderEnded) and not change.before.instance
+        if not (is_routine or is_unknown_leader):
+            event = replace(change, effects=0) if isinstance(change, Disruption) else change
+            yield make_note(event.sentence(), digest(b"change", change.identity))

@@ -1,0 +1,177 @@
+"""Lay out a message for people: the news first, and each story with its own next steps."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from lockdoctor.commands.check.notify.advice import list_advice
+from lockdoctor.commands.check.notify.chat_text import code_block, defuse, is_harmless
+from lockdoctor.commands.check.notify.model import Change, Event, Message, Story
+from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
+from lockdoctor.commands.check.notify.stories import (
+    as_sentence,
+    describe_family,
+    describe_still_open,
+    write_paragraph,
+)
+from lockdoctor.core.formatting import and_more, count, safe
+from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.messages.steps import rescan_command
+
+MAX_MAIL_CHARS = 50_000
+"""The maximum length of a mail's body: several hundred incidents."""
+
+MAX_BODY_CHARS = 3000
+"""The maximum length of a chat message's body, even if the service accepts more."""
+
+MAX_FULL_STORIES = 5
+"""How many stories of a message get a paragraph. The others get a line and a command."""
+
+MAX_STILL_OPEN = 5
+"""How many incidents that are not due a message lists."""
+
+
+class Text(NamedTuple):
+    """A message in words."""
+
+    title: str
+    body: str
+    told: Sequence[Story]
+    """The stories that it names. The others did not fit, and are still due."""
+
+
+def format_title(message: Message) -> str:
+    """Return the headline of a message, which names the cluster."""
+    cluster = message.cluster
+    if re.fullmatch(r"[^,]+:\d+(,[^,]+:\d+)+", cluster):  # unnamed: one endpoint identifies it
+        cluster = cluster.partition(",")[0]
+    first = write_paragraph(message.stories[0], message)
+    return f"{first.label}{f' on {safe(cluster)}' if cluster else ''}: {first.headline}"
+
+
+def format_mail(message: Message, remark: str = "") -> Text:
+    """Return the text for cron to mail, with a last remark if one is given."""
+
+    def finish(text: str) -> str:
+        return "\n\n".join((text, *filter(None, (remark, message.page_url))))
+
+    message = message.with_flags(_select_mail_flags)
+    return _fit(message, format_title(message), finish, MAX_MAIL_CHARS, is_chat=False)
+
+
+def format_chat(
+    message: Message,
+    max_chars: int = MAX_BODY_CHARS,
+    *,
+    as_code: bool = False,
+    with_title: bool = False,
+) -> Text:
+    """
+    Return the text for a chat or mail service. The body is empty if not even the link fits.
+
+    Args:
+        as_code: Put the body, except for the link, in a Markdown code block.
+        with_title: Begin the body with the title, because the service shortens that.
+    """
+    title = defuse(format_title(message))
+
+    def finish(text: str) -> str:
+        text = defuse((f"{title}\n{text}" if with_title else text).strip("\n"))
+        text = code_block(text) if as_code and text else text
+        return "\n\n".join(filter(None, (text, message.page_url)))
+
+    message = message.with_flags(UserFlags.for_other_machine)
+    return _fit(message, title, finish, max_chars, is_chat=True)
+
+
+def _fit(
+    message: Message, title: str, finish: Callable[[str], str], max_chars: int, *, is_chat: bool
+) -> Text:
+    """Return as much of a message as fits. The title alone tells the first story."""
+    first, *others = message.stories
+
+    def build(blocks: Sequence[str], told_count: int) -> str:
+        return finish("\n".join((*blocks, *_describe_untold(others[told_count:]))))
+
+    def fits(blocks: Sequence[str], told_count: int) -> bool:
+        return len(build(blocks, told_count)) <= max_chars
+
+    lines = write_paragraph(first, message).lines
+    details, own_command = _list_details(first, message, is_chat=is_chat)
+    choices: Sequence[list[str]] = (
+        [*lines, *details],
+        [*lines[:1], *own_command],
+        [*lines[:1]],
+        [],
+    )
+    blocks = next((choice for choice in choices if fits(choice, 0)), None)
+    if blocks is None:
+        return Text(title, "", [first])
+    # Name as many stories as fit, then add their commands, and then their paragraphs.
+    start, told = len(blocks), 0
+    for story in others:
+        paragraph = write_paragraph(story, message)
+        line = f"\n{paragraph.label}: {as_sentence(paragraph.brief or paragraph.headline)}"
+        if not fits([*blocks, line], told + 1):
+            break
+        blocks.append(line)
+        told += 1
+    with_commands, in_full = [], []
+    for index, story in enumerate(others[:told], start):
+        details, own_command = _list_details(story, message, is_chat=is_chat)
+        label, headline, lines, _ = write_paragraph(story, message)
+        with_commands.append((index, [blocks[index], *own_command]))
+        in_full.append((index, [f"\n{label}: {headline}", *lines, *details]))
+    for index, form in (*with_commands, *in_full[: MAX_FULL_STORIES - 1]):
+        longer = [*blocks[:index], "\n".join(form), *blocks[index + 1 :]]
+        if fits(longer, told):
+            blocks = longer
+    still_open = list(_describe_still_open(message))
+    if still_open and fits([*blocks, "", *still_open], told):
+        blocks += ["", *still_open]
+    return Text(title, build(blocks, told), [first, *others[:told]])
+
+
+def _describe_untold(stories: Sequence[Story]) -> Iterator[str]:
+    # A reminder also covers incidents that are not due yet, so no message need follow for those.
+    reminders = sum(story.event is Event.STILL_OPEN for story in stories)
+    if changes := len(stories) - reminders:
+        yield f"\n{count(changes, 'more change')} will follow with the next check."
+    if reminders:
+        yield and_more(reminders, "more open incident")
+
+
+def _describe_still_open(message: Message) -> Iterator[str]:
+    stories = message.still_open
+    yield from (describe_still_open(story, message.at) for story in stories[:MAX_STILL_OPEN])
+    if stories[MAX_STILL_OPEN:]:
+        yield and_more(len(stories) - MAX_STILL_OPEN, "more open incident")
+
+
+def _list_details(story: Story, message: Message, *, is_chat: bool) -> tuple[list[str], list[str]]:
+    """Return an open story's advice and family, and what is left of that if room is short."""
+    if message.check is None or story.event.is_end:
+        return [], []
+
+    def advise(change: Change, *, is_brief: bool = True) -> list[str]:
+        lines = list_advice(change, message, is_brief=is_brief)
+        return list(filter(is_harmless, lines)) if is_chat else lines
+
+    details = [f"  {line}" for line in advise(story.lead, is_brief=False)]
+    details += describe_family(story, advise)
+    list_them = f"  List them: {rescan_command(message.check.report)}"
+    if story.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
+        details.append(list_them)
+    return details, [f"  {line}" for line in advise(story.lead)]
+
+
+def _select_mail_flags(flags: UserFlags) -> UserFlags:
+    """Return the flags for a shell without the crontab's directory and variables."""
+    if {"--config", "--endpoints"}.isdisjoint(flags.lockdoctor):
+        return flags.for_page()
+    config = ("--config", flags.config) if flags.config else ()
+    return replace(flags, lockdoctor=(*config, *flags.without("--config").lockdoctor))

@@ -1,0 +1,312 @@
+"""
+Look up what became of a finding that a check does not have anymore.
+
+A finding on a hold has ended only if the hold's key is gone. It also disappears when a limit is
+raised, and for a run or two after etcd elects a leader or the holder stops its keepalives.
+"""
+
+from __future__ import annotations
+
+import enum
+import math
+from bisect import bisect_left
+from collections.abc import Mapping
+from datetime import datetime, timezone
+from functools import cached_property
+
+from lockdoctor.commands.check.health import CheckResult
+from lockdoctor.commands.check.notify.findings import (
+    Audience,
+    alarm_subject,
+    find_source_lock,
+    notify_of_finding,
+    threshold_subject,
+)
+from lockdoctor.commands.check.notify.model import (
+    SESSIONS_SUBJECT,
+    Event,
+    Notification,
+    Outcome,
+    incident_of,
+    subject_of,
+)
+from lockdoctor.core.analysis.accepted_findings import Acceptance
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.formatting import count, format_hold_time, safe
+from lockdoctor.core.locks.alarms import KNOWN_ALARMS
+from lockdoctor.core.locks.durations import format_duration
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.locks.policy import is_under_prefix
+from lockdoctor.core.model.hold_lengths import PastHold, family_pattern
+from lockdoctor.core.model.notifications import TrackedFinding
+from lockdoctor.core.model.verdict import Accepted, VerdictKind
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.output.status import verdict_status
+
+_SESSION_SETTINGS = ("pile_up", "max_idle_session")
+
+_ENDING_VERBS = {
+    Ending.RELEASED: "was released",
+    Ending.EXPIRED: "expired",
+    Ending.FORCE_RELEASED: "was force-released",
+    Ending.UNKNOWN: "ended",
+}
+
+
+def not_reported(reason: str) -> Outcome:
+    """Return the outcome of a finding that is closed, although it is not known to have ended."""
+    return Outcome(event=Event.NO_LONGER_REPORTED, reason=reason)
+
+
+def still_open(reason: str) -> Outcome:
+    """Return the outcome of a missing finding that stays open."""
+    return Outcome(event=Event.STILL_OPEN, reason=reason)
+
+
+class OutcomeFinder:
+    """Looks up the findings of earlier checks in the result of this one."""
+
+    def __init__(self, check: CheckResult, audience: Audience) -> None:
+        self._check, self._report, self._audience = check, check.report, audience
+
+    @property
+    def is_complete(self) -> bool:
+        """Whether absence means anything. A partial check or a first run can miss a finding."""
+        return not (self._check.is_partial or self._check.is_first_run)
+
+    def is_other_cluster(self, tracked: TrackedFinding) -> bool:
+        """Return whether a finding was seen under another cluster ID."""
+        return tracked.cluster_id not in {None, self._report.cluster.cluster_id}
+
+    def has_ended(self, hold: Hold) -> bool:
+        """Return whether a hold's key is gone."""
+        return hold not in self._holds
+
+    def is_healthy(self, tracked: TrackedFinding) -> bool:
+        """Return whether this check has evidence that a finding's lock is healthy."""
+        lock = self._locks.get(tracked.lock_name or b"")
+        return lock is not None and lock.verdict.kind is VerdictKind.HEALTHY
+
+    def list_members(
+        self, notification: Notification, before: TrackedFinding | None
+    ) -> frozenset[int]:
+        """Return the `TrackedFinding.members` of a finding that this check has."""
+        if notification.finding is None:
+            return frozenset()
+        verdict, lock = notification.finding
+        if lock:
+            return frozenset(waiter.create_revision for waiter in lock.lock.waiters)
+        # A verdict names only the recent growth, so keep what earlier ones reported.
+        earlier, leases = (before and before.members) or frozenset(), set(verdict.leases)
+        alive = self.find_group(notification) or {}
+        return frozenset(
+            member for member, lease in alive.items() if lease in leases or member in earlier
+        )
+
+    def find_group(self, finding: TrackedFinding | Notification) -> Mapping[int, LeaseId] | None:
+        """
+        Return each possible member of a session leak or a pile-up that exists, with its lease.
+
+        Returns:
+            None for any other finding.
+        """
+        if finding.subject == SESSIONS_SUBJECT:
+            return {
+                session.trace.lease_id: session.trace.lease_id for session in self._report.sessions
+            }
+        family = family_pattern(finding.lock_name or b"")
+        if finding.incident != incident_of(VerdictKind.LOCK_PILE_UP, finding.lock_name or b""):
+            return None
+        return {
+            key.create_revision: key.lease_id
+            for key in self._report.keys
+            if family_pattern(key.key).startswith(family)
+        }
+
+    def count_stuck_waiters(self, tracked: TrackedFinding) -> int:
+        """Count a finding's waiters that are still queued, if its lock last moved by force."""
+        report = self._locks.get(tracked.lock_name or b"")
+        if report is None or report.record is None:
+            return 0
+        holds = (*report.record.holds, *self._past_holds_by_name.get(report.lock.name, ()))
+        own = (past for past in holds if past.lock == report.lock.id)
+        last = max(own, key=lambda past: past.hold.create_revision, default=None)
+        if last is None or last.ending is not Ending.FORCE_RELEASED:
+            return 0
+        waiters = {waiter.create_revision for waiter in report.lock.waiters}
+        return len(waiters if tracked.members is None else waiters & tracked.members)
+
+    def list_settings(self, subject: str, lock_name: bytes | None) -> dict[str, str]:
+        """Return the settings that decide a finding, as the user writes them."""
+        limits = self._check.limits
+        if metric := self._metrics.get(subject):
+            ranges = {"--warning": limits.warning, "--critical": limits.critical}
+            return {
+                f"{flag} {metric}": of[metric].text for flag, of in ranges.items() if metric in of
+            }
+        is_sessions = subject == SESSIONS_SUBJECT
+        if lock_name is None and not is_sessions:
+            return {}
+        configured = self._check.policy.settings_for(lock_name or b"").limits
+        settings = {key.removesuffix("_s"): value for key, value in configured.items()}
+        return {
+            key: _format_setting(value)
+            for key, value in settings.items()
+            # A progress URL can hold a secret.
+            if (key in _SESSION_SETTINGS) is is_sessions and not key.startswith("progress")
+        }
+
+    def describe_end(self, name: bytes, hold: Hold, held_s: float) -> Outcome:
+        """Say how a hold ended, after how long, and who has the lock now."""
+        past = self._report.ended_holds.get(hold)
+        ending = past.ending if past else Ending.UNKNOWN
+        held_s = max(held_s, past.at_least_s if past else 0.0)
+        after = f" after {format_hold_time(held_s)}" if held_s else ""
+        return Outcome(
+            event=Event.ENDED,
+            hold_end=f"{_ENDING_VERBS[ending]}{after}",
+            lock_state=self._describe_lock(name),
+            ending=ending,
+        )
+
+    def _describe_lock(self, name: bytes) -> str:
+        report = self._locks.get(name)
+        if report and report.lock.holder and not report.is_released:
+            waiters = len(report.lock.waiters)
+            queue = f", and {count(waiters, 'waiter is', 'waiters are')} queued" if waiters else ""
+            return f"A new holder has it now{queue}."
+        # An uncontended lock has no report of its own if its verdict is cached, or shared.
+        queue_prefix = name + b"/"
+        following = self._keys[bisect_left(self._keys, name) :][:1]
+        following += self._keys[bisect_left(self._keys, queue_prefix) :][:1]
+        is_held = any(key == name or key.startswith(queue_prefix) for key in following)
+        return "A new holder has it now." if is_held else "The lock is free."
+
+    def covers(self, tracked: TrackedFinding) -> bool:
+        """Return whether this check looked for a finding."""
+        if tracked.lock_name is None:
+            return tracked.subject in self._covered_subjects
+        return any(is_under_prefix(tracked.lock_name, prefix) for prefix in self._report.prefixes)
+
+    def find_setting(self, tracked: TrackedFinding) -> Outcome | None:
+        """Return the outcome if an [[accept]] or a changed setting has ended a finding."""
+        if accepted := self._accepted.get(tracked.subject) or self._find_group_acceptance(tracked):
+            return not_reported(f"is accepted until {accepted.until} ({safe(accepted.reason)})")
+        lock = self._locks.get(tracked.lock_name or b"")
+        # Unknown settings explain nothing. Nor does any, if the holder's lease is running out.
+        if tracked.cluster_id is None or (lock and lock.verdict.kind is VerdictKind.EXPIRING):
+            return None
+        before, now = tracked.settings, self.list_settings(tracked.subject, tracked.lock_name)
+        changed = sorted(key for key in before.keys() | now if before.get(key) != now.get(key))
+        if changed == ["max_hold"] and "max_hold" in now and tracked.hold:
+            is_within = self.is_healthy(tracked)
+            limit = f"new limit of {now['max_hold']}"
+            return not_reported(f"is within its {limit}" if is_within else f"has a {limit}")
+        texts = (f"{key} = {now[key]}" if key in now else f"no {key}" for key in changed)
+        return not_reported(f"now has {', '.join(texts)}") if changed else None
+
+    def _find_group_acceptance(self, tracked: TrackedFinding) -> Acceptance | None:
+        """Find the [[accept]] of a session leak or a pile-up that stays open without a verdict."""
+        today = datetime.fromtimestamp(self._report.ended_at, timezone.utc).date()
+        for acceptance in self._check.acceptances:
+            name = tracked.lock_name
+            is_covered = name is None or (
+                acceptance.verdict is VerdictKind.LOCK_PILE_UP
+                and is_under_prefix(name, acceptance.prefix or b"")
+            )
+            is_same = subject_of(acceptance.verdict, name) == tracked.subject
+            if is_same and is_covered and acceptance.is_valid_on(today):
+                return acceptance
+        return None
+
+    def find_successor(self, tracked: TrackedFinding) -> Outcome | None:
+        """Return the outcome if another finding on the lock, or a pile-up, stands for this one."""
+        name = tracked.lock_name or b""
+        lock = self._locks.get(name)
+        verdicts = [
+            verdict
+            for verdict in (lock.verdicts if lock else ())
+            if incident_of(verdict.kind, name) == tracked.incident
+        ]
+        verdicts += (
+            verdict
+            for verdict in (self._report.group_verdicts if tracked.hold else ())
+            if find_source_lock(verdict) == family_pattern(name)
+        )
+        for verdict in verdicts:
+            if verdict.is_finding:
+                reason = f"is reported as {verdict_status(verdict)} instead"
+                return Outcome(event=Event.NO_LONGER_REPORTED, reason=reason, is_superseded=True)
+        return None
+
+    def end_without_hold(self, tracked: TrackedFinding) -> Outcome:
+        """Return the outcome of a finding that is about neither a known hold nor a group."""
+        name = tracked.lock_name
+        is_stuck = name is not None and tracked.incident == incident_of(
+            VerdictKind.LEAKED_LOCK, name
+        )
+        if name is None or not is_stuck or tracked.cluster_id is not None:
+            return Outcome(event=Event.ENDED)
+        # 0.5.0 stored neither the hold nor the cluster, so the record of holds must show the end.
+        for past in self._past_holds_by_name.get(name, ()):
+            if past.ended_at - past.longest_s <= tracked.since_at <= past.ended_at:
+                return self.describe_end(name, past.hold, 0.0)
+        return not_reported("has no finding")
+
+    @cached_property
+    def _metrics(self) -> Mapping[str, str]:
+        """The metrics that have a threshold, by subject."""
+        names = {*self._check.limits.warning, *self._check.limits.critical}
+        return {threshold_subject(self._check, name): name for name in names}
+
+    @cached_property
+    def _covered_subjects(self) -> set[str]:
+        """The subjects that this check covered, other than locks."""
+        subjects = set(self._metrics)
+        if self._report.has_session_list:
+            subjects.update(subject_of(kind, None) for kind in VerdictKind)
+        if self._report.cluster.alarms is not None:
+            subjects.update(map(alarm_subject, KNOWN_ALARMS))
+        return subjects
+
+    @cached_property
+    def _accepted(self) -> Mapping[str, Accepted | None]:
+        return {
+            notify_of_finding(
+                finding, self._report, self._audience
+            ).subject: finding.verdict.accepted
+            for finding in self._report.accepted
+        }
+
+    @cached_property
+    def _locks(self) -> Mapping[bytes, LockReport]:
+        """The report of each analyzed lock. Equivalent locks have the same verdict and no queue."""
+        return {
+            lock.name: report
+            for report in reversed(self._report.lock_groups)
+            for lock in (report.lock, *report.equivalents)
+        }
+
+    @cached_property
+    def _holds(self) -> set[Hold]:
+        return {key.hold for key in self._report.keys}
+
+    @cached_property
+    def _keys(self) -> list[bytes]:
+        return sorted(key.key for key in self._report.keys)
+
+    @cached_property
+    def _past_holds_by_name(self) -> Mapping[bytes, list[PastHold]]:
+        by_name: dict[bytes, list[PastHold]] = {}
+        for past in self._report.ended_holds.values():
+            by_name.setdefault(past.lock.name, []).append(past)
+        return by_name
+
+
+def _format_setting(value: object) -> str:
+    if isinstance(value, enum.Enum):
+        return f'"{value.value}"'
+    if isinstance(value, float):
+        return format_duration(value) if math.isfinite(value) else '"off"'
+    return str(value)

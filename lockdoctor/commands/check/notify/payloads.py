@@ -1,0 +1,174 @@
+"""Build the JSON payloads for webhooks and Alertmanager."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from lockdoctor.commands.check.digest import digest
+from lockdoctor.commands.check.finding_details import describe_in_full
+from lockdoctor.commands.check.health import Health
+from lockdoctor.commands.check.notify.advice import find_block, list_advice
+from lockdoctor.commands.check.notify.chat_text import defuse, is_harmless
+from lockdoctor.commands.check.notify.model import Change, Event, Message
+from lockdoctor.commands.check.notify.stories import describe_outcome
+from lockdoctor.commands.check.summary import find_recurrence
+from lockdoctor.core.formatting import count, printable, safe
+from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.json.values import SCHEMA_VERSION, Json, text_and_base64, timestamp_json
+from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.steps import line_steps
+
+EVENT_ALERT_DURATION_S = 300.0
+"""How long Alertmanager keeps the alert for a test or a one-time event."""
+
+MAX_DETAILED_CHANGES = 10
+"""How many changes the `details` text of a webhook describes in full."""
+
+_KINDS = {
+    Event.OPENED: ("new", ""),
+    Event.SPREAD: ("new", ""),
+    Event.CAME_BACK: ("new", ""),
+    Event.NOTE: ("new", ""),
+    Event.ESCALATED: ("worse", "escalated: "),
+    Event.OUTLASTED: ("worse", "unusually long: "),
+    Event.ENDED: ("gone", "resolved: "),
+    Event.NO_LONGER_REPORTED: ("gone", "no longer reported: "),
+    Event.STILL_OPEN: ("reminder", "ongoing: "),
+    Event.TEST: ("test", "test: "),
+}
+"""For each event, the value of a webhook's `change`, and the text that precedes the finding."""
+
+
+def webhook_json(message: Message) -> Json:
+    """Return the JSON payload for a webhook. Its ID stays the same if the message is sent again."""
+    message = message.with_flags(UserFlags.for_other_machine)
+    changes = _sort_worst_first(message)
+    first = changes[0]
+    more = f", and {count(len(changes) - 1, 'more change')}" if changes[1:] else ""
+    return {
+        "schema_version": SCHEMA_VERSION,
+        "id": digest(message.cluster.encode(), *map(_identify_change, changes)),
+        "cluster": safe(message.cluster),
+        "text": defuse(f"{_label(first)} {safe(message.cluster)}: {_summarize(first)}{more}"),
+        "details": defuse("\n".join(_detail_lines(changes, message))),
+        "page_url": message.page_url,
+        "changes": [_change_json(change, message) for change in changes],
+    }
+
+
+def _identify_change(change: Change) -> bytes:
+    """Return what tells a change from any other, such as the next leak of the same lock."""
+    after_at = change.told.at if change.told else change.since_at
+    when = "" if change.event is Event.NOTE else after_at
+    return f"{change.notification.subject} {_KINDS[change.event][0]} {when}".encode()
+
+
+def _change_json(change: Change, message: Message) -> Json:
+    notification, ending = change.notification, change.outcome and change.outcome.ending
+    recurrence = find_recurrence(notification.finding)
+    return {
+        "change": _KINDS[change.event][0],
+        "severity": notification.severity.name.lower(),
+        "finding": notification.subject,
+        **text_and_base64("lock", notification.lock_name),
+        "text": defuse(notification.text),
+        "since_at": timestamp_json(change.since_at),
+        "event": (Event.ESCALATED if change.event is Event.OUTLASTED else change.event).value,
+        "incident": notification.incident,
+        "times": recurrence.times if recurrence else None,
+        "ending": ending.value if ending else None,
+        "outcome": defuse(describe_outcome(change)) or None,
+        "is_unusually_long": notification.is_outlier,
+        **_block_json(find_block(change, message)),
+    }
+
+
+def _block_json(block: Block | None) -> Json:
+    steps = [*line_steps((*block.holder, *block.code)), *block.steps] if block else []
+    fields: Json = {}
+    for label in ("Holder", "Code", "Fix"):
+        texts = (step.text or step.command for step in steps if step.label == label)
+        fields[label.lower()] = defuse("\n".join(texts)) or None
+    commands = (step.command for step in steps if step.is_revoke)
+    return fields | {"revoke_command": next(filter(is_harmless, commands), None)}
+
+
+def _sort_worst_first(message: Message) -> list[Change]:
+    return sorted(
+        message.changes,
+        key=lambda change: (-change.severity.weight, -change.notification.severity.weight),
+    )
+
+
+def _label(change: Change) -> str:
+    return "CHANGED" if change.event is Event.NOTE else change.severity.name
+
+
+def _summarize(change: Change) -> str:
+    text = " ".join(change.notification.text.splitlines()).rstrip(".")
+    return f"{_KINDS[change.event][1]}{text}"
+
+
+def _describe(change: Change, message: Message) -> Iterator[str]:
+    """Yield a finding's evidence and next steps, or what became of it."""
+    if outcome := describe_outcome(change):
+        yield outcome
+    if block := find_block(change, message):
+        yield from describe_in_full(block)
+    for step in list_advice(change, message):
+        yield from step.splitlines()
+
+
+def _detail_lines(changes: list[Change], message: Message) -> Iterator[str]:
+    """Yield the lines of a webhook's `details`. A note is never left to the count at the end."""
+    others = changes[MAX_DETAILED_CHANGES:]
+    notes = [change for change in others if change.event is Event.NOTE]
+    for change in (*changes[:MAX_DETAILED_CHANGES], *notes):
+        yield f"{_label(change)}: {_summarize(change)}"
+        yield from (f"  {line}" for line in _describe(change, message))
+    if left := len(others) - len(notes):
+        yield f"... and {count(left, 'more change')}"
+
+
+def alerts_json(message: Message) -> list[Json]:
+    """Return the payload for Alertmanager's API v2: a list of alerts."""
+    message = message.with_flags(UserFlags.for_other_machine)
+    return [
+        _alert_json(message, change, severity, ends_at)
+        for change in _sort_worst_first(message)
+        for severity, ends_at in _list_alert_ends(change, message)
+    ]
+
+
+def _list_alert_ends(change: Change, message: Message) -> Iterator[tuple[Health, float]]:
+    """Yield the severity and the end of each alert for a change."""
+    severity = change.notification.severity
+    # Alertmanager identifies an alert by its labels, and the severity is one of them. So a new
+    # severity is a new alert, and the old one must be resolved.
+    if change.told and change.told.last_severity != severity.value:
+        yield Health(change.told.last_severity), message.at
+    # It resolves an alert by itself if no check has sent it again by its end.
+    lasts_s = EVENT_ALERT_DURATION_S if severity is Health.OK else message.repeat_s
+    yield severity, message.at if change.event.is_end else message.at + lasts_s
+
+
+def _alert_json(message: Message, change: Change, severity: Health, ends_at: float) -> Json:
+    """Return one Alertmanager alert. An `ends_at` that is not in the future resolves it."""
+    labels = {
+        "alertname": "Lockdoctor",
+        "cluster": safe(message.cluster),
+        "severity": severity.name.lower(),
+        "finding": change.notification.subject,
+    }
+    if change.notification.lock_name is not None:
+        labels["lock"] = printable(change.notification.lock_name)
+    return {
+        "labels": labels,
+        "annotations": {
+            "summary": defuse(change.notification.text),
+            "description": defuse("\n".join(_describe(change, message))),
+        },
+        "startsAt": timestamp_json(min(change.since_at, ends_at)),
+        "endsAt": timestamp_json(ends_at),
+        **({"generatorURL": message.page_url} if message.page_url else {}),
+    }

@@ -1,0 +1,278 @@
+"""Tell each story once, even from overlapping checks, and even while the history is unusable."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Callable, Iterator, Sequence
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.commands.check.digest import digest
+from lockdoctor.commands.check.health import (
+    AnyCheckResult,
+    CheckOutcome,
+    ClusterChecks,
+    FailedCheck,
+    is_failing,
+)
+from lockdoctor.commands.check.job import Job
+from lockdoctor.commands.check.notify.findings import (
+    Audience,
+    collect_notifications,
+    make_lost_history_note,
+)
+from lockdoctor.commands.check.notify.model import FAILURE_SUBJECT, Message, Notification, Story
+from lockdoctor.commands.check.notify.state_machine import Plan, plan_stories, record_told
+from lockdoctor.commands.check.notify.tracking import Observation, track_notes
+from lockdoctor.commands.check.notify.upgrade import adopt_old_notifications
+from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
+from lockdoctor.core.model.notifications import AlertRecord
+from lockdoctor.errors import HistoryError
+from lockdoctor.files.history_location import HistoryLocation
+from lockdoctor.history.sqlite_store import SqliteHistory, open_history
+from lockdoctor.runtime.clock import SystemClock
+
+if TYPE_CHECKING:
+    from lockdoctor.history.postgres_store import PostgresHistory
+
+MAX_CLAIM_S = HOUR_S
+"""A claim that ends later than this was made with a wrong clock."""
+
+MAX_OVERLAP_S = 2 * MINUTE_S
+"""Within this time, a lower revision means a slower run. After it, a restore."""
+
+_EMPTY = AlertRecord()
+
+
+class RecordStore(contextlib.ExitStack):
+    """
+    Keeps a job's records in its history, or in its spare file while the history is unusable.
+
+    Without the spare file, a typo in the config or a locked history would send a mail from every
+    check. The first check that can write to the history again moves the record back.
+    """
+
+    def __init__(self, job: Job) -> None:
+        super().__init__()
+        self._spare_path = job.spare
+        self._error: HistoryError | None = None
+        """Why the history cannot be written. Each further attempt could take seconds."""
+        self._history: SqliteHistory | PostgresHistory | None = None
+        self._spare: SqliteHistory | PostgresHistory | None = None
+        try:
+            self._history = self._open(job.history) if job.history else None
+        except HistoryError as error:
+            self._error = error
+
+    def _open(self, place: HistoryLocation) -> SqliteHistory | PostgresHistory:
+        history = open_history(place, SystemClock().read_anchor())
+        self.callback(history.close)
+        return history
+
+    def take_notes(self) -> list[Notification]:
+        """Return a note if this store found the history damaged, and replaced it."""
+        notes = self._history.notes if self._history else []
+        return [make_lost_history_note(notes.pop()) for _ in range(len(notes))]
+
+    def load_old_record(self, scope: str, at: float, repeat_s: float) -> AlertRecord:
+        """Return what lockdoctor 0.5.0 or earlier has told under a scope."""
+        with contextlib.suppress(HistoryError):
+            if self._history and scope:
+                rows = self._history.load_old_notifications(scope)
+                return adopt_old_notifications(rows, at, repeat_s)
+        return _EMPTY
+
+    def update(
+        self, scope: str, update: Callable[[AlertRecord], AlertRecord], initial: AlertRecord
+    ) -> None:
+        """
+        Replace a record with what `update` returns. It may be called twice.
+
+        Args:
+            initial: Stands in for a record that the history does not have.
+
+        Raises:
+            HistoryError: Neither the history nor the spare file can be written.
+        """
+        if self._history and self._error is None:
+            unsaved = self._load_unsaved(scope)
+            try:
+                self._history.update_alert_record(
+                    scope, lambda saved: update(_merge(saved or initial, unsaved))
+                )
+            except HistoryError as error:
+                self._error = error
+            else:
+                with contextlib.suppress(HistoryError):
+                    if unsaved != _EMPTY:
+                        self._open_spare().update_alert_record(scope, lambda _: _EMPTY)
+                return
+        saved = None
+        with contextlib.suppress(HistoryError):  # a locked history can still be read
+            saved = self._history.load_alert_record(scope) if self._history else None
+        try:
+            self._open_spare().update_alert_record(
+                scope, lambda unsaved: update(_merge(saved or initial, unsaved or _EMPTY))
+            )
+        except HistoryError as error:
+            raise self._error or error from None
+
+    def _load_unsaved(self, scope: str) -> AlertRecord:
+        with contextlib.suppress(HistoryError, OSError):
+            if self._spare_path and self._spare_path.exists():
+                return self._open_spare().load_alert_record(scope) or _EMPTY
+        return _EMPTY
+
+    def _open_spare(self) -> SqliteHistory | PostgresHistory:
+        if self._spare_path is None:
+            raise HistoryError("--no-history keeps no record. Remove it.")
+        self._spare = self._spare or self._open(self._spare_path)
+        return self._spare
+
+
+def _merge(saved: AlertRecord, unsaved: AlertRecord) -> AlertRecord:
+    """
+    Add the spare file's record to the history's.
+
+    Neither has an entry that the other has ended: a check without its history resolves nothing.
+    """
+    if unsaved == _EMPTY:
+        return saved
+    findings = {tracked.subject: tracked for tracked in (*saved.findings, *unsaved.findings)}
+    incidents = {incident.id: incident for incident in (*saved.incidents, *unsaved.incidents)}
+    notes = {note.subject: note for note in (*saved.notes, *unsaved.notes)}
+    return replace(
+        unsaved,
+        findings=tuple(findings.values()),
+        incidents=tuple(incidents.values()),
+        notes=tuple(notes.values()),
+    )
+
+
+class Topic(Struct, frozen=True, kw_only=True):
+    """One of a run's records for a destination, and what the run has seen of its subject."""
+
+    cluster: str
+    """The cluster's name or addresses, for messages."""
+    scope: str
+    old_scope: str
+    """Where lockdoctor 0.5.0 keeps the same record; empty if it has none."""
+    seen: Observation
+    is_superseded: bool = False
+    """The record's failure is over, but the cluster's own record has a failure to tell."""
+
+
+def list_topics(
+    job: Job, check: CheckOutcome, label: str, destination: str, audience: Audience, at: float
+) -> Iterator[Topic]:
+    """
+    Yield the topic of the command line, then that of each cluster, worst first.
+
+    Args:
+        label: The name or the addresses of the only cluster, if they are known.
+        destination: The ID of a --notify URL; empty for --changes.
+    """
+
+    def build_topic(
+        name: str, job_id: str, old_key: str | None, result: AnyCheckResult | None
+    ) -> Topic:
+        notifications = collect_notifications(result, audience) if result else []
+        old_scope = digest((destination or job.old_id).encode(), (old_key or "").encode())
+        return Topic(
+            cluster=name,
+            scope=digest(job_id.encode(), destination.encode()),
+            old_scope="" if old_key is None else old_scope,
+            seen=Observation(
+                notifications=notifications,
+                check=result,
+                audience=audience,
+                at=at,
+                host=job.host,
+                is_cluster_named=bool(name),
+            ),
+        )
+
+    if isinstance(check, ClusterChecks):
+        reason = "; ".join(check.problems)
+        failed = FailedCheck(at=at, took_s=0.0, reason=reason) if reason else None
+        yield build_topic("", job.id, None if destination else "", failed)
+        for name, result in check.worst_first:
+            yield build_topic(name, job.clusters[name], name, result)
+    elif job.clusters:
+        ((name, job_id),) = job.clusters.items()
+        yield replace(build_topic(name, job.id, None, None), is_superseded=is_failing(check))
+        yield build_topic(label, job_id, label if destination else "", check)
+    else:
+        yield build_topic(label, job.id, None if destination else "", check)
+
+
+class Claim:
+    """
+    The stories that are due on one topic, which no other check tells until the claim ends.
+
+    Args:
+        until: When the claim expires, in case this run is killed while it sends.
+
+    Raises:
+        HistoryError: Nothing can be recorded. Nothing was claimed.
+    """
+
+    def __init__(self, store: RecordStore, job: Job, topic: Topic, until: float) -> None:
+        self._store, self._job, self._topic, self._until = store, job, topic, until
+        self._plan = Plan(_EMPTY, [], [])
+        seen = topic.seen
+        self._seen = replace(seen, notifications=[*seen.notifications, *store.take_notes()])
+        old = store.load_old_record(topic.old_scope, seen.at, job.repeat_s)
+        store.update(topic.scope, self._claim, old)
+
+    def _claim(self, record: AlertRecord) -> AlertRecord:
+        seen = self._seen
+        revision = seen.result.report.cluster.revision if seen.result else record.revision
+        is_outdated = (
+            revision < record.revision and abs(seen.at - record.checked_at) < MAX_OVERLAP_S
+        )
+        if is_outdated or seen.at < record.claimed_until <= seen.at + MAX_CLAIM_S:
+            self._plan = Plan(track_notes(record, seen)[0], [], [])  # the next check tells those
+            return self._plan.record
+        if self._topic.is_superseded:
+            others = (tracked for tracked in record.findings if tracked.subject != FAILURE_SUBJECT)
+            record = replace(record, findings=tuple(others))
+        self._plan = plan_stories(record, seen, self._job.repeat_s)
+        record = replace(
+            self._plan.record, claimed_until=self._until if self._plan.stories else 0.0
+        )
+        return replace(record, revision=revision, checked_at=seen.at) if seen.result else record
+
+    @property
+    def message(self) -> Message:
+        """Return the message with the claimed stories, of which there may be none."""
+        return build_message(self._job, self._topic, self._plan)
+
+    def release(self, told: Sequence[Story]) -> None:
+        """Record which of the claimed stories were told. The next check tells the others."""
+        own = set(map(id, self._plan.stories))
+        told = [story for story in told if id(story) in own]
+
+        def update(record: AlertRecord) -> AlertRecord:
+            if record.claimed_until != self._until:  # another run has taken over
+                return record
+            return replace(record_told(record, told, self._seen.at), claimed_until=0.0)
+
+        if own:
+            claimed = replace(self._plan.record, claimed_until=self._until)
+            self._store.update(self._topic.scope, update, claimed)
+
+
+def build_message(job: Job, topic: Topic, plan: Plan) -> Message:
+    """Return the message that tells a plan's stories."""
+    return Message(
+        cluster=topic.cluster,
+        stories=plan.stories,
+        still_open=plan.still_open,
+        check=topic.seen.result,
+        at=topic.seen.at,
+        repeat_s=job.repeat_s,
+        page_url=job.page_url,
+    )

@@ -1,0 +1,219 @@
+"""Put a story into words, the same for cron's mail and for chat."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from lockdoctor.commands.check.notify.model import (
+    FAILURE_SUBJECT,
+    SESSIONS_SUBJECT,
+    Change,
+    Event,
+    Message,
+    Notification,
+    Story,
+)
+from lockdoctor.commands.check.notify.state_machine import MAX_FURTHER_MESSAGES, MAX_NAMED_LOCKS
+from lockdoctor.commands.check.summary import drop_sampled_count, find_recurrence, summarize_hold
+from lockdoctor.core.evidence.holds import ReportedBefore
+from lockdoctor.core.formatting import brief_name, count, format_past_time
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.output.messages.findings import finding_context, list_caveats, underlying_leak
+
+
+class Paragraph(NamedTuple):
+    """A story in words."""
+
+    label: str
+    """A severity, RESOLVED or the like."""
+    headline: str
+    lines: Sequence[str] = ()
+    brief: str = ""
+    """What to say if there is room for only one line; the headline by default."""
+
+
+def write_paragraph(story: Story, message: Message) -> Paragraph:
+    """Return the words for a story."""
+    if story.event in {Event.NOTE, Event.TEST}:
+        headline, *lines = story.lead.notification.text.splitlines()
+        return Paragraph(story.event.name, headline, lines, " ".join((headline, *lines)))
+    if story.event is Event.ENDED:
+        return _write_end(story, message.at)
+    if story.event is Event.NO_LONGER_REPORTED:
+        return _write_no_longer_reported(story)
+    return _write_open(story, message)
+
+
+def describe_still_open(story: Story, now: float) -> str:
+    """Return one line on an incident that was told earlier."""
+    return f"Still open since {_format_since(story, now)}: {as_sentence(_summarize_open(story))}"
+
+
+def describe_outcome(change: Change) -> str:
+    """Say what became of one finding, in whole sentences; "" if only its end is known."""
+    outcome = change.outcome
+    if outcome is None:
+        return ""
+    if outcome.reason:
+        return f"{_name(change.notification)} {outcome.reason}."
+    return outcome.hold_end and f"The hold {outcome.hold_end}. {outcome.lock_state}"
+
+
+def as_sentence(text: str) -> str:
+    """End a text with a period, unless it ends in a command or a question."""
+    return text if text.endswith((".", "?", "`")) else f"{text}."
+
+
+def _format_since(story: Story, now: float) -> str:
+    return format_past_time((story.incident or story.lead).since_at, now)
+
+
+def _name(notification: Notification) -> str:
+    if notification.subject == SESSIONS_SUBJECT:
+        return "The session leak"
+    name = notification.lock_name
+    return f'"{notification.text.rstrip(".")}"' if name is None else brief_name(name)
+
+
+def _family(story: Story) -> str:
+    return brief_name(family_pattern(story.lead.notification.lock_name or b""))
+
+
+def _summarize(change: Change) -> str:
+    """Return an open finding in one line. The stored text of a missing one is out of date."""
+    is_missing = change.outcome is not None and not change.outcome.event.is_end
+    return (describe_outcome(change) if is_missing else change.notification.text).rstrip(".")
+
+
+def _summarize_open(story: Story) -> str:
+    text = _summarize(story.lead)
+    more = len(story.changes) - 1
+    return f"{text} (and {more:,} more of {_family(story)})" if more else text
+
+
+def _write_open(story: Story, message: Message) -> Paragraph:
+    lead, now = story.lead, message.at
+    notification, finding = lead.notification, lead.notification.finding
+    tag, label = ", ".join(_list_tags(story, now)), lead.severity.name
+    if notification.subject == FAILURE_SUBJECT:
+        headline, lines = "the check is failing", [as_sentence(notification.text)]
+    elif finding and (hold := summarize_hold(finding)):
+        headline = f"{hold.title} is {hold.status}"
+        facts = as_sentence(hold.facts[0].upper() + hold.facts[1:])
+        lines = [" ".join((facts, *_list_caveats(finding))), *_describe_past(lead, finding)]
+    else:
+        headline = _summarize(lead)
+        lines = []
+        if finding and message.check:
+            context = " ".join(finding_context(drop_sampled_count(finding), message.check.report))
+            lines = [context] if context else []
+    return Paragraph(label, f"{headline} ({tag})", lines, f"{_summarize_open(story)} ({tag})")
+
+
+def _list_caveats(finding: Finding) -> list[str]:
+    """Return the caveats that screens show, except for the recurrence, which the headline has."""
+    verdict, lock = underlying_leak(finding)
+    facts = tuple(fact for fact in verdict.evidence if not isinstance(fact, ReportedBefore))
+    return list(list_caveats(replace(verdict, evidence=facts), lock)) if lock else []
+
+
+def _list_tags(story: Story, now: float) -> Iterator[str]:
+    """Yield why an open incident is told now."""
+    recurrence = find_recurrence(story.lead.notification.finding)
+    if story.lead.notification.is_outlier:
+        yield "unusually long"
+        if story.event is not Event.STILL_OPEN:
+            return
+    if story.event is Event.STILL_OPEN:
+        yield f"still open since {_format_since(story, now)}"
+    elif story.event is Event.ESCALATED:
+        yield "escalated"
+    # The same lock can get a second finding, such as a deadlock.
+    elif story.event is Event.SPREAD and story.incident and story.incident.named[1:]:
+        yield "another lock"
+    elif recurrence is None:
+        yield "again" if story.event is Event.CAME_BACK else "new"
+    if recurrence:
+        yield recurrence.clause()
+
+
+def _describe_past(change: Change, finding: Finding) -> Iterator[str]:
+    if change.outcome:
+        yield f"This is a new hold: the one in the last message {change.outcome.hold_end}."
+    recurrence = find_recurrence(finding)
+    if change.notification.is_outlier:
+        yield "It may be hung: no earlier reported hold was seen to last more than half as long."
+    if recurrence and not (change.outcome and recurrence.times == 2):  # noqa: PLR2004  # the same hold
+        yield recurrence.describe_earlier()
+
+
+def describe_family(story: Story, advise: Callable[[Change], Sequence[str]]) -> Iterator[str]:
+    """Yield the count of a family's findings, the worst of the others, and how many have ended."""
+    if story.changes[1:]:
+        statuses = Counter(change.notification.status for change in story.changes)
+        counts = ", ".join(f"{number:,} {status}" for status, number in statuses.items())
+        yield f"{_family(story)} has {counts}. The others:"
+        for change in story.changes[1:MAX_NAMED_LOCKS]:
+            tag = " (unusually long)" if change.notification.is_outlier else ""
+            yield f"  {_summarize(change)}{tag}"
+            if change.event is not Event.STILL_OPEN:
+                yield from (f"    {line}" for line in advise(change))
+        if unnamed := story.changes[MAX_NAMED_LOCKS:]:
+            yield f"  … and {len(unnamed):,} more"
+    yield from _count_ended(story)
+    incident = story.incident
+    if incident and incident.further_messages >= MAX_FURTHER_MESSAGES:
+        yield "Further locks of this family wait for the reminder, unless their number doubles."
+
+
+def _count_ended(story: Story) -> Iterator[str]:
+    if story.incident and (ended := story.incident.ended_count):
+        verb = "has" if ended == 1 else "have"
+        yield f"{count(ended, 'other finding')} on {_family(story)} {verb} ended."
+
+
+def _write_end(story: Story, now: float) -> Paragraph:
+    lead, since = story.lead, _format_since(story, now)
+    notification = lead.notification
+    last_report = f"First reported at {since}. Last report: {as_sentence(notification.text)}"
+    if notification.subject == FAILURE_SUBJECT:
+        lines = [f"It had been failing since {since}: {as_sentence(notification.text)}"]
+        return Paragraph("RESOLVED", "the check works again", lines)
+    if notification.subject == SESSIONS_SUBJECT:
+        return Paragraph("RESOLVED", "the leaked sessions are no longer kept alive", [last_report])
+    if notification.lock_name is None:
+        return Paragraph("RESOLVED", notification.text.rstrip("."), [f"First reported at {since}."])
+    name, incident = brief_name(notification.lock_name), story.incident
+    total = len(story.changes) + (incident.ended_count if incident else 0)
+    # Without a hold that ended, the lock may still be held, and have other findings.
+    has_hold_ended = lead.outcome is not None and lead.outcome.hold_end
+    what = f" ({notification.status})" if notification.status and not has_hold_ended else ""
+    if total == 1:
+        line = describe_outcome(lead)
+        brief = f"{name}{what}. {line}".rstrip()
+        lines = [line or last_report]
+        if line and incident is None:
+            lines.append(f"Its warning may not have arrived: {as_sentence(notification.text)}")
+        return Paragraph("RESOLVED", f"{name}{what}", lines, brief)
+    lines = [f"{count(total, 'finding')} since {since} have ended."]
+    # A lock that was only counted is not named now.
+    for change in story.changes[:MAX_NAMED_LOCKS]:
+        is_named = incident and change.notification.lock_name in incident.named
+        if is_named and (line := describe_outcome(change)):
+            lines.append(f"  {_name(change.notification)}: {line}")
+    return Paragraph("RESOLVED", f"{_family(story)}{what}", lines)
+
+
+def _write_no_longer_reported(story: Story) -> Paragraph:
+    headline, *lines = map(describe_outcome, story.changes[:MAX_NAMED_LOCKS])
+    if unnamed := story.changes[MAX_NAMED_LOCKS:]:
+        lines.append(f"… and {len(unnamed):,} more of {_family(story)}")
+    lines += _count_ended(story)
+    more = len(story.changes) - 1
+    brief = f"{headline.rstrip('.')} (and {more:,} more of {_family(story)})" if more else headline
+    return Paragraph("No longer reported", headline, lines, brief)

@@ -1,0 +1,199 @@
+"""Write the entries of a record: what a check has seen, and what was sent."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.commands.check.health import AnyCheckResult, CheckResult, Health
+from lockdoctor.commands.check.notify.findings import Audience, make_note
+from lockdoctor.commands.check.notify.model import (
+    FAILURE_SUBJECT,
+    LOWEST_RANK,
+    UNJUDGED_SUBJECT,
+    Change,
+    Event,
+    Notification,
+    Outcome,
+    Stage,
+    Story,
+    incident_of,
+)
+from lockdoctor.commands.check.notify.outcomes import OutcomeFinder
+from lockdoctor.core.locks.durations import DAY_S, MINUTE_S
+from lockdoctor.core.model.notifications import (
+    AlertRecord,
+    Told,
+    TrackedFinding,
+    TrackedNote,
+)
+from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S
+from lockdoctor.core.model.verdict import VerdictKind
+
+MAX_UNTOLD_S = 7 * DAY_S
+"""How long a note, or the end of an untold finding, waits for an unreachable destination."""
+
+
+class Observation(Struct, frozen=True, kw_only=True):
+    """What one run has to say to one destination, before the record is consulted."""
+
+    notifications: Sequence[Notification]
+    check: AnyCheckResult | None
+    """None for the command line's own record, which has only its failure and its warnings."""
+    audience: Audience
+    at: float
+    host: str = ""
+    is_cluster_named: bool = True
+    """False if the run failed before it knew the name, which is a label of every alert."""
+
+    @property
+    def result(self) -> CheckResult | None:
+        """Return the check, unless it failed."""
+        return self.check if isinstance(self.check, CheckResult) else None
+
+
+def track_finding(
+    before: TrackedFinding | None,
+    notification: Notification,
+    seen: Observation,
+    finder: OutcomeFinder | None,
+) -> TrackedFinding:
+    """Return the record's entry for a finding that this check has."""
+    is_failure = notification.subject == FAILURE_SUBJECT
+    cluster_id = seen.result.report.cluster.cluster_id if seen.result and not is_failure else None
+    lock = notification.finding and notification.finding.lock
+    hold, holder = notification.hold, lock.lock.holder if lock else None
+    held_s = lock.held_s if lock else 0.0
+    if before and before.cluster_id is None and hold:
+        # In 0.5.0 two clusters can share a record. An entry from before this hold is the other's.
+        before = before if seen.at - held_s <= before.since_at + MINUTE_S else None
+    elif before and before.cluster_id not in {None, cluster_id}:
+        before = None
+    if before and holder and before.hold == holder.hold:
+        hold = holder.hold  # a late keepalive can leave only the waiters to be reported
+    told = before.told if before else None
+    if told and told.stage is None:
+        told = replace(told, stage=notification.stage.value, hold=hold)
+    source = before.source if before else ""  # not every check can tell
+    if notification.source_lock is not None:
+        source = incident_of(VerdictKind.LEAKED_LOCK, notification.source_lock)
+    return TrackedFinding(
+        subject=notification.subject,
+        incident=notification.incident,
+        lock_name=notification.lock_name,
+        text=notification.text,
+        status=notification.status,
+        since_at=before.since_at if before else seen.at,
+        cluster_id=cluster_id,
+        hold=hold,
+        held_s=held_s,
+        settings=finder.list_settings(notification.subject, notification.lock_name)
+        if finder
+        else {},
+        source=source,
+        host=seen.host if is_failure else "",
+        told=told,
+        attempted_severity=before.attempted_severity if before else 0,
+        members=finder.list_members(notification, before) if finder else None,
+    )
+
+
+def recall_change(tracked: TrackedFinding, event: Event, outcome: Outcome) -> Change:
+    """Return the change of a finding that this check lacks, from its entry."""
+    told = tracked.told
+    severity, stage = told.rank if told else LOWEST_RANK
+    if told and not event.is_end:
+        severity = told.last_severity
+    notification = Notification(
+        subject=tracked.subject,
+        incident=tracked.incident,
+        severity=Health(tracked.attempted_severity or severity),
+        stage=Stage(stage),
+        text=tracked.text,
+        status=tracked.status,
+        lock_name=tracked.lock_name,
+        hold=tracked.hold,
+    )
+    return Change(
+        event=event,
+        notification=notification,
+        since_at=tracked.since_at,
+        told=told,
+        outcome=outcome,
+    )
+
+
+def track_notes(record: AlertRecord, seen: Observation) -> tuple[AlertRecord, list[Change]]:
+    """Return the record with this run's notes, and a change for each note that was not told yet."""
+    # A note that was told is remembered for as long as checks can repeat it.
+    current = {note.subject: note for note in seen.notifications if note.severity is Health.OK}
+    notes = {
+        note.subject: note
+        for note in record.notes
+        if note.subject in current
+        or note.subject == UNJUDGED_SUBJECT
+        or seen.at - note.seen_at < (LOSS_REPORTED_FOR_S if note.is_told else MAX_UNTOLD_S)
+    }
+    for subject, note in current.items():
+        is_told = subject in notes and notes[subject].is_told
+        notes[subject] = TrackedNote(
+            subject=subject, text=note.text, seen_at=seen.at, is_told=is_told
+        )
+    changes = [
+        Change(event=Event.NOTE, notification=make_note(note.text, subject), since_at=note.seen_at)
+        for subject, note in notes.items()
+        if not note.is_told
+    ]
+    return replace(record, notes=tuple(notes.values())), changes
+
+
+def mark_attempted(record: AlertRecord, stories: Iterable[Story]) -> AlertRecord:
+    """Return the record to store before sending. The run can be killed right after delivery."""
+    severities = {
+        change.notification.subject: change.severity.value
+        for story in stories
+        for change in story.changes
+        if not change.event.is_end
+    }
+    findings = (
+        replace(tracked, attempted_severity=severities[tracked.subject])
+        if tracked.subject in severities
+        else tracked
+        for tracked in record.findings
+    )
+    return replace(record, findings=tuple(findings))
+
+
+def mark_told(record: AlertRecord, changes: Iterable[Change], at: float) -> AlertRecord:
+    """Return the record after some changes were told."""
+    by_subject = {change.notification.subject: change for change in changes}
+    findings = []
+    for tracked in record.findings:
+        change = by_subject.get(tracked.subject)
+        if change is None:
+            findings.append(tracked)
+        elif not change.event.is_end:
+            findings.append(replace(tracked, told=_build_told(change, at), attempted_severity=0))
+    notes = (
+        replace(note, is_told=True) if note.subject in by_subject else note for note in record.notes
+    )
+    return replace(record, findings=tuple(findings), notes=tuple(notes))
+
+
+def _build_told(change: Change, at: float) -> Told:
+    notification, before = change.notification, change.told
+    rank, was_outlier = notification.rank, notification.is_outlier
+    if before and change.event is not Event.CAME_BACK:
+        rank = max(rank, before.rank)
+    if before and before.hold == notification.hold:
+        was_outlier = was_outlier or before.was_outlier
+    return Told(
+        at=at,
+        severity=rank[0],
+        stage=rank[1],
+        last_severity=change.severity.value,
+        hold=notification.hold,
+        was_outlier=was_outlier,
+    )

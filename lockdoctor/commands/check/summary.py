@@ -1,0 +1,321 @@
+"""Build a check's status line: the worst finding, or an overview if there is none."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Iterator
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from lockdoctor.commands.check.health import (
+    AnyCheckResult,
+    CheckOutcome,
+    CheckResult,
+    ClusterChecks,
+    FailedCheck,
+    Health,
+)
+from lockdoctor.commands.check.metrics import DURATION_METRICS, ExceededLimit
+from lockdoctor.core.evidence.cluster_changes import (
+    ClusterChange,
+    Disruption,
+    DisruptionKind,
+    LeaderEnded,
+)
+from lockdoctor.core.evidence.coverage import CoverageGap, Part, format_counted_part, reason_text
+from lockdoctor.core.evidence.holds import ReportedBefore, WarnsAfter
+from lockdoctor.core.formatting import (
+    BRIEF_WIDTH,
+    brief_name,
+    count,
+    duration,
+    format_hold_time,
+    lock_title,
+    safe,
+    shorten_middle,
+)
+from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.remedies import alarm_text
+from lockdoctor.output.messages.run_notes import empty_prefix_text, similar_prefix_text
+from lockdoctor.output.messages.undetermined import describe_unjudged
+from lockdoctor.output.rows import count_kinds, format_kind_counts
+from lockdoctor.output.status import headline_status, verdict_status
+
+MAX_WIDTH = 1000
+"""The summary's length limit. Monitoring systems truncate long lines, and perfdata must fit."""
+
+MAX_NAMES = 3
+"""How many clusters or leaders one part of the status line names."""
+
+
+_SUMMARIZED_BY_HOLD_TIME = frozenset(
+    {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
+)
+"""Verdicts that the status line summarizes by hold time and waiters."""
+
+
+class _Suspect(NamedTuple):
+    """A suspected leak that is not yet a finding, or a group of equivalent ones."""
+
+    lock: Lock
+    number: int
+    """How many locks it stands for."""
+    held_s: float
+    queue: str
+    """The waiters as text, such as "2 waiters"."""
+    warns_at_s: float
+    """The hold time at which it becomes a WARNING; infinite if it never will."""
+
+
+def status_line(check: CheckOutcome) -> str:
+    """Return the status line without its perfdata."""
+    return f"LOCKDOCTOR {check.health.name} - {_summarize(check)}"
+
+
+def cluster_line(name: str, check: AnyCheckResult) -> str:
+    """Return one cluster's line in the output of --all-clusters: name, status and summary."""
+    return f"{escape_pipes(safe(name))}: {check.health.name} - {_summarize(check)}"
+
+
+def describe_failure(check: AnyCheckResult) -> str:
+    """Say why a check failed or is incomplete, without its findings."""
+    if isinstance(check, FailedCheck):
+        return shorten_middle(safe(check.reason), MAX_WIDTH)
+    # An error of the history says what failed, and is the same for reading and for storing.
+    of_history = [gap for gap in check.failures if gap.what in {Part.HISTORY, Part.OWN_RUN}]
+    parts = [
+        *dict.fromkeys(reason_text(gap.why).rstrip(".") for gap in of_history),
+        *_failure_parts(check, [gap for gap in check.failures if gap not in of_history]),
+        *map(similar_prefix_text, check.report.similar_prefixes),
+    ]
+    text = "; ".join(parts) or "there is no earlier run to compare with"
+    return shorten_middle(text[0].upper() + text[1:], MAX_WIDTH)
+
+
+def escape_pipes(text: str) -> str:
+    r"""
+    Escape `|`, which starts the perfdata on any line of a plugin's output.
+
+    Backslashes in names are already doubled, so \x7c is unambiguous. Suggested commands and config
+    lines never contain a literal bar, so they still paste.
+    """
+    return text.replace("|", r"\x7c")
+
+
+def finding_summary(finding: Finding, report: Report) -> str:
+    """Describe a finding for a status line: /my-lock/ leaked: held 16m+ (max 30s), 5 waiters."""
+    if hold := summarize_hold(finding):
+        return f"{hold.title} {hold.status}: {hold.facts}"
+    from lockdoctor.output.messages.findings import finding_headline  # noqa: PLC0415  # few checks need it
+
+    return finding_headline(drop_sampled_count(finding), report).removesuffix(".")
+
+
+def drop_sampled_count(finding: Finding) -> Finding:
+    """Leave out the give-ups in old revisions. Each check samples others, so the count jumps."""
+    return Finding(finding.verdict, finding.lock and replace(finding.lock, gave_up_earlier=0))
+
+
+class HoldSummary(NamedTuple):
+    """A finding about a long hold, in three parts."""
+
+    title: str
+    status: str
+    facts: str
+
+
+def summarize_hold(finding: Finding) -> HoldSummary | None:
+    """Summarize a finding by its hold time and waiters; None if it is about something else."""
+    verdict, lock = finding
+    # A queue can also be blocked by a succession of dead holders, none of which holds for long.
+    if lock is None or verdict.kind not in _SUMMARIZED_BY_HOLD_TIME or not _may_be_leaked(lock):
+        return None
+    limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)})"
+    facts = f"held {format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
+    return HoldSummary(lock_title(lock.lock, BRIEF_WIDTH), headline_status(verdict), facts)
+
+
+def find_recurrence(finding: Finding | None) -> ReportedBefore | None:
+    """Return the evidence that earlier holds of a finding's lock or family were reported too."""
+    facts = finding.verdict.evidence if finding else ()
+    return next((fact for fact in facts if isinstance(fact, ReportedBefore)), None)
+
+
+def format_exceeded_limit(exceeded: ExceededLimit) -> str:
+    """Describe a metric that violates its -w or -c threshold."""
+    value = (
+        duration(exceeded.value)
+        if exceeded.metric in DURATION_METRICS
+        else f"{exceeded.value:,.0f}"
+    )
+    return f"{exceeded.metric} is {value} (limit {exceeded.limit.text})"
+
+
+def recent_changes(report: Report) -> list[ClusterChange]:
+    """Return the cluster changes that are recent enough for a check to report."""
+    return [
+        change for change in report.changes if report.ended_at - change.by_at < LOSS_REPORTED_FOR_S
+    ]
+
+
+def _summarize(check: CheckOutcome) -> str:
+    """Return the text that follows the status, shortened and escaped for a plugin's output."""
+    if isinstance(check, FailedCheck):
+        summary = safe(check.reason)
+    elif isinstance(check, ClusterChecks):
+        summary = "; ".join(_multi_cluster_parts(check))
+    else:
+        summary = "; ".join(_cluster_parts(check))
+    return escape_pipes(shorten_middle(summary, MAX_WIDTH))
+
+
+def _multi_cluster_parts(checks: ClusterChecks) -> Iterator[str]:
+    """Yield the number of clusters in each status, then the summaries of those that are not OK."""
+    not_ok = sorted(checks.counts.keys() - {Health.OK}, key=lambda health: -health.weight)
+    counts = ", ".join(f"{checks.counts[health]} {health.name}" for health in not_ok)
+    total = count(len(checks.by_name), "cluster")
+    yield f"{counts} of {total}" if counts else f"{total}, all OK"
+    yield from map(safe, checks.problems)
+    # Clusters with the same summary, such as the same error, are listed together.
+    by_summary: dict[str, list[str]] = {}
+    for name, check in checks.worst_first:
+        if check.health is not Health.OK:
+            by_summary.setdefault(_summarize(check), []).append(safe(name))
+    for summary, names in by_summary.items():
+        more = f" and {len(names) - MAX_NAMES} more" if len(names) > MAX_NAMES else ""
+        yield f"{', '.join(names[:MAX_NAMES])}{more}: {summary}"
+
+
+def _cluster_parts(result: CheckResult) -> Iterator[str]:
+    """Yield the parts of one cluster's summary, starting with whatever makes it not OK."""
+    report = result.report
+    yield from map(alarm_text, report.cluster.alarms or ())
+    yield from _restore_parts(report)
+    yield from _finding_parts(result)
+    yield from map(format_exceeded_limit, result.exceeded_limits)
+    yield from _failure_parts(result, result.failures)
+    if result.remediation:
+        from lockdoctor.remediation.messages import summarize_unattended  # noqa: PLC0415  # only with --treat
+
+        yield from summarize_unattended(result.remediation)
+    yield from map(similar_prefix_text, report.similar_prefixes)
+    if not result.effective_findings and (report.lock_count or not report.similar_prefixes):
+        yield from _overview_parts(result)
+    if report.accepted:
+        yield count(len(report.accepted), "accepted finding")
+
+
+def _failure_parts(result: CheckResult, gaps: Iterable[CoverageGap]) -> Iterator[str]:
+    report = result.report
+    if report.interrupted is not None:
+        yield f"incomplete: {safe(report.interrupted)}"
+    for gap in gaps:
+        yield f"could not scan {format_counted_part(gap)} ({reason_text(gap.why).rstrip('.')})"
+    yield from map(safe, result.problems)
+
+
+def _restore_parts(report: Report) -> Iterator[str]:
+    """Yield a note for each recent restore of etcd, and name the leaders that it removed."""
+    changes = recent_changes(report)
+    for index, change in enumerate(changes):
+        if isinstance(change, Disruption) and change.kind is DisruptionKind.RESTORE:
+            yield replace(change, effects=0).sentence().rstrip(".")
+            ended = (later for later in changes[index:] if isinstance(later, LeaderEnded))
+            gone = [later.before for later in ended if later.next is None]
+            yield from (f"{brief_name(leader.lock_name)} is gone" for leader in gone[:MAX_NAMES])
+
+
+def _finding_parts(result: CheckResult) -> Iterator[str]:
+    """Yield the finding that decides the status, then a count of the others."""
+    if not result.effective_findings:
+        return
+    worst, *others = result.effective_findings
+    yield finding_summary(worst, result.report)
+    if counts := Counter(verdict_status(finding.verdict) for finding in others):
+        yield "also " + ", ".join(f"{number:,} {status}" for status, number in counts.items())
+
+
+def _overview_parts(result: CheckResult) -> Iterator[str]:
+    """Yield the summary for a check with no finding: the most urgent suspect, or else totals."""
+    report, metrics = result.report, result.metrics
+    counts = format_kind_counts(count_kinds(report))
+    if metrics.waiters or not any(lock.lock.hides_waiters for lock in report.recognized_groups):
+        counts += f", {count(metrics.waiters, 'waiter')}"
+    # The suspect closest to its warning comes first; among equals, the one held longest.
+    suspects = sorted(
+        _find_suspects(report),
+        key=lambda suspect: (suspect.warns_at_s - suspect.held_s, -suspect.held_s),
+    )
+    if suspects:
+        first, more = suspects[0], sum(suspect.number for suspect in suspects) - 1
+        title = lock_title(first.lock, BRIEF_WIDTH)
+        yield f"{title} held {format_hold_time(first.held_s)}, {first.queue}"
+        if math.isfinite(first.warns_at_s):
+            yield f"warns at {duration(first.warns_at_s)}"
+        if more:
+            yield count(more, "more suspect")
+    elif not report.lock_count:
+        yield ": ".join(["0 locks", *map(empty_prefix_text, report.empty_prefixes[:1])])
+    elif metrics.oldest_hold_s >= 1:
+        yield f"{counts}, longest held {format_hold_time(metrics.oldest_hold_s)}"
+    else:
+        yield counts
+    yield from _scope_parts(result)
+
+
+def _scope_parts(result: CheckResult) -> Iterator[str]:
+    """Yield what an OK does not cover."""
+    report = result.report
+    if report.unjudged:
+        yield f"skipped {describe_unjudged(report.unjudged)}"
+    elif keys := sum(group.key_count for group in report.unknown_groups):
+        yield f"skipped {count(keys, 'unrecognized key')}"
+    if report.findings:
+        yield count(len(report.findings), "unconfirmed finding")
+    if report.past_runs is None:
+        yield "no history, so hold times are not tracked"
+    elif result.is_first_run and not report.interrupted:
+        yield "first run, hold times count from now"
+
+
+def _find_suspects(report: Report) -> Iterator[_Suspect]:
+    """Yield the suspects that are still OK, and the holds whose give-ups a limit still excuses."""
+    for lock in report.lock_groups:
+        verdict = lock.verdict
+        if verdict.kind is VerdictKind.SUSPECTED_LEAK and not verdict.severity:
+            ages_s = (fact.after_s for fact in verdict.evidence if isinstance(fact, WarnsAfter))
+            warns_at_s = next(ages_s, math.inf)
+        elif lock.gave_up_count and lock.max_hold_s is not None and lock.lock.kind is Kind.LOCK:
+            warns_at_s = lock.max_hold_s
+        else:
+            continue
+        yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), warns_at_s)
+    for cached in report.cached:
+        if cached.verdict is VerdictKind.SUSPECTED_LEAK:
+            yield _Suspect(
+                cached.oldest, cached.lock_count, cached.oldest_s, "no waiters", cached.warns_at_s
+            )
+
+
+def _may_be_leaked(lock: LockReport) -> bool:
+    """Return whether any of the lock's verdicts is a proven or suspected leak."""
+    kinds = {verdict.kind for verdict in lock.verdicts}
+    return not kinds.isdisjoint({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK})
+
+
+def _format_queue(lock: LockReport) -> str:
+    """Describe a lock's queue. A check only samples the give-ups, so they get no number."""
+    waiters = len(lock.lock.waiters)
+    if lock.lock.hides_waiters:
+        return "waiters cannot be seen"
+    if waiters:
+        return count(waiters, "waiter") + ("; others gave up waiting" if lock.gave_up_count else "")
+    if lock.gave_up_count:
+        return "others gave up waiting"
+    return "blocked others earlier" if lock.is_blocking else "no waiters"

@@ -1,0 +1,246 @@
+"""Snapshot etcd before and after a command, and sample the leases of whatever it left behind."""
+
+from __future__ import annotations
+
+from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
+from contextlib import aclosing
+from dataclasses import dataclass, field
+from typing import cast
+
+from msgspec import Struct
+
+from lockdoctor.commands.guard.leftovers import (
+    TTL_ROUNDING_S,
+    GuardReport,
+    Leftover,
+    Snapshot,
+    find_leftover_keys,
+    find_leftover_sessions,
+    find_new_leases,
+    leftover_sort_key,
+)
+from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
+from lockdoctor.core.inference.renewals import Traces
+from lockdoctor.core.inference.watch_events import KeyPut, WatchEvent, WatchGap, WatchProgress
+from lockdoctor.core.interfaces import Clock, Cluster, Progress, ScanProgress
+from lockdoctor.core.locks.leases import FailedSample, LeadershipProbe, LeaseId, LeaseSample, Sample
+from lockdoctor.core.locks.locks import Hold, Recipe
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.recipes.grouping import group_into_locks, queue_of_key
+from lockdoctor.errors import AccessDeniedError, WrongClusterError
+from lockdoctor.processes.correlate import find_openers
+from lockdoctor.processes.source_types import ProcessData, ProcessSource
+
+FIRST_PAUSE_S = 0.1
+"""The first pause between two snapshots. It doubles each time."""
+MAX_PAUSE_S = 0.5
+"""The longest pause between two snapshots, so that a lease is seen before it expires."""
+
+NEVER_REVOKING_RECIPES = frozenset({Recipe.PYTHON_ETCD3, Recipe.SINGLE_KEY})
+"""
+Recipes whose clients release a lock by deleting its key, and leave the lease to expire.
+
+Source: release() in python-etcd3's locks.py, and in etcd3gw's lock.py.
+"""
+
+
+class GuardRequest(Struct, frozen=True, kw_only=True):
+    """The prefixes to guard, and how long to sample the leftovers."""
+
+    prefixes: tuple[bytes, ...]
+    policy: Policy
+    window_s: float
+    """The upper limit on how long leftovers are sampled."""
+    is_exclusive: bool
+    """Whether no other client uses this etcd, so that every new lease is the command's."""
+
+
+async def take_snapshot(cluster: Cluster, request: GuardRequest) -> Snapshot:
+    """Read the locks under the guarded prefixes, and the cluster's lease list if permitted."""
+    status = await cluster.status()
+    try:
+        lease_ids = (await cluster.leases()).lease_ids
+    except AccessDeniedError:
+        lease_ids = frozenset()
+    keys_by_prefix = [(prefix, await cluster.keys(prefix)) for prefix in request.prefixes]
+    return Snapshot(
+        cluster_id=status.cluster_id,
+        revision=max(status.revision, *(keys.revision for _, keys in keys_by_prefix)),
+        locks=tuple(
+            lock
+            for prefix, keys in keys_by_prefix
+            for lock in group_into_locks(keys.keys, prefix, request.policy)
+        ),
+        leases=lease_ids,
+    )
+
+
+async def find_leftovers(
+    cluster: Cluster,
+    clock: Clock,
+    request: GuardRequest,
+    before: Snapshot,
+    progress: Progress,
+    sources: Sequence[ProcessSource] = (),
+) -> GuardReport:
+    """
+    Find the keys and sessions that a command left behind, compared with `before`.
+
+    Returns immediately if nothing is left. Otherwise it samples until live clients have had time to
+    send a keepalive, which shows whether the client is still running.
+
+    Args:
+        sources: The processes that may have created the sessions. They are read once, at the end.
+    """
+    after = await _retake_snapshot(cluster, request, before)
+    writes = await _replay_writes(cluster, request, before, after)
+    sampler = _LeaseSampler(cluster, clock, before, after)
+    await sampler.sample_initial(
+        find_new_leases(before, after, writes.leases) - writes.never_revoked
+    )
+    # On a shared etcd, a new lease is the command's only if a guarded key was written with it.
+    own_leases = sampler.new_lease_ids
+    if not request.is_exclusive:
+        own_leases = own_leases & writes.leases
+    started_at, wait_s = clock.now(), FIRST_PAUSE_S
+    abandoned: dict[Hold | LeaseId, Leftover] = {}
+    while maybe_alive := _set_aside_abandoned(sampler.leftovers(own_leases), abandoned):
+        period_s = max(leftover.keepalive_period_s for leftover in maybe_alive)
+        ends_at = started_at + min(request.window_s, period_s + TTL_ROUNDING_S)
+        now = clock.now()
+        if now >= ends_at:
+            await sampler.confirm_raft_term()
+            break
+        progress.update(ScanProgress(elapsed_s=now - started_at, total_s=ends_at - started_at))
+        await clock.sleep(min(wait_s, ends_at - now))
+        wait_s = min(2 * wait_s, MAX_PAUSE_S)
+        await sampler.resample(await _retake_snapshot(cluster, request, before), own_leases)
+    processes = ProcessData.merge([await source.poll(is_last=True) for source in sources])
+    leftovers = abandoned | {
+        leftover.identity: leftover for leftover in sampler.leftovers(own_leases)
+    }
+    return GuardReport(
+        prefixes=request.prefixes,
+        leftovers=tuple(sorted(leftovers.values(), key=leftover_sort_key)),
+        watched_s=clock.now() - started_at,
+        has_written=writes.has_written,
+        unattributed_count=len(list(sampler.sessions(sampler.new_lease_ids - own_leases))),
+        openers=find_openers(processes),
+        coverage_gaps=processes.coverage_gaps,
+    )
+
+
+def _set_aside_abandoned(
+    leftovers: Iterable[Leftover], abandoned: dict[Hold | LeaseId, Leftover]
+) -> list[Leftover]:
+    """
+    Return the leftovers whose client may still be running, and add the rest to `abandoned`.
+
+    Remembering an abandoned leftover means that it is reported even if its lease expires before the
+    last snapshot.
+    """
+    abandoned |= {
+        leftover.identity: leftover for leftover in leftovers if leftover.is_renewed is False
+    }
+    return [leftover for leftover in leftovers if leftover.is_renewed is not False]
+
+
+class _LeaseSampler:
+    """Samples the leases that appeared during the command, and derives the current leftovers."""
+
+    def __init__(self, cluster: Cluster, clock: Clock, before: Snapshot, after: Snapshot) -> None:
+        self.new_lease_ids: set[LeaseId] = set()
+        self._cluster = cluster
+        self._clock = clock
+        self._before = before
+        self._after = self._latest = after
+        self._samples: dict[LeaseId, tuple[Sample, ...]] = {}
+        self._probes: list[LeadershipProbe] = []
+
+    async def sample_initial(self, new_lease_ids: set[LeaseId]) -> None:
+        """Take the first sample of the new leases, and of old leases that now have a key."""
+        self.new_lease_ids = new_lease_ids
+        await self._sample(new_lease_ids | (self._after.used_leases - self._before.used_leases))
+
+    async def resample(self, latest: Snapshot, own_leases: set[LeaseId]) -> None:
+        """Store a newer snapshot, and resample live leases that have keys or are the command's."""
+        self._latest = latest
+        alive = {
+            lease_id
+            for lease_id, samples in self._samples.items()
+            if isinstance(samples[-1], LeaseSample)
+        }
+        await self._sample(alive & (own_leases | latest.used_leases))
+
+    async def confirm_raft_term(self) -> None:
+        """Read the raft term again: a TTL reset counts as a keepalive only within one term."""
+        await self._clock.sleep(TERM_CONFIRM_DELAY_S)
+        status = await self._cluster.status()
+        self._probes.append(LeadershipProbe(status.asked_at, status.raft_term, status.leader_id))
+
+    def leftovers(self, own_leases: set[LeaseId]) -> list[Leftover]:
+        """Return the new keys that still exist, and those of `own_leases` that are keyless."""
+        keys = find_leftover_keys(self._before, self._after, self._latest, self._traces())
+        return [*keys, *self.sessions(own_leases)]
+
+    def sessions(self, leases: set[LeaseId]) -> Iterator[Leftover]:
+        """Return a session leftover for each of these leases that still exists and has no keys."""
+        return find_leftover_sessions(leases, self._latest, self._traces())
+
+    def _traces(self) -> Traces:
+        samples = (sample for lease_samples in self._samples.values() for sample in lease_samples)
+        return Traces(self._samples, Leadership.from_samples(samples, self._probes))
+
+    async def _sample(self, leases: set[LeaseId]) -> None:
+        """Sample each lease once, dropping failed requests."""
+        async for sample in self._cluster.read_leases(leases, with_keys=True):
+            if not isinstance(sample, FailedSample):
+                previous = self._samples.get(sample.lease_id, ())
+                self._samples[sample.lease_id] = (*previous, sample)
+
+
+async def _retake_snapshot(cluster: Cluster, request: GuardRequest, before: Snapshot) -> Snapshot:
+    """Take another snapshot, and check that the cluster was not replaced or restored."""
+    snapshot = await take_snapshot(cluster, request)
+    if snapshot.cluster_id != before.cluster_id or snapshot.revision < before.revision:
+        raise WrongClusterError.for_replaced_data()
+    return snapshot
+
+
+@dataclass
+class _Writes:
+    """What was written under the guarded prefixes between two snapshots."""
+
+    has_written: bool | None = False
+    """Whether any key was written; None if that is unknown because of compaction."""
+    leases: set[LeaseId] = field(default_factory=set)
+    """The leases of all keys that were written."""
+    never_revoked: set[LeaseId] = field(default_factory=set)
+    """The leases of clients that release a lock without revoking its lease. These are not leaks."""
+
+
+async def _replay_writes(
+    cluster: Cluster, request: GuardRequest, before: Snapshot, after: Snapshot
+) -> _Writes:
+    """Replay the changes between two snapshots with a watch, to see keys that came and went."""
+    writes = _Writes()
+    if after.revision <= before.revision:
+        return writes
+    for prefix in request.prefixes:
+        events = cast("AsyncGenerator[WatchEvent]", cluster.watch(prefix, before.revision + 1))
+        async with aclosing(events):
+            async for event in events:
+                if isinstance(event, WatchGap):
+                    # The gap may hide writes, so "none" becomes "unknown".
+                    writes.has_written = writes.has_written or None
+                    continue
+                if not isinstance(event, WatchProgress):
+                    writes.has_written = True
+                if isinstance(event, KeyPut) and event.key.has_lease:
+                    writes.leases.add(event.key.lease_id)
+                    recipe = queue_of_key(event.key, request.policy.recipes).recipe
+                    if recipe in NEVER_REVOKING_RECIPES and event.key.value:
+                        writes.never_revoked.add(event.key.lease_id)
+                if event.revision >= after.revision:
+                    break
+    return writes

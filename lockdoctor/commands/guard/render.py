@@ -1,0 +1,207 @@
+"""Render the result of `guard` as text, JSON and JUnit XML."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator
+from typing import TextIO
+from xml.etree import ElementTree as ET
+
+from lockdoctor.commands.guard.leftovers import GuardReport, Leftover, LeftoverKind
+from lockdoctor.core.evidence.coverage import gap_text
+from lockdoctor.core.evidence.process_data import SessionOpener
+from lockdoctor.core.formatting import brief_name, count, display_name, lease_name, safe
+from lockdoctor.core.locks.leases import NO_LEASE
+from lockdoctor.output.json.values import (
+    Json,
+    encode_each,
+    lease_id_json,
+    pick_fields,
+    round_to_ms,
+    text_and_base64,
+    write_list,
+)
+from lockdoctor.output.rows import EMPTY_CELL
+from lockdoctor.output.terminal.table import Column, PlainTable
+
+MAX_LISTED = 20
+"""How many leftovers the table shows. JSON and JUnit list them all."""
+
+TABLE_WIDTH = 1000
+"""The table usually goes to a CI log, where full names matter more than line length."""
+
+_NOUNS = {
+    LeftoverKind.LOCK: "held lock",
+    LeftoverKind.WAITER: "waiter",
+    LeftoverKind.KEY: "leased key",
+    LeftoverKind.SESSION: "keyless lease",
+}
+
+
+def table_lines(report: GuardReport) -> Iterator[str]:
+    """Yield a table of the leftovers and a blank line; nothing if there are none."""
+    shown = report.leftovers[:MAX_LISTED]
+    if not shown:
+        return
+    openers = [_format_opener(report.openers.get(leftover.lease_id)) for leftover in shown]
+    columns = [
+        Column(
+            "NAME",
+            [display_name(leftover.name) if leftover.key else EMPTY_CELL for leftover in shown],
+        ),
+        Column("KIND", [leftover.kind.value for leftover in shown]),
+        Column("LEASE", [lease_id_json(leftover.lease_id) or EMPTY_CELL for leftover in shown]),
+        Column("TTL", [_format_ttl(leftover) for leftover in shown]),
+        Column("KEEPALIVE", [_format_keepalive(leftover) for leftover in shown]),
+        *([Column("CREATED BY", [text or EMPTY_CELL for text in openers])] if any(openers) else []),
+    ]
+    yield from (line.plain for line in PlainTable(columns).lines(TABLE_WIDTH))
+    if omitted := len(report.leftovers) - len(shown):
+        yield f"({omitted:,} more; -o json lists them all)"
+    yield ""
+
+
+def format_summary(report: GuardReport) -> str:
+    """Return the result in one sentence."""
+    if not report.leftovers:
+        new = "new " if report.accepted_count else ""
+        return f"The command left no {new}locks or sessions {_format_scope(report)}."
+    counts = Counter(leftover.kind for leftover in report.leftovers)
+    parts = (count(counts[kind], noun) for kind, noun in _NOUNS.items() if counts[kind])
+    return f"The command left {', '.join(parts)} {_format_scope(report)}."
+
+
+def format_details(report: GuardReport) -> Iterator[str]:
+    """Yield the lines after the summary: the leaking code or the likely cause, then the notes."""
+    yield from (code.sentence() for code in report.suspect_code)
+    keepalive_states = {leftover.is_renewed for leftover in report.leftovers}
+    if True in keepalive_states:
+        yield "A running keepalive means that the client process has outlived the command."
+    if False in keepalive_states and not report.suspect_code:
+        yield "A stopped keepalive usually means a missing Unlock or Close."
+    yield from format_notes(report)
+
+
+def format_notes(report: GuardReport) -> Iterator[str]:
+    """Yield caveats about the result, such as ignored leases or unused baseline entries."""
+    if report.has_written is False:
+        yield (
+            f"The command wrote no keys {_format_scope(report)}. If its results were cached, run it"
+            " again (Go: -count=1)."
+        )
+    if report.unattributed_count:
+        yield (
+            f"Ignored {count(report.unattributed_count, 'new keyless lease')} that may belong to"
+            " other clients; --start-etcd counts those too."
+        )
+    for entry in report.unused_entries:
+        yield f"Unused baseline entry: {safe(entry.line)}"
+    yield from map(gap_text, report.coverage_gaps)
+
+
+def _format_scope(report: GuardReport) -> str:
+    if b"" in report.prefixes:
+        return "in etcd"
+    return f"under {', '.join(map(brief_name, report.prefixes))}"
+
+
+def _format_ttl(leftover: Leftover) -> str:
+    """Format the remaining and the granted TTL, such as "7/60s"."""
+    last = leftover.last_sample
+    return f"{last.remaining_ttl_s}/{last.granted_ttl_s}s" if last else EMPTY_CELL
+
+
+def _format_keepalive(leftover: Leftover) -> str:
+    if leftover.lease_id == NO_LEASE:
+        return EMPTY_CELL
+    return {True: "running", False: "stopped", None: "unknown"}[leftover.is_renewed]
+
+
+def _format_opener(opener: SessionOpener | None) -> str:
+    """Describe the goroutine that created a session: its process and source location."""
+    if opener is None:
+        return ""
+    location = f" at {safe(opener.frames[0].text)}" if opener.frames else ""
+    return f"{safe(opener.process)}{location}{' (goroutine exited)' if opener.has_ended else ''}"
+
+
+def write_guard_json(report: GuardReport, command_status: int, out: TextIO) -> None:
+    """Write one document with one line per leftover."""
+    write_list(
+        "leftovers",
+        (
+            _leftover_json(leftover, report.openers.get(leftover.lease_id))
+            for leftover in report.leftovers
+        ),
+        out,
+        code=[
+            pick_fields(code, "file", "line", "function", "rule", "sessions", "after_line", "add")
+            for code in report.suspect_code
+        ],
+        command_status=command_status,
+        prefixes=encode_each("prefix", report.prefixes),
+        has_written=report.has_written,
+        known=report.accepted_count,
+        unattributed_sessions=report.unattributed_count,
+        watched_s=round_to_ms(report.watched_s),
+        notes=list(format_notes(report)),
+    )
+
+
+def _leftover_json(leftover: Leftover, opener: SessionOpener | None) -> Json:
+    key, last = leftover.key, leftover.last_sample
+    return {
+        "kind": leftover.kind.value,
+        **text_and_base64("lock", leftover.name if key else None),
+        "recipe": leftover.recipe.value if leftover.recipe else None,
+        **text_and_base64("key", key.key if key else None),
+        "create_revision": key.create_revision if key else None,
+        "lease": lease_id_json(leftover.lease_id),
+        "renewed": leftover.is_renewed,
+        "granted_ttl_s": last.granted_ttl_s if last else None,
+        "remaining_ttl_s": last.remaining_ttl_s if last else None,
+        "opener": _opener_json(opener) if opener else None,
+    }
+
+
+def _opener_json(opener: SessionOpener) -> Json:
+    frames = [
+        {"function": safe(frame.function), "place": safe(frame.place)} for frame in opener.frames
+    ]
+    return {**pick_fields(opener, "process", "has_ended"), "frames": frames}
+
+
+JUNIT_SUITE = "lockdoctor guard"
+
+
+def write_junit(report: GuardReport, out: TextIO) -> None:
+    """Write a JUnit report with one failed test case per leftover, or a single passing one."""
+    failure_count = str(len(report.leftovers))
+    counts = {"tests": str(max(1, len(report.leftovers))), "failures": failure_count, "errors": "0"}
+    suite = ET.Element(
+        "testsuite", {"name": JUNIT_SUITE, **counts, "time": f"{report.watched_s:.3f}"}
+    )
+    if not report.leftovers:
+        ET.SubElement(suite, "testcase", {"classname": JUNIT_SUITE, "name": format_summary(report)})
+    for leftover in report.leftovers:
+        case = ET.SubElement(
+            suite, "testcase", {"classname": JUNIT_SUITE, "name": _junit_case_name(leftover)}
+        )
+        text = _junit_failure_message(leftover, report.openers.get(leftover.lease_id))
+        ET.SubElement(case, "failure", {"message": text, "type": leftover.kind.value})
+    root = ET.Element("testsuites", {"name": JUNIT_SUITE})
+    root.append(suite)
+    ET.indent(root)
+    out.write(ET.tostring(root, encoding="unicode", xml_declaration=False) + "\n")
+
+
+def _junit_case_name(leftover: Leftover) -> str:
+    where = f" {display_name(leftover.name)}" if leftover.key else ""
+    return f"{_NOUNS[leftover.kind]}{where}, {lease_name(leftover.lease_id)}"
+
+
+def _junit_failure_message(leftover: Leftover, opener: SessionOpener | None) -> str:
+    state = f"TTL {_format_ttl(leftover)}, keepalive {_format_keepalive(leftover)}"
+    if leftover.lease_id == NO_LEASE:
+        state = "never expires"
+    return f"{state}; created by {_format_opener(opener)}" if opener else state

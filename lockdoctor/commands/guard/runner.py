@@ -1,0 +1,223 @@
+"""Run `guard`: snapshot etcd, run the command, and report what it left behind."""
+
+from __future__ import annotations
+
+import contextlib
+import dataclasses
+import os
+import sys
+from collections.abc import Awaitable, Callable, Iterator
+from functools import partial
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from lockdoctor.commands.guard.baseline import (
+    apply_baseline,
+    build_baseline,
+    format_baseline,
+    parse_baseline,
+)
+from lockdoctor.commands.guard.child_process import require_command, run_command
+from lockdoctor.commands.guard.compare import GuardRequest, find_leftovers, take_snapshot
+from lockdoctor.commands.guard.leftovers import BaselineEntry, GuardReport, Snapshot
+from lockdoctor.commands.guard.options import GuardFlags
+from lockdoctor.commands.guard.render import (
+    format_details,
+    format_summary,
+    table_lines,
+    write_guard_json,
+    write_junit,
+)
+from lockdoctor.config.clusters import select_cluster
+from lockdoctor.config.file import Config
+from lockdoctor.core.interfaces import Cluster
+from lockdoctor.core.locks.policy import Limits
+from lockdoctor.errors import NO_RESPONSE_ERRORS, ConfigError, InputError, InputMissingError
+from lockdoctor.etcd.client import connect
+from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.etcd.local_server import temporary_etcd
+from lockdoctor.files.inputs import GUARD_BASELINE, read_text
+from lockdoctor.files.safe_writes import BASELINE, JUNIT, check_output_path, write_file
+from lockdoctor.lint.linter import map_sessions
+from lockdoctor.options.cluster import EVERY_KEY, select_prefixes
+from lockdoctor.options.formats import OutputFormat
+from lockdoctor.options.sources import ProcessFlags
+from lockdoctor.output.progress import display_progress
+from lockdoctor.processes.source_types import ProcessSource
+from lockdoctor.processes.sources import create_process_sources
+from lockdoctor.runtime.clock import SystemClock
+from lockdoctor.runtime.exit_status import ExitStatus
+from lockdoctor.runtime.signals import DeferredSignals, SignalAwareRunner
+from lockdoctor.runtime.terminal import is_live_terminal, print_message, write_output
+from lockdoctor.scan.lint_evidence import find_leaking_code
+from lockdoctor.scan.prepare import load_config, resolve_connection_settings
+
+DEFAULT_PREFIX = "/guard/"
+"""The value of ETCD_PREFIX with --start-etcd, if no prefix was given."""
+
+_Result = TypeVar("_Result")
+
+
+def run_guard(flags: GuardFlags) -> int:
+    require_command(flags.command)
+    baseline = _load_baseline(flags)
+    source = map_sessions(flags.source) if flags.source else None
+    if flags.junit:
+        check_output_path(flags.junit, JUNIT)
+    with DeferredSignals() as interruptions, _prepare_etcd(flags) as (settings, request, environ):
+        if interruptions.received:
+            return ExitStatus.INTERRUPTED
+        # Reject a bad --pprof before the command runs. Dump files may not exist yet.
+        _build_sources(dataclasses.replace(flags, pprof_file=[]), settings, SystemClock())
+        before = _run_connected(settings, lambda cluster, _: take_snapshot(cluster, request))
+        interruptions.install()  # reading etcd replaced the signal handlers
+        shows_text = flags.format != OutputFormat.JSON
+        status, interrupted = run_command(flags.command, environ, keeps_stdout=shows_text)
+        if interrupted:
+            print_message("Interrupted before checking for leftovers.")
+            return status or ExitStatus.INTERRUPTED
+        try:
+            report = _collect_leftovers(flags, settings, request, before)
+        except NO_RESPONSE_ERRORS as error:
+            if not status:
+                raise
+            print_message(str(error))  # the command's own failure takes precedence
+            return status
+        finally:
+            interruptions.install()
+        if source and report.leftovers:
+            openers = (report.openers.get(leftover.lease_id) for leftover in report.leftovers)
+            report = replace(report, suspect_code=tuple(find_leaking_code(openers, source)))
+        return _report_result(flags, report, baseline, status)
+
+
+def _collect_leftovers(
+    flags: GuardFlags, settings: ConnectionSettings, request: GuardRequest, before: Snapshot
+) -> GuardReport:
+    """Connect to etcd and find the leftovers, showing progress on a terminal."""
+    is_terminal = is_live_terminal(sys.stderr, os.environ) and not flags.quiet
+
+    async def compare(cluster: Cluster, clock: SystemClock) -> GuardReport:
+        sources = _build_sources(flags, settings, clock)
+        with display_progress(sys.stderr, is_terminal=is_terminal) as bar:
+            return await find_leftovers(cluster, clock, request, before, bar, sources)
+
+    return _run_connected(settings, compare)
+
+
+def _build_sources(
+    flags: GuardFlags, settings: ConnectionSettings, clock: SystemClock
+) -> tuple[ProcessSource, ...]:
+    process_flags = ProcessFlags(pprof=flags.pprof, pprof_file=flags.pprof_file, no_metrics=True)
+    return create_process_sources(process_flags, settings, clock, has_window=False)
+
+
+def _load_baseline(flags: GuardFlags) -> tuple[BaselineEntry, ...]:
+    """Read the --baseline file. With --write-baseline, only check that it can be written."""
+    if flags.baseline is None:
+        if flags.write_baseline:
+            raise ConfigError("--write-baseline needs --baseline FILE.")
+        return ()
+    if flags.write_baseline:
+        check_output_path(flags.baseline, BASELINE)
+        return ()
+    try:
+        return parse_baseline(read_text(flags.baseline, GUARD_BASELINE))
+    except InputMissingError as error:
+        advice = "Add --write-baseline to create it."
+        raise InputError("guard baseline", flags.baseline, error.reason, advice) from error
+    except ValueError as error:
+        advice = "Fix the line, or replace the file with --write-baseline."
+        raise InputError("guard baseline", flags.baseline, str(error), advice) from error
+
+
+@contextlib.contextmanager
+def _prepare_etcd(
+    flags: GuardFlags,
+) -> Iterator[tuple[ConnectionSettings, GuardRequest, dict[str, str]]]:
+    """
+    Provide the connection settings, the request and the command's environment.
+
+    With --start-etcd, a throwaway etcd runs for the duration of the block.
+    """
+    config = load_config(flags)
+    if not flags.start_etcd:
+        config = select_cluster(config, flags, os.environ)
+        request = _build_request(flags, config, select_prefixes(flags, config.rules))
+        yield resolve_connection_settings(flags, config, os.environ), request, dict(os.environ)
+        return
+    if flags.endpoints or flags.cluster or flags.discovery_srv:
+        raise ConfigError("--start-etcd cannot be combined with --endpoints or --cluster.")
+    guarded_prefixes = select_prefixes(flags, ()) if flags.selects_keys else (EVERY_KEY,)
+    with temporary_etcd() as server:
+        # Drop the user's credentials and certificates, which are for another etcd.
+        inherited = {
+            name: value
+            for name, value in os.environ.items()
+            if not name.startswith("ETCDCTL_") or name == "ETCDCTL_API"
+        }
+        overrides = {
+            "ETCD_ENDPOINTS": server.address,
+            "ETCDCTL_ENDPOINTS": server.address,
+            "ETCD_PREFIX": os.fsdecode(guarded_prefixes[0]) or DEFAULT_PREFIX,
+        }
+        settings = ConnectionSettings(endpoints=(server.endpoint,))
+        yield settings, _build_request(flags, config, guarded_prefixes), inherited | overrides
+
+
+def _build_request(
+    flags: GuardFlags, config: Config, guarded_prefixes: tuple[bytes, ...]
+) -> GuardRequest:
+    return GuardRequest(
+        prefixes=guarded_prefixes,
+        policy=config.build_policy(Limits()),
+        window_s=flags.window_s,
+        is_exclusive=flags.start_etcd,
+    )
+
+
+def _run_connected(
+    settings: ConnectionSettings, work: Callable[[Cluster, SystemClock], Awaitable[_Result]]
+) -> _Result:
+    """Run `work` on a new connection, so that none stays open while the command runs."""
+
+    async def connected() -> _Result:
+        clock = SystemClock()
+        async with await connect(settings, clock) as cluster:
+            return await work(cluster, clock)
+
+    return SignalAwareRunner().run(connected())
+
+
+def _report_result(
+    flags: GuardFlags, report: GuardReport, baseline: tuple[BaselineEntry, ...], command_status: int
+) -> int:
+    """
+    Apply the baseline, write all requested outputs, and return the exit status.
+
+    If the command itself failed, its status is returned.
+    """
+    if flags.baseline and flags.write_baseline:
+        baseline = build_baseline(report.leftovers)
+        text = format_baseline(baseline)
+        write_file(flags.baseline, BASELINE, lambda out: out.write(text))
+    unaccepted, stale = apply_baseline(report.leftovers, baseline)
+    accepted_count = len(report.leftovers) - len(unaccepted)
+    report = replace(
+        report, leftovers=tuple(unaccepted), accepted_count=accepted_count, unused_entries=stale
+    )
+    if flags.junit:
+        write_file(flags.junit, JUNIT, lambda out: write_junit(report, out))
+    if flags.format == OutputFormat.JSON:
+        write_output("the report", partial(write_guard_json, report, command_status))
+    else:
+        with contextlib.suppress(OSError):  # the terminal is gone
+            sys.stderr.writelines(f"{line}\n" for line in table_lines(report))
+            print_message(format_summary(report))
+            sys.stderr.writelines(f"{line}\n" for line in format_details(report))
+    if command_status:
+        return command_status
+    if flags.require_writes and report.has_written is False:
+        return ExitStatus.NOT_EXAMINED
+    return ExitStatus.FINDINGS if report.leftovers else ExitStatus.NOTHING_FOUND

@@ -1,0 +1,133 @@
+"""Write the stored history as JSON."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, TextIO
+
+from msgspec.structs import asdict
+
+from lockdoctor.core.evidence.cluster_changes import ClusterChange
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.formatting import safe
+from lockdoctor.core.locks.leases import NO_LEASE, padded_hex_id
+from lockdoctor.core.model.fleet import FleetCluster, find_shared_locks, find_shared_openers
+from lockdoctor.core.model.history_rows import Stored, StoredRun
+from lockdoctor.output.json.evidence import change_json
+from lockdoctor.output.json.values import (
+    SCHEMA_VERSION,
+    dump_json,
+    encode_each,
+    text_and_base64,
+    timestamp_json,
+    write_indented,
+    write_list,
+)
+
+
+def write_runs(runs: Sequence[StoredRun], out: TextIO) -> None:
+    """Write the runs as JSON, one run per line."""
+    write_list("runs", (_json_record(asdict(run)) for run in runs), out)
+
+
+def write_changes(by_cluster: Mapping[int, Sequence[ClusterChange]], out: TextIO) -> None:
+    clusters = [
+        {"cluster_id": f"{cluster:x}", "changes": list(map(change_json, changes))}
+        for cluster, changes in by_cluster.items()
+    ]
+    write_indented({"schema_version": SCHEMA_VERSION, "clusters": clusters}, out)
+
+
+def write_stored(name: bytes, stored: Stored, out: TextIO) -> None:
+    document = {"schema_version": SCHEMA_VERSION, **text_and_base64("name", name)}
+    for part, records in asdict(stored).items():
+        document[part] = [_json_record(asdict(record)) for record in records]
+    write_indented(document, out)
+
+
+def write_fleet(clusters: Sequence[FleetCluster], out: TextIO) -> None:
+    """Write the clusters as JSON, with the locks and leaking code that several have in common."""
+    document = {
+        "schema_version": SCHEMA_VERSION,
+        "clusters": [
+            _json_record(asdict(cluster))
+            | {
+                "findings": [_json_record(asdict(finding)) for finding in cluster.findings],
+                "openers": [_json_record(asdict(opener)) for opener in cluster.openers],
+            }
+            for cluster in clusters
+        ],
+        "shared_locks": [
+            {
+                **text_and_base64("lock", lock),
+                "cluster_ids": [f"{cluster.cluster_id:x}" for cluster in affected],
+            }
+            for lock, affected in find_shared_locks(clusters).items()
+        ],
+        "shared_openers": [
+            {
+                "function": safe(function),
+                "file": safe(file),
+                "processes": [
+                    {"cluster_id": f"{cluster.cluster_id:x}", "process": safe(opener.process)}
+                    for opener, cluster in openers
+                ],
+            }
+            for (function, file), openers in find_shared_openers(clusters).items()
+        ],
+    }
+    write_indented(document, out)
+
+
+def write_pruned(runs: int, left: int, sizes: tuple[int, int], out: TextIO) -> None:
+    """Write the outcome of `history prune` as JSON. `sizes` is the bytes before and after."""
+    before, after = sizes
+    numbers = {"deleted": runs, "runs": left, "bytes_before": before, "bytes_after": after}
+    write_counters(numbers, out)
+
+
+def write_counters(numbers: Mapping[str, int], out: TextIO) -> None:
+    write_indented({"schema_version": SCHEMA_VERSION, **numbers}, out)
+
+
+def write_json_lines(records: Iterable[Mapping[str, Any]], out: TextIO) -> None:
+    out.writelines(f"{dump_json(_json_record(record))}\n" for record in records)
+
+
+def _json_record(fields: Mapping[str, Any]) -> dict[str, Any]:
+    record: dict[str, Any] = {}
+    for field, value in fields.items():
+        record |= _json_fields(field, value)
+    return record
+
+
+def _json_fields(name: str, value: Any) -> dict[str, Any]:
+    """Return the JSON fields for one attribute, named and formatted as in the scan report."""
+    match name:
+        case "cluster_id":
+            return {name: f"{value:x}"}
+        case "hold":
+            return {**text_and_base64("key", value.key), "create_revision": value.create_revision}
+        case "lease_id":
+            return {"lease": None if value == NO_LEASE else padded_hex_id(value)}
+        case "lock_name":
+            return text_and_base64("lock", value)
+        case "prefixes":
+            return {name: encode_each("prefix", value)}
+        case _:
+            return _json_fields_by_type(name, value)
+
+
+def _json_fields_by_type(name: str, value: Any) -> dict[str, Any]:
+    if isinstance(value, bytes):
+        return text_and_base64(name, value)
+    if isinstance(value, Ending):
+        return {name: value.value}
+    if isinstance(value, enum.Enum):
+        return {name: value.name.lower()}
+    if isinstance(value, str):
+        return {name: safe(value)}
+    if isinstance(value, float) and name.endswith("_at"):
+        return {name: timestamp_json(value)}
+    return {name: value}

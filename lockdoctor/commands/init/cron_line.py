@@ -1,0 +1,249 @@
+"""
+Build the crontab line that repeats this run's connection as a check.
+
+Cron has neither this shell's variables nor its directory, so the line spells out whatever the
+config file does not say. It is visible in the process list and in the subject of each mail, so it
+never holds a secret.
+"""
+
+from __future__ import annotations
+
+import hashlib
+import os
+import pwd
+import shlex
+import shutil
+import sys
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from pathlib import Path
+
+from msgspec import Struct
+
+from lockdoctor.commands.init.options import InitFlags
+from lockdoctor.config.connection import (
+    ConnectionValues,
+    find_differences,
+    merge_sources,
+    with_absolute_paths,
+)
+from lockdoctor.config.file import Config
+from lockdoctor.config.user_flags import format_flags, format_limit_flags
+from lockdoctor.core.locks.locks import outermost_prefixes
+from lockdoctor.core.report.user_flags import is_descriptor_path
+from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
+from lockdoctor.files.safe_writes import state_directory
+from lockdoctor.history.database.paths import default_path
+from lockdoctor.options.cluster import list_configured_prefixes
+from lockdoctor.options.run import LookupFlags
+from lockdoctor.runtime.http_client import parse_address
+
+SCHEDULE = "*/5 * * * *"
+
+MAX_COMMAND_BYTES = 990
+"""crontab refuses a command of about 1,000 bytes. Source: MAX_COMMAND in Vixie cron."""
+
+NOTIFY_VARIABLE = "LOCKDOCTOR_NOTIFY"
+
+MAIL_PATH = "/usr/sbin:/usr/lib:/usr/bin"
+"""Where cron looks for sendmail."""
+
+_SECRETS = (
+    ("password", "password_file", "ETCDCTL_PASSWORD", "password"),
+    ("auth_jwt_token", "auth_token_file", "ETCDCTL_AUTH_JWT_TOKEN", "token"),
+)
+"""Each secret setting, the setting of its file, its variable, and its name for people."""
+
+
+class CheckSettings(Struct, frozen=True, kw_only=True):
+    """What a check needs in order to repeat this run from anywhere. It holds no secret."""
+
+    connection: ConnectionValues
+    history: HistoryLocation | None
+    prefixes: tuple[bytes, ...]
+    preparations: tuple[tuple[str, str], ...] = ()
+    """What must be done first: pairs of a sentence and its command, which may be empty."""
+
+
+class CronLine(Struct, frozen=True):
+    """A crontab line, and what must be done before it works."""
+
+    line: str
+    preparations: tuple[tuple[str, str], ...]
+    notifies: bool
+    """Whether the line sends notifications, besides what it prints for cron to mail."""
+    notify_step: str
+    """The command that tests those notifications, or else the one that saves their URL."""
+
+
+def collect_check_settings(
+    sources: Sequence[ConnectionValues],
+    history: HistoryLocation | None,
+    prefixes: tuple[bytes, ...],
+    environ: Mapping[str, str],
+) -> CheckSettings:
+    """
+    Return this run's settings, with absolute paths, and with files in the place of secrets.
+
+    Args:
+        sources: The connection settings that this run used, highest precedence first.
+    """
+    values = merge_sources(sources)
+    preparations = list(_move_secrets_to_files(values, environ))
+    return CheckSettings(
+        connection=with_absolute_paths(values),
+        history=history.absolute() if isinstance(history, Path) else history,
+        prefixes=prefixes,
+        preparations=tuple(preparations),
+    )
+
+
+def build_cron_line(
+    flags: InitFlags, config: Config, settings: CheckSettings, environ: Mapping[str, str]
+) -> CronLine:
+    """
+    Return the line for a check every five minutes.
+
+    Args:
+        config: The config file as it is now. Its `file` is set only if that exists.
+    """
+    preparations = list(settings.preparations)
+    in_file = config.cluster(flags.cluster) if flags.cluster else config.connection
+    program = [*find_program(), "check"]
+    file = list(format_flags([("config", config.file and config.file.absolute())]))
+    if is_descriptor_path(str(config.file)):
+        preparations.append(("Save the config to a file, and replace FILE with its path.", ""))
+    words = program.copy()
+    if set(settings.prefixes) != set(outermost_prefixes(list_configured_prefixes(config.rules))):
+        words += (word for prefix in settings.prefixes for word in _prefix_words(prefix))
+    words += file
+    scope = words[len(program) :]  # a prefix that is added to the file makes no new job
+    words += format_flags(
+        [("cluster", flags.cluster), *find_differences(settings.connection, in_file)]
+    )
+    if history := find_unusual_history(settings, config):
+        words += ["--history", str(history)]
+    is_cut = isinstance(url := settings.history, DatabaseAddress) and url.full_url != str(url)
+    if is_cut and settings.history != config.history:
+        preparations.append(
+            ("The history's URL is given without secrets. Put them in ~/.pgpass.", "")
+        )
+    words += format_limit_flags(flags)
+    addresses = [parse_address(url, "--metrics") for url in flags.metrics]
+    words += (word for address in addresses for word in ("--metrics", address.display_url))
+    if any(address.authorization or address.url != address.display_url for address in addresses):
+        preparations.append(
+            ("The --metrics URLs are shown without their passwords and queries.", "")
+        )
+    if flags.max_rate != LookupFlags().max_rate:
+        words += ["--max-rate", str(flags.max_rate)]
+    words += ["--no-metrics"] * flags.no_metrics + ["--no-sessions"] * flags.no_sessions
+    command = shlex.join([*words, "--changes", "--notify-unknown"])
+
+    # Debian's cron copies the crontab's variables into each mail, so the URL is read from a file.
+    job = (*_identify_login(settings.connection), *scope)
+    url_file = _name_state_file("notify", job, environ)
+    notify_step = _build_save_command(url_file, None)
+    notifies = os.access(url_file, os.R_OK)
+    if environ.get(NOTIFY_VARIABLE):
+        notifies = True
+        step = _build_save_command(url_file, NOTIFY_VARIABLE)
+        preparations.append(("First save the notification URL for cron:", step))
+    if notifies:
+        assignment = f'{NOTIFY_VARIABLE}="$(cat {shlex.quote(str(url_file))})"'
+        command = f"{assignment} {command}"
+        notify_step = f"{assignment} {shlex.join([*program, *file, '--notify-test'])}"
+
+    if len(os.fsencode(_escape_for_cron(command))) > MAX_COMMAND_BYTES:
+        command, step = _move_to_script(command, environ)
+        preparations.append(("The command is too long for a crontab. Save it as a script:", step))
+    return CronLine(
+        f"{SCHEDULE} {_escape_for_cron(command)}", tuple(preparations), notifies, notify_step
+    )
+
+
+def _escape_for_cron(command: str) -> str:
+    return command.replace("%", r"\%")  # a bare % is a line break. Source: crontab(5).
+
+
+def _move_to_script(command: str, environ: Mapping[str, str]) -> tuple[str, str]:
+    """Return a short command that runs a long one from a file, and how to create the file."""
+    script = _name_state_file("check", [command], environ).with_suffix(".sh")
+    directory, target = shlex.quote(str(script.parent)), shlex.quote(str(script))
+    save = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(command)} > {target}"
+    return f"/bin/sh {target}", save
+
+
+def _name_state_file(stem: str, owner: Iterable[str], environ: Mapping[str, str]) -> Path:
+    """Return a path that is unique to its owner, so that no job overwrites another job's file."""
+    digest = hashlib.sha256(os.fsencode("\0".join(owner))).hexdigest()[:8]
+    return state_directory(environ) / f"{stem}-{digest}"
+
+
+def _identify_login(values: ConnectionValues) -> list[str]:
+    names = ("user", "discovery_srv", "discovery_srv_name")
+    return [*(values.get(name, "") for name in names), *sorted(values.get("endpoints", ()))]
+
+
+def _build_save_command(path: Path, variable: str | None) -> str:
+    """Return the command that saves a variable, or else a typed line, in a file with mode 0600."""
+    source = f"printenv {variable}" if variable else "head -n 1"
+    directory, target = shlex.quote(str(path.parent)), shlex.quote(str(path))
+    return f"(umask 077; mkdir -p {directory}; {source} > {target})"
+
+
+def find_unusual_history(settings: CheckSettings, config: Config) -> HistoryLocation | None:
+    """Return this run's history, unless a check from cron would find it by itself."""
+    found = config.history
+    if found is None:
+        try:
+            found = default_path({"HOME": pwd.getpwuid(os.getuid()).pw_dir})
+        except KeyError:  # a container's user may have no account
+            return settings.history
+    is_same = str(settings.history) == str(found.absolute() if isinstance(found, Path) else found)
+    return None if is_same else settings.history
+
+
+def can_send_mail() -> bool:
+    """Return whether this host has the program that cron sends mail with."""
+    return shutil.which("sendmail", path=MAIL_PATH) is not None
+
+
+def find_program() -> list[str]:
+    """Return the words that start this lockdoctor without the help of PATH."""
+    script = shutil.which(sys.argv[0]) if Path(sys.argv[0]).name.startswith("lockdoctor") else None
+    if script is None:
+        return [sys.executable, "-m", "lockdoctor"]
+    # The single file finds its Python in PATH. Symlinks stay: an upgrade may change their target.
+    return [*[sys.executable] * script.endswith(".pyz"), str(Path(script).absolute())]
+
+
+def _prefix_words(prefix: bytes) -> list[str]:
+    """Return the arguments for a prefix. Cron's /bin/sh has no quoting for unprintable bytes."""
+    text = prefix.decode("ascii", "replace")
+    if not prefix:
+        return ["--all-keys"]
+    if not (prefix.isascii() and text.isprintable()) or text.startswith("-") or {*"%\\"} & {*text}:
+        return ["--prefix-hex", prefix.hex()]
+    return [text]
+
+
+def _move_secrets_to_files(
+    values: ConnectionValues, environ: Mapping[str, str]
+) -> Iterator[tuple[str, str]]:
+    """Replace each secret in `values` with a file, and yield how to create that file."""
+    for secret, file_setting, variable, noun in _SECRETS:
+        is_used = secret in values or file_setting in values
+        is_prompted = noun == "password" and "user" in values
+        value = values.pop(secret, None)
+        # A pipe, as from <(pass show etcd), is gone by the time that cron runs.
+        file = values.get(file_setting, "")
+        is_lasting = Path(file).is_file() and not is_descriptor_path(file)
+        if is_lasting or not (is_used or is_prompted):
+            continue
+        path = _name_state_file(f"etcd-{noun}", _identify_login(values), environ)
+        values[file_setting] = str(path)
+        if value is not None and environ.get(variable) == value:
+            yield f"First save the {noun} for cron:", _build_save_command(path, variable)
+        else:
+            sentence = f"First save the {noun} for cron (this waits for it):"
+            yield sentence, _build_save_command(path, None)

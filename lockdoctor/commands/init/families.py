@@ -1,0 +1,222 @@
+"""Join the scanned locks with their history, in groups that one [[lock]] table can cover."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from itertools import pairwise
+from typing import NamedTuple
+
+from msgspec import Struct, field
+
+from lockdoctor.commands.init.job_limit import needs_answer
+from lockdoctor.core.locks.durations import MINUTE_S
+from lockdoctor.core.locks.locks import Basis, Kind, LockId
+from lockdoctor.core.locks.name_pattern import WILDCARD
+from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope, Thresholds, is_under_prefix
+from lockdoctor.core.locks.recipes.grouping import QueueId, build_released_lock
+from lockdoctor.core.locks.recipes.plain_keys import is_plain
+from lockdoctor.core.model.history_rows import StoredRun
+from lockdoctor.core.model.hold_lengths import (
+    HoldRecord,
+    PastHold,
+    family_of,
+    family_pattern,
+    order_by_end,
+)
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
+
+MAX_RUN_GAP_S = 30 * MINUTE_S
+"""A longer pause between two runs does not count as history: it can hide a long job."""
+
+
+class Family(Struct, frozen=True, kw_only=True):
+    """One lock, or several whose names differ only in IDs, and what is known of their holds."""
+
+    subject: bytes
+    """The name or pattern that its [[lock]] table would have."""
+    scope: Scope = Scope.NAME
+    names: frozenset[bytes] = frozenset()
+    """The names that the scan or the history has seen."""
+    held: tuple[LockReport, ...] = ()
+    """Its locks that are held now, longest first."""
+    record: HoldRecord | None = None
+    """None if no hold is known to have ended."""
+    released_in_scan: int = 0
+    history_s: float = 0.0
+    """For how long runs have followed it."""
+    tables: tuple[Rule, ...] = ()
+    """The tables of lockdoctor.toml that apply to it."""
+    settings: Limits = field(default_factory=Limits)
+    """What those tables say, taken together."""
+    is_singled_out: bool = False
+    """It is one lock that is over its limit now, and was named or may be a leader."""
+    is_plain_key: bool = False
+    """It is a leased key in no known layout, which may not be a lock at all."""
+    has_long_siblings: bool = False
+    """A lock of the same family, but in another row or outside the prefix, had a long hold."""
+
+    @property
+    def limit_s(self) -> float | None:
+        """The hold limit that lockdoctor.toml gives it."""
+        return Thresholds(**self.settings).configured_limit_s
+
+    @property
+    def is_lock(self) -> bool:
+        """False if lockdoctor.toml declares another kind, such as an election."""
+        return self.settings.get("kind", Kind.LOCK) is Kind.LOCK
+
+    @property
+    def is_settled(self) -> bool:
+        """Whether lockdoctor.toml says how long it may be held."""
+        return self.limit_s is not None or not self.is_lock
+
+    @property
+    def has_own_table(self) -> bool:
+        """Whether lockdoctor.toml has a [[lock]] with its very name or pattern."""
+        return any((rule.scope, rule.prefix) == (self.scope, self.subject) for rule in self.tables)
+
+    @property
+    def long_holds(self) -> list[PastHold]:
+        """The ended holds that a person must judge, oldest first."""
+        holds = self.record.holds if self.record and self.is_lock else ()
+        return [hold for hold in holds if needs_answer(hold, self.limit_s)]
+
+    @property
+    def suspect(self) -> LockReport | None:
+        """The oldest of its locks that the scan suspects of a leak."""
+        return next((lock for lock in self.held if lock.leak), None)
+
+    @property
+    def other_finding(self) -> LockReport | None:
+        """A lock with a finding that is not about its age, such as a deadlock."""
+        return next((lock for lock in self.held if lock.has_finding and not lock.leak), None)
+
+    @property
+    def held_s(self) -> float:
+        """The proven age of its oldest current hold; 0 if none is held."""
+        return self.held[0].held_s if self.held else 0.0
+
+    @property
+    def released(self) -> int:
+        """How many of its holds were seen released."""
+        return max(self.record.released if self.record else 0, self.released_in_scan)
+
+
+def find_families(
+    report: Report, records: Mapping[LockId, HoldRecord], runs: Sequence[StoredRun], policy: Policy
+) -> list[Family]:
+    """
+    Return the families under the scanned prefixes, in the order of their names.
+
+    Args:
+        records: The cluster's record of holds, by family.
+        runs: The cluster's stored runs.
+        policy: That of lockdoctor.toml alone, without the flags.
+    """
+    current = {lock.lock.name: lock for lock in report.all_locks}
+    past = {lock.name: lock for record in records.values() for lock in record.locks}
+    ids = past | {name: lock.lock.id for name, lock in current.items()}
+    groups: dict[_Group, list[bytes]] = defaultdict(list)
+    plain: set[bytes] = set()
+    for name in ids:
+        prefix = next((prefix for prefix in report.prefixes if is_under_prefix(name, prefix)), None)
+        if not name or prefix is None:
+            continue
+        lock = current[name].lock if name in current else None
+        found = lock or build_released_lock(QueueId(*ids[name]), policy)
+        is_named_key = found.kind is Kind.UNKNOWN and name == prefix and not is_plain(found)
+        if is_named_key or found.basis is Basis.NAME:
+            plain.add(name)
+        if found.kind is Kind.LOCK or is_named_key or policy.settings_for(name).lock_rules:
+            groups[_find_group(name, prefix, current.get(name), policy)].append(name)
+    followed_s = {prefix: measure_history_s(runs, prefix) for prefix in report.prefixes}
+    # A lock with a table of its own still shows that its siblings' names vary.
+    sizes = Counter(group.pattern for group, names in groups.items() for _ in names)
+    families = []
+    for group, names in groups.items():
+        settings = policy.settings_for(names[0])
+        tables = {rule.prefix: rule.scope for rule in settings.lock_rules}
+        is_alone = group.only or WILDCARD in names[0] or Scope.NAME in tables.values()
+        has_pattern = sizes[group.pattern] > 1 or group.pattern in tables
+        is_pattern = has_pattern and not is_alone
+        known = filter(None, map(records.get, {family_of(ids[name]) for name in names}))
+        holds = [hold for record in known for hold in record.holds]
+        record = select_holds(holds, frozenset(names))
+        scanned = [current[name] for name in names if name in current]
+        held = (lock for lock in scanned if lock.lock.holder)
+        age_s = report.ended_at - record.since_at if record else 0.0
+        families.append(
+            Family(
+                subject=group.pattern if is_pattern else names[0],
+                scope=Scope.PATTERN if is_pattern else Scope.NAME,
+                names=frozenset(names),
+                held=tuple(sorted(held, key=lambda lock: -lock.held_s)),
+                record=record,
+                released_in_scan=sum(lock.activity.releases for lock in scanned),
+                history_s=min(age_s, followed_s[group.prefix]),
+                tables=settings.rules,
+                settings=settings.limits,
+                has_long_siblings=len(holds) > len(record.holds if record else ()),
+                is_plain_key=plain.issuperset(names),
+                is_singled_out=group.only is not None,
+            )
+        )
+    return sorted(families, key=lambda family: family.subject)
+
+
+def select_holds(holds: Iterable[PastHold], names: frozenset[bytes]) -> HoldRecord | None:
+    """Return the holds of these locks, and the brief ones of their siblings in other rows."""
+    # A sibling's long holds are no part of the question, so they must not shape the answer.
+    own = [hold for hold in holds if hold.lock.name in names or not needs_answer(hold, None)]
+    return HoldRecord(tuple(sorted(own, key=order_by_end))) if own else None
+
+
+class _Group(NamedTuple):
+    """What the locks of one row share. A row is configured as a whole, or not at all."""
+
+    prefix: bytes
+    pattern: bytes
+    settings_id: int
+    only: bytes | None
+    """The name of a lock that is singled out."""
+
+
+def _find_group(name: bytes, prefix: bytes, lock: LockReport | None, policy: Policy) -> _Group:
+    settings = policy.settings_for(name)
+    has_table = any(rule.scope is Scope.NAME and rule.concerns_holds for rule in settings.rules)
+    is_named = prefix.rstrip(b"/") == name.rstrip(b"/")
+    # A leader under a prefix of jobs needs its own table, and so may a lock that the user names.
+    may_differ = lock and lock.leak and (is_named or (lock.may_be_leader and not has_table))
+    only = name if may_differ and settings.thresholds.configured_limit_s is not None else None
+    fixed = max(len(prefix), len(settings.prefix_rule.prefix) if settings.prefix_rule else 0)
+    return _Group(prefix, _pattern_of(name, fixed), id(settings), only)
+
+
+def _pattern_of(name: bytes, fixed: int) -> bytes:
+    """
+    Return the pattern of a name's family, or the name itself if no pattern can express it.
+
+    Args:
+        fixed: The length of its prefix. An ID in there stays, so the table affects no lock outside.
+    """
+    return name[:fixed] + family_pattern(name[fixed:]) if can_be_pattern(name) else name
+
+
+def can_be_pattern(name: bytes) -> bool:
+    """Return whether a pattern can contain a name. It has no escapes, and no form in hex."""
+    return WILDCARD not in name and name.decode("utf-8", "surrogateescape").isprintable()
+
+
+def measure_history_s(runs: Iterable[StoredRun], prefix: bytes) -> float:
+    """Return for how long runs over a prefix followed each other closely."""
+    # A run over a narrower prefix counts too. The locks outside it have a younger record.
+    spans = sorted(
+        (run.started_at, run.ended_at)
+        for run in runs
+        if any(prefix.startswith(other) or other.startswith(prefix) for other in run.prefixes)
+    )
+    gaps_s = (later[0] - earlier[0] for earlier, later in pairwise(spans))
+    last_s = spans[-1][1] - spans[-1][0] if spans else 0.0
+    return sum(gap_s for gap_s in gaps_s if gap_s <= MAX_RUN_GAP_S) + last_s

@@ -1,0 +1,36 @@
+"""The options of `init`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from typing import ClassVar
+
+from lockdoctor.commands.check.options import ExpiryFlags
+from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PositionalPrefixFlags
+from lockdoctor.options.parsers import RUN_HEADING, duration, option
+from lockdoctor.options.run import HistoryFlags, LockFlags, LookupFlags
+
+
+@dataclass(frozen=True, kw_only=True)
+class WriteFlags:
+    """Whether to change the config file, and how long to sample first."""
+
+    heading: ClassVar[str] = RUN_HEADING
+    write: bool = option("--write", "Change the config file without confirmation.", False)
+    window: float | None = option(
+        "--window TIME", "How long to sample TTLs; 0 for once (default up to 60s).", parser=duration
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class InitFlags(
+    LockFlags,
+    PositionalPrefixFlags,
+    WriteFlags,
+    LookupFlags,
+    HistoryFlags,
+    LimitFlags,
+    ExpiryFlags,
+    ConnectionFlags,
+):
+    """The options of `init`."""

@@ -1,0 +1,1 @@
+"""The `journal` command: list past writes to etcd, and restore the keys that they deleted."""

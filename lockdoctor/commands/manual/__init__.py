@@ -1,0 +1,1 @@
+"""The commands that describe lockdoctor: `help`, `explain`, `man`, `schema` and `version`."""

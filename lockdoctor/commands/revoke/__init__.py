@@ -1,0 +1,1 @@
+"""The `revoke` command: show a plan, ask, and force-release locks through `remediation`."""

@@ -1,0 +1,52 @@
+"""The `revoke` command."""
+
+from __future__ import annotations
+
+from lockdoctor.commands.revoke.options import (
+    ExecutionFlags,
+    OverrideFlags,
+    RevokeFlags,
+    SelectionFlags,
+)
+from lockdoctor.options.cluster import LIMITS_HEADING
+from lockdoctor.options.parsers import RUN_HEADING
+from lockdoctor.options.sources import SOURCES_HEADING
+
+EXAMPLES = """\b
+Examples:
+  lockdoctor revoke                          # offer the last scan's suspects
+  lockdoctor revoke /my-lock/ --verify 30s   # one lock, then check the result
+  lockdoctor revoke -p /jobs/ --max-hold 10m --yes   # confirmed leaks only
+
+\b
+Exit status: 0 done, or nothing to do; 1 declined, refused or failed, or the
+leak came back; 2 usage; 3 etcd or the journal failed; 130 interrupted.
+"""
+
+
+BRIEF = {
+    SelectionFlags.heading: "--verdict, --min-held, --max, --lock-key, --lock-key-hex,"
+    " --quarantine-for; see `lockdoctor man revoke`",
+    OverrideFlags.heading: "--force (--even-if-healthy), --include-outside-keys,"
+    " --max-keys, --whole-prefix",
+    ExecutionFlags.heading: "--plan, --from-plan, --undo, --pause, --continue-on-error",
+    SOURCES_HEADING: "--local, --pid",
+    RUN_HEADING: "--window, --timeout, --format, --quiet, --history, --no-history,\n--journal; "
+    "see `lockdoctor help run`",
+    LIMITS_HEADING: "--kind, --max-hold, --critical-hold,\n"
+    "--max-wait, --max-ttl, --max-idle-session; see `lockdoctor help limits`",
+}
+"""The option groups that the help shortens to a summary, by heading."""
+
+
+def revoke(flags: RevokeFlags) -> int:
+    """
+    Force-release leaked locks, after showing a plan and asking.
+
+    On a terminal, it offers each suspect and you type its name. With --yes, it
+    revokes only confirmed leaks and what --verdict selects. A target that has
+    changed since the plan is refused, and every write is journaled first.
+    """
+    from lockdoctor.commands.revoke.runner import run_revoke  # loads grpc and rich
+
+    return run_revoke(flags)

@@ -1,0 +1,249 @@
+"""
+Build the follow-up commands that `revoke` suggests, from the flags that the user gave.
+
+A suggestion changes only the flags that it has to. It never contains --yes, so it prints its own
+plan and prompts, and it never selects a key that may be data.
+"""
+
+from __future__ import annotations
+
+import os
+from collections.abc import Iterator, Sequence
+from pathlib import Path
+from typing import Any
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.commands.revoke.options import RevokeFlags
+from lockdoctor.config.user_flags import format_limit_flags
+from lockdoctor.core.locks.durations import format_duration
+from lockdoctor.core.model.history_rows import StoredScan
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
+from lockdoctor.options.cluster import LimitFlags, decode_hex_flag, select_prefixes
+from lockdoctor.output.messages.suggested_commands import (
+    MAX_NAME_BYTES,
+    Flags,
+    FlagValue,
+    Target,
+    build_command,
+    revoke_command,
+    scan_command,
+)
+from lockdoctor.remediation.plan import refusals
+from lockdoctor.remediation.plan.model import LeftAlone, Refusal, RevokePlan
+
+MAX_NAMED_KEYS = 10
+"""The maximum number of keys that one suggested command names."""
+
+_DEFAULTS = RevokeFlags()
+
+_FLAG_NAMES = {
+    "sessions": "--sessions",
+    "verdict": "--verdict",
+    "min_held_s": "--min-held",
+    "max_targets": "--max",
+    "how": "--how",
+    "quarantine_s": "--quarantine-for",
+    "even_if_healthy": "--force",
+    "outside_keys": "--include-outside-keys",
+    "max_keys": "--max-keys",
+    "whole_prefix": "--whole-prefix",
+    "dry_run": "--dry-run",
+    "plan": "--plan",
+    "verify_s": "--verify",
+    "pause_s": "--pause",
+    "continue_on_error": "--continue-on-error",
+    "window_s": "--window",
+    "timeout_s": "--timeout",
+    "quiet": "--quiet",
+    "history": "--history",
+    "no_history": "--no-history",
+    "pid": "--pid",
+    "local": "--local",
+}
+"""
+Maps fields of RevokeFlags to the flags that suggestions repeat.
+
+The connection, journal and limit flags are not listed, because `UserFlags` has them.
+"""
+
+_HISTORY_FLAGS = ("--history", "--no-history")
+_EXECUTION_FLAGS = ("--verify", "--pause", "--continue-on-error", *_HISTORY_FLAGS)
+_NO_OTHER_TARGETS: Flags = {"--lock-key": None, "--sessions": None, "--whole-prefix": None}
+"""Flag changes that drop every other way of selecting targets; None removes a flag."""
+
+
+class RevokeSuggestions(Struct, frozen=True):
+    """Builds the follow-up commands that one run of `revoke` suggests."""
+
+    flags: RevokeFlags = _DEFAULTS
+    user_flags: UserFlags = NO_USER_FLAGS
+
+    def override_refusal(self, refusal: Refusal) -> str | None:
+        """Return a command that overrides a refusal for just that target; None if none is safe."""
+        changes = self._keep_if_shared([refusal])
+        # Naming the target drops --whole-prefix, which had the effect of --force.
+        if self.flags.whole_prefix:
+            changes["--force"] = True
+        for reason in refusal.reasons:
+            overrides = _find_overrides(reason)
+            if overrides is None:
+                return None
+            changes |= overrides
+        if isinstance(selectors := changes.get("--verdict"), list):
+            # The lease's other holds may have needed the default, or the user's own --verdict.
+            kept = (self.flags.verdict or ["leaked"]) if refusal.more_keys else []
+            changes["--verdict"] = list(dict.fromkeys(map(str, (*kept, *selectors))))
+        keys = [] if refusal.key is None else [refusal.key, *refusal.more_keys]
+        if not keys or max(map(len, keys)) > MAX_NAME_BYTES:
+            flags = {**_NO_OTHER_TARGETS, **changes}
+            return self._build_revoke(flags, [refusal.lease_id]) if refusal.lease_id else None
+        # Select by key: the lease may hold other locks, and the lock may have a new holder by the
+        # time the command is run.
+        return self._build_revoke({**_NO_OTHER_TARGETS, "--lock-key": keys, **changes}, count=1)
+
+    def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
+        """Yield commands that select the locks that this run left alone, by status or by key."""
+        if by_status := [lock for lock in left_alone if not lock.needs_name]:
+            flags = {"--verdict": sorted({lock.status for lock in by_status})}
+            yield self._build_revoke(
+                {**flags, **self._keep_if_shared(by_status)}, count=len(by_status)
+            )
+        short = (lock for lock in left_alone if len(lock.key) <= MAX_NAME_BYTES)
+        named = [lock for lock in short if lock.needs_name][:MAX_NAMED_KEYS]
+        if unlimited := [lock for lock in named if lock.under_limit_s is None]:
+            yield self._select_by_key(unlimited, {})
+        # Each may be healthy, so no command forces more than one.
+        for lock in (lock for lock in named if lock.under_limit_s is not None):
+            yield self._select_by_key([lock], {"--force": True})
+
+    def _select_by_key(self, locks: Sequence[LeftAlone], changes: Flags) -> str:
+        keys = [lock.key for lock in locks]
+        flags: Flags = {"--lock-key": keys, "--verdict": None, **changes}
+        return self._build_revoke({**flags, **self._keep_if_shared(locks)}, count=len(keys))
+
+    def _keep_if_shared(self, targets: Sequence[LeftAlone | Refusal]) -> dict[str, FlagValue]:
+        """Return the flag that keeps a suggestion from ending a shared session, if it would."""
+        is_shared = any(target.is_session_shared for target in targets)
+        return {"--how": "release"} if is_shared and self.flags.how == _DEFAULTS.how else {}
+
+    def raise_max(self, total: int) -> str:
+        """Return this command with a --max that covers every selected target."""
+        return self._repeat_with({"--max": total})
+
+    def keep_sessions(self) -> str | None:
+        """Return this command with --how release; None if it executes a saved plan."""
+        return None if self.flags.from_plan else self._repeat_with({"--how": "release"})
+
+    def include_idle_sessions(self, total: int) -> str:
+        """Return a command that selects every kept-alive keyless lease, and no lock."""
+        return self._build_revoke(
+            {**_NO_OTHER_TARGETS, "--sessions": True, "--force": True}, count=total
+        )
+
+    def select_prefix(self, prefix: bytes) -> str:
+        """Return this command with --prefix, for a prefix that the user named as a lock."""
+        flags = {**self._flags_to_repeat(), **_NO_OTHER_TARGETS, "--force": None}
+        return revoke_command(self.user_flags, (), flags, prefixes=[prefix])
+
+    def execute_saved_plan(self, path: Path) -> str:
+        flags = {"--from-plan": os.fsencode(path), **self._pick_flags(_EXECUTION_FLAGS)}
+        return build_command("revoke", self.user_flags, (), flags)
+
+    def undo(self, entry_id: str) -> str:
+        return build_command("revoke", self.user_flags, (), {"--undo": entry_id})
+
+    def check_result(self, plan: RevokePlan, last: StoredScan | None) -> list[str]:
+        """
+        Return the commands that show what became of a plan's locks.
+
+        None of them narrows the scope: the OK of a smaller scan would read as an all-clear.
+        """
+        user_flags, flags = self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
+        if last and all(prefix.startswith(last.prefixes) for prefix in plan.prefixes):
+            limits: dict[str, Any] = {**last.limit_flags, **self.flags.limits()}
+            user_flags = replace(user_flags, limits=format_limit_flags(LimitFlags(**limits)))
+            return [scan_command(last.prefixes, user_flags, flags)]
+        is_named = self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags)
+        if self.flags.selects_keys or not is_named:
+            return [scan_command(plan.prefixes, user_flags, flags)]
+        names = dict.fromkeys(
+            hold.lock.name for target in plan.targets for hold in target.approved_holds
+        )
+        short = [
+            name for name in names if name and len(name) <= MAX_NAME_BYTES and b"\0" not in name
+        ]
+        return [build_command("show", user_flags, [name], flags) for name in short[:2]]
+
+    def _repeat_with(self, changes: Flags) -> str:
+        """Return this run's `revoke` command, for the same targets, with some flags changed."""
+        return self._build_revoke(changes, list(map(os.fsencode, self.flags.target)))
+
+    def _build_revoke(
+        self, changes: Flags, targets: Sequence[Target] = (), *, count: int = 0
+    ) -> str:
+        """
+        Return this run's `revoke` command with some flags changed.
+
+        Args:
+            count: How many targets the command should select; --max is raised to fit.
+        """
+        flags = {**self._flags_to_repeat(), **changes}
+        if count > self.flags.max_targets:
+            flags["--max"] = count
+        scanned = select_prefixes(self.flags, ()) if self.flags.selects_keys else ()
+        return revoke_command(self.user_flags, targets, flags, prefixes=scanned)
+
+    def _pick_flags(self, names: Sequence[str]) -> Flags:
+        """Return those of the named flags that the user set to a value other than the default."""
+        return {flag: value for flag, value in self._flags_to_repeat().items() if flag in names}
+
+    def _flags_to_repeat(self) -> dict[str, FlagValue]:
+        """Return the flags to repeat in a suggestion: those that differ from their defaults."""
+        repeated: dict[str, FlagValue] = {"--lock-key": parse_lock_keys(self.flags)}
+        for field, flag in _FLAG_NAMES.items():
+            value = getattr(self.flags, field)
+            if value != getattr(_DEFAULTS, field):
+                repeated[flag] = _format_flag_value(value)
+        return repeated
+
+
+def parse_lock_keys(flags: RevokeFlags) -> list[bytes]:
+    """Return the keys named with --lock-key and --lock-key-hex, as bytes."""
+    in_hex = (decode_hex_flag("--lock-key-hex", text) for text in flags.lock_key_hex)
+    return [*map(os.fsencode, flags.lock_key), *in_hex]
+
+
+def _format_flag_value(value: object) -> FlagValue:
+    """Convert a parsed flag value back to its command-line form. Floats are durations."""
+    match value:
+        case int():
+            return value
+        case float():
+            return format_duration(value)
+        case list():
+            return [str(item) for item in value]
+    return str(value)
+
+
+def _find_overrides(reason: refusals.RefusalReason) -> Flags | None:
+    """Return the flag changes that get past a refusal; None if there are none that are safe."""
+    match reason:
+        case refusals.NotKeptAlive() | refusals.NoLimit():
+            return {"--plan": None, "--verdict": None}  # these, like --yes, rule out a question
+        case refusals.NotJudged(selector=str(selector)):
+            return {"--verdict": [selector]}
+        case refusals.NotJudged() | refusals.NotOverLimit() | refusals.HolderIsWaiting():
+            return {"--force": True}
+        case (
+            refusals.TooManyKeys()
+            | refusals.OutsideKeys()
+            | refusals.UnjudgedKeys()
+            | refusals.KeysUnseen()
+            | refusals.QueuePositionLost()
+        ):
+            return {"--how": "release"}
+        case refusals.NothingToRelease():
+            return {"--how": None}
+    return None

@@ -1,0 +1,161 @@
+"""The options of `revoke`."""
+
+from __future__ import annotations
+
+from dataclasses import dataclass
+from pathlib import Path
+from typing import ClassVar
+
+import typer
+
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PrefixFlags
+from lockdoctor.options.formats import FormatFlags
+from lockdoctor.options.parsers import (
+    argument,
+    duration,
+    enum_completer,
+    enum_parser,
+    option,
+    positive_int,
+)
+from lockdoctor.options.run import HistoryFlags, JournalFlags, RunFlags, SamplingFlags, SetupFlags
+from lockdoctor.options.sources import PidFlags
+
+VERDICT_CHOICES = (
+    *("leaked", "blocking", "suspect", "no-lease"),
+    *("leaked-lock", "blocked-queue", "suspected-leak", "eternal-lock"),
+)
+"""The values of --verdict: statuses, then verdict names. Hard-coded to keep --help fast."""
+
+
+_ACTIONS = (Action.REVOKE, Action.RELEASE, Action.QUARANTINE)
+
+
+def _parse_action(text: str) -> str:
+    return enum_parser(*_ACTIONS)(text).value
+
+
+def _parse_verdict(text: str) -> str:
+    value = text.strip().lower()
+    if value not in VERDICT_CHOICES:
+        raise typer.BadParameter(f"{text!r} is not one of: {', '.join(VERDICT_CHOICES)}")
+    return value
+
+
+def _complete_verdict(incomplete: str) -> list[str]:
+    return [value for value in VERDICT_CHOICES if value.startswith(incomplete)]
+
+
+@dataclass(frozen=True, kw_only=True)
+class CommonFlags:
+    """The few flags that most incidents need. The help lists only these in full."""
+
+    heading: ClassVar[str] = "What to revoke, and how"
+    target: list[str] = argument(
+        "LEASE-OR-LOCK", "Locks, leases or keys (default: as the last scan).", []
+    )
+    dry_run: bool = option("--dry-run", "Print the plan and change nothing.", False)
+    yes: bool = option("--yes", "Do not ask. Suspects are skipped unless selected.", False)
+    how: str | None = option(
+        "--how ACTION",
+        "revoke the lease, release only the key, or quarantine it, which can be undone"
+        " (default revoke; a prompt keeps a shared session).",
+        parser=_parse_action,
+        autocompletion=enum_completer(*_ACTIONS),
+    )
+    verify_s: float | None = option(
+        "--verify TIME", "Then check for TIME that the leak does not return.", parser=duration
+    )
+    sessions: bool = option("--sessions", "Select leaked keyless leases, cluster-wide.", False)
+
+
+@dataclass(frozen=True, kw_only=True)
+class SelectionFlags:
+    """The flags that select targets more precisely."""
+
+    heading: ClassVar[str] = "Selection"
+    lock_key: list[str] = option(
+        "--lock-key KEY",
+        "Select this exact key; repeatable. Add --kind lock if its format is unknown.",
+        [],
+    )
+    lock_key_hex: list[str] = option("--lock-key-hex HEX", "Like --lock-key, in hexadecimal.", [])
+    verdict: list[str] = option(
+        "--verdict STATUS",
+        "Select leaked, blocking, suspect or no-lease locks; repeatable (default leaked).",
+        [],
+        parser=_parse_verdict,
+        autocompletion=_complete_verdict,
+    )
+    min_held_s: float = option(
+        "--min-held TIME", "Select only locks held for at least TIME.", 0.0, parser=duration
+    )
+    max_targets: int = option(
+        "--max N", "Select at most N targets (default 10).", 10, parser=positive_int
+    )
+    quarantine_s: float = option(
+        "--quarantine-for TIME", "Length of a quarantine (default 60s).", 60.0, parser=duration
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class OverrideFlags:
+    """The flags that override safety checks."""
+
+    heading: ClassVar[str] = "Safety overrides (not implied by --yes)"
+    even_if_healthy: bool = option(
+        "--force --even-if-healthy",
+        "Revoke named targets whatever their status, with the other keys on their lease.",
+        False,
+    )
+    outside_keys: bool = option(
+        "--include-outside-keys", "Also delete a lease's keys outside the prefixes.", False
+    )
+    max_keys: int = option(
+        "--max-keys N",
+        "Refuse a lease with more than N keys (default 10).",
+        10,
+        parser=positive_int,
+    )
+    whole_prefix: bool = option(
+        "--whole-prefix", "Select every holder under --prefix, healthy or not.", False
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class ExecutionFlags:
+    """The flags that control whether and how the plan is executed."""
+
+    heading: ClassVar[str] = "Plan and execution"
+    plan: Path | None = option("--plan FILE", "Save the plan to a file and stop.")
+    from_plan: Path | None = option(
+        "--from-plan FILE", "Execute a saved plan, refusing targets that changed."
+    )
+    undo: str | None = option("--undo ENTRY", "Undo the quarantine of a journal entry.")
+    pause_s: float = option(
+        "--pause TIME", "Pause between targets (default 200ms).", 0.2, parser=duration
+    )
+    continue_on_error: bool = option(
+        "--continue-on-error", "Keep going after an etcd error.", False
+    )
+
+
+@dataclass(frozen=True, kw_only=True)
+class RevokeFlags(
+    SetupFlags,
+    CommonFlags,
+    PrefixFlags,
+    SelectionFlags,
+    OverrideFlags,
+    ExecutionFlags,
+    RunFlags,
+    SamplingFlags,
+    FormatFlags,
+    HistoryFlags,
+    LimitFlags,
+    PidFlags,
+    JournalFlags,
+    ConnectionFlags,
+):
+    """The options of `revoke`."""

@@ -1,0 +1,439 @@
+"""Render the terminal output of `revoke`: the plan, results, summary, verification and undo."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from rich.console import RenderableType
+from rich.text import Text
+
+from lockdoctor.commands.revoke.next_commands import MAX_NAMED_KEYS, RevokeSuggestions
+from lockdoctor.core.evidence.coverage import gap_text
+from lockdoctor.core.formatting import (
+    JSON_HINT,
+    and_more,
+    count,
+    display_name,
+    duration,
+    format_bytes,
+    lower_bound,
+)
+from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.leases import NO_LEASE, hex_id
+from lockdoctor.core.model.history_rows import StoredScan
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.output.messages.findings import join_names
+from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
+from lockdoctor.output.messages.run_notes import empty_prefix_text
+from lockdoctor.output.messages.steps import Step
+from lockdoctor.output.rows import EMPTY_CELL
+from lockdoctor.output.status import LEAKED, Tone
+from lockdoctor.output.terminal.blocks import LabeledText, StepList
+from lockdoctor.output.terminal.layout import NoWrapText, indented
+from lockdoctor.output.terminal.table import (
+    GUTTER,
+    MIN_NAME_WIDTH,
+    TONE_STYLES,
+    Column,
+    NamedTable,
+    list_shared_directories,
+    total_width,
+)
+from lockdoctor.remediation.cautions import (
+    list_doubts,
+    list_ended_sessions,
+    list_holders,
+    list_warnings,
+)
+from lockdoctor.remediation.messages import (
+    describe_action_result,
+    describe_new_holder,
+    describe_reacquired_lock,
+    describe_restart,
+    describe_unrecorded_outcome,
+    describe_verified_lock,
+    hold_status,
+    target_status,
+)
+from lockdoctor.remediation.plan.journal_entry import Entry
+from lockdoctor.remediation.plan.messages import (
+    RESULT_MESSAGES,
+    format_failure,
+    format_refusal_reasons,
+    format_target_name,
+)
+from lockdoctor.remediation.plan.model import (
+    ActionResult,
+    AnyTarget,
+    ApprovedHold,
+    Reacquired,
+    Refusal,
+    RemediationReport,
+    RevokePlan,
+    Target,
+)
+from lockdoctor.remediation.plan.refusals import REVOKES_WHEN_FULL
+
+MAX_REFUSALS = 10
+MAX_KEYS = 10
+"""The maximum number of keys listed for one lease."""
+MAX_KEYLESS_ROWS = 10
+"""If a plan has more keyless leases than this, its table shows one row per status instead."""
+
+RESULT_STYLES = {
+    Result.DONE: "green",
+    Result.ALREADY_GONE: "green",
+    Result.REFUSED: "yellow",
+    Result.PARTLY: "yellow",
+    Result.FAILED: "bold red",
+    Result.UNKNOWN: "bold red",
+}
+
+_NO_FLAGS = RevokeSuggestions()
+_BLANK = Text()
+
+Parts = Iterator[RenderableType]
+
+
+def render_revoke_plan(
+    plan: RevokePlan, commands: RevokeSuggestions = _NO_FLAGS, *, will_prompt: bool = False
+) -> Parts:
+    """
+    Render a plan: its table, the other keys it deletes, what it leaves out, and the risks.
+
+    Args:
+        will_prompt: Leave out what each question will say about its own targets.
+    """
+    targets = (*plan.targets, *plan.offered)
+    unasked = () if will_prompt else targets
+    if targets:
+        overview: RenderableType = _build_table(targets, plan)
+    else:
+        overview = Text(_explain_empty_plan(plan, commands), style="bold")
+    hidden_refusals = plan.refused[MAX_REFUSALS:]
+    unread_notes = (*map(gap_text, plan.coverage_gaps), *plan.process_notes)
+    # Blocks are separated by a blank line, and empty blocks are dropped.
+    blocks: list[Sequence[RenderableType]] = [
+        list(_render_alarms(plan)),
+        [overview],
+        [
+            *map(Text, list_holders(unasked)),
+            *(part for target in targets for part in _render_other_keys(target)),
+        ],
+        [Text(doubt, style="yellow") for doubt in list_doubts(unasked)],
+        *(list(_render_refusal(refusal, commands)) for refusal in plan.refused[:MAX_REFUSALS]),
+        [Text(and_more(len(hidden_refusals), "more refusal", JSON_HINT))]
+        if hidden_refusals
+        else [],
+        list(_render_left_alone(plan, commands)),
+        list(_render_left_out(plan, commands)),
+        [Text(plan.reuse_note)] if plan.reuse_note else [],
+        [Text(f"Not read: {note}") for note in unread_notes],
+        *([Text(caution)] for caution in list_warnings(unasked, plan)),
+        list(_render_keep_session(targets, commands)),
+    ]
+    for index, block in enumerate(filter(None, blocks)):
+        if index:
+            yield _BLANK
+        yield from block
+
+
+def _render_alarms(plan: RevokePlan) -> Parts:
+    for alarm in plan.alarms:
+        yield Text(alarm_text(alarm), style="bold red")
+        yield indented(f"What to do: {alarm_remedy(alarm)}")
+    targets = (*plan.targets, *plan.offered)
+    if plan.might_refuse_deletes and targets:
+        text = "This etcd version may refuse to delete single keys while its database is full."
+        actions = {target.action for target in targets if target.lease_id != NO_LEASE}
+        if Action.REVOKE in actions:
+            text += " If it does, the keys are deleted by revoking their lease."
+        elif actions:
+            text += f" {REVOKES_WHEN_FULL}"
+        yield indented(text)
+
+
+def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
+    """Return the message for a plan without targets, with the most specific reason available."""
+    if plan.refused or plan.too_young or plan.spared:
+        return "Nothing to revoke."
+    if commands.flags.from_plan is not None:
+        return "Nothing to revoke: the plan is empty."
+    if commands.flags.sessions:
+        return "Nothing to revoke: no keyless lease is known to be leaked."
+    if plan.prefixes and plan.empty_prefixes == plan.prefixes:
+        return f"Nothing to revoke. {empty_prefix_text(plan.prefixes[0])}"
+    if commands.flags.verdict:
+        return "Nothing to revoke: --verdict selects no lock."
+    if plan.left_alone:
+        return "Nothing to revoke: no lock is a confirmed leak."
+    unknown = f" ({plan.undetermined:,} unknown: too few samples)" if plan.undetermined else ""
+    scope = (
+        f" under {join_names(list(map(display_name, plan.prefixes)))}" if any(plan.prefixes) else ""
+    )
+    text = f"Nothing to revoke: no lock{scope} is leaked, blocking or suspect{unknown}."
+    if plan.unjudged:
+        text += f" Not judged: {count(plan.unjudged, 'leased key')} of unknown kind."
+    return text
+
+
+class _Row(NamedTuple):
+    lock: str
+    status: str
+    lease: str
+    held: str = EMPTY_CELL
+    waiters: str = EMPTY_CELL
+    deletes: str = "no keys"
+
+
+class _PlanTable(NamedTable, frozen=True):
+    """The table of a plan. On a narrow terminal it drops columns, but never DELETES."""
+
+    def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
+        return total_width([columns[title] for title in columns if title != "HELD"]) <= width
+
+    def _fit_columns(self, width: int, encoding: str) -> list[Column]:
+        lock, *others = self._compact(width, encoding)[1].values()
+        # The user may have to type the name, so it matters more than the age of the hold.
+        for title, name_width in (
+            ("HELD", lock.width),
+            ("WAITERS", MIN_NAME_WIDTH),
+            ("LEASE", MIN_NAME_WIDTH),
+        ):
+            others_width = sum(column.width + GUTTER for column in others)
+            if min(lock.width, name_width) + others_width > width:
+                others = [column for column in others if column.title != title]
+        return [lock, *others]
+
+
+def _build_table(targets: Sequence[Target], plan: RevokePlan) -> _PlanTable:
+    rows = [row for target in targets for row in _build_lock_rows(target, plan)]
+    keyless = [target for target in targets if not target.approved_holds]
+    if len(keyless) <= MAX_KEYLESS_ROWS:
+        rows += [
+            _Row("keyless", target_status(target), hex_id(target.lease_id)) for target in keyless
+        ]
+    else:
+        by_status = Counter(map(target_status, keyless))
+        rows += [
+            _Row(f"keyless ({lease_count:,})", status, EMPTY_CELL)
+            for status, lease_count in by_status.items()
+        ]
+    lock, status, lease, held, waiters, deletes = zip(*rows, strict=True)
+    return _PlanTable(
+        [
+            Column("LOCK", lock),
+            Column("STATUS", status, styles=[TONE_STYLES[_status_tone(word)] for word in status]),
+            Column("LEASE", lease),
+            Column("HELD", held, is_numeric=True),
+            Column("WAITERS", waiters, is_numeric=True),
+            Column("DELETES", deletes),
+        ],
+        directories=list_shared_directories(lock),
+    )
+
+
+def _status_tone(status: str) -> Tone:
+    """Return the color of a status. Nothing in a plan is green: a healthy target is a warning."""
+    return Tone.CRITICAL if status in {LEAKED, VerdictKind.DEADLOCK.value} else Tone.WARNING
+
+
+def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
+    """Yield one table row per hold of a target. Only the first shows the age and the deletions."""
+    for index, hold in enumerate(target.approved_holds):
+        held_s = None if index else target.held_at_least_s
+        yield _Row(
+            lock=display_name(hold.lock.name),
+            status=hold_status(hold, target),
+            lease=hex_id(target.lease_id) if target.lease_id else EMPTY_CELL,
+            held=lower_bound(held_s) if held_s else EMPTY_CELL,
+            # The waiters of a lock that is one key write none.
+            waiters="?" if hold.hold.key == hold.lock.name else f"{hold.waiters:,}",
+            deletes="(same lease)" if index else _describe_deletions(target, plan),
+        )
+
+
+def _describe_deletions(target: Target, plan: RevokePlan) -> str:
+    """Return the DELETES column for a target: how many keys its action deletes, and when."""
+    keys = count(len(target.affected_keys), "key")
+    if target.action is Action.QUARANTINE:
+        return f"{keys} after {duration(plan.quarantine_s)}"
+    if target.action is Action.RELEASE and target.lease_id:
+        return f"{keys} (lease stays)"
+    hold, *more = target.approved_holds
+    if more or (target.others and target.action is Action.REVOKE):
+        return keys
+    return f"{keys} ({'the lock' if hold.is_holder else 'a waiter'})"
+
+
+def _render_other_keys(target: Target) -> Parts:
+    """Render the keys that a target deletes, and that its table row would not suggest."""
+    others = target.others if target.action is Action.REVOKE else ()
+    keys = [*(hold.hold for hold in target.approved_holds if _has_unexpected_key(hold)), *others]
+    if not keys:
+        return
+    yield Text(
+        f"For {format_target_name(target)}, it {'also ' if keys == list(others) else ''}deletes:"
+    )
+    for key in keys[:MAX_KEYS]:
+        where = ", outside the scanned prefixes" if key.key in target.outside else ""
+        yield indented(f"{display_name(key.key)}  ({format_bytes(key.value_size)}{where})")
+    if keys[MAX_KEYS:]:
+        outside = sum(key.key in target.outside for key in keys[MAX_KEYS:])
+        where = f"{outside:,} outside the scanned prefixes; " if outside else ""
+        yield indented(and_more(len(keys) - MAX_KEYS, "more key", f"{where}{JSON_HINT}"))
+
+
+def _has_unexpected_key(hold: ApprovedHold) -> bool:
+    """Return whether a hold's key cannot be guessed from its row in the table."""
+    return hold.lock.name not in {hold.hold.key, hold.hold.key.rpartition(b"/")[0]}
+
+
+def _render_refusal(refusal: Refusal, commands: RevokeSuggestions) -> Parts:
+    if not refusal.is_gone:
+        label = "Refused"
+    elif refusal.was_seen:
+        label = "Gone"
+    else:
+        label = "Not found"
+    lock_or_key = refusal.key if refusal.lock is None else refusal.lock
+    names = [] if lock_or_key is None else [display_name(lock_or_key)]
+    if refusal.lease_id:
+        names.append(f"lease {hex_id(refusal.lease_id)}")
+    yield Text.assemble((label, "bold yellow"), f": {', '.join(names)}")
+    yield indented(format_refusal_reasons(refusal.reasons))
+    if (line := commands.override_refusal(refusal)) is not None:
+        yield NoWrapText(f"    {line}")
+
+
+def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
+    """Render the locks with findings that were not selected, and the commands that select them."""
+    locks = plan.left_alone
+    if not locks:
+        return
+    yield Text(f"Left alone: {count(len(locks), 'lock')}", style="bold")
+    for lock in locks[:MAX_NAMED_KEYS]:
+        limit_s = lock.under_limit_s
+        limit = f"; may be healthy, and within its limit of {duration(limit_s)}" if limit_s else ""
+        yield indented(f"{display_name(lock.lock)} ({lock.status}{limit})")
+    if locks[MAX_NAMED_KEYS:]:
+        yield indented(and_more(len(locks) - MAX_NAMED_KEYS, "more lock"))
+    yield Text(f"To revoke {'them' if locks[1:] else 'it'}:")
+    yield from (NoWrapText(f"  {line}") for line in commands.include_left_alone(locks))
+
+
+def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
+    """Render how many targets --min-held, --max and --sessions left out, and how to add them."""
+    selected = len(plan.targets) + len(plan.offered) + len(plan.refused) + plan.beyond_most
+    if plan.too_young:
+        yield Text(f"Skipped {count(plan.too_young, 'lock')} held for less than --min-held.")
+    if plan.spared:
+        yield Text(
+            f"Skipped {count(plan.spared, 'key')} that may be waiting, or just got the lock."
+        )
+    if plan.beyond_most:
+        yield Text(f"--max leaves out {plan.beyond_most:,} more. To include them:")
+        yield NoWrapText(f"  {commands.raise_max(selected)}")
+    if plan.idle_sessions:
+        leases = count(plan.idle_sessions, "keyless lease")
+        yield Text(f"Left alone: {leases} that may belong to a session pool. To include them:")
+        yield NoWrapText(f"  {commands.include_idle_sessions(selected + plan.idle_sessions)}")
+
+
+def _render_keep_session(targets: Sequence[Target], commands: RevokeSuggestions) -> Parts:
+    """Render how to keep a shared session that the plan would end."""
+    if not any(target.is_session_shared for target in list_ended_sessions(targets)):
+        return
+    if (command := commands.keep_sessions()) is None:
+        yield Text(
+            "To keep the shared session, make a plan with --how release.", style="bold yellow"
+        )
+    else:
+        yield Text("To keep the shared session:", style="bold yellow")
+        yield NoWrapText(f"  {command}")
+
+
+def render_target_result(
+    result: ActionResult[Target], plan: RevokePlan, commands: RevokeSuggestions = _NO_FLAGS
+) -> Parts:
+    """Render the result of one target. If the plan has several, the result names its lock."""
+    target = result.target
+    # The message for a revoked keyless lease already names the lease.
+    is_named = bool(plan.targets[1:]) and (
+        bool(target.approved_holds) or result.result is not Result.DONE
+    )
+    line = Text(f"{format_target_name(target)}: " if is_named else "", style="bold")
+    yield Text.assemble(line, _render_outcome(result))
+    for queue in result.queues:
+        sentence = describe_new_holder(queue, target, is_named=len(result.queues) > 1)
+        yield indented(sentence) if is_named else Text(sentence)
+    if result.undo_until is not None and result.entry_id is not None:
+        yield NoWrapText(f"  To undo it:  {commands.undo(result.entry_id)}")
+
+
+def _render_outcome(result: ActionResult[AnyTarget]) -> Text:
+    style = "" if result.is_successful else RESULT_STYLES[result.result]
+    line = Text(describe_action_result(result, names_entry=True), style=style)
+    if result.unrecorded:
+        line.append(f"\n{describe_unrecorded_outcome(result.unrecorded)}", style="bold red")
+    return line
+
+
+def render_revoke_summary(
+    report: RemediationReport,
+    commands: RevokeSuggestions = _NO_FLAGS,
+    last_scan: StoredScan | None = None,
+) -> Parts:
+    """Render what follows the results: the totals, why the run stopped, and the next step."""
+    plan = report.plan
+    totals = Counter(RESULT_MESSAGES[result.result] for result in report.results)
+    totals["not attempted"] = len(plan.targets) - len(report.results)
+    if plan.targets[1:] or totals["not attempted"]:
+        # Unary plus drops the zero counts from a Counter.
+        counts = ", ".join(f"{total:,} {result_text}" for result_text, total in (+totals).items())
+        yield Text(f"\n{count(len(plan.targets), 'target')}: {counts}.", style="bold")
+    if report.stopped and totals["not attempted"]:
+        yield Text(f"Stopped early: {format_failure(report.stopped).rstrip('.')}.", style="yellow")
+    if restart := describe_restart(report.results):
+        yield Text(restart, style="bold")
+    touches_locks = any(result.target.approved_holds for result in report.results)
+    if touches_locks and plan.prefixes and commands.flags.verify_s is None:
+        yield StepList(
+            [Step("Check the result", line) for line in commands.check_result(plan, last_scan)]
+        )
+
+
+def render_verification(report: RemediationReport) -> Parts:
+    """Render what --verify observed for each released lock."""
+    is_named = len(report.relapses) + len(report.verified) > 1
+    for relapse in report.relapses:
+        yield _render_labeled(
+            *_reacquired_label(relapse), describe_reacquired_lock(relapse, is_named=is_named)
+        )
+    for lock in report.verified:
+        label = ("OK", Tone.GOOD) if lock.is_healthy and not report.stopped else _UNKNOWN_LABEL
+        yield _render_labeled(*label, describe_verified_lock(lock, is_named=is_named))
+    if report.stopped:
+        reason = format_failure(report.stopped).rstrip(".")
+        after = duration(report.watched_s or 0.0)
+        yield Text(f"Verification stopped after {after}: {reason}.", style="yellow")
+
+
+_UNKNOWN_LABEL = ("UNKNOWN", Tone.NEUTRAL)
+
+
+def _reacquired_label(relapse: Reacquired) -> tuple[str, Tone]:
+    if relapse.is_blocking:
+        return "STILL BLOCKING", Tone.CRITICAL
+    return ("HELD AGAIN", Tone.WARNING) if relapse.came_back else _UNKNOWN_LABEL
+
+
+def _render_labeled(label: str, tone: Tone, sentence: str) -> LabeledText:
+    return LabeledText(f"{label}  ", sentence, TONE_STYLES[tone])
+
+
+def render_undo_result(undone: ActionResult[Entry]) -> Parts:
+    locks = ", ".join(map(display_name, undone.target.intent.locks))
+    yield Text.assemble((f"{locks}: ", "bold"), _render_outcome(undone))

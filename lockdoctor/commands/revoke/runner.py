@@ -1,0 +1,496 @@
+"""Run `revoke`: scan, plan, confirm, execute and verify."""
+
+from __future__ import annotations
+
+import asyncio
+import contextlib
+import dataclasses
+import math
+import os
+import sys
+from collections.abc import Iterable
+from functools import partial
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+from rich.console import RenderableType
+
+from lockdoctor.commands.revoke.early_refusal import is_refusal_certain, may_refuse_early
+from lockdoctor.commands.revoke.json_output import (
+    write_plan_file,
+    write_remediation,
+    write_undo_result,
+)
+from lockdoctor.commands.revoke.next_commands import RevokeSuggestions, parse_lock_keys
+from lockdoctor.commands.revoke.options import RevokeFlags
+from lockdoctor.commands.revoke.render import (
+    render_revoke_plan,
+    render_revoke_summary,
+    render_target_result,
+    render_undo_result,
+    render_verification,
+)
+from lockdoctor.config.user_flags import build_user_flags, format_limit_flags
+from lockdoctor.core.formatting import display_name, duration
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import try_parse_lease_id
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.notes import UnmatchedTable
+from lockdoctor.core.report.report import Report
+from lockdoctor.errors import ClusterError, ConfigError, NotFoundError, OutputError
+from lockdoctor.files.history_location import HistoryLocation
+from lockdoctor.files.inputs import PLAN as PLAN_FILE
+from lockdoctor.files.inputs import read_text
+from lockdoctor.files.safe_writes import PLAN, check_output_path, write_file
+from lockdoctor.options.cluster import list_configured_prefixes, select_prefixes
+from lockdoctor.options.formats import OutputFormat
+from lockdoctor.output.messages.run_notes import note_text, similar_prefix_text
+from lockdoctor.output.status import BLOCKING, SUSPECT, kind_status
+from lockdoctor.remediation.bootstrap import RemediationRunner
+from lockdoctor.remediation.context import RemediationContext
+from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
+from lockdoctor.remediation.history_update import record_released_holds
+from lockdoctor.remediation.journal_file import FileJournal, journal_path
+from lockdoctor.remediation.not_found import explain_not_found, look_up_name_records
+from lockdoctor.remediation.plan.journal_entry import Entry
+from lockdoctor.remediation.plan.messages import RESULT_MESSAGES, format_target_name
+from lockdoctor.remediation.plan.model import (
+    DEFAULT_VERDICTS,
+    SELECTABLE_VERDICTS,
+    ActionResult,
+    RemediationReport,
+    RevokePlan,
+    Selection,
+    Target,
+)
+from lockdoctor.remediation.plan.serialization import parse_plan
+from lockdoctor.remediation.planner import plan_revocation
+from lockdoctor.remediation.prompt import NOTHING_CHANGED, can_prompt, confirm_plan
+from lockdoctor.remediation.undo import undo_quarantine
+from lockdoctor.remediation.verify import list_released_holds, verify_released_locks
+from lockdoctor.remediation.which_cluster import (
+    find_cluster_doubt,
+    render_plan_heading,
+    warn_if_made_elsewhere,
+)
+from lockdoctor.runtime.exit_status import ExitStatus
+from lockdoctor.runtime.signals import report_interrupted_planning
+from lockdoctor.runtime.terminal import print_message, write_output, write_rendered, write_result
+from lockdoctor.scan.bootstrap import execute_scan
+from lockdoctor.scan.last_scan import find_last_scan, repeat_last_scan
+from lockdoctor.scan.prepare import Run, load_config, prepare_run
+from lockdoctor.scan.request import NamedRequest, ScanMode, ScanRequest, Subject
+
+PLAN_FILE_MODE = 0o600
+"""A saved plan is readable only by its owner, because key names may be sensitive."""
+
+_VERDICT_BY_FLAG_VALUE = {
+    word: kind for kind in SELECTABLE_VERDICTS for word in (kind.value, kind_status(kind))
+}
+"""Maps the values of --verdict, both verdict names and statuses, to verdict kinds."""
+_STATUS_BY_FLAG_VALUE = {
+    SUSPECT: SUSPECT,
+    BLOCKING: BLOCKING,
+    VerdictKind.BLOCKED_QUEUE.value: BLOCKING,
+}
+"""The values of --verdict that select only the suspected leaks with a certain STATUS."""
+
+
+def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selection:
+    """
+    Translate the flags of `revoke` into a Selection.
+
+    Args:
+        may_prompt: Whether it prompts before it writes, and so may offer unconfirmed leaks.
+    """
+    if "" in flags.target or "" in flags.lock_key:
+        raise ConfigError("A name is empty. Give the name of a lock, a key or a lease.")
+    lease_by_argument = {argument: try_parse_lease_id(argument) for argument in flags.target}
+    leases = tuple(
+        (lease, os.fsencode(text)) for text, lease in lease_by_argument.items() if lease is not None
+    )
+    verdicts = frozenset(
+        _VERDICT_BY_FLAG_VALUE[value]
+        for value in flags.verdict
+        if value not in _STATUS_BY_FLAG_VALUE
+    )
+    return Selection(
+        action=Action(flags.how or Action.REVOKE),
+        keeps_shared_sessions=may_prompt and not (flags.how or flags.outside_keys),
+        leases=tuple(lease for lease, _ in leases),
+        lease_arguments=leases,
+        names=tuple(
+            os.fsencode(text) for text, lease in lease_by_argument.items() if lease is None
+        ),
+        keys=tuple(parse_lock_keys(flags)),
+        sessions=flags.sessions,
+        verdicts=verdicts if flags.verdict else DEFAULT_VERDICTS,
+        statuses=frozenset(
+            _STATUS_BY_FLAG_VALUE[value]
+            for value in flags.verdict
+            if value in _STATUS_BY_FLAG_VALUE
+        ),
+        may_prompt=may_prompt,
+        offers=may_prompt and not flags.verdict,
+        min_held_s=flags.min_held_s,
+        max_targets=flags.max_targets,
+        quarantine_s=max(1, math.ceil(flags.quarantine_s)),
+        even_if_healthy=flags.even_if_healthy,
+        outside_keys=flags.outside_keys,
+        max_keys=flags.max_keys,
+        whole_prefix=flags.whole_prefix,
+    )
+
+
+def is_interactive(flags: RevokeFlags) -> bool:
+    """
+    Return whether these flags make `revoke` prompt for confirmation before it writes.
+
+    This ignores --dry-run and whether there is a terminal, so that neither affects the plan.
+    """
+    return not (flags.yes or flags.plan is not None or flags.format == OutputFormat.JSON)
+
+
+def build_revoke_scan_request(
+    run: Run[RevokeFlags], selection: Selection
+) -> ScanRequest | NamedRequest:
+    """
+    Build the request for the scan that precedes a plan.
+
+    Named targets and --sessions do not need a prefix.
+    """
+    flags, config = run.flags, run.config
+    policy = replace(
+        run.policy,
+        named_locks=frozenset(selection.names),
+        named_keys=frozenset((*selection.keys, *selection.names)),
+    )
+    # What is written without a question, and each keyless lease, needs a keepalive of its own.
+    may_follow_up = run.may_follow_up and not (flags.yes or flags.plan or flags.sessions)
+    window_s = flags.window_s
+    is_forced = selection.is_named and selection.even_if_healthy
+    if is_forced and flags.window is None and not (selection.min_held_s or selection.sessions):
+        window_s, may_follow_up = 0.0, True  # it needs no proof, so it waits for none
+    if selection.is_named and not (flags.selects_keys or selection.sessions):
+        subjects = (
+            *(
+                Subject(name=argument, lease_id=lease_id, may_be_gone=True)
+                for lease_id, argument in selection.lease_arguments
+            ),
+            *(Subject(name=argument) for argument in selection.names),
+            *(Subject(name=key, is_key=True) for key in selection.keys),
+        )
+        return NamedRequest(
+            subjects=subjects,
+            policy=policy,
+            window_s=window_s,
+            addresses=run.history_addresses,
+            mode=run.mode,
+            may_follow_up=may_follow_up,
+        )
+    has_prefix = flags.selects_keys or list_configured_prefixes(config.rules)
+    only_sessions = selection.sessions and not (selection.is_named or has_prefix)
+    return ScanRequest(
+        prefixes=() if only_sessions else select_prefixes(flags, config.rules),
+        policy=policy,
+        window_s=window_s,
+        addresses=run.history_addresses,
+        mode=run.mode,
+        scans_sessions=selection.sessions or bool(selection.leases),
+        decides_all_sessions=True,
+        may_follow_up=may_follow_up,
+    )
+
+
+def validate_flags(selection: Selection, flags: RevokeFlags) -> None:
+    """Raise ConfigError for flags that contradict each other."""
+    selects_targets = (
+        replace(selection, may_prompt=False, offers=False, keeps_shared_sessions=False)
+        != Selection()
+        or flags.selects_keys
+    )
+    for flag, value in (("--from-plan", flags.from_plan), ("--undo", flags.undo)):
+        if value is not None and selects_targets:
+            raise ConfigError(f"{flag} has its own targets. Remove the flags that select targets.")
+    if flags.undo is not None and (flags.from_plan or flags.plan or flags.dry_run):
+        raise ConfigError("--undo has no plan. Remove --plan, --from-plan and --dry-run.")
+    if flags.plan is not None and (flags.yes or flags.from_plan is not None):
+        raise ConfigError("--plan only saves a plan. Execute it afterwards with --from-plan.")
+    if selection.whole_prefix and not (flags.prefix or flags.prefix_hex):
+        raise ConfigError("--whole-prefix needs --prefix on the command line.")
+    if selection.whole_prefix and selection.is_named:
+        raise ConfigError("--whole-prefix selects every lock. Remove it, or the named targets.")
+
+
+class _RevokeRun(Struct, frozen=True, kw_only=True):
+    """One invocation of `revoke`: its prepared run and its journal."""
+
+    setup: Run[RevokeFlags]
+    journal: FileJournal
+
+    @property
+    def flags(self) -> RevokeFlags:
+        return self.setup.flags
+
+    @property
+    def runner(self) -> RemediationRunner:
+        return RemediationRunner(self.setup.settings, self.journal, self.setup.policy.recipes)
+
+    @property
+    def commands(self) -> RevokeSuggestions:
+        """Return the builder of follow-up commands. It repeats --history where that applies."""
+        repeated = build_user_flags(self.flags, self.setup.settings, os.environ, "journal")
+        return RevokeSuggestions(
+            self.flags, replace(repeated, limits=format_limit_flags(self.flags))
+        )
+
+    @property
+    def is_json(self) -> bool:
+        return self.flags.format == OutputFormat.JSON
+
+    @property
+    def will_prompt(self) -> bool:
+        is_terminal = sys.stdout.isatty() and can_prompt()
+        return is_interactive(self.flags) and is_terminal and not self.flags.dry_run
+
+    @property
+    def executes_without_prompt(self) -> bool:
+        """Return whether this run will execute the plan without a prompt, because of --yes."""
+        return self.flags.yes and not self.flags.dry_run
+
+
+def run_revoke(flags: RevokeFlags) -> int:
+    config = load_config(flags)
+    selection = build_selection(flags, may_prompt=is_interactive(flags))
+    validate_flags(selection, flags)
+    journal = FileJournal(journal_path(flags.journal, os.environ))
+    run = _RevokeRun(setup=prepare_run(flags, ScanMode.REVOKE, config), journal=journal)
+    if flags.plan is not None:
+        check_output_path(flags.plan, PLAN)
+    # Fail now, rather than after the scan and the prompt, if the journal cannot be written.
+    if run.will_prompt or run.executes_without_prompt or flags.undo is not None:
+        journal.require_writable()
+    if flags.undo is not None:
+        return _run_undo(run, journal.find_by_prefix(flags.undo))
+    if flags.from_plan is not None:
+        plan = _load_plan(flags.from_plan)
+        warn_if_made_elsewhere("plan", plan.endpoints, run.setup.settings)
+        return _confirm_and_execute(run, plan)
+    with report_interrupted_planning():
+        # Only an interactive command falls back on the last scan's prefixes. What a script revokes
+        # must not depend on what somebody else scanned last.
+        if is_interactive(flags) and not (
+            flags.selects_keys or selection.is_named or flags.sessions
+        ):
+            run = replace(run, setup=repeat_last_scan(run.setup) or run.setup)
+        plan = _scan_and_plan(run, selection)
+    return _confirm_and_execute(run, plan, has_implied_prefixes=run.flags is not flags)
+
+
+def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
+    """
+    Scan the cluster, and build a plan from the report.
+
+    Raises:
+        NotFoundError: A name or a prefix is probably mistyped.
+    """
+    setup = run.setup
+    request = build_revoke_scan_request(setup, selection)
+    if isinstance(request, ScanRequest) and not request.prefixes:  # it reads no keys to store
+        flags = dataclasses.replace(setup.flags, history=None, no_history=True)
+        setup = dataclasses.replace(setup, flags=flags)
+    try:
+        early = _scan_if_refusal_is_certain(setup, selection, request)
+        report = early or _scan(setup, request)
+        doubt = find_cluster_doubt(setup, report)
+        selection = replace(selection, is_unsampled=early is not None, doubt=doubt)
+        plan = run.runner.run_read_only(lambda context: plan_revocation(context, report, selection))
+    except NotFoundError as error:
+        raise NotFoundError(_explain_not_found(run, error, setup.history)) from error
+    for note in report.notes:
+        if isinstance(note, UnmatchedTable) or note in setup.config.warnings:
+            print_message(note_text(note))
+    if report.similar_prefixes and not (plan.targets or plan.offered):
+        raise NotFoundError(" ".join(map(similar_prefix_text, report.similar_prefixes)))
+    return plan
+
+
+def _scan_if_refusal_is_certain(
+    run: Run[RevokeFlags], selection: Selection, request: ScanRequest | NamedRequest
+) -> Report | None:
+    """Return the report of one sample, if no further sample could allow a write."""
+    if isinstance(request, ScanRequest) or not may_refuse_early(
+        run.flags, selection, request.policy
+    ):
+        return None
+    report = _scan(run, replace(request, window_s=0.0, may_follow_up=True))
+    return report if is_refusal_certain(report, request.policy) else None
+
+
+def _scan(run: Run[RevokeFlags], request: ScanRequest | NamedRequest) -> Report:
+    """
+    Run the scan for a plan, and return its report only if the scan was complete.
+
+    Raises:
+        ClusterError: The scan ended early.
+        KeyboardInterrupt: A signal arrived during the scan.
+    """
+    scanned = execute_scan(run, request)
+    if scanned.by_signal:
+        raise KeyboardInterrupt
+    if scanned.report.interrupted:
+        raise ClusterError(f"The scan ended early: {scanned.report.interrupted}. {NOTHING_CHANGED}")
+    return scanned.report
+
+
+def _explain_not_found(
+    run: _RevokeRun, error: NotFoundError, history: HistoryLocation | None
+) -> str:
+    """Return the error message for a target that matches no lock, key or lease."""
+    target = error.name or b""
+    if error.is_prefix and target:
+        suggestion = run.commands.select_prefix(target.rstrip(b"/") + b"/")
+        return (
+            f"{display_name(target)} is a prefix, not a lock. To"
+            f" select locks under it: `{suggestion}`"
+        )
+    cluster_id = run.setup.settings.identity.cluster_id
+    records = look_up_name_records(
+        target, cluster_id, history, run.journal, run.setup.history_addresses
+    )
+    return explain_not_found(error, records, run.setup.user_flags, is_revoke_target=True)
+
+
+def _confirm_and_execute(
+    run: _RevokeRun, plan: RevokePlan, *, has_implied_prefixes: bool = False
+) -> int:
+    """
+    Print or save a plan, execute the confirmed targets, and return the exit status.
+
+    Args:
+        has_implied_prefixes: The prefixes came from the last scan, not from the command line.
+    """
+    flags = run.flags
+    if flags.plan is not None:
+        write_file(flags.plan, PLAN, partial(write_plan_file, plan), mode=PLAN_FILE_MODE)
+    if not run.is_json:
+        parts = render_revoke_plan(plan, run.commands, will_prompt=run.will_prompt)
+        heading = render_plan_heading(
+            flags.cluster, run.setup.settings, run.setup.config.shown_file
+        )
+        write_rendered([heading, *parts], "the plan")
+    if run.will_prompt and (plan.targets or plan.offered):
+        plan = confirm_plan(plan, sys.stdin, sys.stderr)
+        if not plan.targets:
+            return ExitStatus.FINDINGS
+    if plan.targets and (run.will_prompt or run.executes_without_prompt):
+        return run.runner.run_writes(
+            partial(_execute_and_verify, run, plan), partial(_finish_output, run)
+        )
+    if run.is_json:
+        write_output("the plan", partial(write_remediation, plan, None))
+    elif flags.plan is not None and plan.targets:
+        print_message(f"Plan saved. To execute it: `{run.commands.execute_saved_plan(flags.plan)}`")
+    elif flags.plan is not None:
+        print_message("The saved plan is empty.")
+    elif plan.targets or plan.offered:
+        print_message(_explain_not_executed(run, plan, has_implied_prefixes=has_implied_prefixes))
+    # A refusal is a failure only if the command was to write: a dry run has done its job.
+    is_refused = any(not refusal.is_gone for refusal in plan.refused)
+    return (
+        ExitStatus.FINDINGS
+        if (run.will_prompt or run.executes_without_prompt) and is_refused
+        else ExitStatus.NOTHING_FOUND
+    )
+
+
+def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_prefixes: bool) -> str:
+    """Return the message that says why a plan was not executed, and how to execute it."""
+    text = f"Dry run. {NOTHING_CHANGED}" if run.flags.dry_run else NOTHING_CHANGED
+    if plan.offered and all(target.expires_by for target in plan.offered):
+        return f"{text} To be asked about a holder that is not kept alive, use a terminal."
+    if plan.offered:
+        return f"{text} Unconfirmed leaks need a terminal; --yes skips them unless you select them."
+    if run.flags.dry_run:
+        return text
+    prefix = " and --prefix" if has_implied_prefixes else ""
+    return f"{text} To execute the plan, run this on a terminal, or add --yes{prefix}."
+
+
+async def _execute_and_verify(
+    run: _RevokeRun, plan: RevokePlan, context: RemediationContext, stop: StopRequest
+) -> RemediationReport:
+    """Execute a plan and verify it, printing each result as soon as it is known."""
+    flags, commands = run.flags, run.commands
+    options = ExecutionOptions(pause_s=flags.pause_s, continue_on_error=flags.continue_on_error)
+    results: list[ActionResult[Target]] = []
+
+    def on_result(result: ActionResult[Target]) -> None:
+        results.append(result)
+        _print(run, render_target_result(result, plan, commands))
+        # The JSON document is printed last, and not at all after a second Ctrl-C.
+        if run.is_json and len(plan.targets) > 1:
+            progress = f"{len(results)} of {len(plan.targets)}"
+            print_message(
+                f"{progress}: {format_target_name(result.target)}: {RESULT_MESSAGES[result.result]}"
+            )
+
+    if flags.yes:
+        _print(run, [""])
+    report = await execute_plan(context, plan, options, stop, on_result)
+    record_released_holds(run.setup, plan.cluster_id, report.results)
+    _print(run, render_revoke_summary(report, commands, find_last_scan(run.setup, plan.cluster_id)))
+    if flags.verify_s is None or stop.reason:
+        return report
+    if list_released_holds(report.results):
+        verifying = f"Verifying for {duration(flags.verify_s)}..."
+        if run.is_json:  # stdout is reserved for the JSON, and a silent wait looks like a hang
+            print_message(verifying)
+        _print(run, [f"\n{verifying}"])
+    else:
+        _print(run, ["\nNothing to verify: no lock has been freed."])
+    try:
+        verified = await verify_released_locks(
+            context, replace(report, stopped=None), flags.verify_s, stop
+        )
+    except asyncio.CancelledError:  # a second signal; the actions must still be reported
+        return report
+    _print(run, render_verification(verified))
+    return replace(verified, stopped=report.stopped or verified.stopped)
+
+
+def _print(run: _RevokeRun, parts: Iterable[RenderableType]) -> None:
+    """Print part of the result, unless the format is JSON. A closed pipe must not stop the plan."""
+    if not run.is_json and (lines := list(parts)):
+        # _finish_output raises the error again, once the plan has been executed.
+        with contextlib.suppress(BrokenPipeError, OutputError):
+            write_rendered(lines, "the result")
+
+
+def _finish_output(run: _RevokeRun, report: RemediationReport) -> bool:
+    """Write the JSON document, if requested, and return whether everything was done."""
+    write = partial(write_remediation, report.plan, report) if run.is_json else lambda _: None
+    write_output("the result", write)
+    return report.is_successful
+
+
+def _run_undo(run: _RevokeRun, entry: Entry) -> int:
+    warn_if_made_elsewhere("entry", entry.intent.endpoints, run.setup.settings)
+
+    def print_result(undone: ActionResult[Entry]) -> bool:
+        write = partial(write_undo_result, undone)
+        write_result(run.flags.format, "the result", write, render_undo_result(undone))
+        return undone.is_complete
+
+    return run.runner.run_writes(
+        lambda context, stop: undo_quarantine(context, entry, stop), print_result
+    )
+
+
+def _load_plan(path: Path) -> RevokePlan:
+    try:
+        return parse_plan(read_text(path, PLAN_FILE))
+    except ValueError as error:
+        raise ConfigError(f"Cannot use the plan {path}: {error}. Make a new plan.") from error

@@ -1,0 +1,1 @@
+"""The `scan` and `list` commands: report the locks under a prefix."""

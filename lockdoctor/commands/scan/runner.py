@@ -1,0 +1,126 @@
+"""The `scan` and `list` commands: run a scan, and write its report in the requested format."""
+
+from __future__ import annotations
+
+import dataclasses
+import hashlib
+import sys
+from functools import partial
+from typing import TypeVar
+
+from msgspec.structs import replace
+
+from lockdoctor.config.file import Config
+from lockdoctor.core.report.report import Report
+from lockdoctor.errors import ConfigError
+from lockdoctor.files.safe_writes import HTML, check_output_path
+from lockdoctor.options.cluster import list_configured_prefixes
+from lockdoctor.options.formats import OutputFormat
+from lockdoctor.options.run import ListFlags, ScanFlags
+from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status
+from lockdoctor.runtime.signals import FinishingReport
+from lockdoctor.runtime.terminal import (
+    print_message,
+    terminal_height,
+    terminal_width,
+    write_output,
+    write_rendered,
+)
+from lockdoctor.scan.bootstrap import execute_scan, write_html
+from lockdoctor.scan.prepare import Run, build_scan_request, load_config, prepare_run
+from lockdoctor.scan.request import ScanMode
+
+_Flags = TypeVar("_Flags", ListFlags, ScanFlags)
+
+
+def run_scan(flags: ScanFlags) -> ExitStatus:
+    """Run a scan and print its report."""
+    _check_format(flags)
+    config = load_config(flags)
+    if flags.html:
+        check_output_path(flags.html, HTML)  # fail before the scan if the page cannot be written
+    run = _prepare(flags, ScanMode.SCAN, config, "Scanning")
+    request = replace(
+        build_scan_request(run),
+        # A process, log or capture can be tied to a single session, so each needs a verdict. etcd's
+        # metrics, which a sampling run reads by default, do not count (`is_sampling=False`).
+        decides_all_sessions=flags.has_sources(is_sampling=False),
+        options=_digest_options(run.flags),
+    )
+    result = execute_scan(run, request)
+    try:
+        with FinishingReport():
+            _print_report(result.report, flags)
+    finally:  # a closed pipe must not cost the user the HTML page
+        if flags.html:
+            write_html(result.report, flags.html)
+    return scan_exit_status(result.report, by_signal=result.by_signal)
+
+
+def run_list(flags: ListFlags) -> ExitStatus:
+    """Print the table of locks or leases, from a single sample of each lease."""
+    _check_format(flags)
+    run = _prepare(flags, ScanMode.LIST, load_config(flags), "Listing")
+    request = build_scan_request(run)
+    # Keyless leases appear only in the table of leases (--leases), so skip them otherwise.
+    request = replace(request, scans_sessions=request.scans_sessions and flags.leases)
+    result = execute_scan(run, request)
+    with FinishingReport():
+        _print_report(result.report, flags)
+    if result.by_signal:
+        return ExitStatus.INTERRUPTED
+    # A similar prefix means that the given one is empty and probably mistyped.
+    is_partial = result.report.interrupted is not None or result.report.similar_prefixes
+    return ExitStatus.NOT_EXAMINED if is_partial else ExitStatus.NOTHING_FOUND
+
+
+def _prepare(flags: _Flags, mode: ScanMode, config: Config, verb: str) -> Run[_Flags]:
+    """
+    Prepare the run, and choose its keys if nothing selects any.
+
+    Without a prefix here or in the config, a person gets all keys, and a script a usage error.
+    """
+    is_person = flags.format == OutputFormat.TABLE and sys.stdin.isatty() and sys.stdout.isatty()
+    if flags.selects_keys or list_configured_prefixes(config.rules) or not is_person:
+        return prepare_run(flags, mode, config)
+    print_message(f"{verb} all keys, because no prefix was given.")
+    return prepare_run(dataclasses.replace(flags, all_keys=True), mode, config)
+
+
+def _digest_options(flags: ScanFlags) -> frozenset[str]:
+    """Return a digest of each limit and process source. A URL among them may contain a secret."""
+    sources = ("local", "pid", "pprof", "pprof_file", "source", "pcap", "etcd_log")
+    given = {name: getattr(flags, name) for name in sources if getattr(flags, name)}
+    texts = (f"{name}={value!a}" for name, value in {**flags.limits(), **given}.items())
+    # Four digits tell a few commands apart, and are too few to confirm a guessed password.
+    return frozenset(hashlib.sha256(text.encode()).hexdigest()[:4] for text in texts)
+
+
+def _check_format(flags: ListFlags | ScanFlags) -> None:
+    if flags.leases and flags.format != OutputFormat.TABLE:
+        raise ConfigError("--leases selects a table. Use it without --format.")
+
+
+def _print_report(report: Report, flags: ListFlags | ScanFlags) -> None:
+    """Print the report to stdout as JSON, CSV, or the terminal view of `scan` or `list`."""
+    if flags.format == OutputFormat.JSON:
+        from lockdoctor.output.json.report import write_document  # noqa: PLC0415  # not needed by a check
+
+        write_output("the report", partial(write_document, report))
+    elif flags.format == OutputFormat.CSV:
+        from lockdoctor.output.csv import write_report  # noqa: PLC0415  # as above
+
+        write_output("the report", partial(write_report, report))
+    else:
+        from lockdoctor.output.terminal import summary  # noqa: PLC0415  # loads rich
+
+        details = isinstance(flags, ScanFlags) and flags.details
+        view = summary.View(
+            shows_all=flags.shows_all,
+            leases=flags.leases,
+            details=details,
+            width=terminal_width(),
+            height=terminal_height(),
+        )
+        render_parts = summary.scan_parts if isinstance(flags, ScanFlags) else summary.list_parts
+        write_rendered(render_parts(report, view), "the report")

@@ -1,0 +1,38 @@
+"""The `selfcheck` command."""
+
+from __future__ import annotations
+
+from lockdoctor.commands.check.options import ExpiryFlags
+from lockdoctor.options.cluster import ConnectionFlags, PositionalPrefixFlags
+from lockdoctor.options.formats import FormatFlags
+from lockdoctor.options.run import HistoryFlags, JournalFlags
+
+EXAMPLES = """\b
+Examples:
+  lockdoctor selfcheck /my-lock/
+  lockdoctor selfcheck --endpoints a:2379,b:2379,c:2379 --user ops
+
+\b
+Exit status: 0 ready to scan, 1 problems found, 2 bad usage, 3 could not read
+etcd, 130 interrupted.
+"""
+
+
+def selfcheck(
+    format_flags: FormatFlags,
+    targets: PositionalPrefixFlags,
+    history: HistoryFlags,
+    journal: JournalFlags,
+    metrics: ExpiryFlags,
+    connection: ConnectionFlags,
+) -> int:
+    """
+    Check the connection and permissions, and print a least-privilege role.
+
+    Checks each endpoint (version, known lease bugs, leader, certificate, clock),
+    tries each request that a scan sends, looks for the leader's metrics, and
+    opens the history and the journal. It never writes to etcd.
+    """
+    from lockdoctor.commands.selfcheck.runner import run_selfcheck  # loads grpc and rich
+
+    return run_selfcheck(format_flags, targets, history, journal, metrics, connection)

@@ -1,0 +1,159 @@
+"""Carry data over from one interval of a continuous scan to the next."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from itertools import chain
+
+from msgspec.structs import replace
+
+from lockdoctor.core.analysis.scan_data import PrefixData, ScanData, SessionData
+from lockdoctor.core.evidence.cluster_changes import REPORTED_FOR_S, merge_ownerships
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.inference.sample_spans import compact_samples
+from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.model.prior_runs import KeySightings, PriorRuns, merge_sightings
+from lockdoctor.core.model.run_record import RunRecord
+
+
+def merge_intervals(previous: ScanData, current: ScanData) -> ScanData:
+    """
+    Merge the data of two consecutive intervals of a continuous scan.
+
+    On its own, an interval would miss what happened just before it began. Only two intervals are
+    merged, so events and samples do not accumulate.
+    """
+    # A lease is no longer unread once the current interval has sampled it.
+    unread = {
+        lease: reason for lease, reason in previous.unread.items() if lease not in current.samples
+    }
+    return replace(
+        current,
+        started_at=previous.started_at,
+        probes=(*previous.probes, *current.probes),
+        revision_snapshots=(*previous.revision_snapshots, *current.revision_snapshots),
+        prefixes=tuple(map(_merge_prefix_data, previous.prefixes, current.prefixes)),
+        # Replacing loses nothing: a lease's current samples begin with its carried-over ones.
+        samples={**previous.samples, **current.samples},
+        unread={**unread, **current.unread},
+        leadership=current.leadership.merge(previous.leadership),
+        sessions=_merge_session_data(previous, current),
+        # "Earlier" means before the merged run, which begins with the previous interval.
+        earlier_waiters=previous.earlier_waiters,
+    )
+
+
+def _merge_prefix_data(previous: PrefixData, current: PrefixData) -> PrefixData:
+    """Extend a prefix's data back to the previous interval's first snapshot and watch events."""
+    return replace(
+        current,
+        first=previous.first,
+        first_locks=previous.first_locks,
+        events=(*previous.events, *current.events),
+    )
+
+
+def _merge_session_data(previous: ScanData, current: ScanData) -> SessionData:
+    """
+    Merge what two consecutive intervals learned about leases, as if they were one run.
+
+    A lease is either `keyless` or `in_use` (it has keys outside the scanned prefixes). The later
+    interval decides which. A lease that it did not classify keeps its earlier state while etcd
+    still lists it.
+    """
+    earlier, later = previous.sessions, current.sessions
+    listed = frozenset(later.listed)
+    keyless = later.keyless | (earlier.keyless & listed - later.in_use)
+    return replace(
+        later,
+        # Later entries win, so the earlier interval's time is kept. A lease that was first listed
+        # between the two dates from the start of the current one.
+        first_listed_at={
+            **dict.fromkeys(listed.difference(earlier.listed), current.started_at),
+            **later.first_listed_at,
+            **earlier.first_listed_at,
+        },
+        # The keyless or requested leases that already existed when the earlier interval began; all
+        # others count as new. `earlier.at_start` is stale: leases have gained or lost keys since.
+        at_start=keyless.intersection(earlier.listed) | later.at_start.intersection(earlier.listed),
+        keyless=keyless,
+        first_count=earlier.first_count,
+        in_use=later.in_use | (earlier.in_use & listed - later.keyless),
+    )
+
+
+def compact_for_next_interval(previous: ScanData | None, current: ScanData) -> ScanData:
+    """
+    Compact a finished interval of a continuous scan, for the next interval to merge with.
+
+    Of the samples in `previous`, only those of live leases are kept: leases with a key under the
+    prefixes, and keyless ones that etcd still lists.
+    """
+    live_leases = {key.lease_id for prefix in current.prefixes for key in prefix.latest.keys}
+    live_leases |= current.sessions.keyless.intersection(current.sessions.listed)
+    previous_samples = previous.samples if previous else {}
+    kept = {lease: previous_samples[lease] for lease in live_leases & previous_samples.keys()}
+    compacted = {lease: compact_samples(samples) for lease, samples in current.samples.items()}
+    # Replacing loses nothing: a lease's current samples begin with its carried-over ones. So `kept`
+    # only adds the leases that this interval did not sample.
+    samples = {**kept, **compacted}
+    leadership = Leadership.from_samples(chain.from_iterable(samples.values()), current.probes)
+    return replace(current, samples=samples, leadership=leadership)
+
+
+def advance_prior_runs(run: RunRecord, prior_runs: PriorRuns) -> PriorRuns:
+    """Return `prior_runs` updated with a finished run, in memory and without the history."""
+    holds = {
+        seen.hold: KeySightings(
+            first_answered_at=seen.first_answered_at,
+            last_asked_at=seen.last_asked_at,
+            held_first_answered_at=seen.held_first_answered_at,
+            waited_until_at=seen.waited_until_at,
+        )
+        for seen in backdate_holds(run, prior_runs.holds).holds
+    }
+    # Keep the ownership periods that are still open, and whatever is recent enough to be reported.
+    since_at = run.ended_at - REPORTED_FOR_S
+    return replace(
+        prior_runs,
+        runs=prior_runs.runs + 1,
+        holds=holds,
+        blocking_since=run.blocking_since,
+        pending=tuple(run.pending),
+        ownerships=tuple(
+            period for period in run.ownerships if (period.ended_at or since_at) >= since_at
+        ),
+        disruptions=tuple(
+            disruption for disruption in run.disruptions if disruption.by_at >= since_at
+        ),
+    )
+
+
+def backdate_holds(run: RunRecord, sightings: Mapping[Hold, KeySightings]) -> RunRecord:
+    """Return the run with its holds' times extended to when earlier runs first saw them."""
+    # A hold that no earlier run saw is merged with itself, which changes nothing.
+    merged = (
+        merge_sightings(seen_hold, sightings.get(seen_hold.hold, seen_hold))
+        for seen_hold in run.holds
+    )
+    return replace(run, holds=tuple(merged)) if sightings else run
+
+
+def merge_prior_runs(stored: PriorRuns, in_memory: PriorRuns) -> PriorRuns:
+    """Combine what the history has stored with what a continuous scan remembers in memory."""
+    # For a hold that both know, take the earliest first sighting and the latest last one.
+    holds = {
+        hold: merge_sightings(known, stored.holds.get(hold, known))
+        for hold, known in in_memory.holds.items()
+    }
+    return replace(
+        stored,
+        holds={**stored.holds, **holds},
+        pending=in_memory.pending or stored.pending,
+        flagged=stored.flagged | in_memory.flagged,
+        reported=stored.reported | in_memory.reported,
+        blocking_since={**in_memory.blocking_since, **stored.blocking_since},
+        ownerships=tuple(merge_ownerships(in_memory.ownerships, stored.ownerships).values()),
+        # Concatenate, dropping those that both know.
+        disruptions=tuple(dict.fromkeys((*in_memory.disruptions, *stored.disruptions))),
+    )

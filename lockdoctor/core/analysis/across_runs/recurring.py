@@ -1,0 +1,158 @@
+"""Match this run's findings with earlier ones: how long they persist, and how often they return."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cached_property
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.holds import KeptOut, ReportedBefore, SeenInEarlierRuns, UsualLength
+from lockdoctor.core.evidence.renewals import NotRenewed
+from lockdoctor.core.locks.locks import Hold, LockId
+from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold, family_of, order_by_end
+from lockdoctor.core.model.prior_runs import PriorFinding, PriorRuns
+from lockdoctor.core.model.run_record import FindingSeen
+from lockdoctor.core.model.verdict import FLAGGING_VERDICTS, Verdict, VerdictKind
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
+
+
+def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen:
+    """
+    Return the identity of a finding, by which a later run recognizes it.
+
+    Args:
+        report: The lock that the finding is about; None if it is not about one lock.
+    """
+    if report is None:
+        return FindingSeen(verdict.kind, None, leases=verdict.leases)
+    # The finding may be about a key that is gone by now, so include the holds that ended.
+    keys = (*report.lock.keys, *(ended.key for ended in report.activity.ended))
+    subject, holder = verdict.key, report.lock.holder
+    # This evidence says that the holder blocks others, so identify the finding by the holder.
+    is_about_queue = verdict.kind is VerdictKind.EXPIRING_WAITERS
+    if holder and (
+        is_about_queue or any(isinstance(fact, KeptOut | NotRenewed) for fact in verdict.evidence)
+    ):
+        subject = holder.key  # waiters come and go, but the finding stays the same
+    holds = (key.hold for key in keys if key.key == subject)
+    return FindingSeen(verdict.kind, verdict.lock, hold=next(holds, None))
+
+
+def add_family_history(report: LockReport, now: float) -> LockReport:
+    """Add to a possible leak how long its family's holds usually are, and how often it recurred."""
+    record = report.record
+    if record is None or not any(verdict.kind in FLAGGING_VERDICTS for verdict in report.verdicts):
+        return report
+    holder = report.lock.holder
+    if holder and any(past.hold == holder.hold for past in record.reported):
+        # A quarantine is recorded as the end of the hold, but --undo lets the same hold go on.
+        record = HoldRecord(tuple(past for past in record.holds if past.hold != holder.hold))
+    # A hold within today's limit was a job, even if it was reported before that limit was set.
+    limit_s = report.max_hold_s or 0.0
+    too_long = HoldRecord(tuple(past for past in record.reported if past.at_least_s >= limit_s))
+    facts = too_long.count_recurrences(report.lock.id, report.held_s, now), record.usual
+
+    def add_facts(verdict: Verdict) -> Verdict:
+        others = (f for f in verdict.evidence if not isinstance(f, ReportedBefore | UsualLength))
+        return replace(verdict, evidence=(*others, *filter(None, facts)))
+
+    verdicts = (
+        add_facts(verdict) if verdict.kind in FLAGGING_VERDICTS else verdict
+        for verdict in report.verdicts
+    )
+    return replace(report, verdicts=tuple(verdicts))
+
+
+def add_ended_holds(report: Report, ended: Sequence[PastHold]) -> Report:
+    """
+    Return the report with the holds that storing its run found to have ended.
+
+    The analysis could not count them: after a restart, the first run sees the leak again while the
+    history still has the previous hold as open.
+    """
+    families: dict[LockId, dict[Hold, PastHold]] = defaultdict(dict)
+    for past in ended:
+        if past.was_reported:
+            families[family_of(past.lock)][past.hold] = past
+
+    def update(lock: LockReport) -> LockReport:
+        added = families.get(family_of(lock.lock.id)) if lock.has_finding else None
+        if not added:
+            return lock
+        holds = added | {past.hold: past for past in (lock.record.holds if lock.record else ())}
+        record = HoldRecord(tuple(sorted(holds.values(), key=order_by_end)))
+        return add_family_history(replace(lock, record=record), report.ended_at)
+
+    return replace(
+        report,
+        lock_groups=tuple(map(update, report.lock_groups)) if families else report.lock_groups,
+        ended_holds={past.hold: past for past in ended} | dict(report.ended_holds),
+    )
+
+
+def count_runs_with_expiring_waiters(prior_runs: PriorRuns, lock: LockId) -> int:
+    """Return how many of the latest runs in a row found a lock's waiters not kept alive."""
+    return sum(
+        found.runs
+        for found in prior_runs.pending
+        if found.kind is VerdictKind.EXPIRING_WAITERS and found.lock == lock
+    )
+
+
+class RecurringFindings(Struct, frozen=True, dict=True):
+    """Compares this run's findings with those of the last run that used the same limits."""
+
+    prior_runs: PriorRuns
+    now: float
+
+    def add_durations(self, report: LockReport) -> LockReport:
+        """Add to each of a lock's findings how long it has persisted."""
+        if not (self.prior_runs.findings and report.has_finding):
+            return report
+        verdicts = tuple(self.add_duration(verdict, report) for verdict in report.verdicts)
+        return replace(report, verdicts=verdicts)
+
+    def add_duration(self, verdict: Verdict, report: LockReport | None = None) -> Verdict:
+        """Add how long a finding has persisted, if the previous run had it too."""
+        prior = self._find_prior(identify_finding(verdict, report)) if verdict.is_finding else None
+        if prior is None:
+            return verdict
+        duration = SeenInEarlierRuns(
+            runs=prior.runs + 1,  # consecutive runs with this finding, including this one
+            for_s=max(0.0, self.now - prior.since_at),
+            since_at=prior.since_at,
+        )
+        return verdict.with_evidence(duration)
+
+    def follow_expiring_waiters(self, reports: Iterable[LockReport]) -> Iterator[PriorFinding]:
+        """Yield a pending finding for each queue of expiring waiters, with its consecutive runs."""
+        for report in (report for report in reports if report.lock.waiters):
+            if any(verdict.kind is VerdictKind.EXPIRING_WAITERS for verdict in report.verdicts):
+                yield PriorFinding(
+                    kind=VerdictKind.EXPIRING_WAITERS,
+                    lock=report.lock.id,
+                    since_at=self.now,
+                    runs=count_runs_with_expiring_waiters(self.prior_runs, report.lock.id) + 1,
+                )
+
+    def _find_prior(self, finding: FindingSeen) -> PriorFinding | None:
+        """Return the previous run's finding on the same hold, or on any of the same leases."""
+        candidates = self._prior_by_identity.get((finding.kind, finding.lock, finding.hold), ())
+        if finding.lock is not None:
+            return next(iter(candidates), None)
+        leases = set(finding.leases)
+        return next((prior for prior in candidates if not leases.isdisjoint(prior.leases)), None)
+
+    @cached_property
+    def _prior_by_identity(
+        self,
+    ) -> dict[tuple[VerdictKind, LockId | None, Hold | None], list[PriorFinding]]:
+        """The previous run's findings by (kind, lock, hold); those on leases have only a kind."""
+        index: dict[tuple[VerdictKind, LockId | None, Hold | None], list[PriorFinding]] = {}
+        for finding in self.prior_runs.findings:
+            index.setdefault((finding.kind, finding.lock, finding.hold), []).append(finding)
+        return index

@@ -1,0 +1,202 @@
+"""
+Decide which earlier findings have ended, and which of those are fixed.
+
+A hold also ends when it is revoked or its process is restarted, and the same code then leaks again.
+So a finding is fixed only once later holds were released. Until then, runs hand it on as a
+pending finding.
+"""
+
+from __future__ import annotations
+
+import math
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from functools import cached_property
+
+from msgspec.structs import asdict, replace
+
+from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.inference.queue_activity import WatchedEnd
+from lockdoctor.core.inference.sample_schedule import is_overdue
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Hold, LockId
+from lockdoctor.core.locks.recipes.grouping import queue_of_key
+from lockdoctor.core.model.hold_lengths import PastHold, family_of
+from lockdoctor.core.model.prior_runs import PriorFinding, ResolvedFinding
+from lockdoctor.core.model.verdict import STUCK_VERDICTS, Verdict, VerdictKind
+from lockdoctor.core.report.findings import LockReport, expand_locks
+
+FOLLOWED_FOR_S = 86_400.0
+"""How long after a finding has ended later releases still count as its fix."""
+
+MIN_STORED_RELEASES = 2
+"""How many releases from earlier runs show a fix. A single one may have been a deploy."""
+
+
+class FindingResolver:
+    """Compares the findings and pending findings of the previous run with what this run saw."""
+
+    def __init__(
+        self, reports: Sequence[LockReport], other_verdicts: Sequence[Verdict], data: ScanData
+    ) -> None:
+        """
+        Decide the outcome of each.
+
+        Args:
+            other_verdicts: This run's verdicts that are not about one lock.
+        """
+        self.resolved: list[ResolvedFinding] = []
+        """The findings that this run is the first to see ended, or fixed."""
+        self.pending: list[PriorFinding] = []
+        """The findings that are gone, but not known to be fixed."""
+        self._reports, self._data = reports, data
+        self._other_findings = [verdict for verdict in other_verdicts if verdict.is_finding]
+        prior_runs = data.prior_runs
+        self._earlier = [
+            *(found for found in prior_runs.findings if found.kind is not VerdictKind.LOST_LOCK),
+            *(found for found in prior_runs.pending if found.kind in STUCK_VERDICTS),
+        ]
+        for finding in self._earlier:
+            if finding.lock is None:
+                if not self._other_findings and self._have_leases_ended(finding):
+                    self.resolved.append(ResolvedFinding(**asdict(finding)))
+            # A new finding on the same lock takes the place of the old one.
+            elif finding.hold is not None and finding.lock not in self._locks_with_findings:
+                self._resolve(finding, finding.lock, finding.hold)
+
+    def _resolve(self, finding: PriorFinding, lock: LockId, hold: Hold) -> None:
+        """Add a finding on a lock to `resolved`, to `pending`, to both or to neither."""
+        now, can_be_fixed = self._data.ended_at, finding.kind in STUCK_VERDICTS
+        if hold in self._existing_holds:
+            # A different verdict alone resolves nothing, but an expiring hold is about to end.
+            if can_be_fixed and lock in self._expiring_locks:
+                self.pending.append(finding)
+            return
+        own = next((past for past in self._past_holds(lock) if past.hold == hold), None)
+        seen = self._count_seen_releases(lock, hold)
+        stored = self._count_stored_releases(finding, own, lock, hold)
+        is_released = seen > 0 or stored >= MIN_STORED_RELEASES
+        is_fixed = can_be_fixed and is_released and not self._may_have_recurred(lock)
+        ended = replace(finding, ended_at=finding.ended_at or now)
+        if is_fixed or finding.ended_at is None:
+            forced_at = own.ended_at if own and own.ending is Ending.FORCE_RELEASED else None
+            self.resolved.append(
+                ResolvedFinding(
+                    **asdict(ended),
+                    is_fixed=is_fixed,
+                    releases=seen + stored,
+                    force_released_at=forced_at,
+                )
+            )
+        if can_be_fixed and not is_fixed and now - (finding.ended_at or now) < FOLLOWED_FOR_S:
+            self.pending.append(ended)
+
+    def _count_seen_releases(self, lock: LockId, hold: Hold) -> int:
+        """Count the releases that this run saw in a lock's family after a hold had ended."""
+        ends = self._ends_by_family.get(family_of(lock), ())
+        end_revision = next((end.revision for end in ends if end.key.hold == hold), 0)
+        return sum(
+            end.is_released and end.revision > end_revision
+            for end in ends
+            if end.key.create_revision > hold.create_revision
+        )
+
+    def _count_stored_releases(
+        self, finding: PriorFinding, own: PastHold | None, lock: LockId, hold: Hold
+    ) -> int:
+        """Count the later releases that earlier runs stored; `own` is the hold's own record."""
+        # A release that no watch saw is dated by the run that missed its key. It is certain to have
+        # come later only if a run had already missed the reported hold. A watched release of the
+        # same lock always did: the lock has one holder at a time.
+        missed_at = finding.ended_at or math.inf
+        ended_at = min(own.ended_at, missed_at) if own else missed_at
+        return sum(
+            past.count
+            for past in self._past_holds(lock)
+            if past.ending is Ending.RELEASED and past.hold.create_revision > hold.create_revision
+            if not past.was_reported  # a restart that ends another leak looks like a release
+            if past.ended_at < self._data.started_at
+            if (past.lock == lock and past.watch_revision)
+            or (ended_at if past.watch_revision else missed_at) < past.ended_at
+        )
+
+    def _may_have_recurred(self, lock: LockId) -> bool:
+        """Return whether the family has a finding or an undecided hold, or leaks sessions."""
+        family = family_of(lock)
+        stem = family.name.partition(b"#")[0]  # spares most names the regular expression
+        return any(
+            name.startswith(stem) and family_of(lock._replace(name=name)) == family
+            for name in self._doubtful_names
+        )
+
+    @cached_property
+    def _doubtful_names(self) -> set[bytes]:
+        """The locks with a finding or a holder that is not proven healthy, or leaked sessions."""
+        reports = (
+            report
+            for report in self._reports
+            if report.has_finding
+            or not (report.is_released or report.verdict.kind is VerdictKind.HEALTHY)
+        )
+        skipped = self._data.cached.skipped if self._data.cached else ()
+        facts = (fact for verdict in self._other_findings for fact in verdict.evidence)
+        return {
+            *(lock.name for lock in expand_locks(reports)),
+            *(
+                queue_of_key(key, self._data.policy.recipes).name
+                for key, cached in skipped
+                if cached.verdict is not VerdictKind.HEALTHY
+            ),
+            *(name for fact in facts if isinstance(fact, SessionLeak) for name in fact.locks),
+        }
+
+    def _past_holds(self, lock: LockId) -> Iterator[PastHold]:
+        record = self._data.prior_runs.records.get(lock)
+        return iter(record.holds if record else ())
+
+    @cached_property
+    def _ends_by_family(self) -> dict[LockId, list[WatchedEnd]]:
+        ends: dict[LockId, list[WatchedEnd]] = defaultdict(list)
+        for report in self._reports:
+            if report.activity.ended:
+                ends[family_of(report.lock.id)] += report.activity.ended
+        return ends
+
+    @cached_property
+    def _locks_with_findings(self) -> set[LockId]:
+        return {report.lock.id for report in self._reports if report.has_finding}
+
+    @cached_property
+    def _expiring_locks(self) -> set[LockId]:
+        reports = self._reports
+        return {lock.lock.id for lock in reports if lock.verdict.kind is VerdictKind.EXPIRING}
+
+    @cached_property
+    def _existing_holds(self) -> set[Hold]:
+        """The holds of earlier findings that still exist."""
+        holds = {finding.hold for finding in self._earlier}
+        keys = (key for prefix in self._data.prefixes for key in prefix.latest.keys)
+        return {key.hold for key in keys if key.hold in holds}
+
+    def _have_leases_ended(self, finding: PriorFinding) -> bool:
+        """Return whether each lease of a finding is gone or overdue; False if that is unknown."""
+        sessions = self._data.sessions
+        if not (sessions.was_listed and finding.leases):
+            return False
+        # A lease that etcd no longer lists is gone. The others need a sample.
+        listed = set(finding.leases).intersection(sessions.listed)
+        # These two findings are about dead leases that stay.
+        if finding.kind in {VerdictKind.OVERDUE, VerdictKind.GHOST_LEASE}:
+            return not listed
+        return all(map(self._is_dead, listed))
+
+    def _is_dead(self, lease_id: LeaseId) -> bool:
+        trace = self._data.traces.get(lease_id)
+        if trace is None:
+            return False
+        if trace.is_gone or trace.has_client_exited:
+            return True
+        # Overdue is a guess. Between sparse samples, its client may have renewed this late before.
+        return is_overdue(trace) and trace.unrenewed_for_s > (trace.renewed_within_s or 0.0)

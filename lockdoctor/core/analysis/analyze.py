@@ -1,0 +1,207 @@
+"""The entry point of the analysis: turn the data of one run into its report."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping
+from typing import NamedTuple
+
+from lockdoctor.core.analysis.across_runs.recurring import RecurringFindings, add_family_history
+from lockdoctor.core.analysis.across_runs.repeated_losses import (
+    list_recent_losses,
+    warn_of_repeated_losses,
+)
+from lockdoctor.core.analysis.across_runs.resolved import FindingResolver
+from lockdoctor.core.analysis.across_runs.verdict_cache import summarize_cached_locks
+from lockdoctor.core.analysis.follow_up import describe_reuse, repeat_lock_facts
+from lockdoctor.core.analysis.group_rules import (
+    detect_duplicate_registrations,
+    detect_lock_pile_ups,
+)
+from lockdoctor.core.analysis.leaders import add_missing_leaders, track_ownerships
+from lockdoctor.core.analysis.prefix import PrefixAnalyzer
+from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.analysis.session_analysis import SessionAnalysis, analyze_keyless_leases
+from lockdoctor.core.analysis.shared_sessions import (
+    list_lease_uses,
+    mark_reused_leases,
+    recall_sharing,
+)
+from lockdoctor.core.analysis.unmatched_tables import find_unmatched_tables
+from lockdoctor.core.evidence.cluster_changes import OwnershipPeriod, find_cluster_changes
+from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.inference.lease_origin import decode_lease_origin, group_by_origin
+from lockdoctor.core.inference.sessions import find_previous_count
+from lockdoctor.core.locks.leases import LeaseId, NoSampleReason
+from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind, LockKey
+from lockdoctor.core.model.prior_runs import PriorFinding
+from lockdoctor.core.model.verdict import Verdict
+from lockdoctor.core.report.blocking_tree import BlockedLock
+from lockdoctor.core.report.cluster_map import Instance, build_cluster_map
+from lockdoctor.core.report.duplicate_candidates import find_repeated_values
+from lockdoctor.core.report.findings import CachedLocks, LockReport, expand_locks, rank_lock
+from lockdoctor.core.report.notes import find_shared_names, find_unapplied_kinds
+from lockdoctor.core.report.report import Report
+from lockdoctor.core.rules.deadlock_rules import analyze_waits, unify_foreign_holder_verdicts
+from lockdoctor.core.rules.leak_context import add_leak_context, find_locks_that_leak_sessions
+from lockdoctor.core.rules.renewal_evidence import is_renewed
+from lockdoctor.core.rules.session_rules import report_session
+
+
+class _LockAnalysis(NamedTuple):
+    """The verdicts on the locks under all prefixes."""
+
+    reports: list[LockReport]
+    blocking: list[BlockedLock]
+    group_verdicts: list[Verdict]
+    ownerships: tuple[OwnershipPeriod, ...]
+    losses: list[PriorFinding]
+    """The losses that count toward an alert; empty unless the run is alerting."""
+
+
+def analyze(data: ScanData) -> Report:
+    """Derive all verdicts from the data of one run. Does no I/O and does not read the clock."""
+    analyzers = {prefix.prefix: PrefixAnalyzer(data, prefix) for prefix in data.prefixes}
+    sessions = analyze_keyless_leases(data, analyzers.values())
+    session_leaks = find_locks_that_leak_sessions(sessions.contexts, data.prior_runs)
+    locks = _analyze_locks(data, analyzers)
+    gaps = [*data.coverage_gaps, *_report_unread_leases(data.unread)]
+    gaps += (gap for analyzer in analyzers.values() for gap in analyzer.list_coverage_gaps())
+    reports = add_leak_context(locks.reports, session_leaks, data.policy)
+    reports = (add_family_history(report, data.ended_at) for report in reports)
+    ranked = sorted(repeat_lock_facts(reports, data.prior_runs.follow_up), key=rank_lock)
+    ranked = recall_sharing(ranked, data.prior_runs.shared)
+    locks = locks._replace(reports=mark_reused_leases(ranked, list_lease_uses(data), data.policy))
+    return _build_report(data, locks, sessions, gaps)
+
+
+def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) -> _LockAnalysis:
+    """Analyze each lock on its own, then apply the rules that span several locks."""
+    per_lock = [report for analyzer in analyzers.values() for report in analyzer.analyze_locks()]
+
+    def measure_time_in_role_s(report: LockReport, key: LockKey) -> float:
+        """Return how long a key has been the lock's holder, or a waiter, at least."""
+        hold_ages = analyzers[report.prefix].context_builder.hold_ages
+        return hold_ages.measure_time_in_role_s(key, report.lock)
+
+    with_deadlocks, blocking = analyze_waits(per_lock, measure_time_in_role_s)
+    reports = unify_foreign_holder_verdicts(with_deadlocks)
+    losses = list_recent_losses(reports, data) if data.policy.is_alerting else []
+    if losses:
+        reports = list(warn_of_repeated_losses(reports, losses, data))
+    pile_ups, reports = detect_lock_pile_ups(reports, data)
+    periods = tuple(track_ownerships(data).values())
+    return _LockAnalysis(
+        reports=list(add_missing_leaders(reports, data, periods)),
+        blocking=blocking,
+        group_verdicts=[*pile_ups, *detect_duplicate_registrations(reports, data)],
+        ownerships=periods,
+        losses=losses,
+    )
+
+
+def _build_report(
+    data: ScanData, locks: _LockAnalysis, sessions: SessionAnalysis, gaps: list[CoverageGap]
+) -> Report:
+    """Assemble the report, and compare its findings with those of the previous run."""
+    recurring = RecurringFindings(data.prior_runs, data.ended_at)
+    members = data.cluster.members
+    live = [session for session in sessions.contexts if not session.trace.is_gone]
+    renewed_traces = (session.trace for session in live if is_renewed(session.trace))
+    resolver = FindingResolver(locks.reports, [*sessions.verdicts, *locks.group_verdicts], data)
+    expiring_waiters = recurring.follow_expiring_waiters(locks.reports)
+    return Report(
+        started_at=data.started_at,
+        watched_s=data.watched_s,
+        window_s=data.window_s,
+        lookups=data.lookups,
+        interrupted=data.interrupted,
+        cluster=data.cluster,
+        prefixes=tuple(prefix.prefix for prefix in data.prefixes),
+        lock_groups=tuple(map(recurring.add_durations, locks.reports)),
+        blocking=tuple(locks.blocking),
+        group_verdicts=tuple(map(recurring.add_duration, locks.group_verdicts)),
+        cached=tuple(_summarize_skipped_locks(data)),
+        lease_count=len(data.sessions.listed) if data.sessions.was_listed else None,
+        sessions=tuple(
+            report_session(
+                session, decode_lease_origin(session.trace.lease_id, members, data.ended_at)
+            )
+            for session in live
+        ),
+        session_groups=group_by_origin(renewed_traces, members, data.ended_at),
+        session_verdicts=tuple(map(recurring.add_duration, sessions.verdicts)),
+        session_facts=sessions.facts,
+        previous_keyless_count=find_previous_count(
+            data.prior_runs.keyless_counts, data.sessions.first_count, data.ended_at
+        ),
+        coverage_gaps=tuple(gaps),
+        instances=_map_cluster(data, locks.reports),
+        ownerships=locks.ownerships,
+        changes=find_cluster_changes(locks.ownerships, data.disruptions, data.ended_at),
+        past_runs=data.loaded_prior_runs.runs if data.loaded_prior_runs else None,
+        ended_holds={
+            past.hold: past
+            for record in data.prior_runs.records.values()
+            for past in record.reported
+        },
+        keys=(
+            *(key for prefix in data.prefixes for key in prefix.latest.keys),
+            *(key for key, _ in (data.cached.skipped if data.cached else ())),
+        ),
+        first_holds=data.first_holds if data.policy.is_writing else None,
+        seen_holders=data.current_holders,
+        pending=(*locks.losses, *expiring_waiters, *resolver.pending),
+        resolved=tuple(resolver.resolved),
+        notes=(
+            *describe_reuse(locks.reports, sessions.verdicts, data),
+            *data.policy.warnings,
+            *find_unmatched_tables(_list_lock_names(data, locks.reports), data.policy),
+            *find_shared_names(locks.reports),
+            *(() if data.policy.is_alerting else find_repeated_values(locks.reports)),
+            *find_unapplied_kinds(expand_locks(locks.reports), data.policy),
+        ),
+    )
+
+
+def _list_lock_names(data: ScanData, reports: Iterable[LockReport]) -> Iterator[bytes]:
+    """Yield the names of all locks that the run saw, including ignored and cached ones."""
+    yield from (lock.name for lock in expand_locks(reports))
+    for _, locks in data.locks.values():
+        yield from (lock.name for lock in locks if lock.kind is Kind.IGNORE)
+    # Only Go's locks are cached, and their keys are `<lock name>/<ID>`.
+    for key, _ in data.cached.skipped if data.cached else ():
+        yield key.key.rpartition(b"/")[0]
+
+
+def _map_cluster(data: ScanData, reports: Iterable[LockReport]) -> tuple[Instance, ...]:
+    """Build the cluster map. It is empty unless the run scanned the whole cluster, uncached."""
+    # `data.locks` is keyed by scanned prefix; "" and "/" stand for the whole cluster.
+    if data.cached is not None or not data.locks.keys() & WHOLE_CLUSTER_PREFIXES:
+        return ()
+    locks = (lock for _, last in data.locks.values() for lock in last)
+    # The data keys that were only counted, not kept, per top-level directory.
+    plain_key_counts = sum(
+        (Counter(prefix.latest.plain_counts) for prefix in data.prefixes), Counter[bytes]()
+    )
+    return build_cluster_map(
+        reports, locks, plain_key_counts, data.policy.recipes, data.previous_leaders
+    )
+
+
+def _summarize_skipped_locks(data: ScanData) -> Iterator[CachedLocks]:
+    """Summarize, per prefix, the locks that the run skipped because their verdict is cached."""
+    skipped = data.cached.skipped if data.cached else ()
+    if not skipped:
+        return
+    for prefix in data.prefixes:
+        # Each entry is a pair of the holder's key and its cached verdict.
+        locks = [lock for lock in skipped if lock[0].key.startswith(prefix.prefix)]
+        term, now = data.cluster.raft_term, prefix.latest.asked_at
+        yield from summarize_cached_locks(prefix.prefix, locks, data.policy, term, now)
+
+
+def _report_unread_leases(unread: Mapping[LeaseId, NoSampleReason | str]) -> Iterator[CoverageGap]:
+    """Yield one coverage gap per reason that leases could not be sampled, most common first."""
+    for reason, count in Counter(unread.values()).most_common():
+        yield CoverageGap(what=Part.LEASES, count=count, why=reason, is_failure=True)

@@ -1,0 +1,205 @@
+"""
+Group locks that differ only in their names, so that only a few per group need to be analyzed.
+
+Nearly all locks in a large cluster have one key, on a lease of its own, and nothing happens to
+them. The grouping keys contain everything else that a rule reads about such a lock. A rule that
+reads something new must add it here too; tests/unit/core/analysis/test_equivalence.py compares the
+result with analyzing every lock.
+
+`make bench` measures the gain.
+"""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections import defaultdict
+from collections.abc import Hashable, Iterable, Iterator, Sequence
+
+from lockdoctor.core.analysis.context_builder import LockContextBuilder, count_needed_renewals
+from lockdoctor.core.inference.deadlines import is_expired_unrevoked
+from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.sample_schedule import is_overdue, needed_window_s
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseSample, Sample
+from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey, Renewal
+from lockdoctor.core.model.hold_lengths import family_of
+from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, PriorRuns
+from lockdoctor.core.rules.lease_rules import find_late_renewal
+from lockdoctor.core.rules.renewal_evidence import describe_renewals, explain_unproven_renewals
+
+MIN_LATENCY_S, MAX_LATENCY_S = 2e-5, 0.099
+"""Within this range, the latency of a single sample is rounded away and changes no evidence."""
+
+
+def group_equivalent_locks(
+    locks: Iterable[Lock], contexts: LockContextBuilder
+) -> Iterator[list[Lock]]:
+    """Partition the locks into groups that will get the same verdicts, keeping their order."""
+    # Group by hold, then split by lease. In both steps, the locks under None have no equivalent.
+    by_hold = _group_by_hold(locks, contexts)
+    yield from ([lock] for lock in by_hold.pop(None, ()))
+    for candidates in by_hold.values():
+        by_lease = _group_by_lease(candidates, contexts)
+        yield from ([lock] for lock in by_lease.pop(None, ()))
+        yield from by_lease.values()
+
+
+def _group_by_hold(
+    locks: Iterable[Lock], contexts: LockContextBuilder
+) -> dict[Hashable, list[Lock]]:
+    """
+    Group locks by everything that the rules read about them, except their names and leases.
+
+    The locks under None each need their own analysis.
+    """
+    policy, prior_runs = contexts.data.policy, contexts.data.prior_runs
+    needs_own_analysis = _SpecialCases(contexts).needs_own_analysis
+    revisions = [revision_time.revision for revision_time in prior_runs.revision_times]
+    released = {
+        family_of(LockId(*queue)).name
+        for queue, activity in contexts.activity.active.items()
+        if activity.releases
+    }
+    groups: dict[Hashable, list[Lock]] = defaultdict(list)
+    for lock in locks:
+        key = lock.holder
+        if key is None or needs_own_analysis(lock, key):
+            groups[None].append(lock)
+            continue
+        family = family_of(lock.id) if released else None
+        equivalence = (
+            lock.layout,
+            lock.recipe,
+            # These objects are shared, so identity is enough, and hashing them is slow.
+            id(lock.kind),
+            id(lock.basis),
+            id(lock.seniority),
+            id(policy.settings_for(lock.name)),
+            lock.queue_is_whole,
+            # A key that may have waited in a queue can be older than its hold.
+            contexts.hold_ages.can_have_waited(key, lock),
+            # Keys created between the same two stored revisions get the same age bounds.
+            bisect_left(revisions, key.create_revision),
+            # What earlier runs know about the lock; a constant if there were none.
+            prior_runs is NO_PRIOR_RUNS or _make_history_key(lock.id, key.hold, prior_runs),
+            # If the run saw a lock of its family released, it is no leader.
+            family if family and family.name in released else None,
+        )
+        groups[equivalence].append(lock)
+    return groups
+
+
+class _SpecialCases:
+    """Finds the locks about which the run knows more than a grouping key can express."""
+
+    def __init__(self, contexts: LockContextBuilder) -> None:
+        """Collect the leases and the lock names that rule out sharing an analysis."""
+        data, prior_runs = contexts.data, contexts.data.prior_runs
+        contended = (lock for _, last in data.locks.values() for lock in last if lock.waiters)
+        # Leases that are in a queue with waiters, gave up waiting, are unread, or have a known
+        # opener.
+        self._leases = {key.lease_id for lock in contended for key in lock.keys}
+        self._leases.update(contexts.abandoned_queues, data.unread, data.openers)
+        # Locks with watch events, with previous holds in old revisions, or once force-released.
+        self._names = {
+            name
+            for name, _ in (
+                *contexts.activity.active,
+                *data.previous_holds,
+                *prior_runs.force_released_at,
+            )
+        }
+        # Also locks that were lost recently, and those whose waiters gave up before the run.
+        followed = (*prior_runs.losses, *prior_runs.pending)
+        self._names.update(finding.lock.name for finding in followed if finding.lock)
+        self._names.update(hold.key.rpartition(b"/")[0] for hold in data.earlier_waiters)
+        with_give_ups = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
+        keys = (key for prefix in data.prefixes for key in prefix.latest.keys if with_give_ups)
+        self._leases.update(key.lease_id for key in keys if key.hold in with_give_ups)
+        self._holds, self._recipes = contexts.hold_ages, data.policy.recipes
+
+    def needs_own_analysis(self, lock: Lock, holder: LockKey) -> bool:
+        """Return whether a rule could treat this lock differently from an equivalent one."""
+        if holder.lease_id in self._leases or lock.name in self._names:
+            return True  # the run knows something specific about it, such as waiters or events
+        if holder.version > 1 or self._holds.find_holder_at_start(lock) != holder:
+            return True  # the key was rewritten, or became the holder during the run
+        if lock.sharers or lock.renewal is not Renewal.USUAL:
+            return True  # several holders, or clients that renew hours apart or never
+        # Some recipes store a timestamp in the key, which gives each lock its own claimed age.
+        return self._recipes.definition_of(lock.recipe).written_at(holder) is not None
+
+
+def _make_history_key(lock: LockId, hold: Hold, prior_runs: PriorRuns) -> Hashable:
+    """Return what earlier runs know about a lock and its hold, as part of a grouping key."""
+    record = prior_runs.records.get(lock)
+    return (
+        prior_runs.holds.get(hold),
+        prior_runs.blocking_since.get(hold),
+        hold in prior_runs.reported,
+        id(record),
+        record and lock in record.locks and lock,  # recurrences are counted by its name
+    )
+
+
+def _group_by_lease(locks: list[Lock], contexts: LockContextBuilder) -> dict[Hashable, list[Lock]]:
+    """
+    Split locks with equivalent holds by what their lease samples prove.
+
+    Those under None each need their own analysis.
+    """
+    # These locks have the same age bounds and limits, so the first stands for all.
+    data, age = contexts.data, contexts.hold_ages.compute_age(locks[0])
+    held_since = contexts.prefix.latest.asked_at - (age.at_least_s if age else 0.0)
+    renewal_count = count_needed_renewals(locks[0], data.policy.thresholds_for(locks[0].name))
+    groups: dict[Hashable, list[Lock]] = defaultdict(list)
+    by_sample: dict[Hashable, list[Lock]] = {}  # shortcuts to the same lists as in `groups`
+    for lock in locks:
+        lease_id = lock.holder.lease_id if lock.holder else NO_LEASE
+        sample_key = _make_single_sample_key(data.samples.get(lease_id, ()))
+        # Leases with an equivalent single sample share a group, so only one trace is built.
+        if sample_key is None or sample_key not in by_sample:
+            by_sample[sample_key] = groups[
+                _make_trace_key(data.traces.get(lease_id), held_since, renewal_count)
+            ]
+        by_sample[sample_key].append(lock)
+    return groups
+
+
+def _make_single_sample_key(samples: Sequence[Sample]) -> Hashable:
+    """Return a grouping key for a lease that was sampled exactly once; otherwise None."""
+    sample = samples[0] if len(samples) == 1 else None
+    # Within this range the latency is rounded away in the evidence, so the key can omit it.
+    if (
+        isinstance(sample, LeaseSample)
+        and MIN_LATENCY_S < sample.answered_at - sample.asked_at < MAX_LATENCY_S
+    ):
+        key_count = len(sample.attached_keys or ())
+        return sample.granted_ttl_s, sample.remaining_ttl_s, sample.raft_term, key_count
+    return None
+
+
+def _make_trace_key(trace: RenewalTrace | None, held_since: float, renewal_count: int) -> Hashable:
+    """
+    Return a grouping key with the evidence on an ordinary lease; None for any other.
+
+    A lease is not ordinary if it is gone, shared by several keys, late or overdue, or has a TTL
+    increase that is not confirmed as a keepalive.
+
+    Args:
+        held_since: The time by which the hold had begun. Rules count the keepalives since then.
+        renewal_count: How many proven keepalives the rules need to classify the lock.
+    """
+    last = trace.samples[-1] if trace and trace.samples else None
+    if trace is None or not isinstance(last, LeaseSample) or trace.attached_keys[1:]:
+        return None
+    if (
+        trace.unconfirmed
+        or is_expired_unrevoked(last)
+        or is_overdue(trace)
+        or find_late_renewal(trace)
+    ):
+        return None
+    renewals = trace.renewals and (describe_renewals(trace), trace.renewals_since(held_since))
+    # What an undetermined verdict would say about this lease, if it came to that.
+    unproven = explain_unproven_renewals(trace, needed_window_s(last, renewal_count))
+    return last.granted_ttl_s, last.raft_term, renewals, unproven

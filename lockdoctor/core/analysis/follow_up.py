@@ -1,0 +1,306 @@
+"""
+Reuse what recent runs proved, so that nobody waits twice for the same keepalive.
+
+A *follow-up* takes one sample of each lease. If an earlier run saw the same hold kept alive, and
+this sample shows that its next keepalive is not overdue, the hold is decided. Any other is sampled
+as usual. Only samples and observations come from earlier runs, never a verdict: the usual rules
+judge them again, under this run's settings.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from lockdoctor.core.analysis.context_builder import count_needed_renewals
+from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.analysis.session_analysis import analyze_keyless_leases
+from lockdoctor.core.evidence.keys import SessionsGrew
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.core.inference.sample_schedule import ASSUME_STEADY_LEADER, is_overdue
+from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
+from lockdoctor.core.locks.locks import Lock
+from lockdoctor.core.model.recent_runs import REUSED_FOR_S, FollowUp, HoldFacts, RecentRun, RunFacts
+from lockdoctor.core.model.verdict import Verdict, first_evidence
+from lockdoctor.core.report.findings import LockReport, expand_locks
+from lockdoctor.core.report.notes import SamplesReused
+from lockdoctor.core.report.report import Report
+from lockdoctor.core.rules.session_context import SessionContext
+
+MIN_STILL_ALIVE = 0.9
+"""The share of the sessions once kept alive that must not be overdue, or they are sampled anew."""
+
+MAX_FOLDED_SAMPLES, MAX_STORED_SAMPLES = 4, 120
+"""The history keeps a series up to the first length anyway. Longer ones are cut to the second."""
+
+RESTORED_TERM = 2
+"""The raft term of a cluster after its first election, which a restored one starts over with."""
+
+SAME_SAMPLE_S = 1e-3
+"""Two stored copies of a sample differ by less than this, from rounding."""
+
+
+def adds_options(
+    options: frozenset[str], prefixes: tuple[bytes, ...], recent: Sequence[RecentRun]
+) -> bool:
+    """
+    Return whether a scan has a limit or a process source that no recent scan had.
+
+    Any other scan is a repetition, which is how people confirm that a restart has helped.
+    """
+    tried = (run.facts.options for run in recent if run.prefixes == prefixes)
+    return bool(recent and options.difference(*tried))
+
+
+def find_log_continuous_since(raft_index: int | None, recent: Sequence[RecentRun]) -> float | None:
+    """
+    Return since when the raft log is known to have only grown; infinity if no run shows that.
+
+    None means that it is shorter than it was. A snapshot restore can keep the cluster ID, the
+    revision and the raft term, and it resets every TTL as a keepalive does. Only the log starts
+    over. A member that lags far behind looks the same, which just costs new samples.
+    """
+    known = [(run.started_at, index) for run in recent if (index := run.facts.raft_index)]
+    if raft_index is None or not known:
+        return math.inf
+    return None if raft_index < max(index for _, index in known) else min(known)[0]
+
+
+def restore_samples(
+    stored: Mapping[LeaseId, Sequence[Sample]], recent: Sequence[RecentRun]
+) -> Mapping[LeaseId, Sequence[Sample]]:
+    """Return the history's samples, with each lease's last full series in place of its two ends."""
+    samples = dict(stored)
+    latest = dict(item for run in reversed(recent) for item in run.facts.samples.items())
+    for lease_id, series in latest.items():
+        known = samples.get(lease_id, ())
+        since_at, until_at = series[0].asked_at - SAME_SAMPLE_S, series[-1].asked_at + SAME_SAMPLE_S
+        # The history drops the samples from before a lease ID was granted again.
+        if known and known[0].asked_at <= until_at:
+            before = (sample for sample in known if sample.asked_at < since_at)
+            after = (sample for sample in known if sample.asked_at > until_at)
+            samples[lease_id] = (*before, *series, *after)
+    return samples
+
+
+def find_follow_up(data: ScanData, continuous_since: float) -> FollowUp:
+    """
+    Return what a run need not wait for, given its first sample of each lease.
+
+    Args:
+        continuous_since: Since when the cluster is known not to have been restored.
+    """
+    recent = [run for run in data.prior_runs.recent if run.ended_at <= data.started_at]
+    exited = frozenset(filter(data.has_client_exited, data.exited_at))
+    holds, leases = {}, set(exited)
+    for lock in (lock for _, locks in data.locks.values() for lock in locks):
+        if lock.holder and (
+            lock.holder.lease_id in exited or _is_hold_proven(lock, data, continuous_since)
+        ):
+            hold = lock.holder.hold
+            holds[hold] = data.recent_facts.get(hold) or HoldFacts(hold=hold, gave_up=0)
+            # Behind a holder that has exited, no waiter's keepalive changes the verdict.
+            leases.update(
+                key.lease_id
+                for key in lock.keys
+                if lock.holder.lease_id in exited or _is_alive(key.lease_id, data)
+            )
+    if data.sessions.was_listed:  # then this run decides itself which locks leak sessions
+        holds = {hold: replace(seen, leaks_sessions=False) for hold, seen in holds.items()}
+    settles_sessions = any(run.facts.sessions for run in recent) and _are_sessions_decided(data)
+    return FollowUp(
+        holds=holds,
+        leases=frozenset(leases.union(data.sessions.keyless) if settles_sessions else leases),
+        exited=exited,
+        settles_sessions=settles_sessions,
+    )
+
+
+def _are_sessions_decided(data: ScanData) -> bool:
+    """Return whether waiting for the keyless leases' keepalives could not change their verdict."""
+    if not data.sessions.was_listed:
+        return False
+    contexts, verdicts, _ = analyze_keyless_leases(data, ())
+    alive = [context for context in contexts if context.is_alive]
+    proven = sum(
+        bool(_trace_before_run(session.trace.lease_id, data).renewals) for session in alive
+    )
+    # The first overdue keepalives may be those of a process that has stopped.
+    stopped = sum(
+        not (context.is_alive or context.trace.is_gone or context.trace.has_client_exited)
+        for context in contexts
+        if context.trace.renewals
+    )
+    limits = data.policy.thresholds_for(b"")  # a session has no lock name
+    if proven < MIN_STILL_ALIVE * (proven + stopped):
+        return False
+    if _may_pass_idle_limit(alive, limits.max_idle_session_s, data.window_s):
+        return False
+    if proven >= MIN_NEW_SESSIONS and first_evidence(verdicts, SessionsGrew):
+        return True  # the newest sessions only add to a growth that is known
+    return len(alive) - proven < MIN_NEW_SESSIONS and not proven < limits.pile_up <= len(alive)
+
+
+def _may_pass_idle_limit(
+    alive: Sequence[SessionContext], limit_s: float | None, window_s: float
+) -> bool:
+    """Return whether no session is proven to be over max_idle_session, but one soon may be."""
+    if limit_s is None or any(
+        session.is_idle and session.keyless_s >= limit_s for session in alive
+    ):
+        return False
+    return any(context.keyless_s + window_s >= limit_s for context in alive)
+
+
+def _is_hold_proven(lock: Lock, data: ScanData, continuous_since: float) -> bool:
+    """Return whether a recent run saw this hold kept alive, and it has enough keepalives by now."""
+    lease_id = lock.keys[0].lease_id
+    held_since = data.prior_runs.held_since(lock.holder, math.inf)
+    if held_since > data.started_at or not _is_alive(lease_id, data):
+        return False
+    # Its process has exited, so only a new keepalive shows that another has taken it over.
+    exited_at = data.exited_at.get(lease_id)
+    if exited_at is not None and not data.traces[lease_id].may_be_renewed_since(exited_at):
+        return False
+    needed = count_needed_renewals(lock, data.policy.thresholds_for(lock.name))
+    earlier = _trace_before_run(lease_id, data)
+    since = max(held_since, data.started_at - REUSED_FOR_S)
+    if data.cluster.raft_term <= RESTORED_TERM:
+        # That the lease has outlived an old proof may be the work of a restore.
+        since = max(since, min(continuous_since, data.started_at - (earlier.granted_ttl_s or 0)))
+    if not earlier.renewals_since(since):
+        return False
+    # The new sample may prove another keepalive. The scan confirms its raft term afterward.
+    samples = (*earlier.samples, *data.get_own_samples(lease_id))
+    return build_trace(lease_id, samples, ASSUME_STEADY_LEADER).renewals_since(held_since) >= needed
+
+
+def _is_alive(lease_id: LeaseId, data: ScanData) -> bool:
+    """Return whether this run found the lease, and its next keepalive is not overdue."""
+    trace = data.traces.get(lease_id)
+    return trace is not None and not (trace.is_gone or is_overdue(trace))
+
+
+def _trace_before_run(lease_id: LeaseId, data: ScanData) -> RenewalTrace:
+    """
+    Return what the earlier samples of a lease prove, in the current raft term.
+
+    A new etcd leader resets every TTL, so a full one then says nothing about the client.
+    """
+    samples = data.samples[lease_id]
+    term = samples[-1].raft_term
+    earlier = [
+        sample
+        for sample in samples
+        if sample.asked_at < data.started_at and sample.raft_term == term
+    ]
+    return build_trace(lease_id, earlier, data.leadership)
+
+
+def repeat_lock_facts(reports: Iterable[LockReport], follow_up: FollowUp) -> Iterable[LockReport]:
+    """Return the reports, with what a recent run knew about each leak's sessions and family."""
+
+    def add_facts(report: LockReport) -> LockReport:
+        facts = follow_up.holds.get(report.lock.holder.hold) if report.lock.holder else None
+        if facts is None or report.leak is None or report.equivalents:
+            return report
+        return replace(
+            report,
+            leaks_sessions=report.leaks_sessions or facts.leaks_sessions,
+            family_releases=max(report.family_releases, facts.family_releases),
+        )
+
+    return map(add_facts, reports) if follow_up.holds else reports
+
+
+def describe_reuse(
+    locks: Sequence[LockReport], leaks: Collection[Verdict], data: ScanData
+) -> Iterator[SamplesReused]:
+    """Yield a note that dates what the report repeats; nothing if the run saw all of it itself."""
+    follow_up, recent = data.prior_runs.follow_up, data.prior_runs.recent
+    holders = (lock.holder for lock in expand_locks(locks)) if follow_up.holds else ()
+    reused = {
+        holder.hold: trace
+        for holder in holders
+        if holder and holder.hold in follow_up.holds and _is_alive(holder.lease_id, data)
+        if (trace := data.traces[holder.lease_id]).increases
+        if not trace.renewals_since(data.started_at)
+    }
+    # The oldest fact dates them all. Samples that only checks took belong to no recent run.
+    sampled = [_find_sampling_span(trace, data) for trace in reused.values()]
+    size = None
+    if listed := next((run for run in recent if run.facts.sessions), None):
+        if any(follow_up.holds[hold].leaks_sessions for hold in reused):
+            size = listed.facts.leak_size
+        if size or (follow_up.settles_sessions and leaks):
+            sampled.append((listed.started_at, listed.ended_at))
+    if not sampled:
+        return
+    renewed_at = [trace.increases[-1].last_renewal.earliest for trace in reused.values()]
+    since_at, until_at = min(sampled, key=lambda span: span[1])
+    yield SamplesReused(
+        since_at=since_at,
+        until_at=until_at,
+        holds=tuple(reused),
+        keepalive_ago_s=data.ended_at - min(renewed_at) if renewed_at else None,
+        leak=size,
+    )
+
+
+def _find_sampling_span(trace: RenewalTrace, data: ScanData) -> tuple[float, float]:
+    """Return when the last run that saw a keepalive of the lease began and ended."""
+    for run in data.prior_runs.recent:
+        if any(
+            run.started_at <= increase.asked_at and increase.last_renewal.earliest <= run.ended_at
+            for increase in trace.increases
+        ):
+            return run.started_at, run.ended_at
+    earlier = (sample for sample in reversed(trace.samples) if sample.asked_at < data.started_at)
+    last_at = next(earlier).answered_at
+    return last_at, last_at
+
+
+def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -> RunFacts:
+    """Return what the commands that follow this run will repeat."""
+    # Only behind a holder that was the same all along are the give-ups known to be its own.
+    holders = (lock.holder for first, _ in data.locks.values() for lock in first)
+    sampled = {holder.hold: holder.lease_id for holder in holders if holder}
+    holds = (
+        HoldFacts(
+            hold=lock.lock.holder.hold,
+            gave_up=lock.gave_up_count,
+            leaks_sessions=lock.leaks_sessions,
+            family_releases=lock.family_releases,
+        )
+        for lock in report.lock_groups
+        if lock.gave_up_count or lock.leaks_sessions or lock.family_releases
+        if lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
+    )
+    return RunFacts(
+        options=options,
+        holds=tuple(holds),
+        sessions=report.session_facts,
+        leak_size=first_evidence(report.session_verdicts, SessionLeak),
+        processes=tuple(
+            (process.process_id, process.leases)
+            for process in report.local_processes or ()
+            if process.process_id and process.leases and not process.is_proxy
+        ),
+        samples=dict(_list_long_series(data, sampled.values())),
+    )
+
+
+def _list_long_series(
+    data: ScanData, leases: Iterable[LeaseId]
+) -> Iterator[tuple[LeaseId, list[LeaseSample]]]:
+    """Yield this run's samples of each lease that has more of them than the history keeps."""
+    for lease_id in leases:
+        if len(data.samples.get(lease_id, ())) > MAX_FOLDED_SAMPLES:
+            own = data.get_own_samples(lease_id)[-MAX_STORED_SAMPLES:]
+            found = [sample for sample in own if isinstance(sample, LeaseSample)]
+            if len(own) == len(found) > MAX_FOLDED_SAMPLES:
+                yield lease_id, [replace(sample, attached_keys=None) for sample in found]

@@ -1,0 +1,185 @@
+"""Work out how long the keys under a prefix have existed, waited, and held their locks."""
+
+from __future__ import annotations
+
+import math
+from bisect import bisect_left
+from functools import cached_property
+
+from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
+from lockdoctor.core.inference.holds import (
+    HoldAge,
+    HoldTimes,
+    WriteRate,
+    hold_age_bounds,
+    min_key_age_s,
+    was_seen_waiting,
+)
+from lockdoctor.core.inference.queue_activity import HoldStart, QueueActivityIndex
+from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey
+from lockdoctor.core.locks.recipes.pattern import looks_like_lease_id
+
+MAX_NEW_HOLD_AGE_S = 300.0
+"""
+How long a hold that began during the run counts as new. A new hold can show that the lock changes
+hands; after this time, its age decides.
+"""
+
+
+class HoldAgeCalculator:
+    """Derives the ages of holds under one prefix from its snapshots, its watch and earlier runs."""
+
+    def __init__(self, data: ScanData, prefix: PrefixData, activity: QueueActivityIndex) -> None:
+        self.data = data
+        self.prefix = prefix
+        self.activity = activity
+        self.first_locks, self.last_locks = data.locks[prefix.prefix]
+        self._first_by_id: dict[LockId, Lock] = {}
+        if self.last_locks is not self.first_locks:
+            self._first_by_id = {lock.id: lock for lock in self.first_locks}
+
+    @cached_property
+    def _first_keys_by_hold(self) -> dict[Hold, LockKey]:
+        """The keys of the first snapshot, by hold."""
+        return {key.hold: key for key in self.prefix.first.keys}
+
+    def find_holder_at_start(self, lock: Lock) -> LockKey | None:
+        """Return the current holder's key from the first snapshot; None if it did not hold then."""
+        if self.last_locks is self.first_locks:  # the keys were read only once
+            return lock.holder
+        first_lock = self._first_by_id.get(lock.id)
+        if first_lock is None or first_lock.holder is None or lock.holder is None:
+            return None
+        owners = (first_lock.holder, *first_lock.sharers)
+        return next((key for key in owners if key.hold == lock.holder.hold), None)
+
+    def was_rewritten(self, lock: Lock) -> bool:
+        """Return whether the holder's key was rewritten since an earlier run first saw it."""
+        key, prior_runs = lock.holder, self.data.prior_runs
+        # Version 1 means that the key has not been written since its creation.
+        if key is None or key.version == 1:
+            return False
+        sightings = prior_runs.holds.get(key.hold)
+        if sightings is None:
+            return False
+        # Look for a time after that sighting at which the key's last write was still to come.
+        return any(
+            prior.answered_at >= sightings.first_answered_at and prior.revision < key.mod_revision
+            for prior in prior_runs.revision_times
+        )
+
+    def is_new(self, lock: Lock) -> bool:
+        """Return whether the hold began during the run, less than MAX_NEW_HOLD_AGE_S ago."""
+        if self.find_holder_at_start(lock) is not None:  # the current holder held it already
+            return False
+        began = self._find_beginning(lock.holder, lock) if lock.holder else None
+        # If the watch missed the beginning, the hold counts as new.
+        return began is None or self.prefix.latest.asked_at - began.seen_at < MAX_NEW_HOLD_AGE_S
+
+    def existed_at(self, key: LockKey, at: float) -> bool:
+        """Return whether a key is known to have existed at a given time, on its current lease."""
+        first_key = self._first_keys_by_hold.get(key.hold)
+        sightings = self.data.prior_runs.holds.get(key.hold)
+        if first_key is None or first_key.lease_id != key.lease_id:
+            return False
+        return self.prefix.first.answered_at <= at or (
+            sightings is not None and sightings.first_answered_at <= at
+        )
+
+    def compute_age(self, lock: Lock) -> HoldAge | None:
+        """Return the bounds and estimates for the age of a lock's hold; None without a holder."""
+        if lock.holder is None:
+            return None
+        held_throughout = self.find_holder_at_start(lock) is not None
+        times = self._collect_times(lock.holder, lock, held_throughout=held_throughout)
+        prior_runs = self.data.prior_runs
+        at_least_s, at_most_s = hold_age_bounds(times, prior_runs)
+        if was_seen_waiting(lock.holder.hold, prior_runs):
+            # The key is older than the hold, so estimates from its creation would be too high.
+            return HoldAge(at_least_s=at_least_s, at_most_s=at_most_s)
+        # Some recipes store the client's own timestamp in the key or its value.
+        written_at = self.data.policy.recipes.definition_of(lock.recipe).written_at(lock.holder)
+        return HoldAge(
+            at_least_s=at_least_s,
+            at_most_s=at_most_s,
+            # A guess, not a bound: the revisions since the key's creation, at the current write
+            # rate.
+            estimated_s=self.write_rate.age_s(lock.holder.create_revision),
+            claimed_s=self.data.ended_at - written_at if written_at is not None else None,
+        )
+
+    def measure_key_age_s(self, key: LockKey, lock: Lock) -> float:
+        """Return how long a key has existed, at least; 0 if it is new and the watch missed it."""
+        # The keys were read twice, and this one was created in between.
+        if self.last_locks is not self.first_locks and key.hold not in self._first_keys_by_hold:
+            created_at = self.activity.for_lock(lock).joined_at.get(key.hold)
+            return 0.0 if created_at is None else max(0.0, self.prefix.latest.asked_at - created_at)
+        # The key was in the first snapshot. Only its existence matters here, not whether it held.
+        times = self._collect_times(key, lock, held_throughout=True)
+        return min_key_age_s(times, self.data.prior_runs)
+
+    def measure_time_in_role_s(self, key: LockKey, lock: Lock) -> float:
+        """
+        Return how long a key has been in its role, at least: as the holder, or in the queue.
+
+        This is 0 if it got there during the run and the watch missed that.
+        """
+        if key is lock.holder and self.find_holder_at_start(lock) is None:
+            began = self._find_beginning(key, lock)
+            return max(0.0, self.prefix.latest.asked_at - began.seen_at) if began else 0.0
+        return self.measure_key_age_s(key, lock)
+
+    @cached_property
+    def write_rate(self) -> WriteRate:
+        """The cluster's write rate between the first snapshot and the last."""
+        first, last = self.prefix.first, self.prefix.latest
+        return WriteRate(
+            end_revision=last.revision,
+            revision_count=last.revision - first.revision,
+            over_s=last.answered_at - first.answered_at,
+        )
+
+    def _collect_times(self, key: LockKey, lock: Lock, *, held_throughout: bool) -> HoldTimes:
+        """Collect this run's observations of a hold, from which its age is bounded."""
+        first, last = self.prefix.first, self.prefix.latest
+        began = self._find_beginning(key, lock)
+        return HoldTimes(
+            hold=key.hold,
+            first_asked_at=first.asked_at,
+            first_answered_at=first.answered_at,
+            last_asked_at=last.asked_at,
+            last_answered_at=last.answered_at,
+            held_throughout=held_throughout,
+            can_wait=self.can_have_waited(key, lock),
+            was_elsewhere=not held_throughout and self._was_in_other_lock(key, lock),
+            began_at=began.seen_at if began else None,
+            # The watch reports a beginning late, so `began_at` is the latest time and this the
+            # earliest.
+            began_after=self._find_last_time_before(began.revision) if began else -math.inf,
+        )
+
+    def _was_in_other_lock(self, key: LockKey, lock: Lock) -> bool:
+        """Return whether the first snapshot had the key, but as part of another lock."""
+        return lock.id not in self._first_by_id and key.hold in self._first_keys_by_hold
+
+    def _find_beginning(self, key: LockKey, lock: Lock) -> HoldStart | None:
+        """Return when and at which revision the hold began, if the watch saw that."""
+        began = self.activity.for_lock(lock).began
+        return began.get(key.hold) if began else None
+
+    def _find_last_time_before(self, revision: int) -> float:
+        """Return the last time at which the cluster is known not to have reached a revision."""
+        # Reads of the cluster's revision alone, oldest first.
+        snapshots = self.data.revision_snapshots
+        index = bisect_left(snapshots, revision, key=lambda snapshot: snapshot.revision)
+        return snapshots[index - 1].asked_at if index else -math.inf
+
+    def can_have_waited(self, key: LockKey, lock: Lock) -> bool:
+        """
+        Return whether a key may have waited in a queue, and so be older than its hold.
+
+        A key that ends in a lease ID may have, whatever its recipe: the keys ahead of it are gone.
+        """
+        if self.data.policy.recipes.definition_of(lock.recipe).has_queue:
+            return True
+        return looks_like_lease_id(key.key.rpartition(b"/")[2], "hex")

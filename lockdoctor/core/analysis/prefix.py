@@ -1,0 +1,197 @@
+"""Analyze the locks under one prefix, each on its own."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from functools import cached_property
+from itertools import chain
+
+from msgspec.structs import replace
+
+from lockdoctor.core.analysis.context_builder import LockContextBuilder
+from lockdoctor.core.analysis.equivalence import group_equivalent_locks
+from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
+from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
+from lockdoctor.core.inference.queue_activity import replay_events
+from lockdoctor.core.inference.watch_events import GapReason, WatchGap
+from lockdoctor.core.locks.locks import Kind, Lock, LockId
+from lockdoctor.core.locks.recipes.grouping import build_released_lock, queue_of
+from lockdoctor.core.locks.recipes.plain_keys import find_product_data, is_plain
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.rules.diagnose import diagnose
+from lockdoctor.core.rules.outlier_rules import has_reached_warning
+
+_COVERAGE_GAP_REASONS = {
+    GapReason.COMPACTED: CoverageGapReason.COMPACTED,
+    GapReason.FELL_BEHIND: CoverageGapReason.WATCH_FELL_BEHIND,
+}
+
+MAX_ANALYZED_PER_GROUP = 3
+"""How many locks of an equivalent group are analyzed. No output line names more locks than this."""
+
+MAX_PLAIN_KEYS = 10
+"""With more keys than this that have no lease and match no recipe, all of them count as data."""
+
+
+class PrefixAnalyzer:
+    """Analyzes the locks under one prefix, from its first and last snapshots and its watch."""
+
+    def __init__(self, data: ScanData, prefix: PrefixData) -> None:
+        self.data = data
+        self.prefix = prefix
+        self.first_locks, self.last_locks = data.locks[prefix.prefix]
+        # What the watch saw in each queue: arrivals, releases, and waiters that gave up.
+        self.activity = replay_events(
+            self.first_locks,
+            prefix.events,
+            prefix.first.answered_at,
+            data.policy.recipes,
+            traces=data.traces,
+            forced=data.prior_runs.forced,
+        )
+        self.context_builder = LockContextBuilder(data, prefix, self.activity)
+
+    def analyze_locks(self) -> Iterator[LockReport]:
+        """Yield reports for the locks that exist now, and for those released during the run."""
+        data_ids = self._data_ids
+        present = (lock for lock in self.last_locks if self._should_analyze(lock, data_ids))
+        for group in group_equivalent_locks(present, self.context_builder):
+            yield from self._analyze_group(group)
+        # Locks that are gone: held in the first snapshot, or seen only by the watch.
+        for lock in chain(self._find_released_locks(), self._find_transient_locks()):
+            # `data_ids` covers only keys that still exist, so test these for plain data directly.
+            if self._should_analyze(lock, data_ids) and not is_plain(lock):
+                # The lock has no keys now, so the waiters from the first snapshot are gone too.
+                yield self.analyze_lock(replace(lock, waiters=()), is_released=True)
+
+    def _should_analyze(self, lock: Lock, data_ids: Collection[LockId]) -> bool:
+        """Return whether a lock gets a verdict: it is neither ignored nor one of `data_ids`."""
+        return lock.kind is not Kind.IGNORE and not (data_ids and lock.id in data_ids)
+
+    def _find_released_locks(self) -> Iterator[Lock]:
+        """
+        Yield the locks that were held in the first snapshot and are gone in the last.
+
+        A queue that was only blocked by a foreign key was never held, so it is not included: its
+        waiters gave up.
+        """
+        # They are the same list if the keys were read only once.
+        if self.last_locks is not self.first_locks:
+            current_ids = {lock.id for lock in self.last_locks}
+            held = (lock for lock in self.first_locks if not lock.foreign_holder)
+            gone = [lock for lock in held if lock.id not in current_ids]
+            # Some keys are recognized as locks only by their neighbors. If those are gone, the lock
+            # drops out of the last snapshot although its key still exists.
+            current_holds = {key.hold for key in self.prefix.latest.keys} if gone else set()
+            yield from (
+                lock for lock in gone if lock.holder and lock.holder.hold not in current_holds
+            )
+
+    def _find_transient_locks(self) -> Iterator[Lock]:
+        """Yield the locks that only the watch saw: acquired and released between the snapshots."""
+        # `active` has only the queues that had watch events.
+        if not self.activity.active:
+            return
+        snapshot_queues = {queue_of(lock) for lock in chain(self.first_locks, self.last_locks)}
+        for queue in self.activity.active.keys() - snapshot_queues:
+            if ended := self.activity.active[queue].ended:
+                lock = build_released_lock(queue, self.data.policy, ended[-1].key)
+                if lock.kind is not Kind.UNKNOWN:
+                    yield lock
+
+    def list_coverage_gaps(self) -> Iterator[CoverageGap]:
+        """Yield what was skipped or missed under this prefix: ignored keys, data, watch events."""
+        ignored = sum(lock.kind is Kind.IGNORE for lock in self.last_locks)
+        if ignored:
+            yield CoverageGap(what=Part.KEYS, count=ignored, why=CoverageGapReason.IGNORED)
+        # Count the skipped data in two parts: keys of a known product such as Patroni, and the
+        # rest.
+        product_data = self._product_data_ids if self._data_ids else frozenset()
+        for lock_ids, reason in (
+            (self._data_ids & product_data, CoverageGapReason.DATA_BESIDE_LOCKS),
+            (self._data_ids - product_data, CoverageGapReason.LOOKS_LIKE_DATA),
+        ):
+            if lock_ids:
+                count = sum(len(lock.contenders) for lock in self.last_locks if lock.id in lock_ids)
+                if reason is CoverageGapReason.LOOKS_LIKE_DATA:
+                    # Add the plain keys that were only counted, and dropped from the snapshot.
+                    count += sum(self.prefix.latest.plain_counts.values())
+                yield CoverageGap(what=Part.KEYS_WITHOUT_LEASE, count=count, why=reason)
+        for event in self.prefix.events:
+            if isinstance(event, WatchGap):
+                # Translate a watch's own reason into a coverage reason; pass any other through.
+                gap = (
+                    _COVERAGE_GAP_REASONS[event.why]
+                    if isinstance(event.why, GapReason)
+                    else event.why
+                )
+                yield CoverageGap(what=Part.QUEUE_CHANGES, count=None, why=gap)
+        # The keys could not be read again at the end of the run.
+        if self.prefix.last is None:
+            yield CoverageGap(
+                what=Part.KEYS_AT_END,
+                count=None,
+                why=CoverageGapReason.NOT_READ_AGAIN,
+                is_failure=True,
+            )
+
+    @cached_property
+    def _product_data_ids(self) -> frozenset[LockId]:
+        """The IDs of data keys that a known product, such as Patroni, stores next to its locks."""
+        return frozenset(find_product_data(self.last_locks, self.data.policy.recipes))
+
+    @cached_property
+    def _data_ids(self) -> frozenset[LockId]:
+        """
+        The IDs of the "locks" that are probably plain data, and so get no verdict.
+
+        A plain key is known data, or has neither a known kind nor a lease. All of them count as
+        data if there are many, or if the whole keyspace was scanned. Otherwise only those of a
+        known product, such as Patroni, do.
+        """
+        plain = [lock for lock in self.last_locks if is_plain(lock)]
+        are_many = sum(len(lock.contenders) for lock in plain) > MAX_PLAIN_KEYS
+        if are_many or not self.prefix.prefix:
+            return frozenset(lock.id for lock in plain)
+        return self._product_data_ids if plain else frozenset()
+
+    def _analyze_group(self, group: list[Lock]) -> Iterator[LockReport]:
+        """Analyze the first few locks of an equivalent group; the last report covers the rest."""
+        *first, last = map(self.analyze_lock, group[:MAX_ANALYZED_PER_GROUP])
+        yield from first
+        if not group[MAX_ANALYZED_PER_GROUP:]:
+            yield last
+            return
+        last = replace(
+            last,
+            equivalents=group[MAX_ANALYZED_PER_GROUP:],
+            # Lets the report estimate each equivalent lock's age from its create revision.
+            write_rate=self.context_builder.hold_ages.write_rate,
+        )
+        if last.verdict.severity:
+            # Each finding is accepted, stored and revoked individually, so it needs its own report.
+            # Start one lock earlier, to include the one that `last` was built for.
+            yield from map(last.for_lock, group[MAX_ANALYZED_PER_GROUP - 1 :])
+        else:
+            yield last
+
+    def analyze_lock(self, lock: Lock, *, is_released: bool = False) -> LockReport:
+        """Build one lock's context, apply the rules to it, and return its report."""
+        context = self.context_builder.build(lock, is_released=is_released)
+        verdicts = diagnose(context)
+        return LockReport(
+            lock=lock,
+            prefix=self.prefix.prefix,
+            verdicts=verdicts,
+            age=context.hold.age,
+            activity=context.queue.activity,
+            waited_s=context.queue.waited_s,
+            traces=self.data.traces,
+            excused_s=context.excused_s,
+            is_reported=has_reached_warning(context, verdicts, self.data.policy),
+            record=context.history.record,
+            blocking_for_s=context.queue.blocking_for_s,
+            gave_up_earlier=context.queue.gave_up_earlier,
+            max_hold_s=context.thresholds.configured_limit_s,
+            is_released=is_released,
+        )

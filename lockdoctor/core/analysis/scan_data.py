@@ -1,0 +1,267 @@
+"""The input of the analysis: everything that one run read from etcd and from the history."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Container, Mapping, Sequence
+from functools import cached_property
+from itertools import pairwise
+from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.cluster_changes import Disruption, DisruptionKind
+from lockdoctor.core.evidence.coverage import CoverageGap
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.process_data import SessionOpener
+from lockdoctor.core.inference.earlier_waiters import EarlierWaiters
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.inference.renewals import RenewalTrace, Traces
+from lockdoctor.core.inference.sample_schedule import is_overdue
+from lockdoctor.core.inference.watch_events import WatchEvent
+from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, NoSampleReason, Sample
+from lockdoctor.core.locks.locks import Hold, KeySnapshot, Lock, LockId, LockKey
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.progress_page import PageSample
+from lockdoctor.core.locks.recipes.grouping import group_into_locks
+from lockdoctor.core.locks.recipes.hand_made import list_holds
+from lockdoctor.core.model.cached_verdicts import CacheUpdate
+from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeylessCount, PriorRuns
+from lockdoctor.core.model.recent_runs import HoldFacts, SeenHolder
+from lockdoctor.core.report.report import ClusterInfo
+
+
+class PrefixData(Struct, frozen=True, kw_only=True):
+    """The key snapshots and watch events of one prefix."""
+
+    prefix: bytes
+    first: KeySnapshot
+    last: KeySnapshot | None
+    """The keys at the end of the run; None if they could not be read again."""
+    events: tuple[WatchEvent, ...]
+    first_locks: list[Lock]
+    """The keys of the first snapshot, grouped into locks."""
+    last_locks: list[Lock] | None = None
+    """The keys of the last snapshot, grouped into locks; None if that has not been done yet."""
+
+    @property
+    def latest(self) -> KeySnapshot:
+        """The most recent snapshot: the last one, or the first if there is no other."""
+        return self.last or self.first
+
+
+class ProgressSample(NamedTuple):
+    """One read of the progress keys, which a holder writes to while it is working."""
+
+    asked_at: float
+    mod_revision: int
+    """The highest modification revision among the keys."""
+
+
+class SessionData(Struct, frozen=True, kw_only=True):
+    """What the run learned from etcd's list of all leases."""
+
+    first_listed_at: Mapping[LeaseId, float] = {}
+    """When each lease first appeared in a list."""
+    at_start: frozenset[LeaseId] = frozenset()
+    """The leases of the first list that may have been keyless, and any that were requested."""
+    was_listed: bool = True
+    """Whether the leases were listed, so that the keyless ones can be counted."""
+    listed: Sequence[LeaseId] = ()
+    """All leases in the first list."""
+    keyless: frozenset[LeaseId] = frozenset()
+    """The leases that were tracked because a sample found no keys attached."""
+    still_listed: Mapping[LeaseId, float] = {}
+    """
+    For leases that a sample found gone: the request time of the last list that contained them.
+    """
+    in_use: frozenset[LeaseId] = frozenset()
+    """The leases that have keys, but had none under the prefixes when the run began."""
+    first_count: KeylessCount | None = None
+    """The keyless leases in the first list; None until all of its leases are sampled."""
+    last_listed_at: float | None = None
+    """The time of the latest list, and so of the report's count of keyless leases."""
+
+
+class ScanData(Struct, frozen=True, kw_only=True, dict=True):
+    """Everything that one run read, and the policy to analyze it with."""
+
+    started_at: float
+    ended_at: float
+    window_s: float
+    lookups: int
+    interrupted: str | None
+    policy: Policy
+    cluster: ClusterInfo
+    loaded_prior_runs: PriorRuns | None
+    """What earlier runs saw; None without a history. Their samples are also in `samples`."""
+    probes: tuple[LeadershipProbe, ...] = ()
+    """The raft term and leader, as reported by responses during this run."""
+    revision_snapshots: Sequence[KeySnapshot] = ()
+    """Reads of the cluster's revision without any keys, oldest first."""
+    prefixes: tuple[PrefixData, ...]
+    samples: Mapping[LeaseId, Sequence[Sample]]
+    unread: Mapping[LeaseId, NoSampleReason | str]
+    leadership: Leadership
+    sessions: SessionData
+    coverage_gaps: tuple[CoverageGap, ...]
+    progress: Mapping[bytes, ProgressSample] = {}
+    """The samples of the configured progress keys, by their prefix."""
+    progress_pages: Mapping[str, PageSample] = {}
+    """The responses of the configured progress URLs, by URL."""
+    openers: Mapping[LeaseId, SessionOpener] = {}
+    """The goroutine that created each lease's session, for the processes that were profiled."""
+    seen_holders: Mapping[LeaseId, SeenHolder] = {}
+    """The process that was last found behind each hold that existed when the run began."""
+    alive_at: Mapping[LeaseId, float] = {}
+    """When the process behind a lease was last seen running."""
+    exited_at: Mapping[LeaseId, float] = {}
+    """For each lease whose process has exited, when a run first found that."""
+    cached: CacheUpdate | None = None
+    """The locks that were skipped because their verdict is cached; None if no cache is in use."""
+    previous_holds: Mapping[LockId, Evidence] = {}
+    """For locks that block waiters now: their previous holds in etcd's old revisions."""
+    earlier_waiters: Mapping[Hold, EarlierWaiters] = {}
+    """The waiters that gave up behind each hold before the run, as far as old revisions show."""
+    previous_leaders: Mapping[LockId, LockKey] = {}
+    """For some elections, the key of a previous leader in etcd's old revisions."""
+
+    @property
+    def disruptions(self) -> tuple[Disruption, ...]:
+        """The disruptions that earlier runs recorded, plus each new raft term seen in this run."""
+        probes = (
+            LeadershipProbe(snapshot.asked_at, snapshot.raft_term)
+            for snapshot in self.revision_snapshots
+        )
+        # Each probe is cut down to (asked_at, raft_term).
+        terms_by_time = sorted({probe[:2] for probe in (*self.probes, *probes)})
+        # The term changed at some time between two consecutive probes: after one, and by the next.
+        new_terms = (
+            Disruption(kind=DisruptionKind.NEW_TERM, after_at=after_at, by_at=by_at)
+            for (after_at, previous_term), (by_at, term) in pairwise(terms_by_time)
+            if term > previous_term
+        )
+        return (*self.prior_runs.disruptions, *new_terms)
+
+    @cached_property
+    def traces(self) -> Traces:
+        """The renewal trace of each lease: what its samples prove about keepalives."""
+        # A check takes one sample per lease, which is too few to analyze the timing of keepalives.
+        is_check = self.policy.is_alerting and not self.window_s
+        return Traces(
+            self.samples,
+            self.leadership,
+            is_densely_sampled=not is_check,
+            has_client_exited=self._is_exit_proven if self.exited_at else None,
+        )
+
+    @cached_property
+    def recent_facts(self) -> dict[Hold, HoldFacts]:
+        """The latest facts on each hold, from the recent runs that ended before this one began."""
+        recent = [run for run in self.prior_runs.recent if run.ended_at <= self.started_at]
+        return {seen.hold: seen for run in reversed(recent) for seen in run.facts.holds}
+
+    @cached_property
+    def current_holders(self) -> dict[LeaseId, SeenHolder]:
+        """The `seen_holders` whose hold still exists, and has not passed to another process."""
+        keys = (key for prefix in self.prefixes for key in prefix.latest.keys)
+        return {
+            key.lease_id: holder
+            for key in (keys if self.seen_holders else ())
+            if (holder := self.seen_holders.get(key.lease_id)) and holder.hold == key.hold
+            if holder.exited_at is None or self.has_client_exited(key.lease_id)
+        }
+
+    def _is_exit_proven(self, trace: RenewalTrace) -> bool:
+        """Return whether a lease's process has exited, and no other can be keeping it alive."""
+        exited_at = self.exited_at.get(trace.lease_id)
+        # Another process can take a lease over, as Go's concurrency.WithLease does.
+        if exited_at is None or trace.may_be_renewed_since(exited_at):
+            return False
+        # A keepalive since the process was last seen may be its own last one, or its successor's.
+        alive_at = self.alive_at.get(trace.lease_id, exited_at)
+        return not trace.may_be_renewed_since(alive_at) or trace.is_gone or is_overdue(trace)
+
+    def without_exits(self, leases: Container[LeaseId]) -> ScanData:
+        """Return the data without the exited processes behind these leases."""
+        exited_at = {lease: at for lease, at in self.exited_at.items() if lease not in leases}
+        return replace(self, exited_at=exited_at)
+
+    def has_client_exited(self, lease_id: LeaseId) -> bool:
+        """Return whether a sampled lease has had no keepalive since its process exited."""
+        trace = self.traces.get(lease_id) if lease_id in self.exited_at else None
+        return trace is not None and trace.has_client_exited
+
+    @cached_property
+    def locks(self) -> dict[bytes, tuple[list[Lock], list[Lock]]]:
+        """Each prefix's locks in the first and the last snapshot; the same list if read once."""
+        return {prefix.prefix: self._group_locks(prefix) for prefix in self.prefixes}
+
+    @property
+    def first_holds(self) -> frozenset[Hold]:
+        """The keys that held their locks in the first snapshots."""
+        return list_holds(lock for prefix in self.prefixes for lock in prefix.first_locks)
+
+    def _group_locks(self, prefix_data: PrefixData) -> tuple[list[Lock], list[Lock]]:
+        """Return a prefix's locks in its first and last snapshot, grouping the last if needed."""
+        # The keys were read only once. Callers recognize that by getting the same list twice.
+        if prefix_data.last is None or prefix_data.last is prefix_data.first:
+            return prefix_data.first_locks, prefix_data.first_locks
+        if prefix_data.last_locks is not None:
+            return prefix_data.first_locks, prefix_data.last_locks
+        if prefix_data.last.keys == prefix_data.first.keys:  # saves 2% of a scan in `make bench`
+            return prefix_data.first_locks, list(prefix_data.first_locks)
+        return prefix_data.first_locks, group_into_locks(
+            prefix_data.last.keys, prefix_data.prefix, self.policy
+        )
+
+    @property
+    def watched_s(self) -> float:
+        """The duration of the run, from its first response to its last."""
+        return self.ended_at - self.started_at
+
+    @property
+    def prior_runs(self) -> PriorRuns:
+        """What earlier runs saw; empty if there is no history."""
+        return self.loaded_prior_runs or NO_PRIOR_RUNS
+
+    @cached_property
+    def stalled_s(self) -> dict[bytes, float]:
+        """
+        For each progress prefix, a lower bound on the time since its last write.
+
+        A holder writes under its configured progress prefix while it works. etcd stores no
+        timestamps, but the write preceded every response with its revision or a later one.
+        """
+        responses = [(data.first.revision, data.first.answered_at) for data in self.prefixes]
+        responses += [
+            (prior.revision, prior.answered_at) for prior in self.prior_runs.revision_times
+        ]
+        stalled_s = {}
+        for prefix, sample in self.progress.items():
+            after_write = [at for revision, at in responses if revision >= sample.mod_revision]
+            stalled_s[prefix] = max(0.0, sample.asked_at - min(after_write)) if after_write else 0.0
+        return stalled_s
+
+    def measure_page_stall_s(self, page: PageSample) -> float:
+        """
+        Return how long a progress page has been unchanged; infinity on an HTTP error.
+
+        That is the page at a lock's `progress_url`, which changes while the holder works. The
+        result is 0 unless earlier runs got the same content.
+        """
+        if page.error_status is not None:
+            return math.inf
+        since_at = self.prior_runs.progress_unchanged_since.get(
+            (page.url_digest, page.content_digest), page.asked_at
+        )
+        return max(0.0, page.asked_at - since_at)
+
+    def get_own_samples(self, lease_id: LeaseId) -> list[Sample]:
+        """Return the samples of a lease that this run took, without those of earlier runs."""
+        return [
+            sample
+            for sample in self.samples.get(lease_id, ())
+            if sample.asked_at >= self.started_at
+        ]

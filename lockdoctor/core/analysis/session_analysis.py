@@ -1,0 +1,163 @@
+"""Apply the session rules to the data of a run, and to what recent runs saw of the same leases."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Collection, Iterable, Iterator, Sequence
+from typing import NamedTuple
+
+from lockdoctor.core.analysis.prefix import PrefixAnalyzer
+from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.inference.lease_origin import group_by_origin
+from lockdoctor.core.inference.queue_activity import find_give_up_times
+from lockdoctor.core.inference.sample_schedule import needed_window_s
+from lockdoctor.core.inference.sample_spans import trailing_keyless_samples
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
+from lockdoctor.core.model.recent_runs import SessionFacts
+from lockdoctor.core.model.verdict import Verdict
+from lockdoctor.core.rules.lease_rules import analyze_expiry
+from lockdoctor.core.rules.session_context import ScanWindow, SessionContext
+from lockdoctor.core.rules.session_growth import count_closed
+from lockdoctor.core.rules.session_rules import analyze_sessions, find_replaced_leases
+
+MAX_ORIGIN_GROUPS = 3
+"""How many groups of leaked sessions, by origin, a verdict lists at most."""
+
+
+class SessionAnalysis(NamedTuple):
+    """The verdicts on the cluster's keyless leases."""
+
+    contexts: list[SessionContext]
+    verdicts: list[Verdict]
+    facts: SessionFacts | None
+    """What the run leaves for later ones; None if it listed no leases, or is an alerting one."""
+
+
+def analyze_keyless_leases(
+    data: ScanData, analyzers: Collection[PrefixAnalyzer]
+) -> SessionAnalysis:
+    """Analyze the keyless leases together: session leaks, and leases that etcd fails to expire."""
+    contexts = list(_build_session_contexts(data, analyzers))
+    # A keyless lease has no name to match a rule with, so the empty name selects the defaults.
+    thresholds = data.policy.thresholds_for(b"")
+    window = ScanWindow(
+        data.started_at, data.watched_s, data.sessions.first_count, data.sessions.last_listed_at
+    )
+    leaks = analyze_sessions(contexts, thresholds, window, data.prior_runs, data.openers)
+    verdicts = [_add_origin_evidence(verdict, data) for verdict in leaks]
+    # `still_listed` reveals ghost leases: those that etcd lists although a sample found them gone.
+    verdicts += analyze_expiry(data.traces, data.sessions.keyless, data.sessions.still_listed)
+    return SessionAnalysis(contexts, verdicts, _collect_facts(contexts, window, data))
+
+
+def _add_origin_evidence(verdict: Verdict, data: ScanData) -> Verdict:
+    """Add evidence of where a verdict's sessions come from, for the largest groups only."""
+    traces = (data.traces[lease] for lease in verdict.leases)
+    groups = group_by_origin(traces, data.cluster.members, data.ended_at)
+    return verdict.with_evidence(*groups[:MAX_ORIGIN_GROUPS])
+
+
+def _find_abandoned_locks(
+    data: ScanData, analyzers: Iterable[PrefixAnalyzer]
+) -> dict[LeaseId, bytes]:
+    """Map each lease that gave up waiting, during the run or before it, to the lock's name."""
+    # Waiters that gave up before the run, from old revisions. Their keys are `<lock name>/<ID>`.
+    earlier_waiters = (key for keys in data.earlier_waiters.values() for key in keys)
+    names = {key.lease_id: key.key.rpartition(b"/")[0] for key in earlier_waiters}
+    for analyzer in analyzers:
+        # Waiters that gave up during the run. `gave_up_at` is keyed by lease.
+        for queue, activity in analyzer.activity.active.items():
+            names.update(dict.fromkeys(activity.gave_up_at, queue.name))
+    return names
+
+
+def _build_session_contexts(
+    data: ScanData, analyzers: Collection[PrefixAnalyzer]
+) -> Iterator[SessionContext]:
+    """Yield a SessionContext for every lease whose last sample found no keys attached."""
+    gave_up_at: dict[LeaseId, float] = {}
+    key_replaced_at: dict[LeaseId, float] = {}
+    for analyzer in analyzers:
+        gave_up_at |= find_give_up_times(analyzer.activity)
+        key_replaced_at |= find_replaced_leases(analyzer.prefix.first.keys, analyzer.prefix.events)
+    gave_up_on, left_open = _recall_give_ups(data)
+    gave_up_on |= _find_abandoned_locks(data, analyzers)
+    # Events that the watch missed may show that a session was used again after it lost its key.
+    has_gap = any(analyzer.activity.idle.has_gap for analyzer in analyzers)
+    # A pooled session may have acquired a lock since its last sample.
+    keys = (key for prefix in data.prefixes for key in prefix.latest.keys)
+    keyless = data.sessions.keyless
+    for lease_id in sorted(keyless and keyless.difference(key.lease_id for key in keys)):
+        trace = data.traces[lease_id]
+        last, first = trace.last, next(iter(data.get_own_samples(lease_id)), None)
+        if last is None or last.attached_keys:
+            continue
+        # It was last sampled for a lock's key, and may have been closed along with that key.
+        if last.attached_keys is None and not trace.is_gone:
+            continue
+        lost_key_at = None if has_gap else gave_up_at.get(lease_id, key_replaced_at.get(lease_id))
+        keyless_samples = trailing_keyless_samples(trace.samples)
+        keyless_at = keyless_samples[0].asked_at if keyless_samples else math.inf
+        # Keyless since this run's first sample of the lease, or longer.
+        was_keyless = first is not None and keyless_at <= first.asked_at
+        was_keyless_before_run = was_keyless and lease_id in data.prior_runs.keyless_since
+        yield SessionContext(
+            trace=trace,
+            first_listed_at=data.sessions.first_listed_at.get(lease_id, data.started_at),
+            is_new=lease_id not in data.sessions.at_start,
+            was_keyless=was_keyless,
+            keyless_s=_measure_keyless_s(data, last, keyless_samples[0]) if was_keyless else 0.0,
+            # Kept alive while keyless. Until that is seen, its client may be about to close it.
+            is_kept=was_keyless_before_run or trace.renewals_since(keyless_at) > 0,
+            gave_up=lease_id in gave_up_at,
+            gave_up_on=gave_up_on.get(lease_id),
+            # Its client still renewed the lease after losing the key, instead of closing it.
+            is_left_open=(lost_key_at is not None and trace.renewals_since(lost_key_at) > 0)
+            or (was_keyless_before_run and lease_id in left_open),
+            needed_window_s=needed_window_s(last, needed=1),  # to prove one keepalive
+        )
+
+
+def _measure_keyless_s(data: ScanData, last: LeaseSample, first_keyless: Sample) -> float:
+    """Return how long a lease has been keyless in every sample, including earlier runs'."""
+    since = data.prior_runs.keyless_since.get(last.lease_id, first_keyless.answered_at)
+    return max(0.0, last.asked_at - since)
+
+
+def _collect_facts(
+    contexts: Sequence[SessionContext], window: ScanWindow, data: ScanData
+) -> SessionFacts | None:
+    """Return what the run saw itself. What it recalled keeps its own run's time, and lapses."""
+    if data.policy.is_alerting or not data.sessions.was_listed:
+        return None
+    live = {context.trace.lease_id: context for context in contexts if context.is_alive}
+    gave_up_on, left_open = _recall_give_ups(data)
+    first = window.first_count
+    return SessionFacts(
+        first_count=(first.at - window.started_at, first.leases) if first else None,
+        appeared={
+            lease: window.phase_of(context.first_listed_at)
+            for lease, context in live.items()
+            if context.is_new
+        },
+        closed=count_closed(contexts),
+        gave_up_on={
+            lease: context.gave_up_on
+            for lease, context in live.items()
+            if context.gave_up_on and (context.gave_up or lease not in gave_up_on)
+        },
+        left_open=frozenset(
+            lease
+            for lease, context in live.items()
+            if context.is_left_open and (context.gave_up or lease not in left_open)
+        ),
+    )
+
+
+def _recall_give_ups(data: ScanData) -> tuple[dict[LeaseId, bytes], set[LeaseId]]:
+    """Return the lock on which recent runs saw each lease give up, and the leases left open."""
+    gave_up_on, left_open = dict[LeaseId, bytes](), set[LeaseId]()
+    for facts in filter(None, (run.facts.sessions for run in reversed(data.prior_runs.recent))):
+        gave_up_on |= facts.gave_up_on
+        left_open |= facts.left_open
+    return gave_up_on, left_open

@@ -1,0 +1,133 @@
+"""
+Decide whether a holder's session is known to serve more than its current hold.
+
+Many programs open one session for the whole process. Revoking its lease makes every later Lock of
+that process fail, so such a hold is better released by deleting its key. A session that is not
+known to be shared may still be.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+
+from msgspec.structs import replace
+
+from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.keys import OtherKeys
+from lockdoctor.core.evidence.leads import SharedSession
+from lockdoctor.core.evidence.shared_sessions import LeaseReused
+from lockdoctor.core.inference.watch_events import KeyPut
+from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, first_evidence
+from lockdoctor.core.report.findings import LockReport
+
+_SHARING = (OtherKeys, LeaseReused, SharedSession)
+
+_NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
+
+
+def find_sharing(lock: LockReport) -> Evidence | None:
+    """Return the evidence that the holder's session is shared and worth keeping, or None."""
+    if _is_deadlocked(lock):
+        return None
+    facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
+    return next((fact for fact in facts if isinstance(fact, _SHARING)), None)
+
+
+def _may_be_freed(lock: LockReport, policy: Policy) -> bool:
+    """Return whether a lock has a finding, or `revoke` names it: --force needs no finding."""
+    if lock.verdict.severity:
+        return True
+    holder = lock.lock.holder
+    if not policy.is_writing or holder is None:
+        return False
+    return lock.lock.name in policy.named_locks or holder.key in policy.named_keys
+
+
+def find_holder_to_trace(lock: LockReport, policy: Policy) -> LockKey | None:
+    """Return the holder's key if the lock may have to be released, and no sharing is known yet."""
+    holder = lock.lock.holder
+    if not _may_be_freed(lock, policy) or holder is None or not holder.has_lease:
+        return None
+    if _is_deadlocked(lock):
+        return None
+    is_held = not (lock.is_released or lock.lock.foreign_holder)
+    is_open = is_held and lock.lock.kind in CONTENDED_KINDS and find_sharing(lock) is None
+    return holder if is_open else None
+
+
+def _is_deadlocked(lock: LockReport) -> bool:
+    # Ending a session is what breaks a deadlock. If it lost only one key, its pending Lock would
+    # succeed, and it would go on as if it held both locks.
+    return lock.verdict.kind in DEADLOCK_VERDICTS
+
+
+def list_shown_sharing(locks: Iterable[LockReport]) -> Iterator[tuple[Hold, SharedSession]]:
+    """Yield the holds whose session the source shows to be shared, for later runs to recall."""
+    for lock in locks:
+        if lock.lock.holder and (fact := first_evidence(lock.verdicts, SharedSession)):
+            yield lock.lock.holder.hold, fact
+
+
+def recall_sharing(
+    locks: list[LockReport], shown: Mapping[Hold, SharedSession]
+) -> list[LockReport]:
+    """Add the evidence that an earlier run with --source had for the same holds."""
+
+    def mark(lock: LockReport) -> LockReport:
+        fact = shown.get(lock.lock.holder.hold) if lock.lock.holder else None
+        if fact is None or lock.equivalents:
+            return lock
+        return replace(lock, verdicts=(lock.verdict.with_evidence(fact), *lock.verdicts[1:]))
+
+    return list(map(mark, locks)) if shown else locks
+
+
+def mark_reused_leases(
+    locks: Sequence[LockReport], uses: Iterable[tuple[LeaseId, Hold]], policy: Policy
+) -> list[LockReport]:
+    """
+    Add evidence to each lock that may be freed, if its holder's lease had another key.
+
+    Args:
+        uses: Keys that existed at some time, each with its lease. Only read if a lock needs them.
+    """
+    holders = [lock.lock.holder if _may_be_freed(lock, policy) else None for lock in locks]
+    leases = {key.lease_id for key in holders if key}
+    if not leases:
+        return list(locks)
+    holds: dict[LeaseId, list[Hold]] = defaultdict(list)
+    for lease_id, hold in uses:
+        if lease_id in leases:
+            holds[lease_id].append(hold)
+
+    def mark(lock: LockReport, holder: LockKey | None) -> LockReport:
+        if holder is None:
+            return lock
+        own = holder.hold
+        other = next((hold for hold in holds[holder.lease_id] if hold != own), None)
+        if other is None or find_holder_to_trace(lock, policy) is None:
+            return lock
+        worst, *rest = lock.verdicts
+        reused = LeaseReused(other.key, is_same_key=other.key == holder.key)
+        return replace(lock, verdicts=(worst.with_evidence(reused), *rest))
+
+    return list(map(mark, locks, holders))
+
+
+def list_lease_uses(data: ScanData) -> Iterator[tuple[LeaseId, Hold]]:
+    """Yield the keys that the history records or the run saw, each with its lease."""
+    for record in data.prior_runs.records.values():
+        for past in record.holds:
+            # The record has no lease, but Go's clients name the key <lock name>/<lease ID in hex>.
+            suffix = past.hold.key.rpartition(b"/")[2].decode("latin-1")
+            if past.lock.recipe in _NAMED_AFTER_LEASE and (lease := try_parse_lease_id(suffix)):
+                yield lease, past.hold
+    for prefix in data.prefixes:
+        written = (event.key for event in prefix.events if isinstance(event, KeyPut))
+        for key in (*prefix.first.keys, *written):
+            yield key.lease_id, key.hold

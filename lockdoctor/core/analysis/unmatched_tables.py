@@ -1,0 +1,59 @@
+"""
+Find the [[lock]] tables that miss the lock they were written for.
+
+A lock has no keys while it is free, so a table that matches nothing is usually fine. It is reported
+only if a scanned lock has almost its name, or if hardly any lock could have that name.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Iterator
+
+from lockdoctor.core.analysis.similar_names import NameIndex, are_similar, split_words
+from lockdoctor.core.locks.name_pattern import WILDCARD
+from lockdoctor.core.locks.policy import Policy, Rule, Scope
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.report.notes import LEASE_ID_SUFFIX, Note, UnmatchedTable
+
+
+def find_unmatched_tables(names: Iterable[bytes], policy: Policy) -> Iterator[UnmatchedTable]:
+    """Yield a note for each [[lock]] that looks like a mistake, given the scanned locks' names."""
+    tables = [rule for rule in policy.rules if rule.scope is not Scope.PREFIX]
+    if not tables:
+        return
+    scanned = set(names)
+    matched = {id(rule) for name in scanned for rule in policy.settings_for(name).lock_rules}
+    tables = [table for table in tables if id(table) not in matched]
+    index = NameIndex(scanned if tables else ())
+    for table in tables:
+        meant = LEASE_ID_SUFFIX.sub(b"", table.prefix)  # a key, pasted as a name
+        missed = sorted(
+            name
+            for name in index.find_similar(meant)
+            if not _is_another_lock(name, table, policy.settings_for(name).lock_rules)
+        )
+        is_odd_name = table.scope is Scope.NAME and (not meant or WILDCARD in meant)
+        if missed or is_odd_name:
+            yield UnmatchedTable(table.scope, table.prefix, tuple(missed))
+
+
+def find_missed_locks(notes: Iterable[Note]) -> dict[bytes, bytes]:
+    """Return the nearly matched locks of a report, each with its table's name or pattern."""
+    tables = (note for note in notes if isinstance(note, UnmatchedTable))
+    return {name: table.written for table in tables for name in table.missed}
+
+
+def is_misspelling(written: bytes, actual: bytes) -> bool:
+    """Return whether two path segments differ, but only in case, punctuation or a typo."""
+    is_sibling = family_pattern(written) == family_pattern(actual)
+    return not is_sibling and are_similar(split_words(written), split_words(actual))
+
+
+def _is_another_lock(name: bytes, table: Rule, own_tables: Collection[Rule]) -> bool:
+    """Return whether a similar name is known not to be the one that a table was meant for."""
+    # Whoever wrote a table for this lock, or one for each spelling, knows them apart.
+    if any(rule.scope is Scope.NAME for rule in own_tables):
+        return True
+    if table.scope is Scope.PATTERN:
+        return bool(NameIndex(rule.prefix for rule in own_tables).find_similar(table.prefix))
+    return WILDCARD not in table.prefix and family_pattern(name) == family_pattern(table.prefix)

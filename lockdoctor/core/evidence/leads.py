@@ -1,0 +1,121 @@
+"""Leads from source code alone: the calls that can acquire a lock of a given name."""
+
+from __future__ import annotations
+
+import enum
+
+from lockdoctor.core.evidence.code import CodePlace, FormatPath, list_places
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.formatting import count, safe
+
+
+class Fit(str, enum.Enum):
+    """What ties a call to a finding."""
+
+    NAME = "name"
+    """Constant text in its lock's name matches, and no other call matches with more."""
+    POSSIBLE_NAME = "possible-name"
+    """The name is not ruled out, or the call goes through an interface with other back ends."""
+    SESSION = "session"
+    """The finding is a session leak, and the call creates a session."""
+
+
+_FITS = {
+    Fit.NAME: "acquires a lock of this name",
+    Fit.POSSIBLE_NAME: "may acquire a lock of this name",
+    Fit.SESSION: "creates a session",
+}
+
+
+class CodeLead(Evidence, frozen=True, kw_only=True, tag="code-lead"):
+    """A call that fits a finding, and in which lint finds a leak. Nothing shows that it has run."""
+
+    file: str
+    line: int
+    function: str
+    fit: Fit
+    rule: str
+    problem: str
+    """What the function does wrong, as the rest of a sentence: `can return without Release`."""
+    helper: tuple[CodePlace, ...] = ()
+    """Where the problem is, if that is in a helper that the call uses."""
+    after_line: int | None = None
+    add: str | None = None
+    fix: str
+    may_be_for_life: bool = False
+    """The function never releases its lock, and nothing shows that this is a mistake."""
+    releasing_count: int = 0
+    """How many other calls that fit release the lock on every path."""
+    candidates: tuple[CodePlace, ...] = ()
+    """The first of the other calls that fit and can leak."""
+    candidate_count: int = 0
+
+    def describe(self, format_path: FormatPath = safe) -> str:
+        """Say where the call is, why it fits, and what is wrong with it, without the fix."""
+        place = CodePlace(self.file, self.line, self.function).describe(format_path)
+        culprit = "".join(f"{helper.describe(format_path)} " for helper in self.helper)
+        sentences = [f"{place} {_FITS[self.fit]}, and {culprit}{safe(self.problem)}."]
+        if self.may_be_for_life:
+            sentences.append("A deliberate singleton looks the same.")
+        if self.releasing_count:
+            verb = "releases" if self.releasing_count == 1 else "release"
+            sentences.append(f"{count(self.releasing_count, 'other caller')} {verb} it.")
+        if self.candidates:
+            places = list_places(self.candidates, self.candidate_count, format_path)
+            sentences.append(f"Also look at {places}.")
+        return " ".join(sentences)
+
+    def sentence(self) -> str:
+        return f"Lead: {self.describe()} {safe(self.fix)}"
+
+
+class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
+    """The calls that can acquire a lock of this name, when lint finds a leak in none of them."""
+
+    callers: tuple[CodePlace, ...] = ()
+    """The first of them."""
+    caller_count: int = 0
+    is_certain: bool = False
+    """Constant text in each call's name matches, and it has no other back end than etcd."""
+    handed_on: tuple[CodePlace, ...] = ()
+    """The first of those whose lock lint could not follow to its release."""
+    shares_session: bool = False
+    """One of them locks on a session that the program uses again."""
+
+    def describe(self, format_path: FormatPath = safe) -> str:
+        """List the calls, and say how little it means that lint finds no leak."""
+        if not self.callers:
+            return (
+                "lint finds no call that acquires a lock of this name. It follows"
+                " concurrency.Mutex, through the helpers that are under --source."
+            )
+        certain_verb = "acquires" if self.caller_count == 1 else "acquire"
+        verb = certain_verb if self.is_certain else "may acquire"
+        places = list_places(self.callers, self.caller_count, format_path)
+        if self.handed_on:
+            function = safe(self.handed_on[0].function)
+            doubt = f"lint could not follow it in {function}, so check where it is released."
+        elif self.shares_session:
+            # The transaction can commit although Lock fails, and Lock does not delete that key.
+            doubt = (
+                "lint finds no leak there. The holder may be hung, or a Lock whose context ended"
+                " during its transaction may have left its key on the shared session."
+            )
+        else:
+            doubt = "lint finds no leak there, but the holder may be hung."
+        return f"{places} {verb} a lock of this name. {doubt}"
+
+    def sentence(self) -> str:
+        return f"No line is named: {self.describe()}"
+
+
+class SharedSession(Evidence, frozen=True, tag="shared-session"):
+    """The calls that can acquire a lock of this name do so on a session that they use again."""
+
+    file: str
+    line: int
+    function: str
+
+    def sentence(self) -> str:
+        place = CodePlace(self.file, self.line, self.function).describe()
+        return f"{place} locks on a shared session, which revoking the lease would end."

@@ -1,0 +1,272 @@
+"""What a report contains about client processes and about etcd's own counters."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from lockdoctor.core.evidence.processes import CountComparison
+from lockdoctor.core.locks.leases import LeaseId
+
+
+class Frame(NamedTuple):
+    """One call on a stack."""
+
+    function: str
+    """The name as Go prints it: main.request, github.com/acme/jobs.(*Queue).Take."""
+    place: str
+    """The file name and line; empty if the dump has neither."""
+    directory: str = ""
+    """The file's directory at build time."""
+
+    @property
+    def file(self) -> str:
+        """The file name, without its directory."""
+        return self.place.rpartition(":")[0]
+
+    @property
+    def line(self) -> int:
+        """The line number; 0 if it is unknown."""
+        digits = self.place.rpartition(":")[2]
+        return int(digits) if digits.isdecimal() and len(digits) < 10 else 0  # noqa: PLR2004
+
+    @property
+    def text(self) -> str:
+        """The call for display: `main.request (main.go:42)`."""
+        return f"{self.function} ({self.place})" if self.place else self.function
+
+
+class CallSite(NamedTuple):
+    """A place in the application's own code, and the number of goroutines that called from it."""
+
+    call: str
+    """The function called there: Lock, Campaign or NewSession."""
+    frame: Frame
+    goroutines: int
+
+
+class Opener(NamedTuple):
+    """A goroutine that created sessions."""
+
+    sessions: int
+    """The number of its sessions that are still open."""
+    has_ended: bool
+    frames: tuple[Frame, ...]
+    """
+    Its stack within the application's own code, the innermost call first. For one that has exited,
+    this is where it created the sessions, if GODEBUG=tracebackancestors=1 is set.
+    """
+    parked_in: str = ""
+    """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
+    stack: tuple[Frame, ...] | None = None
+    """All its calls in the application's own code now; None if it exited or some are missing."""
+
+
+class SessionOpener(NamedTuple):
+    """The goroutine that created the session of one lease."""
+
+    process: str
+    goroutine_id: int
+    """The goroutine's ID, which Go never reuses."""
+    has_ended: bool
+    frames: tuple[Frame, ...]
+    """Its stack in the last dump that showed it, innermost first; empty if none did."""
+    parked_in: str = ""
+    """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
+    stack: tuple[Frame, ...] | None = None
+    """All its calls in the application's own code now; None if it exited or some are missing."""
+    sessions: int = 1
+    """The number of its sessions that are still open."""
+    later_sessions: int | None = None
+    """How many of those it created after this one; None if their order is unknown."""
+    origin: tuple[Frame, ...] = ()
+    """Its stack when it created this session. Needs GODEBUG=tracebackancestors=1."""
+
+
+class OpenerSite(Struct, frozen=True, kw_only=True):
+    """A place in the application's code whose goroutines created sessions."""
+
+    frame: Frame | None
+    """None for goroutines whose stack was never seen."""
+    sessions: int
+    added: int | None
+    """Sessions created since the first dump; None if there was only one dump."""
+    ended: int
+    """Sessions whose creator has exited."""
+
+
+class GoroutineCounts(Struct, frozen=True, kw_only=True):
+    """What one goroutine dump shows of etcd sessions, keepalives and locks."""
+
+    goroutines: int
+    sessions: int
+    """Live sessions, each with a lease that this process renews."""
+    keepalives: int
+    """
+    The number of leases that it keeps alive, including those of sessions. From 3.4.28 and 3.5.10
+    on, clients hide keepalives whose context cannot be canceled.
+    """
+    named_keepalives: int
+    """
+    The number of keepalives whose arguments show the lease ID. That depends on the versions of Go
+    and of the etcd client.
+    """
+    clients: int
+    """Clients that have ever kept a lease alive."""
+    lock_waiters: int
+    candidates: int
+    """Goroutines that are waiting to win an election."""
+    oldest_keepalive_s: int | None
+    """
+    A lower bound on the age of the oldest keepalive, rounded to whole minutes; None if the dump has
+    no times.
+    """
+    callers: tuple[CallSite, ...]
+    argument_values: frozenset[LeaseId]
+    """
+    The argument values that the dump shows: the IDs of the leases kept alive, mixed with pointers.
+    A value that matches a lease in etcd is no coincidence.
+    """
+    is_whole: bool
+    """False if the dump is truncated, so that every count is a lower bound."""
+    openers: Mapping[int, Opener] = {}
+    """By goroutine ID. This needs Go 1.21 or later, and a complete dump with debug=2."""
+    opened_by: Mapping[LeaseId, int] = {}
+    """The ID of the goroutine that created each lease's session. This needs Go 1.22 or later."""
+    origins: Mapping[LeaseId, tuple[Frame, ...]] = {}
+    """The stack that created each lease's session. This needs GODEBUG=tracebackancestors=1."""
+    waiting_frames: frozenset[Frame] = frozenset()
+    """The frames in the application's own code that are in a call or blocked."""
+
+    @property
+    def waiting(self) -> int:
+        """The number of sessions waiting for a lock or an election. Each has a key in etcd."""
+        return self.lock_waiters + self.candidates
+
+    @property
+    def names_all_leases(self) -> bool:
+        """Whether the dump shows the ID of every lease that the process keeps alive."""
+        return self.is_whole and 0 < self.keepalives == self.named_keepalives
+
+    @property
+    def keepalives_without_session(self) -> int:
+        """A lower bound on the number of leases that are kept alive without a session."""
+        return max(0, self.keepalives - self.sessions)
+
+
+class LeaseCounters(Struct, frozen=True, kw_only=True):
+    """etcd's lease counters, from its metrics. Each is None if it is unknown."""
+
+    granted: int | None
+    revoked: int | None
+    """Leases that ended for any reason, including those that expired."""
+    expired: int | None
+    """Leases that expired; only a leader counts them."""
+    renewed: int | None
+    """Keepalives handled; only a leader counts them."""
+    leader_changes: int | None
+    keepalive_streams: int | None
+    """Currently open keepalive streams. A client uses one for all its leases."""
+
+
+class MemberCounters(LeaseCounters, frozen=True, kw_only=True):
+    """The counters of one member at one moment."""
+
+    member: str
+    """The address that they were read from, without any password."""
+    read_at: float
+    started_at: float | None
+    """When the member's process started, and with it the counters."""
+    is_leader: bool | None
+
+
+class MemberCounterChanges(LeaseCounters, frozen=True, kw_only=True):
+    """How much one member's counters grew during the scan. The stream count is the final one."""
+
+    member: str
+    watched_s: float
+    was_restarted: bool
+    """The member restarted and reset its counters, so their growth is unknown."""
+
+
+class CounterChanges(LeaseCounters, frozen=True, kw_only=True):
+    """How much the counters of all members that were read grew during the scan."""
+
+    members: tuple[MemberCounterChanges, ...]
+    watched_s: float
+    """The shortest time between the two reads of a member."""
+
+
+class ProcessReport(Struct, frozen=True, kw_only=True):
+    """The goroutines of one process, compared with etcd."""
+
+    name: str
+    source: str
+    counts: GoroutineCounts
+    is_saved: bool
+    """The dump comes from a file, so its counts are not current."""
+    sessions_before: int | None
+    """Live sessions at the start of the window; None if the process was not read then."""
+    goroutines_before: int | None = None
+    """Goroutines at the start of the window; None if the process was not read then."""
+    watched_s: float
+    """The time from its first dump to its last."""
+    keyless_kept: int | None
+    """
+    How many of etcd's keyless, renewed leases it keeps alive, matched by ID. None if the leases
+    could not be read, or the dump does not show every lease ID.
+    """
+    locks_held: int | None
+    """The report's locks that it holds; None unless the dump shows every lease ID."""
+    agreement: CountComparison | None
+    """How its session count compares with etcd's keyless leases; None if those are unknown."""
+    openers: tuple[OpenerSite, ...] = ()
+    """Where its live sessions were created."""
+    profiles: int = 0
+    """The number of dumps for which Go paused the process."""
+    paused_at_most_s: float = 0.0
+    """An upper bound on the total of those pauses."""
+
+
+class ProcessId(NamedTuple):
+    """What tells one process from every other, although PIDs are reused. It is stored."""
+
+    scope: str
+    """The boot and the namespaces in which the other two fields are valid."""
+    pid: int
+    start_ticks: int
+    """When it started, in clock ticks since the boot."""
+
+
+class LocalProcess(Struct, frozen=True, kw_only=True):
+    """A process on this host that --pid named or --local found."""
+
+    pid: int
+    """In lockdoctor's own PID namespace."""
+    program: str
+    """The name of the executable, without its directory or arguments."""
+    user: str
+    """The user's name on this host, or the numeric ID."""
+    container: str | None = None
+    """The first 12 digits of the container ID, from the cgroup."""
+    pod: str | None = None
+    """The UID of the Kubernetes pod, from the cgroup."""
+    unit: str | None = None
+    """The systemd service, from the cgroup."""
+    leases: frozenset[LeaseId] = frozenset()
+    """The scanned leases that a Go client in this process keeps alive."""
+    abandoned_leases: frozenset[LeaseId] = frozenset()
+    """Those of `leases` whose keepalive channel the client closed when etcd lost its leader."""
+    is_proxy: bool = False
+    """It is etcd's gRPC proxy, which keeps `leases` alive for its clients and holds no lock."""
+    is_candidate: bool = False
+    """It is connected to etcd but is not a Go program, so its leases are unknown."""
+    process_id: ProcessId | None = None
+    """None if a later run could not tell whether it has exited."""
+
+    @property
+    def name(self) -> str:
+        """The name that reports use: `orders (pid 4711)`."""
+        return f"{self.program} (pid {self.pid})"

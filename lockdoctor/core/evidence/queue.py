@@ -1,0 +1,353 @@
+"""Evidence on a lock's queue: releases, handovers, waiters, and attempts that gave up."""
+
+from __future__ import annotations
+
+import enum
+
+from msgspec import Struct
+
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.formatting import (
+    brief_name,
+    count,
+    duration,
+    format_datetime,
+    format_time,
+    lower_bound,
+    times,
+)
+from lockdoctor.core.locks.leases import LeaseId, hex_id
+
+
+class NoHandOver(Evidence, frozen=True, tag="no-hand-over"):
+    """The lock did not change hands during the scan."""
+
+    watched_s: float
+
+    def sentence(self) -> str:
+        return "No release was seen."
+
+
+class HandedOver(Evidence, frozen=True, tag="handed-over"):
+    """The lock was released during the scan."""
+
+    releases: int
+    watched_s: float
+
+    def sentence(self) -> str:
+        return f"Released {times(self.releases)} in {duration(self.watched_s)}."
+
+
+class SimilarReleased(Evidence, frozen=True, tag="similar-released"):
+    """Locks whose names differ from this one's only by an ID were released during the run."""
+
+    releases: int
+    longest_s: float
+    """The longest of those holds, as timed by the watch."""
+
+    def sentence(self) -> str:
+        return (
+            f"Locks with similar names were released {times(self.releases)}, after"
+            f" {duration(self.longest_s)} at most."
+        )
+
+
+class Ending(str, enum.Enum):
+    """How a hold ended. The history stores the value."""
+
+    RELEASED = "released"
+    """By Unlock or Close. A graceful deploy and `etcdctl lease revoke` look the same."""
+    EXPIRED = "expired"
+    FORCE_RELEASED = "force-released"
+    """By lockdoctor."""
+    UNKNOWN = "unknown"
+
+
+class EndingDetail(str, enum.Enum):
+    """An Ending, with the way in which the hold was released if that is known."""
+
+    DELETED = "deleted"
+    """A client deleted the key: its lease still existed afterwards."""
+    DELETED_WITH_OTHERS = "deleted-with-others"
+    """A client deleted the key in one write with keys of other leases."""
+    REVOKED = "revoked"
+    """The lease was gone before its TTL ran out."""
+    RELEASED = "released"
+    """The key went while its lease cannot have expired."""
+    EXPIRED = "expired"
+    """The lease was gone when its TTL ran out, and its keepalive was overdue."""
+    FORCE_RELEASED = "force-released"
+    UNKNOWN = "unknown"
+
+    @property
+    def ending(self) -> Ending:
+        """The ending without the detail."""
+        return Ending.__members__.get(self.name, Ending.RELEASED)
+
+
+class HoldEnded(Evidence, frozen=True, tag="hold-ended"):
+    """How a hold of the lock ended during the scan."""
+
+    how: EndingDetail
+
+    def sentence(self) -> str:
+        return _ENDING_SENTENCES[self.how]
+
+
+class HoldExpired(Evidence, frozen=True, tag="hold-expired"):
+    """The holder's lease expired, so its hold ended without a release."""
+
+    seen_at: float
+    """When the key's deletion was seen, in POSIX seconds."""
+    unrenewed_for_s: float
+    """A lower bound on the time without a renewal, as of the last sample."""
+    granted_s: int
+    is_certain: bool
+    """The last sample showed that the TTL had run out."""
+    lease: LeaseId
+    blocked_s: float = 0.0
+    """A lower bound on how long the hold kept others waiting."""
+
+    def sentence(self) -> str:
+        lease = f"Lease {hex_id(self.lease)} (TTL {duration(self.granted_s)})"
+        expired = "expired" if self.is_certain else "most likely expired"
+        text = f"{lease} {expired} at {format_time(self.seen_at)} without a release"
+        if not self.is_certain:
+            text += f", after no keepalive for {lower_bound(self.unrenewed_for_s)}"
+        if self.blocked_s >= 1:
+            text += f". It kept waiters out for {lower_bound(self.blocked_s)}"
+        return f"{text}."
+
+
+class LossSeenBefore(Evidence, frozen=True, tag="loss-seen-before"):
+    """An earlier run saw the holder lose the lock because its lease expired."""
+
+    run_at: float
+    """When that run saw the key deleted, in POSIX seconds."""
+    ago_s: float
+
+    def sentence(self) -> str:
+        return (
+            f"An earlier run saw the holder's keepalives stop. Its lease most likely expired at"
+            f" {format_datetime(self.run_at)}, {duration(self.ago_s)} ago."
+        )
+
+
+class LostRepeatedly(Evidence, frozen=True, tag="lost-repeatedly"):
+    """The lock was lost more often than restarts explain."""
+
+    events: int
+    """The losses in the last hour. Those within ten minutes count as one."""
+
+    def sentence(self) -> str:
+        return f"Its holder's lease expired at least {self.events} times in the last hour."
+
+
+class Waiters(Evidence, frozen=True, tag="waiting"):
+    """Sessions are queued for the lock."""
+
+    waiters: int
+    longest_at_least_s: float
+    """The longest time for which one of them was seen waiting."""
+
+    def sentence(self) -> str:
+        waiters = count(self.waiters, "waiter")
+        if self.longest_at_least_s < 1:
+            return f"{waiters}."
+        who = "" if self.waiters == 1 else "the first "
+        return f"{waiters}, {who}waiting for {lower_bound(self.longest_at_least_s)}."
+
+
+class WaitersNotRenewed(Evidence, frozen=True, tag="waiters-not-renewed"):
+    """Some waiters are overdue for a keepalive, and none was seen to be kept alive."""
+
+    for_s: float
+    """A lower bound on the time since any of those was renewed."""
+    waiters: int
+
+    def sentence(self) -> str:
+        verb = "has" if self.waiters == 1 else "have"
+        who = count(self.waiters, "waiter")
+        return f"{who} {verb} had no keepalive for {lower_bound(self.for_s)}."
+
+
+class WaitersExpired(Evidence, frozen=True, tag="waiters-expired"):
+    """Waiters dropped out of the queue during the scan, because their leases expired."""
+
+    waiters: int
+
+    def sentence(self) -> str:
+        whose = "its lease was" if self.waiters == 1 else "their leases were"
+        return f"{count(self.waiters, 'waiter')} expired in the queue: {whose} not kept alive."
+
+
+class OnlyWaits(Evidence, frozen=True, tag="only-waits"):
+    """The key is still waiting; it does not hold the lock."""
+
+    at_least_s: float
+    """How long it was seen waiting; 0 if it was seen only once."""
+
+    def sentence(self) -> str:
+        waited = f" for {lower_bound(self.at_least_s)}" if self.at_least_s > 0 else ""
+        return f"The key has been waiting{waited}. Once it is first, it holds the lock forever."
+
+
+class GaveUp(Evidence, frozen=True, tag="gave-up"):
+    """Waiters joined the queue during the scan, and left without acquiring the lock."""
+
+    attempts: int
+    watched_s: float
+
+    def sentence(self) -> str:
+        return f"{count(self.attempts, 'waiter')} gave up in {duration(self.watched_s)}."
+
+
+class GaveUpEarlier(Evidence, frozen=True, tag="gave-up-earlier"):
+    """Old revisions show waiters that gave up behind this holder before the run began."""
+
+    count: int
+    """A lower bound: only a sample of revisions is read."""
+
+    def sentence(self) -> str:
+        return f"At least {count(self.count, 'waiter')} gave up behind this holder earlier."
+
+
+class PossibleAbandonedKey(Evidence, frozen=True, tag="possible-phantom"):
+    """
+    The holder might be an abandoned key.
+
+    Its Lock call gave up long ago, but the key reached etcd nevertheless.
+    """
+
+    unclosed: int
+    """The number of sessions that gave up on the lock and are still open."""
+    gave_up_elsewhere: bool
+    """The holder's own session was seen to give up on another lock."""
+
+    def sentence(self) -> str:
+        text = "The holder may be a key left behind by a Lock call that timed out."
+        if self.unclosed:
+            text += f" {count(self.unclosed, 'waiter')} gave up without closing the session."
+        if self.gave_up_elsewhere:
+            text += " The holder's own session gave up on another lock."
+        return text
+
+
+class Blocks(Evidence, frozen=True, tag="blocks"):
+    """The total number of blocked waiters, in this queue and in those of the locks behind it."""
+
+    waiters: int
+    locks: int
+    """The number of locks that are blocked behind it because their holders are waiting."""
+
+    def sentence(self) -> str:
+        text = f"It blocks {count(self.waiters, 'waiter')} in total"
+        if not self.locks:
+            return f"{text}."
+        return f"{text}, including those of {count(self.locks, 'lock')} blocked behind it."
+
+
+_ENDING_SENTENCES = {
+    EndingDetail.DELETED: "A holder's key was deleted while its lease lived on, as Unlock does.",
+    EndingDetail.DELETED_WITH_OTHERS: (
+        "A client deleted a holder's key in one write with keys of other sessions."
+    ),
+    EndingDetail.REVOKED: (
+        "A holder's key went with its lease before the TTL ran out, as with Close."
+    ),
+    EndingDetail.RELEASED: "A holder's key was deleted before its lease could expire.",
+    EndingDetail.FORCE_RELEASED: "lockdoctor force-released a holder.",
+    EndingDetail.EXPIRED: "A holder's lease most likely expired: its keepalive was overdue.",
+    EndingDetail.UNKNOWN: "A holder's key was deleted; by Unlock, revoke or expiry is unknown.",
+}
+
+
+class CycleEdge(Struct, frozen=True):
+    """
+    One session in a deadlock cycle, and the session that it waits for.
+
+    The latter is the next session in the cycle, or another session of the same client.
+    """
+
+    waiter: LeaseId
+    waits_for: bytes
+    """The lock's name."""
+    behind: LeaseId
+    is_holder: bool
+    """False if the other session does not hold the lock yet, but is ahead of the waiter."""
+
+
+class WaitCycle(Evidence, frozen=True, tag="wait-circle"):
+    """Sessions that wait for each other, so that none of them can continue."""
+
+    ring: tuple[CycleEdge, ...]
+    """One short path around the cycle."""
+    sessions: int
+    """The total number of deadlocked sessions, which can exceed those in `ring`."""
+    stood_s: float
+    """How long it was seen unchanged; 0 if it was seen only once."""
+
+    def sentence(self) -> str:
+        text = "The session waits behind its own key"
+        if len(self.ring) > 1:
+            text = f"{count(self.sessions, 'session')} wait for each other in a cycle"
+        if self.stood_s > 0:
+            text += f", unchanged for {lower_bound(self.stood_s)}."
+        else:
+            text += ". It was seen only once, so it may be transient."
+        if all(wait.is_holder for wait in self.ring):
+            return text
+        return (
+            f"{text} The cycle runs through a queue whose holder is not part of it, so a release"
+            " by that holder does not break it."
+        )
+
+
+class SameCandidate(Evidence, frozen=True, tag="same-candidate"):
+    """A waiter in an election has the same value as the leader. Values often name the candidate."""
+
+    in_one_process: bool = False
+    """One local process keeps both leases alive."""
+
+    def sentence(self) -> str:
+        if self.in_one_process:
+            return (
+                "The leader and a waiter with the same value are one process, which waits behind"
+                " its own key."
+            )
+        return (
+            "A waiter has the same value as the leader. If the value names the candidate, it waits"
+            " behind its own key."
+        )
+
+
+class CheapestBreak(Evidence, frozen=True, tag="least-harm"):
+    """The session whose revocation breaks the deadlock with the least damage."""
+
+    lease: LeaseId
+    keys: int
+    """The number of keys that would be deleted with it, among those that were read."""
+    waiters: int
+    """The number of waiters for the locks that it holds."""
+
+    def sentence(self) -> str:
+        return (
+            f"Revoking lease {hex_id(self.lease)} breaks the deadlock with the least damage: it"
+            f" deletes {count(self.keys, 'key')}; its locks have {count(self.waiters, 'waiter')}."
+        )
+
+
+class NoSingleBreak(Evidence, frozen=True, tag="no-single-way-out"):
+    """No single revoke breaks the deadlock: several sessions have to be closed."""
+
+    def sentence(self) -> str:
+        return "No single revoke breaks this deadlock: several sessions have to be closed."
+
+
+class HolderWaits(Evidence, frozen=True, tag="holder-waits"):
+    """The holder's session waits for another lock, so it might not release this one."""
+
+    lock: bytes
+
+    def sentence(self) -> str:
+        return f"The holder is itself waiting for {brief_name(self.lock)}, which may be the cause."

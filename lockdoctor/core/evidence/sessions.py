@@ -1,0 +1,51 @@
+"""Evidence on session leaks: keyless leases that are kept alive."""
+
+from __future__ import annotations
+
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.formatting import brief_name, count, duration
+
+
+class SessionLeak(Evidence, frozen=True, tag="session-leak"):
+    """The size and growth of a session leak. Reports quote this count and no other."""
+
+    count: int
+    """The keyless leases that exist now, kept alive or not."""
+    before: int
+    """How many there were `over_s` seconds ago; equal to `count` if there is no earlier count."""
+    over_s: float
+    rate_per_s: float
+    """Net growth per second; 0 if they grew by too few to tell."""
+    locks: tuple[bytes, ...] = ()
+    """The locks on which some of these sessions gave up waiting, the most frequent first."""
+
+    @property
+    def is_not_growing(self) -> bool:
+        """Whether two counts show that the number did not rise."""
+        return self.over_s > 0 and self.count <= self.before
+
+    def sentence(self) -> str:
+        text = f"{self.clause()}."
+        if self.rate_per_s:
+            text = (
+                f"Keyless leases grew from {self.before:,} to {self.count:,} in"
+                f" {duration(self.over_s)} ({format_growth_rate(self.rate_per_s)})."
+            )
+        if not self.locks:
+            return text
+        return (
+            f"{text} Waiters that gave up on {', '.join(map(brief_name, self.locks))}"
+            " left some open."
+        )
+
+    def clause(self) -> str:
+        if not self.rate_per_s:
+            return count(self.count, "keyless lease")
+        return f"{count(self.count, 'keyless lease')} ({format_growth_rate(self.rate_per_s)})"
+
+
+def format_growth_rate(per_s: float) -> str:
+    """Format a rate in the smallest unit that gives about 1 or more: +1.4/s, +12/min, +3/h."""
+    rates = ((per_s, "s"), (per_s * 60, "min"), (per_s * 3600, "h"))
+    rate, unit = next((pair for pair in rates if round(pair[0], 1) >= 1), rates[-1])
+    return f"+{rate:,.0f}/{unit}" if rate >= 10 else f"+{round(rate, 1):g}/{unit}"  # noqa: PLR2004

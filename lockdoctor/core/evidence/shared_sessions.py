@@ -1,0 +1,18 @@
+"""Evidence that a client uses one session for more than the current hold."""
+
+from __future__ import annotations
+
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.formatting import brief_name
+
+
+class LeaseReused(Evidence, frozen=True, tag="lease-reused"):
+    """The holder's lease had another key, or the same key in an earlier hold."""
+
+    key: bytes
+    is_same_key: bool
+
+    def sentence(self) -> str:
+        if self.is_same_key:
+            return "The session is shared: it has used this lock before."
+        return f"The session is shared: its lease also had {brief_name(self.key)}."

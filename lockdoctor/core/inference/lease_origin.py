@@ -1,0 +1,131 @@
+"""Decode from lease IDs which member granted them and when, and group sessions by that."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable
+
+from msgspec import Struct
+
+from lockdoctor.core.evidence.keys import SessionsAlike
+from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.locks.leases import LeaseId
+
+MEMBER_BITS_MASK = 0x7FFF
+"""The mask for the member ID's low bits that a lease ID contains. etcd clears the sixteenth."""
+
+CYCLE_MS = 1 << 40
+"""The timestamp in a lease ID wraps around after this many milliseconds, about 35 years."""
+
+FIRST_ETCD_AT = 1_451_606_400.0
+"""2016-01-01, the year of etcd 3.0. No member generated a lease ID before that."""
+
+MAX_CLOCK_AHEAD_S = 86_400.0
+"""How far a member's clock may be ahead of this machine's."""
+
+FREQUENT_SHARE = 0.5
+"""
+A session counts as frequently renewed if its proven interval is at most this fraction of its TTL.
+Sessions are grouped by whether they are.
+"""
+
+
+class LeaseOrigin(Struct, frozen=True):
+    """The member that granted a lease and the earliest time it can have, as the lease ID shows."""
+
+    member_bits: int
+    member_id: int | None
+    """None if the members were not read, or two of them share these bits."""
+    not_before_at: float
+    """The lease was granted at this time or later, in POSIX seconds by the member's clock."""
+
+
+def decode_lease_origin(
+    lease_id: LeaseId, members: Collection[int], now: float
+) -> LeaseOrigin | None:
+    """
+    Decode which member granted a lease, and the earliest time it can have done so.
+
+    Each member generates IDs from two bytes of its member ID, five bytes of the time in
+    milliseconds at which its process started, and a counter that overflows into the time. So the
+    time in an ID is only a lower bound on when the lease was granted.
+
+    Source: Generator in etcd's pkg/idutil/id.go, and LeaseGrant in server/etcdserver/v3_server.go,
+    which clears the highest bit.
+
+    Args:
+        members: The IDs of all members; empty if they were not read.
+
+    Returns:
+        None if no current member can have generated the ID: either the client chose it, or a former
+            member generated it.
+    """
+    bits = lease_id >> 48
+    matching_members = [member for member in members if member & MEMBER_BITS_MASK == bits]
+    at = _decode_timestamp(lease_id, now)
+    # etcd generates no negative IDs, and none with a time from before etcd 3.0.
+    if lease_id < 0 or at < FIRST_ETCD_AT or (members and not matching_members):
+        return None
+    return LeaseOrigin(bits, matching_members[0] if len(matching_members) == 1 else None, at)
+
+
+def group_by_origin(
+    traces: Iterable[RenewalTrace], members: Collection[int], now: float
+) -> tuple[SessionsAlike, ...]:
+    """Group leases by granting member, TTL and renewal frequency, the largest group first."""
+    groups: dict[tuple[object, ...], list[tuple[RenewalTrace, LeaseOrigin | None]]] = {}
+    for trace in traces:
+        granted_by = decode_lease_origin(trace.lease_id, members, now)
+        key = (granted_by and granted_by.member_bits, trace.granted_ttl_s, _is_frequent(trace))
+        groups.setdefault(key, []).append((trace, granted_by))
+    summaries = map(_summarize_group, groups.values())
+    return tuple(sorted(summaries, key=lambda group: (-group.sessions, -group.granted_ttl_s)))
+
+
+def period_at_most_s(trace: RenewalTrace) -> float | None:
+    """
+    Return an upper bound on the mean time between renewals; None unless two are proven.
+
+    The time from the first sample's deadline to the next renewal does not count, because a new
+    leader might have set that deadline.
+    """
+    # Take the tightest bound: the one across all TTL increases, or one from a single increase that
+    # took several renewals.
+    spans = [] if trace.at_most_every_s is None else [trace.at_most_every_s]
+    spans += [
+        (increase.last_renewal.latest - increase.asked_at) / (increase.renewals - 1)
+        for increase in trace.increases
+        if increase.renewals > 1
+    ]
+    return min(spans, default=None)
+
+
+def _decode_timestamp(lease_id: LeaseId, now: float) -> float:
+    """Return the latest time, up to about now, that matches a lease ID's wrapping timestamp."""
+    # Drop the counter's byte, and keep the five bytes of milliseconds. They wrap every CYCLE_MS.
+    ms = (lease_id >> 8) % CYCLE_MS
+    # Add back as many wraps as fit before now, allowing for a member's clock that runs ahead.
+    cycles = (int((now + MAX_CLOCK_AHEAD_S) * 1000) - ms) // CYCLE_MS
+    return (ms + cycles * CYCLE_MS) / 1000
+
+
+def _is_frequent(trace: RenewalTrace) -> bool:
+    """Return whether a lease is provably renewed at least once per FREQUENT_SHARE of its TTL."""
+    every_s = period_at_most_s(trace)
+    return every_s is not None and every_s <= (trace.granted_ttl_s or 0) * FREQUENT_SHARE
+
+
+def _summarize_group(group: list[tuple[RenewalTrace, LeaseOrigin | None]]) -> SessionsAlike:
+    """Summarize leases that have the same origin, TTL and renewal frequency."""
+    first, granted_by = group[0]
+    periods = [period_s for trace, _ in group if (period_s := period_at_most_s(trace)) is not None]
+    earliest_grant_times = [granted.not_before_at for _, granted in group if granted]
+    member_id = granted_by.member_id if granted_by else None
+    return SessionsAlike(
+        sessions=len(group),
+        member=None if member_id is None else f"{member_id:x}",
+        member_bits=f"{granted_by.member_bits:04x}" if granted_by else None,
+        granted_ttl_s=first.granted_ttl_s or 0,
+        # The bound on the time between renewals holds for the group only if each lease has one.
+        every_at_most_s=max(periods) if len(periods) == len(group) else None,
+        granted_after_at=min(earliest_grant_times, default=None),
+    )

@@ -1,0 +1,414 @@
+"""
+Work out what the samples of a lease prove about its renewals.
+
+etcd neither counts renewals nor stores their times. Each sample places the lease's deadline in an
+interval. A deadline that must have moved was moved by a client, unless a new leader moved it.
+
+Source: Renew and Promote in etcd's server/lease/lessor.go. Verified on 3.4.23 and 3.5.1.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from functools import partial
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.inference.deadlines import (
+    Interval,
+    count_min_renewals,
+    infer_deadline,
+    infer_last_refresh,
+    is_usable,
+)
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
+
+
+class TtlIncrease(Struct, frozen=True, gc=False):
+    """A move of a lease's deadline that only renewals can explain."""
+
+    asked_at: float
+    """The request time of the latest sample that provably came before the increase."""
+    last_renewal: Interval
+    """When the last of the renewals happened."""
+    renewals: int
+    """The minimum number of renewals that explain it."""
+    remaining_s: float
+    """An upper bound on the remaining TTL at `asked_at`."""
+
+
+class RenewalTrace(Struct, frozen=True, kw_only=True):
+    """The samples of one lease, in request order, and what they prove about its renewals."""
+
+    lease_id: LeaseId
+    samples: tuple[Sample, ...]
+    renewals: int = 0
+    """The minimum number of renewals that explain the samples."""
+    increases: tuple[TtlIncrease, ...] = ()
+    closely_renewed_at: float | None = None
+    """
+    The request time of the last sample that proves a renewal within less than one granted TTL.
+
+    None if no sample does. Over a longer gap, a renewal is only inferred from the lease's survival,
+    which assumes that etcd's clock kept running. That of a suspended machine does not.
+    """
+    last_refresh: Interval | None = None
+    """When the deadline at the last sample was set, by a grant, a renewal or a new leader."""
+    unconfirmed: int = 0
+    """The number of TTL increases that might be the work of a new leader."""
+    term_changed: bool = False
+    """Whether the raft term changed around one of the unconfirmed increases."""
+    is_densely_sampled: bool = True
+    """
+    Whether the samples are frequent enough to tell a stopped client from one that renews late.
+
+    False in a check, which samples a lease at most once and so rarely sees a low TTL.
+    """
+    has_client_exited: bool = False
+    """The process that kept the lease alive is proven to be gone, and no keepalive came since."""
+
+    @property
+    def last(self) -> LeaseSample | None:
+        """The last sample that found the lease."""
+        for sample in reversed(self.samples):
+            if isinstance(sample, LeaseSample):
+                return sample
+        return None
+
+    @property
+    def is_gone(self) -> bool:
+        """Whether the last sample found that the lease does not exist."""
+        return bool(self.samples) and isinstance(self.samples[-1], LeaseNotFound)
+
+    @property
+    def was_revoked(self) -> bool:
+        """Whether the lease was gone before its deadline, which means that it was revoked."""
+        if not self.is_gone or self.last is None or self.last_refresh is None:
+            return False
+        earliest_deadline = self.last_refresh.earliest + self.last.granted_ttl_s
+        return self.samples[-1].answered_at < earliest_deadline
+
+    @property
+    def granted_ttl_s(self) -> int | None:
+        """The granted TTL according to the last sample that found the lease."""
+        return self.last.granted_ttl_s if self.last else None
+
+    @property
+    def watched_s(self) -> float:
+        """The time from the first sample to the last."""
+        if not self.samples:
+            return 0.0
+        return self.samples[-1].answered_at - self.samples[0].asked_at
+
+    @property
+    def attached_keys(self) -> tuple[bytes, ...]:
+        """The lease's keys, sorted, according to the last sample that included them."""
+        for sample in reversed(self.samples):
+            if isinstance(sample, LeaseSample) and sample.attached_keys is not None:
+                return sample.attached_keys
+        return ()
+
+    def renewals_since(self, since: float) -> int:
+        """Return the minimum number of renewals proven to have happened after `since`."""
+        count = 0
+        for increase in self.increases:
+            if increase.asked_at >= since:
+                count += increase.renewals
+            elif increase.last_renewal.earliest >= since:
+                count += 1  # only the last of its renewals is known to be late enough
+        return count
+
+    def may_be_renewed_since(self, since: float) -> bool:
+        """Return whether a client reset the TTL after `since`, even if that is not confirmed."""
+        is_reset = self.last_refresh is not None and self.last_refresh.earliest >= since
+        return self.renewals_since(since) > 0 or (is_reset and not self.term_changed)
+
+    def lowest_ttl_before_renewal_s(self, since: float = -math.inf) -> float | None:
+        """
+        Return the lowest remaining TTL that was sampled before a renewal, as an upper bound.
+
+        Returns None if no renewal is proven after `since`.
+        """
+        return min(
+            (
+                increase.remaining_s
+                for increase in self.increases
+                if increase.last_renewal.latest >= since
+            ),
+            default=None,
+        )
+
+    @property
+    def renewed_within_s(self) -> float | None:
+        """The shortest time within which a renewal provably came; None without a TTL increase."""
+        if self.unconfirmed and self.increases:
+            # A new leader may have reset the TTL, which then does not date the renewal before.
+            return self.at_most_every_s or math.inf
+        granted_s = self.granted_ttl_s or 0
+        # The TTL that was used up by the last sample before an increase, plus the time since then.
+        return min(
+            (
+                granted_s - increase.remaining_s + increase.last_renewal.latest - increase.asked_at
+                for increase in self.increases
+            ),
+            default=None,
+        )
+
+    @property
+    def at_most_every_s(self) -> float | None:
+        """
+        An upper bound on the mean time between renewals; None without two TTL increases.
+
+        Any renewals beyond the proven ones would only make the mean shorter.
+        """
+        if len(self.increases) < 2:  # noqa: PLR2004 - a period needs two ends
+            return None
+        # The span starts at the first increase's last renewal, so count only the later ones.
+        first, *others = self.increases
+        span_s = others[-1].last_renewal.latest - first.last_renewal.earliest
+        return span_s / sum(increase.renewals for increase in others)
+
+    @property
+    def remaining_s(self) -> float:
+        """An upper bound on the remaining TTL at the last sample."""
+        last, refresh = self.last, self.last_refresh
+        if last is None or refresh is None:
+            return 0.0
+        return max(0.0, refresh.latest + last.granted_ttl_s - last.asked_at)
+
+    @property
+    def unrenewed_for_s(self) -> float:
+        """A lower bound on the time since the last renewal, as of the last sample."""
+        last, refresh = self.last, self.last_refresh
+        return max(0.0, last.asked_at - refresh.latest) if last and refresh else 0.0
+
+
+def build_trace(
+    lease_id: LeaseId,
+    samples: Sequence[Sample],
+    leadership: Leadership,
+    *,
+    is_densely_sampled: bool = True,
+) -> RenewalTrace:
+    """
+    Return what one lease's samples, given in request order, prove about its renewals.
+
+    The current deadline is the intersection of all intervals that overlap. The first sample that
+    cannot overlap proves that it moved. This greedy method finds the minimum number of moves.
+    """
+    first = samples[0] if len(samples) == 1 else None
+    # Fast path for a single sample, which is all that a snapshot has (see `make bench`).
+    if isinstance(first, LeaseSample) and is_usable(first):
+        return RenewalTrace(
+            lease_id=lease_id,
+            samples=tuple(samples),
+            last_refresh=infer_last_refresh(first),
+            is_densely_sampled=is_densely_sampled,
+        )
+    builder = TraceBuilder(leadership, samples)
+    return RenewalTrace(
+        lease_id=lease_id,
+        samples=tuple(samples),
+        renewals=builder.renewals,
+        increases=tuple(builder.increases),
+        closely_renewed_at=builder.closely_renewed_at,
+        last_refresh=builder.last_refresh,
+        unconfirmed=builder.unconfirmed,
+        term_changed=builder.term_changed,
+        is_densely_sampled=is_densely_sampled,
+    )
+
+
+class Traces(Mapping[LeaseId, RenewalTrace]):
+    """
+    The renewal trace of each lease, computed on access.
+
+    Storing them for 100,000 leases would take as much memory as all their samples.
+    """
+
+    def __init__(
+        self,
+        samples: Mapping[LeaseId, Sequence[Sample]],
+        leadership: Leadership,
+        *,
+        is_densely_sampled: bool = True,
+        has_client_exited: Callable[[RenewalTrace], bool] | None = None,
+    ) -> None:
+        """
+        Store the samples; no trace is built yet.
+
+        Args:
+            has_client_exited: Decides whether the process behind a lease has exited.
+        """
+        self._samples = samples
+        self._has_client_exited = has_client_exited
+        self._trace = partial(
+            build_trace, leadership=leadership, is_densely_sampled=is_densely_sampled
+        )
+        self._last: RenewalTrace | None = None
+
+    def __getitem__(self, lease_id: LeaseId) -> RenewalTrace:
+        """Return the trace of one lease; the last one is cached."""
+        last = self._last  # another thread can replace it
+        if last is None or last.lease_id != lease_id:
+            last = self._trace(lease_id, self._samples[lease_id])
+            if self._has_client_exited and self._has_client_exited(last):
+                last = replace(last, has_client_exited=True)
+            self._last = last
+        return last
+
+    def __iter__(self) -> Iterator[LeaseId]:
+        return iter(self._samples)
+
+    def __len__(self) -> int:
+        return len(self._samples)
+
+
+class TraceBuilder:
+    """Counts a lease's renewals incrementally, one sample at a time."""
+
+    __slots__ = (
+        "_bounding_sample",
+        "_deadline",
+        "_previous",
+        "_refreshed_by",
+        "_superseded",
+        "_was_gone",
+        "closely_renewed_at",
+        "increases",
+        "leadership",
+        "renewals",
+        "term_changed",
+        "unconfirmed",
+    )
+
+    def __init__(self, leadership: Leadership, samples: Iterable[Sample] = ()) -> None:
+        self.leadership = leadership
+        self.renewals = 0
+        self.increases: list[TtlIncrease] = []
+        self.closely_renewed_at: float | None = None
+        self.unconfirmed = 0
+        self.term_changed = False
+        self._deadline: Interval | None = None
+        """The bounds on the current deadline."""
+        self._previous: LeaseSample | None = None
+        self._bounding_sample: LeaseSample | None = None
+        """The sample that gives the upper bound on the current deadline."""
+        self._refreshed_by = math.inf
+        """The latest time at which the current deadline can have been set."""
+        self._was_gone = False
+        self._superseded: tuple[Interval, LeaseSample] | None = None
+        """
+        An earlier deadline and its bounding sample, if it has moved too little to prove a renewal.
+        """
+        for sample in samples:
+            self.add(sample)
+
+    @property
+    def last_refresh(self) -> Interval | None:
+        """When the current deadline was set; None without a usable sample."""
+        if self._deadline is None or self._previous is None:
+            return None
+        granted_s = self._previous.granted_ttl_s
+        return Interval(self._deadline.earliest - granted_s, self._refreshed_by)
+
+    def add(self, sample: Sample) -> None:
+        """Process the lease's next sample."""
+        if isinstance(sample, LeaseNotFound):
+            self._was_gone = True
+            return
+        if not is_usable(sample):
+            return
+        sampled, current, previous = infer_deadline(sample), self._deadline, self._previous
+        is_new = (
+            self._was_gone or previous is None or previous.granted_ttl_s != sample.granted_ttl_s
+        )
+        # Start over at the first sample, or if the lease ID has been granted again.
+        if current is None or previous is None or is_new:
+            self._deadline, self._bounding_sample, self._superseded = sampled, sample, None
+            self._was_gone = False
+        elif previous.raft_term != sample.raft_term:
+            # The new leader has reset the TTL, so an increase proves no renewal.
+            if count_min_renewals(current, sampled, sample.granted_ttl_s):
+                self.unconfirmed += 1
+                self.term_changed = True
+            self._deadline, self._bounding_sample, self._superseded = sampled, sample, None
+        else:
+            self._merge_sample(previous, sample, current, sampled)
+        # Update the latest time at which the current deadline can have been set.
+        refreshed_by = sampled.latest - sample.granted_ttl_s
+        # A renewal since the previous sample can hide in the rounding. If this sample allows for
+        # one, the earlier bound no longer holds.
+        if previous is None or refreshed_by > previous.asked_at:
+            self._refreshed_by = refreshed_by
+        self._refreshed_by = min(refreshed_by, self._refreshed_by)
+        self._previous = sample
+
+    def _merge_sample(
+        self, previous: LeaseSample, sample: LeaseSample, current: Interval, sampled: Interval
+    ) -> None:
+        """
+        Merge a sample from the same raft term into the deadline, and count any renewals.
+
+        Args:
+            current: The bounds on the deadline so far.
+            sampled: The bounds on the deadline from this sample alone.
+        """
+        granted_s = sample.granted_ttl_s
+        renewal_count = count_min_renewals(current, sampled, granted_s)
+        overlap = Interval(
+            max(current.earliest, sampled.earliest), min(current.latest, sampled.latest)
+        )
+        # The last sample that provably came before the increase, if there was one.
+        before = self._last_sample_before_increase(previous, sampled) if renewal_count else previous
+        # A client that renews every second moves the deadline by one second per sample, which
+        # rounding alone could explain. Such steps add up, so compare with where they began:
+        # `_superseded` is the deadline before the first such step, and the sample that bounded it.
+        if not renewal_count and self._superseded:
+            renewal_count = count_min_renewals(self._superseded[0], sampled, granted_s)
+            current, before = self._superseded if renewal_count else (current, before)
+        if renewal_count:
+            self._deadline, self._bounding_sample, self._superseded = sampled, sample, None
+        elif overlap.earliest >= overlap.latest:
+            # The intervals do not overlap, but are too close to prove a renewal.
+            self._superseded = self._superseded or (current, self._bounding_sample or previous)
+            self._deadline, self._bounding_sample = sampled, sample
+        else:
+            # The same deadline: narrow it, and track the sample that gives its upper bound.
+            self._bounding_sample = (
+                sample if sampled.latest <= current.latest else self._bounding_sample
+            )
+            self._deadline = overlap
+        # An increase counts as a renewal only if the etcd leader provably stayed the same.
+        if renewal_count and self.leadership.is_steady(before, sample):
+            left_s = current.latest - before.asked_at
+            self.increases.append(
+                TtlIncrease(before.asked_at, sampled.shifted_back(granted_s), renewal_count, left_s)
+            )
+            self.renewals += renewal_count
+            if sample.answered_at - before.asked_at < granted_s:
+                self.closely_renewed_at = sample.asked_at
+        elif renewal_count:
+            self.unconfirmed += 1
+            self.term_changed = self.term_changed or self.leadership.changed_after(
+                previous.raft_term
+            )
+
+    def _last_sample_before_increase(self, previous: LeaseSample, sampled: Interval) -> LeaseSample:
+        """
+        Return the latest sample that provably came before a TTL increase.
+
+        The previous sample may fit both the old deadline and the new one, for example if it is from
+        an earlier boot and its time is uncertain. The renewal may then have preceded it.
+
+        Args:
+            sampled: The deadline according to the new sample.
+        """
+        if count_min_renewals(infer_deadline(previous), sampled, previous.granted_ttl_s):
+            return previous
+        # Fall back to the sample that gave the old deadline its upper bound. It is set from the
+        # first usable sample on; `or previous` only satisfies the type.
+        return self._bounding_sample or previous

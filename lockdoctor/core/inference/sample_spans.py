@@ -1,0 +1,165 @@
+"""Thin out a lease's samples for storage, keeping only those that prove something."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+from itertools import takewhile
+from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.inference.deadlines import (
+    count_min_renewals,
+    infer_deadline,
+    infer_last_refresh,
+    is_usable,
+)
+from lockdoctor.core.inference.leadership import shows_promotion
+from lockdoctor.core.inference.sample_schedule import LATE_RENEWAL_FRACTION, overdue_after_s
+from lockdoctor.core.locks.leases import LeaseNotFound, LeaseSample, Sample
+
+GONE_TTL_S = 0
+"""The granted TTL that etcd reports for a lease that does not exist."""
+
+MAX_SPANS = 16
+"""How many of a lease's most recent spans are kept: enough for about eight raft terms."""
+
+
+class SpanKey(NamedTuple):
+    """The properties that samples must share to be folded into one span."""
+
+    granted_ttl_s: int
+    """GONE_TTL_S if the lease was gone."""
+    raft_term: int
+    is_promoted: bool
+    """The sample reveals a new leader. It invalidates its neighbors, so it must not be dropped."""
+
+
+class SampleSpan(Struct, frozen=True):
+    """
+    Consecutive samples of one lease, of which only two are kept.
+
+    Within one raft term, the first two samples and the last two prove everything that all of them
+    prove, except the number of renewals. The last two are needed because a leader change can
+    invalidate the very last one. A sample that shows a late renewal is kept as well.
+
+    The kept samples never prove more renewals than happened. They can prove fewer than all samples
+    would, which changes a check's verdict only if a second of rounding decides it.
+    tests/unit/core/inference/test_sample_spans.py verifies that.
+    """
+
+    first: Sample
+    last: Sample
+    samples: int = 1
+    """How many samples were folded into it."""
+    is_opening: bool = True
+    """It is the first span with its key. Such a span keeps the first two samples, and no more."""
+    renewed_after_s: float = 0.0
+    """The longest gap after which the client renewed, according to the earlier spans."""
+
+    @property
+    def span_key(self) -> SpanKey:
+        """The properties that its samples share."""
+        return span_key(self.first)
+
+    @property
+    def kept_samples(self) -> tuple[Sample, ...]:
+        """The samples that are kept."""
+        return (self.first,) if self.samples == 1 else (self.first, self.last)
+
+    def add_sample(self, sample: Sample) -> tuple[SampleSpan, ...]:
+        """
+        Add the next sample. Return the updated span, or this span and a new one.
+
+        A span keeps only two of its samples. A new span begins if the granted TTL, the raft term or
+        the sign of a new leader changes (`span_key`), or if both samples must be kept.
+        """
+        if self.span_key != span_key(sample):
+            return self, SampleSpan(sample, sample)
+        if self.samples == 1:
+            return (replace(self, last=sample, samples=2),)
+        # Keep the first two samples with this `span_key`, and any two that prove a late renewal.
+        if self.is_opening or self._shows_late_renewal:
+            # Pass on the longest time that this client is known to have gone without a renewal.
+            known_s = max(self.renewed_after_s, *map(unrenewed_s, self.kept_samples))
+            return self, SampleSpan(sample, sample, is_opening=False, renewed_after_s=known_s)
+        # Slide forward: keep only the last two samples.
+        return (replace(self, first=self.last, last=sample, samples=self.samples + 1),)
+
+    @property
+    def _shows_late_renewal(self) -> bool:
+        """Whether a renewal followed the first sample later than is usual for this client."""
+        first, last = self.first, self.last
+        if not (isinstance(first, LeaseSample) and isinstance(last, LeaseSample)):
+            return False
+        granted_s = first.granted_ttl_s
+        # The longest that the lease can have gone without a renewal at the first sample.
+        at_most_s = first.answered_at - infer_last_refresh(first).earliest
+        usual_s = overdue_after_s(granted_s, self.renewed_after_s)
+        # It is not late if that is usual for this client, and the lease was not about to expire.
+        if at_most_s <= min(usual_s, granted_s * (1 - LATE_RENEWAL_FRACTION)):
+            return False
+        return count_min_renewals(infer_deadline(first), infer_deadline(last), granted_s) > 0
+
+
+def unrenewed_s(sample: Sample) -> float:
+    """Return a lower bound on the time since the last renewal, from one sample."""
+    if isinstance(sample, LeaseSample):
+        return sample.asked_at - infer_last_refresh(sample).latest
+    return 0.0
+
+
+def span_key(sample: Sample) -> SpanKey:
+    """Return the properties that a sample must share with others to be folded with them."""
+    if isinstance(sample, LeaseNotFound):
+        return SpanKey(GONE_TTL_S, sample.raft_term, is_promoted=False)
+    return SpanKey(sample.granted_ttl_s, sample.raft_term, shows_promotion(sample))
+
+
+def fold_into_spans(
+    samples: Iterable[Sample], previous: SampleSpan | None = None
+) -> list[SampleSpan]:
+    """
+    Fold one lease's samples, given in request order, into spans.
+
+    Args:
+        previous: The span before them, which they may extend. It is then the first one returned.
+    """
+    spans = [previous] if previous else []
+    for sample in samples:
+        # Skip a deposed leader's response, which has no real TTL.
+        if isinstance(sample, LeaseSample) and not is_usable(sample):
+            continue
+        if spans:
+            # Replace the last span with its extended version, or with itself and a new span.
+            spans[-1:] = spans[-1].add_sample(sample)
+        else:
+            spans.append(SampleSpan(sample, sample))
+    return spans
+
+
+def compact_samples(samples: Sequence[Sample]) -> tuple[Sample, ...]:
+    """
+    Drop the samples that prove nothing more, and those older than the last MAX_SPANS spans.
+
+    The trailing samples that found no keys on the lease are folded separately, so that the first of
+    them is kept: it shows since when the lease has been keyless.
+    """
+    keyless = trailing_keyless_samples(samples)
+    with_key = samples[: len(samples) - len(keyless)]
+    spans = (*fold_into_spans(with_key)[-MAX_SPANS:], *fold_into_spans(keyless)[-MAX_SPANS:])
+    return tuple(sample for span in spans for sample in span.kept_samples)
+
+
+def trailing_keyless_samples(samples: Sequence[Sample]) -> tuple[Sample, ...]:
+    """
+    Return the trailing samples that found no keys on the lease.
+
+    A sample that did not ask for keys ends the sequence, because the lease then belonged to a lock.
+    """
+    return tuple(takewhile(_is_keyless, reversed(samples)))[::-1]
+
+
+def _is_keyless(sample: Sample) -> bool:
+    return isinstance(sample, LeaseSample) and sample.attached_keys == ()

@@ -1,0 +1,56 @@
+"""The events that a watch on a prefix delivers."""
+
+from __future__ import annotations
+
+import enum
+from typing import TypeAlias
+
+from msgspec import Struct
+
+from lockdoctor.core.locks.locks import LockKey
+
+
+class KeyPut(Struct, frozen=True, kw_only=True):
+    """A key was written."""
+
+    seen_at: float
+    key: LockKey
+
+    @property
+    def revision(self) -> int:
+        """The revision of the write."""
+        return self.key.mod_revision
+
+
+class KeyDeleted(Struct, frozen=True, kw_only=True):
+    """A key was deleted, by a client or along with its lease. A watch cannot tell which."""
+
+    seen_at: float
+    key: bytes
+    revision: int
+
+
+class GapReason(enum.Enum):
+    """Why a watch missed events, in the cases that have no error message."""
+
+    COMPACTED = enum.auto()
+    """etcd compacted revisions that the watch had not delivered yet."""
+    FELL_BEHIND = enum.auto()
+
+
+class WatchGap(Struct, frozen=True, kw_only=True):
+    """The watch missed some events before `seen_at`."""
+
+    seen_at: float
+    why: GapReason | str
+    """A string is an error message."""
+
+
+class WatchProgress(Struct, frozen=True, kw_only=True):
+    """All events up to this revision have been delivered."""
+
+    seen_at: float
+    revision: int
+
+
+WatchEvent: TypeAlias = KeyPut | KeyDeleted | WatchGap | WatchProgress

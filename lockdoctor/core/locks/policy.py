@@ -1,0 +1,364 @@
+"""The policy: which limits, kinds and remediation rules apply under each prefix."""
+
+from __future__ import annotations
+
+import enum
+import math
+from functools import cached_property
+from typing import NamedTuple, TypedDict
+
+from msgspec import Struct, field
+from msgspec.structs import replace
+
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.locks import Kind, LockKey
+from lockdoctor.core.locks.name_pattern import WILDCARD, PatternSet
+from lockdoctor.core.locks.recipes.configured_kinds import Neighbor
+from lockdoctor.core.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
+
+DEFAULT_MAX_HOLD_S = 300.0
+"""
+The age at which a hold counts as long if no limit is configured.
+
+Many jobs take longer, so exceeding this default does not prove a leak.
+"""
+
+DEFAULT_SUSPECT_AFTER_S = 3600.0
+"""How long a lock without waiters may stay held before `check` warns about it."""
+
+
+class Thresholds(Struct, frozen=True, kw_only=True):
+    """The effective limits for the locks and sessions under one prefix."""
+
+    kind: Kind | None = None
+    """The configured kind of the keys. None leaves it to their recipe."""
+    max_hold_s: float | None = None
+    """
+    The longest acceptable hold. No default: only a lock's users know how long their job takes.
+    """
+    critical_hold_s: float | None = None
+    """
+    A hold this long is CRITICAL even without waiters. By default, age alone never is.
+
+    If `max_hold_s` is not set, this also serves as the configured limit.
+    """
+    suspect_after_s: float = DEFAULT_SUSPECT_AFTER_S
+    """
+    How long a kept-alive lock may stay held before `check` and `serve` warn about it.
+
+    Applies only without `max_hold_s`. Infinity disables the warning for locks that block nobody.
+    """
+    max_wait_s: float | None = None
+    """
+    The longest acceptable wait, and how long one hold may block others. Zero allows no waiting.
+
+    No default: healthy queues have long waits too, and a hold that blocks waiters for too long is
+    reported without it.
+    """
+    max_ttl_s: float = 600.0
+    """
+    The longest acceptable granted TTL. After a crash, a lock stays held for up to its TTL.
+
+    The default is ten times the default TTL of a Go session.
+    """
+    progress: bytes | None = None
+    """The prefix of the keys that holders write as they make progress."""
+    progress_url: str | None = None
+    """The URL of a web page that reports the holders' progress."""
+    max_stall_s: float | None = None
+    """
+    A kept-alive holder that makes no progress for this long is stalled.
+
+    Used with `progress` or `progress_url`.
+    """
+    max_idle_session_s: float | None = None
+    """
+    A session that has not been seen with a key for this long is leaked.
+
+    No default: the sessions in a healthy pool are keyless most of the time.
+    """
+    pile_up: int = 50
+    """
+    The number of kept-alive keyless leases that counts as a session leak.
+
+    The default is more than a session pool usually holds, but too few to overload etcd or the
+    client.
+    """
+    is_alerting: bool = False
+    """A copy of `Policy.is_alerting`, so that rules need only the thresholds."""
+
+    @property
+    def configured_limit_s(self) -> float | None:
+        """Return the hold limit that the operator configured, or None."""
+        return self.critical_hold_s if self.max_hold_s is None else self.max_hold_s
+
+    @property
+    def limit_s(self) -> float:
+        """Return the age at which a hold counts as long: the configured limit, or the default."""
+        return DEFAULT_MAX_HOLD_S if self.configured_limit_s is None else self.configured_limit_s
+
+
+class Limits(TypedDict, total=False):
+    """The `Thresholds` fields that one table of lockdoctor.toml, or the command line, sets."""
+
+    kind: Kind
+    max_hold_s: float
+    critical_hold_s: float
+    suspect_after_s: float
+    max_wait_s: float
+    max_ttl_s: float
+    progress: bytes
+    progress_url: str
+    max_stall_s: float
+    max_idle_session_s: float
+    pile_up: int
+
+
+MIN_RUNS = 2
+"""The lowest `min_runs` allowed: one run is too little evidence for unattended remediation."""
+
+
+class RemediationRule(Struct, frozen=True, kw_only=True):
+    """When and how leaked locks under one prefix may be remediated unattended."""
+
+    how: Action
+    """REVOKE, RELEASE or QUARANTINE."""
+    min_held_s: float
+    """The minimum age of a hold to act on. No default: only users know how long a job takes."""
+    min_runs: int = 3
+    """How many consecutive runs, including this one, must have found the lock leaked."""
+    max_per_run: int = 1
+    """The most actions per run. What is right for one lock may be wrong for the next."""
+    max_per_day: int = 5
+    """The most actions in 24 hours. A lock that leaks more often needs a human."""
+
+
+class Scope(enum.Enum):
+    """What a rule applies to. The value is the rule's key in lockdoctor.toml."""
+
+    PREFIX = "prefix"
+    NAME = "name"
+    PATTERN = "pattern"
+
+
+class Rule(Struct, frozen=True):
+    """The limits that a [[prefix]] or [[lock]] table sets. The prefix b"" matches every key."""
+
+    prefix: bytes
+    """For a [[lock]] table, its name or pattern, which adds nothing to the scan."""
+    limits: Limits
+    remediation: RemediationRule | None = None
+    scope: Scope = Scope.PREFIX
+
+    @property
+    def concerns_holds(self) -> bool:
+        """Whether it decides when a hold is reported or released, or what its keys are."""
+        keys = {"kind", "max_hold_s", "critical_hold_s", "suspect_after_s", "max_wait_s"}
+        return self.remediation is not None or not keys.isdisjoint(self.limits)
+
+
+class LockSettings(NamedTuple):
+    """The tables that match a lock, and the limits that result from them and the flags."""
+
+    thresholds: Thresholds
+    limits: Limits
+    """Those of the thresholds that are configured rather than defaults."""
+    prefix_rule: Rule | None
+    lock_rules: tuple[Rule, ...]
+    """The [[lock]] tables, least specific first."""
+
+    @property
+    def rules(self) -> tuple[Rule, ...]:
+        """All of its tables, least specific first."""
+        return (self.prefix_rule, *self.lock_rules) if self.prefix_rule else self.lock_rules
+
+
+class Policy(Struct, frozen=True, kw_only=True, dict=True):
+    """
+    The configured rules and the flags, and which of them applies to a lock.
+
+    Of the [[prefix]] tables only the longest match applies. Flags override its individual limits,
+    and [[lock]] tables override both: one flag must not undo what is declared for a single lock.
+    """
+
+    rules: tuple[Rule, ...] = ()
+    overrides: Limits = field(default_factory=Limits)
+    """The limit flags."""
+    is_alerting: bool = False
+    """
+    True for `check` and `serve`, where a suspected leak warns only after `suspect_after`: a later
+    run will have more evidence. Someone who runs `scan` needs to see the suspicion now.
+    """
+    is_writing: bool = False
+    """The verdicts select what to revoke, so the longer of a flag's and a [[lock]]'s limit wins."""
+    recipes: RecipeRegistry = field(default_factory=load_built_in_recipes)
+    """The recipes from lockdoctor.toml, followed by the built-in ones."""
+    named_locks: frozenset[bytes] = frozenset()
+    """The locks that `show` or `revoke` names. For these, flags override [[lock]] tables too."""
+    named_keys: frozenset[bytes] = frozenset()
+    """
+    The keys named individually on the command line. --kind applies to them even if they look like
+    data.
+    """
+    neighbors: frozenset[Neighbor] = frozenset()
+    """Keys outside the scanned range that reveal the kind of keys inside it."""
+    warnings: tuple[str, ...] = ()
+    """The parts of lockdoctor.toml that have no effect, one sentence each."""
+
+    def thresholds_for(self, name: bytes) -> Thresholds:
+        """Return the effective limits for a key or lock name."""
+        return self.settings_for(name).thresholds
+
+    def name_for_key(self, key: LockKey) -> bytes:
+        """Return the name whose settings a foreign key gets: its declared lock's, or its own."""
+        name = self.recipes.match_key(key)[1]
+        return name if self.settings_for(name).lock_rules else key.key
+
+    def settings_for(self, name: bytes) -> LockSettings:
+        """Return a lock's settings. Locks that match the same tables share one object."""
+        if not self.rules:  # fast path: most users have no rules, and this runs often per lock
+            return self._default_settings
+        path = name + b"/"  # see is_under_prefix
+        under = (self._prefix_rules.get(path[:size]) for size in self._prefix_sizes)
+        prefix_rule = next(filter(None, under), None)
+        lock_rules = [self._pattern_rules[index] for index in self._patterns.find(name)]
+        if name in self._name_rules:
+            lock_rules.append(self._name_rules[name])
+        is_named = name in self.named_locks
+        key = (is_named, id(prefix_rule), *map(id, lock_rules))
+        if key not in self._settings:
+            self._settings[key] = self._resolve(prefix_rule, tuple(lock_rules), is_named=is_named)
+        return self._settings[key]
+
+    def _resolve(
+        self, prefix_rule: Rule | None, lock_rules: tuple[Rule, ...], *, is_named: bool
+    ) -> LockSettings:
+        """Combine a lock's tables with the flags."""
+        from_file = inherit_limits(prefix_rule, lock_rules)
+        limits = from_file | self.overrides
+        if not is_named:
+            flags_limit_s = Thresholds(**limits).configured_limit_s or 0.0
+            declared = inherit_limits(None, lock_rules)
+            limits |= declared
+            if "critical_hold_s" in declared and "max_hold_s" not in from_file:
+                limits.pop("max_hold_s", None)  # the table's critical_hold is the lock's limit
+            if self.is_writing and flags_limit_s > (Thresholds(**limits).configured_limit_s or 0.0):
+                limits["max_hold_s"] = flags_limit_s
+            if self.is_writing and self.flag_kind and limits["kind"] is Kind.LOCK:
+                limits["kind"] = self.flag_kind  # any other kind has no limit at all
+        if from_file.get("kind") is Kind.ELECTION:
+            limits["kind"] = Kind.ELECTION
+        thresholds = Thresholds(is_alerting=self.is_alerting, **limits)
+        return LockSettings(thresholds, limits, prefix_rule, lock_rules)
+
+    @cached_property
+    def _settings(self) -> dict[tuple[int, ...], LockSettings]:
+        return {}
+
+    @cached_property
+    def _default_settings(self) -> LockSettings:
+        return self._resolve(None, (), is_named=False)
+
+    @cached_property
+    def _prefix_rules(self) -> dict[bytes, Rule]:
+        return {rule.prefix: rule for rule in reversed(self.rules) if rule.scope is Scope.PREFIX}
+
+    @cached_property
+    def _prefix_sizes(self) -> list[int]:
+        """The lengths of the prefixes, longest first."""
+        return sorted(set(map(len, self._prefix_rules)), reverse=True)
+
+    @cached_property
+    def _name_rules(self) -> dict[bytes, Rule]:
+        return {rule.prefix: rule for rule in self.rules if rule.scope is Scope.NAME}
+
+    @cached_property
+    def _pattern_rules(self) -> list[Rule]:
+        """The [[lock]] patterns. Those with more fixed characters are more specific, and last."""
+        rules = [rule for rule in self.rules if rule.scope is Scope.PATTERN]
+        return sorted(rules, key=lambda rule: len(rule.prefix.replace(WILDCARD, b"")))
+
+    @cached_property
+    def _patterns(self) -> PatternSet:
+        return PatternSet([rule.prefix for rule in self._pattern_rules])
+
+    @cached_property
+    def for_check(self) -> Policy:
+        """The policy that `check` is assumed to have. A person's flags apply to one run only."""
+        if self.is_alerting or not self.overrides:
+            return self
+        return replace(self, overrides=Limits())
+
+    @property
+    def flag_kind(self) -> Kind | None:
+        """Return the kind that --kind sets for every key, or None."""
+        return self.overrides.get("kind")
+
+    @property
+    def configures_kinds(self) -> bool:
+        """Return whether a flag or any rule configures a kind."""
+        return self.flag_kind is not None or bool(self._configured_prefixes)
+
+    def may_matter(self, key: bytes) -> bool:
+        """Return whether a key with this name and no lease could be more than plain data."""
+        if self.flag_kind is not None or (key + b"/").startswith(self._configured_prefixes):
+            return True
+        return self.recipes.may_match_unleased(key)
+
+    @cached_property
+    def _configured_prefixes(self) -> tuple[bytes, ...]:
+        return tuple(
+            rule.prefix.partition(WILDCARD)[0] if rule.scope is Scope.PATTERN else rule.prefix
+            for rule in self.rules
+            if "kind" in rule.limits
+        )
+
+    def kind_of(self, name: bytes) -> Kind | None:
+        """Return the configured kind of a lock, or None."""
+        return self.thresholds_for(name).kind
+
+    def specific_kind_of(self, name: bytes) -> Kind | None:
+        """Return a lock's kind if --kind or a [[lock]] sets it, rather than only a [[prefix]]."""
+        settings = self.settings_for(name)
+        is_declared = any("kind" in rule.limits for rule in settings.lock_rules)
+        return settings.thresholds.kind if is_declared else self.flag_kind
+
+    def has_ttl_limit(self, name: bytes) -> bool:
+        """Return whether a maximum TTL is explicitly configured for a lock."""
+        return "max_ttl_s" in self.settings_for(name).limits
+
+    def configures_key(self, key: bytes) -> bool:
+        """Return whether a kind is configured for exactly this key, by its full name."""
+        if self.flag_kind is not None and key in self.named_keys:
+            return True
+        # A [[lock]] does not count: Terraform names its lock after the data key that it guards.
+        return key in self._prefix_rules and "kind" in self._prefix_rules[key].limits
+
+    def is_configured_by_flag(self, name: bytes) -> bool:
+        """Return whether a lock's kind comes only from --kind, which applies to every key."""
+        settings = self.settings_for(name)
+        from_file = inherit_limits(settings.prefix_rule, settings.lock_rules)
+        return settings.thresholds.kind is not from_file.get("kind")
+
+
+def inherit_limits(prefix_rule: Rule | None, lock_rules: tuple[Rule, ...]) -> Limits:
+    """Merge the limits of a lock's tables. Each overrides those before it."""
+    limits = prefix_rule.limits.copy() if prefix_rule else Limits()
+    for rule in lock_rules:
+        limits |= rule.limits
+        if limits.get("critical_hold_s", math.inf) < limits.get("max_hold_s", 0.0):
+            # The table's own limit wins over an inherited one that contradicts it.
+            if "max_hold_s" in rule.limits:
+                del limits["critical_hold_s"]
+            else:
+                del limits["max_hold_s"]
+    return limits
+
+
+def is_under_prefix(name: bytes, prefix: bytes) -> bool:
+    """
+    Return whether a key or lock name is under a prefix.
+
+    The lock /jobs counts as under /jobs/, because all of its keys are.
+    """
+    return name.startswith(prefix) or name + b"/" == prefix

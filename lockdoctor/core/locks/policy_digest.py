@@ -1,0 +1,117 @@
+"""A stable fingerprint of a policy, so that only runs with the same policy are compared."""
+
+from __future__ import annotations
+
+import hashlib
+from collections.abc import Iterable
+
+from lockdoctor.core.locks.locks import Renewal
+from lockdoctor.core.locks.policy import Limits, Policy, Scope
+from lockdoctor.core.locks.recipes.conditions import (
+    Condition,
+    HasLease,
+    JsonFields,
+    JsonLease,
+    OwnLease,
+    ValueBegins,
+    ValueIs,
+)
+from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
+from lockdoctor.core.locks.recipes.pattern import Placeholder
+
+_SCOPE_MARKS = {Scope.PREFIX: "", Scope.NAME: "=", Scope.PATTERN: "~"}
+
+
+def policy_digest(policy: Policy) -> str:
+    """
+    Return a 16-digit hex fingerprint of the policy's limits and user-defined recipes.
+
+    The history stores it, and compares only runs with the same fingerprint.
+    """
+    # The hashed text is a stored format: if it changed, every user's findings would count as new.
+    # So it is spelled out here, independently of how the code names its classes and fields:
+    #
+    #     ([(b'/jobs/', [('kind', <Kind.LOCK: 'lock'>), ('max_hold_s', 300.0)])], [], True)
+    #
+    # That is the rules, the flags' limits, and whether a mere suspicion is a finding. User-defined
+    # recipes follow. Never change a name in it; give a new limit or condition a new name.
+    rules = ", ".join(
+        f"({_SCOPE_MARKS[rule.scope]}{rule.prefix!r}, {_format_limits(rule.limits)})"
+        for rule in policy.rules
+    )
+    text = f"([{rules}], {_format_limits(policy.overrides)}, {not policy.is_alerting})"
+    if policy.recipes.user_defined:
+        text += _format_tuple(map(_format_recipe, policy.recipes.user_defined))
+    return hashlib.sha256(text.encode()).hexdigest()[:16]
+
+
+def _format_limits(limits: Limits) -> str:
+    """Serialize limits for the digest. The progress URL is omitted: it may contain a password."""
+    kind = limits.get("kind")
+    texts = {
+        "critical_hold_s": _format_seconds(limits.get("critical_hold_s")),
+        "kind": kind and _format_enum("Kind", kind.value),
+        "max_hold_s": _format_seconds(limits.get("max_hold_s")),
+        "max_idle_session_s": _format_seconds(limits.get("max_idle_session_s")),
+        "max_stall_s": _format_seconds(limits.get("max_stall_s")),
+        "max_ttl_s": _format_seconds(limits.get("max_ttl_s")),
+        "max_wait_s": _format_seconds(limits.get("max_wait_s")),
+        "pile_up": limits.get("pile_up"),
+        "progress": repr(limits["progress"]) if "progress" in limits else None,
+        "suspect_after_s": _format_seconds(limits.get("suspect_after_s")),
+    }
+    pairs = (f"({name!r}, {text})" for name, text in texts.items() if text is not None)
+    return f"[{', '.join(pairs)}]"
+
+
+def _format_seconds(limit_s: float | None) -> str | None:
+    return None if limit_s is None else repr(float(limit_s))
+
+
+def _format_recipe(recipe: LockRecipe) -> str:
+    match, renewal = recipe.match, recipe.renewal
+    renewal_text = (
+        "" if renewal is Renewal.USUAL else f", renewal={_format_enum('Renewal', renewal.value)}"
+    )
+    parts = _format_tuple(map(_format_part, match.parts))
+    conditions = _format_tuple(map(_format_condition, recipe.conditions))
+    return (
+        f"LockRecipe(name={recipe.name!r}, recipe=Recipe({recipe.recipe.value!r}),"
+        f" match=KeyPattern(text={match.text!r}, parts={parts}),"
+        f" kind={_format_enum('Kind', recipe.kind.value)}, basis=<Basis.OWN_RECIPE: 'own-recipe'>,"
+        f" holder={_format_enum('HolderRule', recipe.holder.value)},"
+        f" conditions={conditions}, beside=None{renewal_text})"
+    )
+
+
+def _format_part(part: str | Placeholder) -> str:
+    if isinstance(part, str):
+        return repr(part)
+    return f"Placeholder(name={part.name!r}, type={part.type!r})"
+
+
+def _format_condition(condition: Condition) -> str:
+    match condition:
+        case OwnLease(form=form):
+            return f"OwnLease(form={form!r})"
+        case HasLease(wanted=wanted):
+            return f"HasLease(wanted={wanted})"
+        case ValueIs(form=value):
+            return f"ValueIs(form={_format_enum('ValueForm', value.value)})"
+        case ValueBegins(texts=texts):
+            return f"ValueBegins(texts={_format_tuple(map(repr, texts))})"
+        case JsonFields(names=names):
+            return f"JsonFields(names={_format_tuple(map(repr, names))})"
+        case JsonLease(name=name):
+            return f"JsonLease(name={name!r})"
+
+
+def _format_enum(enum_name: str, value: str) -> str:
+    """Serialize an enum member the way Python's repr does, such as <Kind.LOCK: 'lock'>."""
+    return f"<{enum_name}.{value.upper().replace('-', '_')}: {value!r}>"
+
+
+def _format_tuple(parts: Iterable[str]) -> str:
+    """Join serialized items in tuple syntax, with a trailing comma after a single item."""
+    items = list(parts)
+    return f"({', '.join(items)}{',' if len(items) == 1 else ''})"

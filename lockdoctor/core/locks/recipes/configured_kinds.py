@@ -1,0 +1,88 @@
+"""How a kind that the operator configured overrides the kind from a recipe."""
+
+from __future__ import annotations
+
+from collections.abc import Set as AbstractSet
+from typing import NamedTuple, Protocol
+
+from msgspec.structs import replace
+
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Basis, Kind, Lock
+from lockdoctor.core.locks.recipes.registry import RecipeRegistry
+
+
+class Neighbor(NamedTuple):
+    """A key that reveals the kind of other keys in its directory, for `beside` recipes."""
+
+    recipe: str
+    """The unique name of the recipe that the key matched."""
+    directory: bytes
+    """The prefix that the key shares with those other keys."""
+
+
+class KindPolicy(Protocol):
+    """The part of `Policy` that grouping needs: the recipes and the configured kinds."""
+
+    @property
+    def recipes(self) -> RecipeRegistry:
+        """Return the user-defined and built-in recipes."""
+
+    @property
+    def configures_kinds(self) -> bool:
+        """Return whether a kind is configured for any key."""
+
+    def kind_of(self, name: bytes) -> Kind | None:
+        """Return the configured kind of a lock, or None."""
+
+    def specific_kind_of(self, name: bytes) -> Kind | None:
+        """Return a lock's kind if --kind or a [[lock]] sets it, rather than only a [[prefix]]."""
+
+    def configures_key(self, key: bytes) -> bool:
+        """Return whether a kind is configured for exactly this key, by its full name."""
+
+    def is_configured_by_flag(self, name: bytes) -> bool:
+        """Return whether a lock's kind comes only from --kind, which applies to every key."""
+
+    @property
+    def neighbors(self) -> AbstractSet[Neighbor]:
+        """Return the neighbors that are known to exist, even outside the scanned range."""
+
+
+def with_configured_kind(lock: Lock, policy: KindPolicy, *, is_data: bool = False) -> Lock:
+    """
+    Return the lock with its configured kind.
+
+    --kind and [[lock]] override a user-defined recipe, which overrides a [[prefix]]. A known
+    product's data can only be ignored.
+    """
+    is_user_defined = lock.basis is Basis.OWN_RECIPE
+    kind = policy.specific_kind_of(lock.name) if is_user_defined else policy.kind_of(lock.name)
+    if kind is None or (kind is lock.kind and lock.basis.is_certain):
+        return lock
+    if kind is not Kind.IGNORE and (is_data or _keeps_kind(lock, kind, policy)):
+        return lock
+    return replace(lock, kind=kind, basis=Basis.POLICY)
+
+
+def _keeps_kind(lock: Lock, kind: Kind, policy: KindPolicy) -> bool:
+    """
+    Return whether a lock keeps its own kind in spite of the configured `kind`.
+
+    A finding on a lock can lead to deleting its key, so three safeguards apply:
+
+    - A known product's leader or registration never becomes a lock.
+    - A key with a value and no lease is probably data, unless it is configured by its full name.
+    - --kind applies to every key, so it never overrides a recipe to make a key a lock.
+
+    Any other key may be configured as a registration, since no command acts on those.
+    """
+    if lock.has_fixed_kind:
+        return True
+    keys = lock.contenders
+    if any(map(policy.configures_key, (lock.name, *(key.key for key in keys)))):
+        return False
+    if lock.kind in {Kind.UNKNOWN, Kind.DATA}:
+        are_data = bool(keys) and not any(key.has_lease or not key.value_size for key in keys)
+        return are_data and kind in CONTENDED_KINDS
+    has_other_kind = lock.kind is not Kind.LOCK
+    return has_other_kind and kind is Kind.LOCK and policy.is_configured_by_flag(lock.name)

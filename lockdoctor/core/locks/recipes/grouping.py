@@ -1,0 +1,334 @@
+"""Group keys into locks, and work out each lock's holder and waiters from its recipe."""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterator, Sequence
+from collections.abc import Set as AbstractSet
+from itertools import chain
+from operator import attrgetter
+from typing import NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, Lock, LockId, LockKey, Recipe
+from lockdoctor.core.locks.recipes.configured_kinds import (
+    KindPolicy,
+    Neighbor,
+    with_configured_kind,
+)
+from lockdoctor.core.locks.recipes.hand_made import recognize_hand_made, with_kind_from_name
+from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
+from lockdoctor.core.locks.recipes.pattern import looks_like_lease_id
+from lockdoctor.core.locks.recipes.plain_keys import find_product_data, is_plain
+from lockdoctor.core.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
+
+BUILT_IN = load_built_in_recipes()
+
+
+class QueueId(NamedTuple):
+    """The identity of a lock's queue. A mutex and an election with the same name share one."""
+
+    name: bytes
+    recipe: Recipe
+
+
+class _Queue(Struct, gc=False):
+    """The keys collected for one lock during grouping."""
+
+    lock_recipe: LockRecipe
+    keys: list[LockKey]
+    foreign: LockKey | None = None
+    """The oldest key under the lock's name that is not part of its queue."""
+
+
+_Queues = dict[Recipe, dict[bytes, _Queue]]
+"""Queues by recipe, and then by lock name."""
+
+
+def queue_of_key(key: LockKey, registry: RecipeRegistry = BUILT_IN) -> QueueId:
+    """Return the queue that a key belongs to, judging by that key alone."""
+    recipe, name = registry.match_key(key)
+    return QueueId(name, recipe.recipe)
+
+
+def group_into_locks(keys: Sequence[LockKey], prefix: bytes, policy: KindPolicy) -> list[Lock]:
+    """
+    Group the keys under one prefix, read at one revision, into locks sorted by name.
+
+    Args:
+        keys: All keys under the prefix.
+        prefix: The prefix that was read. Queues that may extend beyond it are marked incomplete.
+        policy: The recipes and the configured kinds.
+    """
+    registry = policy.recipes
+    queues: _Queues = defaultdict(dict)
+    # Neighbors are keys that reveal the kind of other keys in their directory, as Patroni's member
+    # keys do for its leader key. The policy supplies those outside the scanned range.
+    neighbors = set(policy.neighbors)
+    for key in keys:
+        recipe, name = registry.match_key(key)
+        queue = queues[recipe.recipe].get(name)
+        if queue is None:
+            queues[recipe.recipe][name] = _Queue(recipe, [key])
+        else:
+            queue.keys.append(key)
+            if queue.lock_recipe is not recipe:
+                queue.lock_recipe = _preferred_recipe(queue.lock_recipe, recipe, registry)
+        if recipe.name in registry.anchor_names:  # its keys can serve as neighbors
+            neighbors.add(Neighbor(recipe.name, recipe.directory_of(key.key) or b""))
+    # A mutex key that was moved to another lease no longer matches its recipe. Put it back first,
+    # or it would count as a foreign key that blocks its own queue.
+    _rejoin_moved_keys(queues)
+    _assign_foreign_keys(queues)
+    grouped = _classify_by_neighbors(list(_build_locks(queues, prefix)), neighbors, policy)
+    if policy.configures_kinds:
+        # Data keys must not become locks just because a kind is configured for their prefix: the
+        # state of known products such as Patroni, and the key that a mutex is named after.
+        data_ids = {
+            *find_product_data(grouped, registry),
+            *_find_guarded_data(grouped, queues, policy),
+        }
+        grouped = [
+            with_configured_kind(lock, policy, is_data=lock.id in data_ids) for lock in grouped
+        ]
+    # Foreign kinds come now, because a configured kind may have changed the foreign key's kind.
+    grouped = _with_foreign_kinds(grouped)
+
+    def is_excluded(name: bytes) -> bool:
+        """Return whether a key is what a mutex guards, or is configured as something else."""
+        return name in queues[Recipe.GO_MUTEX] or policy.kind_of(name) not in {None, Kind.LOCK}
+
+    # A name is only a guess, so it changes nothing about a mutex that its key blocks.
+    return sorted(recognize_hand_made(grouped, is_excluded), key=attrgetter("name"))
+
+
+def _find_guarded_data(
+    locks: Sequence[Lock], queues: _Queues, policy: KindPolicy
+) -> Iterator[LockId]:
+    """Yield the data keys that share their name with a mutex, like Terraform's state and lock."""
+    mutexes = queues[Recipe.GO_MUTEX]
+    for lock in locks:
+        is_namesake = lock.name in mutexes and lock.holder and lock.holder.key == lock.name
+        # A kind that is configured for exactly this key overrides the guess that it is data.
+        if is_namesake and is_plain(lock) and not policy.configures_key(lock.name):
+            yield lock.id
+
+
+def find_neighbors(lock: Lock, registry: RecipeRegistry) -> Iterator[Neighbor]:
+    """Yield the lock's holder as a `Neighbor`, if it reveals the kind of the keys next to it."""
+    # `layout` names the recipe that matched. Anchors are the recipes that others depend on:
+    # Patroni's leader key is recognized only next to a member or config key.
+    if lock.layout in registry.anchor_names and lock.holder:
+        yield Neighbor(
+            lock.layout, registry.by_name(lock.layout).directory_of(lock.holder.key) or b""
+        )
+
+
+def build_released_lock(queue: QueueId, policy: KindPolicy, key: LockKey | None = None) -> Lock:
+    """Build a `Lock` without keys for a released queue. `key` is a former key, if one is known."""
+    # Several layouts can share one recipe yet differ in kind. Without a key, the name decides.
+    if key is None:
+        recipe = policy.recipes.recipe_for_released(queue.recipe, queue.name)
+    else:
+        recipe, _ = policy.recipes.match_key(key)
+    lock = Lock(
+        name=queue.name,
+        recipe=queue.recipe,
+        kind=recipe.kind,
+        basis=recipe.basis,
+        holder=None,
+        has_fixed_kind=recipe.has_fixed_kind,
+        layout=recipe.name,
+        has_queue=recipe.has_queue,
+    )
+    return with_kind_from_name(with_configured_kind(lock, policy))
+
+
+def queue_of(lock: Lock | LockId) -> QueueId:
+    """
+    Return the queue that a lock belongs to.
+
+    An election maps to the mutex queue of the same name. A lock that was recognized only through
+    its neighbors maps to the queue that its key would have on its own.
+    """
+    if lock.recipe is Recipe.GO_ELECTION:
+        return QueueId(lock.name, Recipe.GO_MUTEX)
+    if lock.recipe in _PROVEN_BY_NEIGHBORS and isinstance(lock, Lock) and lock.holder:
+        return queue_of_key(lock.holder)
+    return QueueId(lock.name, lock.recipe)
+
+
+_PROVEN_BY_NEIGHBORS = frozenset(recipe.recipe for recipe in BUILT_IN.neighbor_recipes)
+
+
+def _preferred_recipe(one: LockRecipe, other: LockRecipe, registry: RecipeRegistry) -> LockRecipe:
+    """Pick the recipe for a queue that matches two: prefer a known kind, then the earlier one."""
+    order = registry.in_order.index
+    return min(one, other, key=lambda recipe: (recipe.kind is Kind.UNKNOWN, order(recipe)))
+
+
+def _build_locks(queues: _Queues, prefix: bytes) -> Iterator[Lock]:
+    """Yield a `Lock` for each queue."""
+    # Most queues have one key. Copying an equivalent lock is faster than building each anew.
+    templates: dict[object, Lock] = {}
+    for name, queue in chain.from_iterable(by_name.items() for by_name in queues.values()):
+        key = queue.keys[0]
+        # A name shorter than the prefix means that part of the queue may not have been read.
+        if len(queue.keys) > 1 or queue.foreign or len(name) < len(prefix):
+            yield _build_lock(name, queue, prefix)
+            continue
+        # All that a one-key lock's kind depends on: the recipe, and whether it has a lease and a
+        # value.
+        shape = queue.lock_recipe, not key.lease_id, not key.value_size
+        template = templates.get(shape) or templates.setdefault(
+            shape, _build_lock(name, queue, prefix)
+        )
+        yield replace(template, name=name, holder=key)
+
+
+def _build_lock(name: bytes, queue: _Queue, prefix: bytes) -> Lock:
+    """Build a lock from its queue: order the keys, and split them into holders and waiters."""
+    lock_recipe, foreign = queue.lock_recipe, queue.foreign
+    contenders = sorted(queue.keys, key=lock_recipe.queue_revision)
+    holders = lock_recipe.select_holders(contenders)  # the holder, then any sharers
+    # Go's Mutex waits for every older key under its name, even one that is not a lock key.
+    is_blocked = foreign is not None and foreign.create_revision < contenders[0].create_revision
+    recipe, known = _classify_queue(lock_recipe, contenders)
+    # `queue_prefix` is where this lock's keys live. All were read if that is under `prefix`.
+    is_complete = not lock_recipe.has_queue or lock_recipe.queue_prefix(name).startswith(prefix)
+    return Lock(
+        name=name,
+        recipe=recipe,
+        kind=known.kind,
+        basis=known.basis,
+        holder=foreign if is_blocked else holders[0],
+        sharers=() if is_blocked else tuple(holders[1:]),
+        waiters=tuple(contenders if is_blocked else contenders[len(holders) :]),
+        foreign_holder=is_blocked,
+        has_queue=lock_recipe.has_queue,
+        queue_is_whole=is_complete,
+        has_fixed_kind=lock_recipe.has_fixed_kind and known.kind is not Kind.UNKNOWN,
+        renewal=lock_recipe.renewal,
+        layout=lock_recipe.name,
+    )
+
+
+def _classify_queue(
+    lock_recipe: LockRecipe, contenders: Sequence[LockKey]
+) -> tuple[Recipe, KnownKind]:
+    """Return a queue's recipe and kind, taking all of its keys into account."""
+    recipe, known = lock_recipe.recipe, lock_recipe.known_kind
+    # Go's Mutex and Election write the same keys, but only an election's keys have a value.
+    if recipe is Recipe.GO_MUTEX and any(key.value_size for key in contenders):
+        recipe = Recipe.GO_ELECTION
+        if known.kind is Kind.LOCK:
+            known = KnownKind(Kind.ELECTION, known.basis)
+    if not (lock_recipe.is_certain_without_lease or any(key.has_lease for key in contenders)):
+        # Without any lease, a key that ends in a number or in hex digits may just be data.
+        known = KnownKind(Kind.UNKNOWN, Basis.UNKNOWN)
+    return recipe, known
+
+
+def _classify_by_neighbors(
+    grouped: list[Lock], neighbors: AbstractSet[Neighbor], policy: KindPolicy
+) -> list[Lock]:
+    """
+    Classify keys with the recipes that match only next to another recipe's key.
+
+    For example, `.../leader` is a Patroni election only if a Patroni member or config key shares
+    its directory. Each of `neighbors` is such a key's recipe name and directory.
+    """
+    if not (neighbors or policy.configures_kinds):
+        return grouped
+    registry = policy.recipes
+
+    def is_confirmed(recipe: LockRecipe, lock: Lock) -> bool:
+        """Return whether a recipe's neighbor exists, or the operator's word replaces it."""
+        directory = recipe.directory_of(lock.name) or b""
+        names = recipe.beside.names if recipe.beside else ()
+        if any(Neighbor(name, directory) in neighbors for name in names):
+            return True
+        # Any other key gets its configured kind later, but a product's data does not.
+        return lock.kind is Kind.DATA and policy.kind_of(lock.name) is recipe.kind
+
+    def classify(lock: Lock) -> Lock:
+        """Return the lock under the first such recipe that applies, or unchanged."""
+        key = lock.holder
+        # Only a lone key qualifies. Such a key is a lock named after itself.
+        if key is None or lock.name != key.key or not (neighbors or lock.kind is Kind.DATA):
+            return lock
+        for recipe in registry.neighbor_recipes_for(key, registry.by_name(lock.layout)):
+            if recipe.lock_name(key) is not None and is_confirmed(recipe, lock):
+                return replace(
+                    lock,
+                    recipe=recipe.recipe,
+                    kind=recipe.kind,
+                    basis=recipe.basis,
+                    has_fixed_kind=recipe.has_fixed_kind,
+                    layout=recipe.name,
+                )
+        return lock
+
+    return [classify(lock) for lock in grouped]
+
+
+def _with_foreign_kinds(grouped: list[Lock]) -> list[Lock]:
+    """
+    Return the locks, with the kind and basis of each foreign holder filled in.
+
+    A foreign holder is an older, unrelated key under a Go mutex's name, which blocks the mutex's
+    queue. That key is also grouped into a `Lock` of its own, and takes its kind from there.
+    """
+    foreign_keys = {lock.holder.key for lock in grouped if lock.foreign_holder and lock.holder}
+    if not foreign_keys:
+        return grouped
+    own_lock_by_key = {
+        key.key: lock for lock in grouped for key in lock.contenders if key.key in foreign_keys
+    }
+    annotated = list(grouped)
+    for index, lock in enumerate(grouped):
+        if lock.foreign_holder and lock.holder:
+            own_lock = own_lock_by_key[lock.holder.key]
+            annotated[index] = replace(
+                lock, foreign_kind=own_lock.kind, foreign_basis=own_lock.basis
+            )
+    return annotated
+
+
+def _rejoin_moved_keys(queues: _Queues) -> None:
+    """
+    Put each mutex key that was moved to another lease back into its mutex's queue.
+
+    Such a key no longer ends in its own lease ID, so it fails the mutex recipe. But it still ends
+    in something that looks like one, and its siblings prove that the directory is a mutex.
+    """
+    mutexes, unknown = queues[Recipe.GO_MUTEX], Kind.UNKNOWN
+    for by_name in queues.values():
+        unmatched = [name for name, queue in by_name.items() if queue.lock_recipe.kind is unknown]
+        # A key that no recipe recognized has a queue of its own, named after the whole key.
+        for key in unmatched:
+            name, _, suffix = key.rpartition(b"/")
+            if (
+                name in mutexes
+                and by_name[key].keys[0].has_lease
+                and looks_like_lease_id(suffix, "hex")
+            ):
+                mutexes[name].keys += by_name.pop(key).keys
+
+
+def _assign_foreign_keys(queues: _Queues) -> None:
+    """Set `foreign` on each Go mutex queue to the oldest unrelated key under the mutex's name."""
+    mutexes = queues[Recipe.GO_MUTEX]
+    for own_queue in chain.from_iterable(by_name.values() for by_name in queues.values()):
+        for key in own_queue.keys:
+            # Any ancestor directory of the key may be the name of a mutex.
+            name, slash, _ = key.key.rpartition(b"/")
+            while slash:
+                queue = mutexes.get(name, own_queue)  # the default skips names that are not mutexes
+                if queue is not own_queue and (
+                    queue.foreign is None or key.create_revision < queue.foreign.create_revision
+                ):
+                    queue.foreign = key
+                name, slash, _ = name.rpartition(b"/")

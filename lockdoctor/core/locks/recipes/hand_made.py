@@ -1,0 +1,110 @@
+"""
+Recognize hand-made locks: one key on a lease, in no known layout.
+
+A registration looks the same, so only the name can tell. That is enough to report such a key, but
+never to delete it without a person.
+"""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Callable, Iterable, Sequence
+
+from msgspec.structs import replace
+
+from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, Seniority
+
+_OPEN_LAYOUTS = frozenset({"leased-key", "single-key-empty", "single-key-uuid", "go-zero-other"})
+"""The recipes of leased keys that locks and registrations have in common."""
+
+_LOCK_WORDS = frozenset({b"lock", b"locks", b"mutex"})
+
+_REGISTRY_WORDS = frozenset(
+    b"agent agents clients devices endpoint endpoints heartbeat heartbeats hosts instance instances"
+    b" member members node nodes peer peers registry servers services sessions waiter waiters"
+    b" worker workers".split()
+)
+"""A directory of this name lists processes or things, even under a lock's directory."""
+
+_WORD = re.compile(rb"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
+"""A word in snake case, kebab case or camel case."""
+
+_ADDRESS = re.compile(
+    rb"""
+    \d{1,3}(?:\.\d{1,3}){3}(?::\d+)?              # IPv4
+    | \[[0-9a-f:.]+\](?::\d+)? | (?=.*::)[0-9a-f:.]+ | (?:[0-9a-f]{1,4}:){7}[0-9a-f]{1,4}
+    | (?:localhost|(?=[^:]*[.\d])[a-z][\w.-]*):\d{2,5}  # web-1:8080, unlike order:1042
+    | [a-z]+:                                      # the scheme of a URL
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+
+_RANDOM = re.compile(
+    rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-z]{12,}|(?=\d*[a-f])[0-9a-f]{8,}",
+    re.IGNORECASE,
+)
+"""A UUID, or a long word. If that has a digit, it is a lease ID, a timestamp or a token."""
+
+
+def is_named_like_lock(name: bytes) -> bool:
+    """Return whether a key's name says that it is a lock, as /my-lock/job1 or lock:orders do."""
+    lowered = name.lower()
+    if b"lock" not in lowered and b"mutex" not in lowered:  # spares most keys the rest
+        return False
+    segments = name.rstrip(b"/").split(b"/")
+    # In a registry, a name that only begins with the word is a process: /services/lock-service.
+    may_begin = _REGISTRY_WORDS.isdisjoint(lowered.split(b"/"))
+    for segment in reversed(segments):
+        if segment.lower() in _REGISTRY_WORDS or _ADDRESS.fullmatch(segment):
+            return False
+        words = [word.lower() for word in _WORD.findall(segment)]
+        if words and (words[-1] in _LOCK_WORDS or (may_begin and words[0] in _LOCK_WORDS)):
+            return True
+        may_begin = False
+    return False
+
+
+def with_kind_from_name(lock: Lock) -> Lock:
+    """Make a key a lock if its name says so, and neither its layout nor a setting has a say."""
+    is_open = lock.layout in _OPEN_LAYOUTS and lock.basis is not Basis.POLICY
+    if is_open and is_named_like_lock(lock.name):
+        return replace(lock, kind=Kind.LOCK, basis=Basis.NAME)
+    return lock
+
+
+def recognize_hand_made(locks: Sequence[Lock], is_excluded: Callable[[bytes], bool]) -> list[Lock]:
+    """
+    Return the locks with kinds from their names, and with their seniority in a possible queue.
+
+    Args:
+        is_excluded: Whether the key of this name is known not to be a lock.
+    """
+    result = list(locks)
+    queues: dict[bytes, list[tuple[int, int]]] = {}
+    for index, lock in enumerate(locks):
+        if lock.layout not in _OPEN_LAYOUTS:
+            continue
+        named = with_kind_from_name(lock)
+        if named.kind is not Kind.LOCK or named.holder is None or is_excluded(lock.name):
+            continue
+        result[index] = named
+        if (queue := possible_queue_of(lock.name)) != lock.name:
+            queues.setdefault(queue, []).append((named.holder.create_revision, index))
+    for members in queues.values():
+        for position, (_, index) in enumerate(sorted(members)):
+            seniority = Seniority.LATER if position else Seniority.OLDEST
+            result[index] = replace(result[index], seniority=seniority)
+    return result
+
+
+def possible_queue_of(name: bytes) -> bytes:
+    """Return a name with * for its last segment, if any part of that is random."""
+    directory, slash, last = name.rpartition(b"/")
+    is_random = not all(word.isalpha() for word in _RANDOM.findall(last))
+    return directory + slash + b"*" if is_random else name
+
+
+def list_holds(locks: Iterable[Lock]) -> frozenset[Hold]:
+    """Return the keys that hold these locks, except those that may be waiting in a queue."""
+    held = (lock for lock in locks if lock.seniority is not Seniority.LATER)
+    return frozenset(key.hold for lock in held for key in lock.owners)

@@ -1,0 +1,64 @@
+"""The entries of the verdict cache, which lets a check skip locks that cannot have changed."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Kind, LockKey
+from lockdoctor.core.model.verdict import VerdictKind
+
+
+class CachedVerdict(NamedTuple):
+    """
+    A lock's verdict from an earlier check, which cannot change before a known time.
+
+    Until then, checks do not sample the lease. The key shows that the lease still exists, and a
+    lease that outlives its last known expiry must have been renewed.
+    """
+
+    kind: Kind
+    verdict: VerdictKind
+    held_since: float
+    """The hold is proven to have begun by this time."""
+    not_before: float
+    """The hold did not begin before this time; minus infinity if that is unknown."""
+    valid_until: float
+    """The verdict cannot change before this time; infinity if age does not matter."""
+    expires_by: float
+    """The lease expires by this time, unless a client renews it or a new etcd leader resets it."""
+    raft_term: int
+
+
+CachedLock = tuple[LockKey, CachedVerdict]
+
+
+class StoredCache(Struct, frozen=True, kw_only=True):
+    """The verdict cache, as earlier checks with the same limits left it."""
+
+    turn: int = 0
+    """The number of checks that have updated the cache."""
+    locks: Sequence[CachedLock] = ()
+    """The cached locks whose key has not been written since."""
+    stale_keys: Sequence[bytes] = ()
+    """The keys of the cached locks that were rewritten or deleted since."""
+    in_use: frozenset[LeaseId] = frozenset()
+    """The cluster's leases that had keys outside the prefixes when last sampled."""
+    lost: Sequence[bytes] = ()
+    """The names of the locks that an earlier run saw lost."""
+
+
+class CacheUpdate(Struct, frozen=True, kw_only=True):
+    """The changes that one check makes to the verdict cache."""
+
+    turn: int
+    """The `turn` of the cache when it was read, to detect an update by a concurrent check."""
+    skipped: Sequence[CachedLock] = ()
+    """The locks that the check skipped, and that stay cached."""
+    dropped: Sequence[bytes] = ()
+    """The keys of the locks whose cache entries are no longer valid."""
+    added: Mapping[bytes, CachedLock] = {}
+    """The analyzed locks that can be cached now, by their holder's key."""

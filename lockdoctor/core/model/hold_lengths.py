@@ -1,0 +1,318 @@
+"""The previous holds in a family of similarly named locks: how long each lasted, how it ended."""
+
+from __future__ import annotations
+
+import math
+import re
+from collections import defaultdict
+from collections.abc import Iterable, Iterator, Mapping, ValuesView
+from functools import cached_property
+from statistics import median
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.holds import ReportedBefore, UsualLength
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.locks.durations import DAY_S, HOUR_S
+from lockdoctor.core.locks.locks import Hold, LockId
+
+MAX_WATCH_JITTER_S = 1.0
+"""How much the delivery delays of two events on one watch are assumed to differ, at most."""
+
+MAX_BOUNDS_GAP_S = HOUR_S
+"""Bounds that are further apart than this measure the pauses between runs, not the hold."""
+
+MAX_EXAMPLE_S = 3 * HOUR_S
+"""
+A longer hold sets no example, even if it was released.
+
+A session that never unlocked often releases the lock by accident, days later, when it next uses it.
+So does a leader at each deploy. Jobs this long need a max_hold.
+"""
+
+MIN_EXAMPLES = 3
+"""How many examples show that a lock guards jobs. One or two can be deploys or revoked leaks."""
+
+EXCUSE_FACTOR = 2
+"""A hold that nobody waits for is excused up to this multiple of the third-longest example."""
+
+RECURRENCE_WINDOW_S = 7 * DAY_S
+"""How far back the reported holds of a family are counted."""
+
+MIN_HOLDS = 20
+"""How many released holds are needed before a report quotes their lengths."""
+
+KEPT_LATEST = 10
+"""How many of a family's latest unreported holds of each ending are kept."""
+
+KEPT_REPORTED = 50
+"""How many of a family's latest reported holds are kept."""
+
+KEPT_HOURS = 5
+"""A release is kept from each of this many latest hours that had one."""
+
+_ID_PATTERN = re.compile(
+    rb"""
+    [0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}  # a UUID
+    | (?<![0-9a-z\#])[0-9a-f]{8,}(?![0-9a-z\#])  # eight hexadecimal digits or more, as a word
+    | [0-9]+                                     # a number, also within a word
+    """,
+    re.IGNORECASE | re.VERBOSE,
+)
+
+
+def family_of(lock: LockId) -> LockId:
+    """
+    Return a lock's family: its ID with each UUID, hex string or number replaced by `#`.
+
+    Services acquire one lock per order, user or file (`/orders/17`, `/orders/18`). Few of those are
+    held twice, so only the family shows how long such a lock is usually held.
+    """
+    return lock._replace(name=_ID_PATTERN.sub(b"#", lock.name))
+
+
+def family_pattern(name: bytes) -> bytes:
+    """Return the family of a lock's name as users read and write it: /tenants/*/billing."""
+    return _ID_PATTERN.sub(b"*", name)
+
+
+class PastHold(Struct, frozen=True, kw_only=True):
+    """One hold that has ended."""
+
+    lock: LockId
+    hold: Hold
+    ending: Ending
+    ended_at: float
+    """When a run found it gone."""
+    at_least_s: float
+    at_most_s: float | None
+    """None if it began before the history."""
+    watch_revision: int = 0
+    """The revision of its deletion if a watch saw that; otherwise 0."""
+    was_reported: bool = False
+    """It reached the point at which `check` warns, whichever command saw that."""
+    count: int = 1
+    """How many holds it stands for: itself, and later ones like it that were not kept."""
+
+    @property
+    def longest_s(self) -> float:
+        """Its greatest possible length, or as much of it as the history covers."""
+        return self.at_least_s if self.at_most_s is None else self.at_most_s
+
+    @property
+    def is_measured(self) -> bool:
+        """Whether both bounds are known, and close enough to tell its length."""
+        return self.at_most_s is not None and self.at_most_s - self.at_least_s <= MAX_BOUNDS_GAP_S
+
+    @property
+    def length_bounds_s(self) -> tuple[float, float]:
+        """The least and the greatest length to quote. A hold that a watch timed has only one."""
+        if self.watch_revision and self.longest_s - self.at_least_s <= 2.001 * MAX_WATCH_JITTER_S:
+            timed_s = max(self.at_least_s, self.longest_s - MAX_WATCH_JITTER_S)
+            return timed_s, timed_s
+        return self.at_least_s, self.longest_s
+
+    @property
+    def is_example(self) -> bool:
+        """Whether it shows how long the lock's jobs take."""
+        # A reported hold may be a leak: a restart looks like Close, and `etcdctl del` like Unlock.
+        is_short = self.at_most_s is not None and self.at_most_s < MAX_EXAMPLE_S
+        return self.ending is Ending.RELEASED and is_short and not self.was_reported
+
+
+class HoldBounds(Struct, frozen=True, kw_only=True):
+    """Bounds on the lengths of some previous holds."""
+
+    holds: int
+    shortest_s: float
+    longest_s: float
+
+
+class HoldRecord(Struct, frozen=True, dict=True):
+    """The previous holds of one lock family. Their number is bounded: see `select_kept_holds`."""
+
+    holds: tuple[PastHold, ...]
+    """Oldest first; never empty."""
+
+    @cached_property
+    def locks(self) -> frozenset[LockId]:
+        """The locks that these holds belong to."""
+        return frozenset(past.lock for past in self.holds)
+
+    @property
+    def since_at(self) -> float:
+        """How far back the record goes, as a Unix timestamp."""
+        return min(past.ended_at - past.at_least_s for past in self.holds)
+
+    @property
+    def last_ended_at(self) -> float:
+        """When a run last found that a hold had ended, in any way."""
+        return self.holds[-1].ended_at
+
+    @cached_property
+    def released(self) -> int:
+        """The number of holds that a client released."""
+        return sum(past.count for past in self._with_ending(Ending.RELEASED))
+
+    @property
+    def hours(self) -> int:
+        """The number of releases that lie an hour apart, at least."""
+        return len(_select_hourly(self._with_ending(Ending.RELEASED)))
+
+    @cached_property
+    def longest_s(self) -> float:
+        """An upper bound on the holds that were released, or may have been."""
+        holds = self._with_ending(Ending.RELEASED, Ending.UNKNOWN)
+        return max((past.longest_s for past in holds), default=0.0)
+
+    @cached_property
+    def examples(self) -> tuple[float, ...]:
+        """The proven lengths of the holds that set an example, longest first."""
+        lengths_s = (past.at_least_s for past in self.holds if past.is_example)
+        return tuple(sorted(lengths_s, reverse=True))
+
+    @property
+    def excused_s(self) -> float:
+        """The age up to which the examples excuse a hold without waiters; 0 with too few."""
+        has_enough = len(self.examples) >= MIN_EXAMPLES
+        return EXCUSE_FACTOR * self.examples[MIN_EXAMPLES - 1] if has_enough else 0.0
+
+    @cached_property
+    def usual(self) -> UsualLength | None:
+        """Bounds on the median length of the latest examples; None with too few."""
+        # Only the latest holds are all kept. The older ones are the extremes of their weeks.
+        latest = [past for past in self.holds if past.is_example][-KEPT_LATEST:]
+        if len(latest) < MIN_EXAMPLES:
+            return None
+        least_s, greatest_s = zip(*(past.length_bounds_s for past in latest), strict=True)
+        return UsualLength(median(least_s), median(greatest_s))
+
+    @cached_property
+    def reported(self) -> tuple[PastHold, ...]:
+        """The holds that were reported, oldest first."""
+        return tuple(past for past in self.holds if past.was_reported)
+
+    def count_recurrences(self, lock: LockId, held_s: float, now: float) -> ReportedBefore | None:
+        """
+        Count how often the family was reported lately, including a lock's current hold.
+
+        One fault can leak many locks of a family at once, so holds that overlap count once.
+
+        Args:
+            held_s: The proven age of the current hold.
+
+        Returns:
+            None if this is the first time.
+        """
+        times, earlier = 1, []
+        began_at, first_lock = now - held_s, lock
+        for past in reversed(self.reported):
+            if past.ended_at < now - RECURRENCE_WINDOW_S:
+                break
+            # `ended_at` is when a run found it gone, which may be after the lock's next hold began.
+            if past.ended_at <= began_at or past.lock == first_lock:
+                times += 1
+                began_at = math.inf
+            if past.ended_at - past.at_least_s < began_at:
+                began_at, first_lock = past.ended_at - past.at_least_s, past.lock
+            if times > 1:
+                earlier.append(past)
+        if not earlier:
+            return None
+        is_one_lock = all(past.lock == lock for past in earlier)
+        has_dropped = sum(past.count for past in self.reported) > len(self.reported)
+        kept_since_at = self.reported[-KEPT_REPORTED:][0].ended_at
+        return ReportedBefore(
+            times=times,
+            within_s=RECURRENCE_WINDOW_S,
+            is_exact=not has_dropped or kept_since_at < now - RECURRENCE_WINDOW_S,
+            shortest_s=min(past.at_least_s for past in earlier),
+            longest_s=max(past.at_least_s for past in earlier),
+            family=b"" if is_one_lock else family_pattern(lock.name),
+        )
+
+    def measure(self, ending: Ending) -> HoldBounds | None:
+        """Return bounds on the measured holds with one ending; None if there are none."""
+        measured = [past for past in self._with_ending(ending) if past.is_measured]
+        if not measured:
+            return None
+        return HoldBounds(
+            holds=sum(past.count for past in measured),
+            shortest_s=min(past.at_least_s for past in measured),
+            longest_s=max(past.longest_s for past in measured),
+        )
+
+    def _with_ending(self, *endings: Ending) -> list[PastHold]:
+        return [past for past in self.holds if past.ending in endings]
+
+
+def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
+    """
+    Thin out a family's holds to those that a HoldRecord needs, oldest first.
+
+    These are the latest ones, and the extremes of each week, so that the record stays complete when
+    the history deletes its oldest runs. Each dropped hold adds to the `count` of an earlier one.
+    """
+    record = HoldRecord(tuple(sorted(holds, key=order_by_end)))
+    by_kind: dict[object, list[PastHold]] = defaultdict(list)
+    by_week: dict[object, list[PastHold]] = defaultdict(list)
+    for past in record.holds:
+        by_kind[past.ending, past.was_reported].append(past)
+        week = past.ended_at // (7 * DAY_S)
+        by_week[past.ending, past.was_reported, past.is_measured, week].append(past)
+    released = [past for past in record.holds if past.ending is Ending.RELEASED]
+    kept = [*record.reported[-KEPT_REPORTED:], *_select_hourly(released)[:KEPT_HOURS]]
+    for alike in by_kind.values():
+        kept += alike[-KEPT_LATEST:]
+    for alike in by_week.values():
+        by_length = sorted(alike, key=lambda past: past.at_least_s)
+        kept += [alike[0], by_length[0], max(alike, key=lambda past: past.longest_s)]
+        kept += [past for past in by_length if past.is_example][-MIN_EXAMPLES:]
+    counts = dict.fromkeys((past.hold for past in kept), 0)
+    for alike in by_week.values():
+        counted_in = alike[0].hold
+        for past in alike:
+            counted_in = past.hold if past.hold in counts else counted_in
+            counts[counted_in] += past.count
+    return [replace(past, count=counts[past.hold]) for past in record.holds if past.hold in counts]
+
+
+def order_by_end(past: PastHold) -> tuple[float, int]:
+    """Return the key that sorts holds from the first to end to the last."""
+    return past.ended_at, past.hold.create_revision
+
+
+def _select_hourly(holds: list[PastHold]) -> list[PastHold]:
+    """Return the first of the holds, given oldest first, and each an hour later; newest first."""
+    hourly: list[PastHold] = []
+    for past in holds:
+        if not hourly or past.ended_at >= hourly[-1].ended_at + HOUR_S:
+            hourly.append(past)
+    return hourly[::-1]
+
+
+class HoldRecords(Mapping[LockId, HoldRecord]):
+    """Maps a lock to its family's HoldRecord, even if the lock itself was never seen before."""
+
+    def __init__(self, families: Mapping[LockId, HoldRecord]) -> None:
+        self._families = families
+
+    def __getitem__(self, lock: LockId) -> HoldRecord:
+        """Return the record of a lock's family."""
+        # Without any records, skip the regular expression in family_of().
+        if not self._families:
+            raise KeyError(lock)
+        return self._families[family_of(lock)]
+
+    def __iter__(self) -> Iterator[LockId]:
+        """Iterate over the families, each as a lock with `#` in its name."""
+        return iter(self._families)
+
+    def values(self) -> ValuesView[HoldRecord]:
+        """Return the records, without looking each one up by a lock's name."""
+        return self._families.values()
+
+    def __len__(self) -> int:
+        """Return the number of families."""
+        return len(self._families)

@@ -1,0 +1,132 @@
+"""What one run stores in the history."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from lockdoctor.core.evidence.cluster_changes import Disruption, OwnershipPeriod
+from lockdoctor.core.evidence.leads import SharedSession
+from lockdoctor.core.evidence.processes import OpenerPlace
+from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
+from lockdoctor.core.locks.locks import Hold, LockId
+from lockdoctor.core.locks.policy import Limits
+from lockdoctor.core.locks.progress_page import PageSample
+from lockdoctor.core.model.cached_verdicts import CacheUpdate
+from lockdoctor.core.model.hold_lengths import PastHold
+from lockdoctor.core.model.prior_runs import KeySightings, PriorFinding, RevisionTime
+from lockdoctor.core.model.recent_runs import RunFacts, SeenHolder
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+
+
+class HoldSeen(KeySightings, frozen=True, kw_only=True):
+    """What one run saw of one key, as a holder or a waiter."""
+
+    hold: Hold
+    mod_revision: int
+    """The revision of the key's last write, which attached it to its lease."""
+    lease_id: LeaseId
+    lock: LockId
+
+
+class ForceReleasedHold(NamedTuple):
+    """A hold that lockdoctor force-released, or may have."""
+
+    hold: Hold
+    lock: LockId | None
+    """The lock that was certainly released; None if the key only waited, or may still exist."""
+
+
+class FindingSeen(NamedTuple):
+    """A verdict of WARNING or worse, reduced to what identifies it across runs."""
+
+    kind: VerdictKind
+    lock: LockId | None
+    """None if the finding is about keyless leases or a group of keys."""
+    hold: Hold | None = None
+    """For a finding on a lock, the hold that it is about."""
+    leases: tuple[LeaseId, ...] = ()
+    """For a finding that is not about one lock, the leases that it names."""
+    is_accepted: bool = False
+    """The finding is accepted in lockdoctor.toml."""
+    at: float | None = None
+    """For a lost lock, when the run saw the hold expire."""
+
+
+class ListedLeases(Struct, frozen=True, kw_only=True):
+    """The cluster's leases, as one run listed and classified them."""
+
+    lease_ids: Collection[LeaseId]
+    """All leases, with or without keys."""
+    sessions: Sequence[LeaseId]
+    """The leases that were keyless and kept alive."""
+    in_use: Sequence[LeaseId] = ()
+    """The leases that had keys, but none under the prefixes."""
+    not_in_use: Sequence[LeaseId] = ()
+    """All other leases that were sampled."""
+    counted_at: float | None = None
+    """When the run's count of keyless leases, `RunRecord.sessions`, was true."""
+
+
+class RunRecord(Struct, frozen=True, kw_only=True):
+    """What one run stores for later runs. All times are on that run's clock."""
+
+    command: str
+    """`scan` or `check`."""
+    judged_by: str
+    """The settings that verdicts depend on. Findings are compared only if they are equal."""
+    limit_flags: Limits | None = None
+    """Those of a `scan`, for a command that repeats it."""
+    started_at: float
+    ended_at: float
+    cluster_id: int
+    prefixes: tuple[bytes, ...]
+    """Trends compare runs over the same prefixes only."""
+    raft_term: int
+    """The last term that the run saw."""
+    revision_times: tuple[RevisionTime, ...]
+    """The revision of each key snapshot; never empty."""
+    severity: Severity
+    addresses: tuple[str, ...] = ()
+    """See `HistoryQuery.addresses`."""
+    shared: tuple[tuple[Hold, SharedSession], ...] = ()
+    """See `PriorRuns.shared`."""
+    endpoint: str = ""
+    """The cluster's name in lockdoctor.toml, or else the endpoint that was read."""
+    probes: tuple[LeadershipProbe, ...] = ()
+    holds: Sequence[HoldSeen] = ()
+    """
+    Every key that was read, once each. If a later run misses a key that must still exist, it treats
+    the cluster as a different one.
+    """
+    ended: Sequence[PastHold] = ()
+    """The holds whose end the run's watch saw."""
+    expiries_before: str | None = None
+    """The state of the leader's count of expired leases before the keys were read, if known."""
+    expiries_after: str | None = None
+    """The same after they were read. If two states are equal, no lease expired in between."""
+    blocking_since: Mapping[Hold, float] = {}
+    """For each hold that has blocked waiters, when it first did."""
+    reported: Collection[Hold] = ()
+    """The holds that have reached the point at which `check` warns."""
+    samples: Mapping[LeaseId, Sequence[Sample]] = {}
+    """Each lease's samples, in the order in which they were requested."""
+    ownerships: Sequence[OwnershipPeriod] = ()
+    disruptions: Sequence[Disruption] = ()
+    progress_pages: Iterable[PageSample] = ()
+    openers: Mapping[str, Sequence[OpenerPlace]] = {}
+    """By process name: where its sessions were created, if its profile shows that."""
+    findings: Sequence[FindingSeen] = ()
+    facts: RunFacts | None = None
+    """What follow-up commands repeat; None unless a person had the run sample for a while."""
+    holders: Sequence[tuple[LeaseId, SeenHolder]] = ()
+    """The holders whose process the run found, or found to have exited, with their leases."""
+    pending: Sequence[PriorFinding] = ()
+    sessions: int | None = None
+    """The number of keyless leases; None if the run could not count them."""
+    listed: ListedLeases | None = None
+    """None if the run did not list the leases."""
+    cached: CacheUpdate | None = None
+    """None if the run did not use the verdict cache."""

@@ -1,0 +1,127 @@
+"""The blocking tree: which locks are stuck because their holders wait for other locks."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator, Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Lock, LockId
+from lockdoctor.core.report.strong_components import find_strong_components
+
+MAX_COUNT_STEPS = 1_000_000
+"""How many edges may be followed to count blocked waiters, for all roots together."""
+
+
+class BlockedLock(Struct, frozen=True, kw_only=True):
+    """One row of the blocking tree."""
+
+    lock: LockId
+    level: int
+    """The depth in the tree. 0 is a root, whose holder waits for no lock or is in a deadlock."""
+    behind: LockId | None
+    """The lock that its holder waits for; None for a root."""
+    session: LeaseId | None
+    """The holder's lease."""
+    waiters: int
+    """The number of waiters in this lock's own queue."""
+    total_waiters: int | None
+    """
+    For a root, the waiters in its queue and in all queues behind it. None for other locks, or if
+    there were too many to count.
+    """
+
+
+class BlockedCount(NamedTuple):
+    """The waiters and locks blocked by one lock, or by several."""
+
+    waiters: int
+    """Waiters in all queues."""
+    locks: int
+    """The number of further locks that are blocked behind them."""
+
+
+class BlockingTree:
+    """Arranges locks into trees: a lock's children are the locks whose holders wait for it."""
+
+    def __init__(self, locks: Sequence[Lock], waits: Mapping[int, Sequence[int]]) -> None:
+        """
+        Build the tree.
+
+        Args:
+            waits: For each lock, the locks that its holder waits for, all as indexes into `locks`.
+        """
+        self.locks = locks
+        self.waits = waits
+        self.children: dict[int, list[int]] = {}
+        for child, parents in waits.items():
+            for parent in parents:
+                self.children.setdefault(parent, []).append(child)
+        self.steps = 0  # edges followed so far by all counts, limited by MAX_COUNT_STEPS
+        self.shown: set[int] = set()  # the locks that already have a row
+
+    def list_rows(self) -> Iterator[BlockedLock]:
+        """Yield the rows depth first, starting with the root that blocks the most waiters."""
+        # A root blocks the holders of other locks, while its own holder waits for none.
+        roots = [index for index in self.children if index not in self.waits]
+        waiter_counts = {index: self._count_waiters(index) for index in roots}
+        for index in sorted(roots, key=lambda index: (-(waiter_counts[index] or 0), index)):
+            yield from self._walk(index, waiter_counts[index])
+        # The remaining locks are in or behind a deadlock, which has no natural root. Components
+        # come sinks first, so reversing starts with the cycles that block the others.
+        for cycle in reversed(find_strong_components(self.children)):
+            if self.shown.isdisjoint(cycle):
+                yield from self._walk(min(cycle), self._count_waiters(min(cycle)))
+
+    def _walk(self, root: int, blocks: int | None) -> Iterator[BlockedLock]:
+        """
+        Yield the rows of a root and its descendants, skipping those already yielded.
+
+        Args:
+            blocks: How many waiters the root blocks in total; None if too many to count.
+        """
+        self.shown.add(root)
+        yield self._build_row(root, level=0, parent=None, blocks=blocks)
+        pending = [(child, root, 1) for child in reversed(self.children[root])]
+        while pending:
+            index, parent, level = pending.pop()
+            if index in self.shown:
+                continue
+            self.shown.add(index)
+            yield self._build_row(index, level, parent, blocks=None)
+            children = self.children.get(index, ())
+            pending += [(child, index, level + 1) for child in reversed(children)]
+
+    def _build_row(
+        self, index: int, level: int, parent: int | None, blocks: int | None
+    ) -> BlockedLock:
+        """Build the row for the lock at `index`, whose holder waits for the lock at `parent`."""
+        lock = self.locks[index]
+        return BlockedLock(
+            lock=lock.id,
+            level=level,
+            behind=None if parent is None else self.locks[parent].id,
+            session=lock.holder.lease_id if lock.holder and lock.holder.has_lease else None,
+            waiters=len(lock.waiters),
+            total_waiters=blocks,
+        )
+
+    def count_blocked(self, indexes: Collection[int]) -> BlockedCount | None:
+        """Count the waiters and locks behind some locks; None if that takes too many steps."""
+        reached, pending = set(indexes), list(indexes)
+        while pending:
+            for child in self.children.get(pending.pop(), ()):
+                self.steps += 1
+                if self.steps > MAX_COUNT_STEPS:
+                    return None
+                if child not in reached:
+                    reached.add(child)
+                    pending.append(child)
+        waiters = sum(len(self.locks[index].waiters) for index in reached)
+        return BlockedCount(waiters, locks=len(reached) - len(indexes))  # only the further ones
+
+    def _count_waiters(self, index: int) -> int | None:
+        blocked = self.count_blocked([index])
+        return blocked.waiters if blocked else None

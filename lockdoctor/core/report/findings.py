@@ -1,0 +1,378 @@
+"""The entries of a report (locks, sessions and findings), and how they are sorted and counted."""
+
+from __future__ import annotations
+
+import math
+from collections import Counter
+from collections.abc import Iterable, Iterator, Mapping, Sequence
+from itertools import groupby
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.code import LeakingCode
+from lockdoctor.core.evidence.queue import Blocks, Ending
+from lockdoctor.core.evidence.renewals import NotRenewed
+from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Kind, LockKey, Seniority
+from lockdoctor.core.model.hold_lengths import MIN_EXAMPLES, MIN_HOLDS
+from lockdoctor.core.model.verdict import (
+    DEADLOCK_VERDICTS,
+    LOCK_LEAKS,
+    Confidence,
+    Verdict,
+    VerdictKind,
+    first_evidence,
+)
+
+if TYPE_CHECKING:
+    from lockdoctor.core.inference.holds import HoldAge, WriteRate
+    from lockdoctor.core.inference.lease_origin import LeaseOrigin
+    from lockdoctor.core.inference.queue_activity import QueueActivity
+    from lockdoctor.core.inference.renewals import RenewalTrace
+    from lockdoctor.core.locks.locks import Lock
+    from lockdoctor.core.model.hold_lengths import HoldBounds, HoldRecord
+
+MIN_REGULAR_RELEASES = 5
+"""How many releases in one run show that a family guards jobs. A deploy causes a few, too."""
+
+
+class LockReport(Struct, frozen=True, kw_only=True):
+    """The verdicts and measurements for one lock, and for any locks that are equivalent to it."""
+
+    lock: Lock
+    prefix: bytes
+    """The scanned prefix under which the lock was found."""
+    verdicts: tuple[Verdict, ...]
+    """Worst first; never empty."""
+    age: HoldAge | None
+    """The age of the hold; None if the lock has no holder."""
+    activity: QueueActivity
+    waited_s: tuple[float, ...] = ()
+    """How long each waiter has waited, at least."""
+    traces: Mapping[LeaseId, RenewalTrace]
+    """The traces of all leases in the run. Every report shares this one mapping."""
+    record: HoldRecord | None = None
+    """The previous holds of the lock's family; None if the history has none."""
+    excused_s: float = 0.0
+    """The age up to which the family's examples excuse this hold; 0 if they do not."""
+    is_reported: bool = False
+    """The hold has reached the point at which `check` warns, whichever command this is."""
+    blocking_for_s: float = 0.0
+    """How long ago this hold first blocked a waiter, at least; 0 if it never did."""
+    gave_up_earlier: int = 0
+    """How many waiters gave up behind this holder before the run, at least."""
+    max_hold_s: float | None = None
+    """The configured hold limit; None if there is none."""
+    is_released: bool = False
+    """The lock was held during the run and has no keys now."""
+    family_releases: int = 0
+    """How often the other locks of its family were released during the run; set for leaks only."""
+    leaks_sessions: bool = False
+    """Its waiters give up and leave new sessions open, one after another; set for leaks only."""
+    is_declared_job: bool = False
+    """A [[lock]] table limits its holds, so the operator knows what it is; set for leaks only."""
+    equivalents: Sequence[Lock] = ()
+    """Further locks that this report also covers. They sort after `lock` and were not analyzed."""
+    write_rate: WriteRate | None = None
+    """The cluster's write rate, for estimating the ages of the equivalent locks."""
+
+    @property
+    def released_holds(self) -> HoldBounds | None:
+        """Bounds on the lengths of the family's released holds; None if too few were seen."""
+        bounds = self.record.measure(Ending.RELEASED) if self.record else None
+        return bounds if bounds and bounds.holds >= MIN_HOLDS else None
+
+    @property
+    def lock_count(self) -> int:
+        """The number of locks that this report covers."""
+        return 1 + len(self.equivalents)
+
+    def estimate_age_s(self, holder: LockKey) -> float | None:
+        """Estimate the age of an equivalent lock's key; None if this lock has no estimate."""
+        rate = self.write_rate if self.age and self.age.estimated_s is not None else None
+        return rate.age_s(holder.create_revision) if rate else None
+
+    def for_lock(self, lock: Lock) -> LockReport:
+        """Return a report for just one of the locks that this report covers."""
+        key, age = lock.holder, self.age
+        # Only a report with equivalents has a write rate. Any other already covers a single lock.
+        if not (self.write_rate and key and age):
+            return self
+        if age.estimated_s is not None:
+            age = replace(age, estimated_s=self.estimate_age_s(key))
+        # Equivalent locks share their verdicts; only the lock, key and lease that they name differ.
+        lock_id, leases = lock.id, (key.lease_id,)
+        verdicts = [
+            replace(verdict, lock=lock_id, key=key.key, leases=leases) for verdict in self.verdicts
+        ]
+        return replace(
+            self, lock=lock, verdicts=tuple(verdicts), age=age, equivalents=(), write_rate=None
+        )
+
+    @property
+    def verdict(self) -> Verdict:
+        """The lock's primary verdict, which is the worst one."""
+        return self.verdicts[0]
+
+    @property
+    def has_finding(self) -> bool:
+        """Whether any of the verdicts is a finding."""
+        return bool(self.verdict.severity) and any(verdict.is_finding for verdict in self.verdicts)
+
+    @property
+    def leak(self) -> Verdict | None:
+        """The verdict that the lock is leaked or suspect, if it has one."""
+        for verdict in self.verdicts:
+            if verdict.kind in LOCK_LEAKS:
+                return verdict
+        return None
+
+    @property
+    def may_be_leader(self) -> bool:
+        """
+        Whether a lock that looks leaked may be a leader that was elected with a mutex.
+
+        Its waiters say nothing: standbys may wait, or try and give up. Only regular releases in its
+        family, a session leak of its own, or the operator's word rule a leader out.
+        """
+        is_declared = self.is_declared_job or self.lock.kind_is_configured
+        if self.leak is None or self.leaks_sessions or is_declared:
+            return False
+        has_usual_length = self.record is not None and len(self.record.examples) >= MIN_EXAMPLES
+        return not has_usual_length and self.family_releases < MIN_REGULAR_RELEASES
+
+    @property
+    def has_own_proof(self) -> bool:
+        """Whether the lock's own sessions or code show that it leaked, which ends the doubt."""
+        facts = (fact for verdict in self.verdicts for fact in verdict.evidence)
+        code = (fact for fact in facts if isinstance(fact, LeakingCode))
+        return self.leaks_sessions or any(fact.ends_doubt for fact in code)
+
+    @property
+    def is_undetermined(self) -> bool:
+        """Whether the evidence was insufficient to classify the lock."""
+        return VerdictKind.UNDETERMINED in [verdict.kind for verdict in self.verdicts]
+
+    @property
+    def gave_up_count(self) -> int:
+        """How many waiters are known to have given up, during the run or before it."""
+        return self.activity.gave_up + self.gave_up_earlier
+
+    @property
+    def is_blocking(self) -> bool:
+        """Whether the lock has waiters, or has blocked any earlier in this hold."""
+        return bool(self.lock.waiters or self.gave_up_count or self.blocking_for_s)
+
+    @property
+    def held_s(self) -> float:
+        """The proven minimum age of the hold; 0 if there is no holder."""
+        return self.age.at_least_s if self.age else 0.0
+
+    @property
+    def holder_trace(self) -> RenewalTrace | None:
+        """The trace of the holder's lease; None if there is no holder or it was not sampled."""
+        return self.traces.get(self.lock.holder.lease_id) if self.lock.holder else None
+
+    @property
+    def missing_keepalive(self) -> NotRenewed | None:
+        """The evidence that the holder's lease, which still exists, is not kept alive."""
+        missing = first_evidence(self.verdicts, NotRenewed)
+        trace = self.holder_trace if missing and not self.is_released else None
+        return missing if trace and not trace.is_gone else None
+
+    @property
+    def is_not_kept_alive(self) -> bool:
+        """Whether the holder's keepalive is overdue, or cannot come."""
+        return self.missing_keepalive is not None
+
+    @property
+    def has_holder_exited(self) -> bool:
+        """Whether the process that kept the holder's lease alive is proven to have exited."""
+        trace = self.holder_trace if self.is_not_kept_alive else None
+        return trace is not None and trace.has_client_exited
+
+
+class SessionReport(Struct, frozen=True, kw_only=True):
+    """The verdict on one keyless lease."""
+
+    trace: RenewalTrace
+    verdict: Verdict
+    is_new: bool
+    """The lease was granted during the run."""
+    gave_up: bool
+    """The session gave up waiting for a lock during the run."""
+    origin: LeaseOrigin | None = None
+    """The member that granted the lease, and when, as decoded from its ID; None if none fits."""
+
+
+class Finding(NamedTuple):
+    """A verdict of WARNING or worse, with the lock that it is about."""
+
+    verdict: Verdict
+    lock: LockReport | None
+    """None if the verdict is about keyless leases or a group of keys."""
+
+    @property
+    def blocked_waiters(self) -> int:
+        """The number of waiters behind the finding's key; for a deadlock, behind all its locks."""
+        if self.verdict.kind in DEADLOCK_VERDICTS:
+            return self.total_blocked_waiters
+        return self._direct_waiters
+
+    @property
+    def _direct_waiters(self) -> int:
+        """The number of waiters behind the finding's key in the lock's own queue."""
+        if self.lock is None or not self.lock.lock.waiters:
+            return 0
+        waiters = [key.key for key in self.lock.lock.waiters]
+        if self.verdict.kind is VerdictKind.BLOCKED_QUEUE:  # its key is that of the first waiter
+            return len(waiters)
+        if self.verdict.kind is VerdictKind.EXPIRING_WAITERS:
+            return 0
+        # A waiter blocks only those queued after it.
+        if self.verdict.key in waiters:
+            return len(waiters) - 1 - waiters.index(self.verdict.key)
+        is_holder = self.verdict.key in {key.key for key in self.lock.lock.keys}
+        return len(waiters) if is_holder else 0
+
+    @property
+    def total_blocked_waiters(self) -> int:
+        """The number of waiters that are blocked directly, or through a chain of other locks."""
+        # The wait analysis attaches `Blocks` evidence, with the total, if a lock blocks other
+        # locks.
+        for evidence in self.verdict.evidence:
+            if isinstance(evidence, Blocks):
+                return evidence.waiters or self._direct_waiters
+        return self._direct_waiters
+
+
+def find_busiest_lock(locks: Iterable[LockReport]) -> LockReport | None:
+    """Return the held lock with the most waiters, then the oldest. Other kinds rank below locks."""
+
+    def rank(report: LockReport) -> tuple[bool, int, float]:
+        return report.lock.kind is Kind.LOCK, len(report.lock.waiters), report.held_s
+
+    held = (report for report in locks if report.age is not None)  # only a held lock has an age
+    return max(held, key=rank, default=None)
+
+
+_DELAYING_VERDICTS = frozenset({VerdictKind.LATE_RENEWAL, VerdictKind.LONG_TTL})
+"""The verdicts that may delay waiters, but do not block them permanently."""
+
+SORT_POSITIONS = {
+    member: index
+    for enum_type in (VerdictKind, Confidence)
+    for index, member in enumerate(enum_type)
+}
+"""The sort position of each verdict kind (worst first) and confidence (most certain first)."""
+
+
+def rank_finding(finding: Finding) -> tuple[int, ...]:
+    """
+    Return a finding's sort key, by harm: severity, then give-ups, then waiters.
+
+    Every list of findings or locks, in every format, has this order. A lock that may be a leader
+    only loses ties.
+    """
+    verdict, lock = finding
+    waiters = finding.total_blocked_waiters
+    # A late renewal or a long TTL is not the reason why others wait or give up.
+    is_cause = lock is not None and verdict.kind not in _DELAYING_VERDICTS
+    return (
+        -verdict.severity,
+        lock is not None and lock.lock.seniority is Seniority.LATER,
+        -lock.gave_up_count if lock and is_cause else 0,
+        -waiters if is_cause else 0,
+        not waiters,
+        SORT_POSITIONS[verdict.kind],
+        SORT_POSITIONS[verdict.confidence],
+        lock is not None and lock.may_be_leader,
+    )
+
+
+def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
+    """Sort findings by harm. A session leak follows the lock whose waiters leave the sessions."""
+    ranked = sorted(findings, key=rank_finding)
+    for index, (verdict, _) in enumerate(ranked):
+        if verdict.lock is not None:
+            continue
+        names = verdict.reason.locks if isinstance(verdict.reason, SessionLeak) else ()
+        for at, (other, lock) in enumerate(ranked[:index] if names else ()):
+            if lock and lock.lock.name in names and other.severity is verdict.severity:
+                ranked.insert(at + 1, ranked.pop(index))
+                break
+    return ranked
+
+
+def rank_lock(report: LockReport) -> tuple[tuple[int, ...], bytes]:
+    """Return a lock's sort key: that of its worst verdict, then its name."""
+    verdict = report.verdict
+    if verdict.severity or verdict.kind is VerdictKind.SUSPECTED_LEAK:
+        return rank_finding(Finding(verdict, report)), report.lock.name
+    # Other locks do no harm, and their rows should not move whenever a waiter comes or goes.
+    return (1, SORT_POSITIONS[verdict.kind]), report.lock.name
+
+
+def expand_locks(reports: Iterable[LockReport]) -> Iterator[Lock]:
+    """Yield every lock that the reports cover, including the equivalent ones."""
+    for report in reports:
+        yield report.lock
+        yield from report.equivalents
+
+
+def expand_in_order(reports: Sequence[LockReport]) -> Iterator[tuple[Lock, LockReport]]:
+    """Yield (lock, report) for every lock that sorted reports cover, in the same sort order."""
+    # The name is the last part of the sort key. Equivalent locks have to be interleaved by name
+    # with the locks of other reports that tie on the other parts.
+    for _, tied in groupby(reports, key=lambda report: rank_lock(report)[0]):
+        pairs = [(lock, report) for report in tied for lock in (report.lock, *report.equivalents)]
+        if any(report.equivalents for _, report in pairs):
+            pairs.sort(key=lambda pair: pair[0].name)
+        yield from pairs
+
+
+def count_covered_locks(reports: Iterable[LockReport]) -> int:
+    """Count the locks that the reports cover, including the equivalent ones."""
+    return sum(report.lock_count for report in reports)
+
+
+class CachedLocks(Struct, frozen=True, kw_only=True):
+    """
+    A summary of locks under one prefix that a check skipped, using their cached verdict.
+
+    All of them have the same kind and verdict, a holder, and no waiters.
+    """
+
+    prefix: bytes
+    kind: Kind
+    verdict: VerdictKind
+    lock_count: int
+    oldest: Lock
+    oldest_s: float
+    """The proven minimum age of the oldest hold."""
+    longest_s: float
+    """An upper bound on the age of every hold; infinity if there is none."""
+    warns_at_s: float = math.inf
+    """The age at which `check` warns about the oldest lock, if it is a suspect."""
+
+
+def count_held_locks(locks: Sequence[LockReport], cached: Sequence[CachedLocks]) -> int:
+    """Count the recognized locks that have a holder, including those with a cached verdict."""
+    known = (lock for lock in locks if lock.lock.kind is not Kind.UNKNOWN)
+    analyzed = sum(lock.lock_count for lock in known if lock.lock.holder)
+    return analyzed + sum(group.lock_count for group in cached)
+
+
+def count_locks_by_verdict(
+    locks: Iterable[LockReport], cached: Iterable[CachedLocks]
+) -> Counter[VerdictKind]:
+    """Count the locks per primary verdict, including those with a cached verdict."""
+    counts: Counter[VerdictKind] = Counter()
+    for lock in locks:
+        counts[lock.verdict.kind] += lock.lock_count
+    for group in cached:
+        counts[group.verdict] += group.lock_count
+    return counts

@@ -1,0 +1,346 @@
+"""The result of one run: its verdicts, and what it could not read."""
+
+from __future__ import annotations
+
+from collections import Counter, defaultdict
+from collections.abc import Mapping
+from functools import cached_property
+from typing import TYPE_CHECKING, NamedTuple
+
+from msgspec import Struct
+
+from lockdoctor.core.evidence.cluster_changes import ClusterChange, OwnershipPeriod
+from lockdoctor.core.evidence.coverage import Part
+from lockdoctor.core.model.verdict import Severity, UndeterminedReason, Verdict, VerdictKind
+from lockdoctor.core.report.cluster_map import Instance
+from lockdoctor.core.report.findings import (
+    Finding,
+    LockReport,
+    SessionReport,
+    count_covered_locks,
+    expand_in_order,
+    sort_findings,
+)
+from lockdoctor.core.report.notes import EmptyPrefix, SamplesReused, SimilarPrefix
+from lockdoctor.core.report.unknown_keys import (
+    UnknownGroup,
+    count_leased_keys,
+    group_unknown_keys,
+    is_unknown_kind,
+)
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
+
+if TYPE_CHECKING:
+    from lockdoctor.core.evidence.coverage import CoverageGap
+    from lockdoctor.core.evidence.keys import SessionsAlike
+    from lockdoctor.core.evidence.process_data import (
+        CounterChanges,
+        LocalProcess,
+        ProcessReport,
+        SessionOpener,
+    )
+    from lockdoctor.core.locks.alarms import ClusterAlarm
+    from lockdoctor.core.locks.leases import LeaseId
+    from lockdoctor.core.locks.locks import Hold, LockKey
+    from lockdoctor.core.model.hold_lengths import PastHold
+    from lockdoctor.core.model.prior_runs import KeylessCount, PriorFinding, ResolvedFinding
+    from lockdoctor.core.model.recent_runs import SeenHolder, SessionFacts
+    from lockdoctor.core.report.blocking_tree import BlockedLock
+    from lockdoctor.core.report.findings import CachedLocks
+    from lockdoctor.core.report.notes import Note
+
+
+class ClusterInfo(Struct, frozen=True, kw_only=True):
+    """The scanned cluster, as it was at the end of the run."""
+
+    cluster_id: int
+    version: str
+    endpoint: str
+    """The endpoint of the member that served the reads."""
+    raft_term: int
+    revision: int
+    leader_changes: int
+    """How many times the raft term was seen to increase during the run."""
+    members: frozenset[int] = frozenset()
+    """The IDs of all members; empty if they could not be read."""
+    alarms: tuple[ClusterAlarm, ...] | None = None
+    """The cluster's active alarms, worst first; None if they could not be read."""
+
+
+class UndeterminedGroup(NamedTuple):
+    """The locks that are undetermined for the same reason."""
+
+    reason: UndeterminedReason
+    verdicts: tuple[Verdict, ...]
+    equivalent_count: int = 0
+    """How many more locks are equivalent to those in `verdicts`."""
+
+
+class Report(Struct, frozen=True, kw_only=True, dict=True):
+    """The verdicts of one run, and what could not be read."""
+
+    started_at: float
+    """A Unix timestamp."""
+    watched_s: float
+    """The duration of the run, from its first response to its last."""
+    window_s: float
+    """The longest that the run was allowed to sample."""
+    lookups: int
+    """The number of TimeToLive requests."""
+    interrupted: str | None
+    """Why the run ended early; None if it did not."""
+    cluster: ClusterInfo
+    prefixes: tuple[bytes, ...]
+    lock_groups: tuple[LockReport, ...]
+    """One report per group of equivalent locks: worst first, then by name."""
+    sessions: tuple[SessionReport, ...]
+    session_verdicts: tuple[Verdict, ...]
+    """The verdicts on the keyless leases as a whole, such as a session leak."""
+    coverage_gaps: tuple[CoverageGap, ...]
+    group_verdicts: tuple[Verdict, ...] = ()
+    """Verdicts on groups of keys: lock pile-ups and duplicate registrations."""
+    session_groups: tuple[SessionsAlike, ...] = ()
+    """The keyless leases that are kept alive, grouped by origin; largest group first."""
+    blocking: tuple[BlockedLock, ...] = ()
+    """The blocking tree, flattened: each root, then the locks that are blocked behind it."""
+    cached: tuple[CachedLocks, ...] = ()
+    """The locks that were skipped because their verdicts cannot have changed."""
+    instances: tuple[Instance, ...] = ()
+    """The cluster map; empty unless the whole cluster was scanned, and always for a check."""
+    ownerships: tuple[OwnershipPeriod, ...] = ()
+    changes: tuple[ClusterChange, ...] = ()
+    """The leader changes, ended registrations and disruptions of the last day, oldest first."""
+    past_runs: int | None = None
+    """How many earlier runs over the same prefixes were used; None without a history."""
+    resolved: tuple[ResolvedFinding, ...] = ()
+    """The earlier findings that this run is the first to see ended, or fixed."""
+    ended_holds: Mapping[Hold, PastHold] = {}
+    """The holds that this run found ended, and the reported ones that the history has kept."""
+    keys: tuple[LockKey, ...] = ()
+    """Every key in the last snapshots, including those of cached and ignored locks."""
+    first_holds: frozenset[Hold] | None = None
+    """The keys that held their locks when `revoke` first read them; None for other commands."""
+    pending: tuple[PriorFinding, ...] = ()
+    """What the next run needs to know besides the findings; see `PriorRuns.pending`."""
+    processes: tuple[ProcessReport, ...] = ()
+    """The processes whose goroutines were read."""
+    local_processes: tuple[LocalProcess, ...] | None = None
+    """The processes on this host that were inspected; None without --pid or --local."""
+    openers: Mapping[LeaseId, SessionOpener] = {}
+    """The goroutine that created each lease's session, as far as profiles show."""
+    seen_holders: Mapping[LeaseId, SeenHolder] = {}
+    """The process that an earlier run found behind each holder's lease."""
+    session_facts: SessionFacts | None = None
+    """What the run itself saw of the keyless leases, for the runs that follow it."""
+    previous_keyless_count: KeylessCount | None = None
+    """An earlier count to compare the number of `sessions` with."""
+    lease_count: int | None = None
+    """The number of leases in the cluster; None if they were not listed."""
+    server_counters: CounterChanges | None = None
+    """How etcd's own metrics changed during the run; None if they could not be compared."""
+    user_flags: UserFlags = NO_USER_FLAGS
+    """The user's flags, which suggested commands repeat."""
+    notes: tuple[Note, ...] = ()
+    """Remarks about the run that are not findings."""
+
+    @cached_property
+    def all_locks(self) -> tuple[LockReport, ...]:
+        """Expand `lock_groups` to one report per lock. Costly: only for output that lists all."""
+        return tuple(report.for_lock(lock) for lock, report in expand_in_order(self.lock_groups))
+
+    @cached_property
+    def recognized_groups(self) -> tuple[LockReport, ...]:
+        """The `lock_groups` whose kind is known. Keys of unknown kind may not be locks at all."""
+        return tuple(lock for lock in self.lock_groups if not is_unknown_kind(lock))
+
+    @cached_property
+    def possible_locks(self) -> tuple[LockReport, ...]:
+        """The leased keys of unknown kind, if the run found no lock: they may be what was meant."""
+        if self.lock_count or self.instances:
+            return ()
+        held = (lock for lock in self.lock_groups if not lock.is_released)
+        return tuple(lock for lock in held if lock.lock.holder and lock.lock.holder.has_lease)
+
+    @property
+    def listed_groups(self) -> tuple[LockReport, ...]:
+        """The groups that get a row in a table of locks."""
+        return self.recognized_groups or self.possible_locks
+
+    @property
+    def ended_at(self) -> float:
+        """The time of the run's last response, as a Unix timestamp."""
+        return self.started_at + self.watched_s
+
+    def held_since(self, lock: LockReport) -> float | None:
+        """Return the latest time at which a lock's hold can have begun; None if under 1s old."""
+        return self.ended_at - lock.held_s if lock.held_s >= 1 else None
+
+    @cached_property
+    def located_findings(self) -> tuple[Finding, ...]:
+        """All findings with their locks: the most harmful first; see `sort_findings`."""
+        return tuple(finding for finding in self._ranked_findings if finding.verdict.is_finding)
+
+    @cached_property
+    def key_findings(self) -> tuple[Finding, ...]:
+        """The findings on the scanned keys. Those on keyless leases are about the whole cluster."""
+        return tuple(
+            finding for finding in self.located_findings if finding.lock or finding.verdict.key
+        )
+
+    @cached_property
+    def findings_by_holder(self) -> Mapping[LeaseId, list[Finding]]:
+        """The findings on held locks, in the same order, by the lease of the lock's holder."""
+        by_lease: dict[LeaseId, list[Finding]] = {}
+        for finding in self.located_findings:
+            if holder := finding.lock.lock.holder if finding.lock else None:
+                by_lease.setdefault(holder.lease_id, []).append(finding)
+        return by_lease
+
+    @cached_property
+    def findings(self) -> tuple[Verdict, ...]:
+        """The verdicts of all findings, in the order of `located_findings`."""
+        return tuple(finding.verdict for finding in self.located_findings)
+
+    @property
+    def accepted(self) -> tuple[Finding, ...]:
+        """The findings that the operator has accepted in the config file."""
+        return tuple(finding for finding in self._ranked_findings if finding.verdict.accepted)
+
+    @cached_property
+    def _ranked_findings(self) -> list[Finding]:
+        """The verdicts that may be findings, accepted or not, most urgent first."""
+        candidates = [
+            Finding(verdict, lock)
+            for lock in self.lock_groups
+            for verdict in lock.verdicts
+            if verdict.severity  # skips the many OK verdicts before they are wrapped and sorted
+            # A deadlock's verdict is on each of its locks, but names only the first. List it once.
+            if verdict.lock in {lock.lock.id, None}
+        ]
+        candidates += [
+            Finding(verdict, None) for verdict in self.session_verdicts + self.group_verdicts
+        ]
+        return sort_findings(candidates)
+
+    @property
+    def has_session_list(self) -> bool:
+        """Whether the run could list the keyless leases."""
+        list_parts = {Part.LEASE_LIST, Part.KEYLESS_LEASES}
+        return not any(gap.what in list_parts for gap in self.coverage_gaps)
+
+    @property
+    def reused(self) -> SamplesReused | None:
+        """What the report repeats from earlier runs; None if it sampled everything itself."""
+        return next((note for note in self.notes if isinstance(note, SamplesReused)), None)
+
+    @property
+    def sampled_since(self) -> float:
+        """When the TTL histories begin: with this run, or with the one that it repeats."""
+        return self.reused.since_at if self.reused else self.started_at
+
+    @property
+    def similar_prefixes(self) -> tuple[SimilarPrefix, ...]:
+        """The notes on prefixes that are probably mistyped."""
+        return tuple(note for note in self.notes if isinstance(note, SimilarPrefix))
+
+    @property
+    def empty_prefixes(self) -> tuple[bytes, ...]:
+        """The prefixes under which no run has seen a key."""
+        return tuple(note.prefix for note in self.notes if isinstance(note, EmptyPrefix))
+
+    @property
+    def is_all_undetermined(self) -> bool:
+        """
+        Whether there are locks, and none of them could be classified.
+
+        False if one is undetermined only because it has not reached its limit yet: nothing failed
+        there.
+        """
+        if not 0 < self.lock_count == self.undetermined_count:
+            return False
+        reasons = {group.reason for group in self.undetermined_groups}
+        return UndeterminedReason.LIMIT_NOT_PASSED not in reasons
+
+    @cached_property
+    def lock_count(self) -> int:
+        """The number of recognized locks, including those with a cached verdict."""
+        return count_covered_locks(self.recognized_groups) + sum(
+            group.lock_count for group in self.cached
+        )
+
+    @cached_property
+    def undetermined_count(self) -> int:
+        """The number of undetermined locks, including those with a cached verdict."""
+        cached = (
+            group.lock_count for group in self.cached if group.verdict is VerdictKind.UNDETERMINED
+        )
+        return count_covered_locks(self.undetermined) + sum(cached)
+
+    @cached_property
+    def recognized_locks(self) -> tuple[LockReport, ...]:
+        """One report per lock whose kind is known."""
+        return tuple(lock for lock in self.all_locks if not is_unknown_kind(lock))
+
+    @cached_property
+    def unknown_groups(self) -> tuple[UnknownGroup, ...]:
+        """The keys of unknown kind, grouped by lease or directory; largest group first."""
+        return group_unknown_keys(self.lock_groups)
+
+    @cached_property
+    def unjudged(self) -> Counter[bytes]:
+        """The number of leased keys of unknown kind in each directory. No OK covers them."""
+        return count_leased_keys(self.lock_groups)
+
+    @cached_property
+    def undetermined(self) -> tuple[LockReport, ...]:
+        """The `recognized_groups` for which the evidence was insufficient."""
+        return tuple(lock for lock in self.recognized_groups if lock.is_undetermined)
+
+    @cached_property
+    def undetermined_groups(self) -> tuple[UndeterminedGroup, ...]:
+        """
+        The undetermined locks' verdicts, grouped by reason.
+
+        Keyless leases are left out: one alone is never a finding, and a busy cluster always has
+        some that are too new to have shown a keepalive.
+        """
+        verdicts: dict[UndeterminedReason, list[Verdict]] = defaultdict(list)
+        equivalent_counts: Counter[UndeterminedReason] = Counter()
+        for lock in self.undetermined:
+            for verdict in lock.verdicts:
+                if reason := verdict.undetermined_reason:
+                    verdicts[reason].append(verdict)
+                    if lock.equivalents:
+                        equivalent_counts[reason] += len(lock.equivalents)
+        return tuple(
+            UndeterminedGroup(reason, tuple(group), equivalent_counts[reason])
+            for reason, group in verdicts.items()
+        )
+
+    @property
+    def severity(self) -> Severity:
+        """The worst severity of any finding; CRITICAL if etcd has an active alarm."""
+        if self.cluster.alarms:
+            return Severity.CRITICAL
+        return max((finding.severity for finding in self.findings), default=Severity.OK)
+
+    @cached_property
+    def renewals(self) -> int:
+        """The total number of proven keepalives, counting each lease once."""
+        by_lease = {
+            key.lease_id: trace.renewals
+            for report in self.lock_groups
+            for key in report.lock.keys
+            if (trace := report.traces.get(key.lease_id)) and trace.renewals
+        }
+        # Equivalent locks have no traces of their own, so each counts as many keepalives as the
+        # holder of the lock that stands for it.
+        for report in self.lock_groups:
+            if report.equivalents and (trace := report.holder_trace) and trace.renewals:
+                by_lease |= {
+                    lock.holder.lease_id: trace.renewals
+                    for lock in report.equivalents
+                    if lock.holder
+                }
+        by_lease |= {session.trace.lease_id: session.trace.renewals for session in self.sessions}
+        return sum(by_lease.values())

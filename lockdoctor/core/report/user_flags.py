@@ -1,0 +1,98 @@
+"""The user's flags that a suggested command must repeat."""
+
+from __future__ import annotations
+
+from itertools import pairwise
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.locks.policy import Policy
+
+
+def is_descriptor_path(path: str) -> bool:
+    """Return whether the path names a descriptor of this process, as a shell's <(command) does."""
+    return path == "/dev/stdin" or path.startswith(("/dev/fd/", "/proc/self/fd/"))
+
+
+def repeat_value(value: object) -> str:
+    """
+    Return a flag's value for a later command, or FILE if only this process can read it.
+
+    The flag stays, because without its config the command could reach another cluster, or ignore
+    what the file protects.
+    """
+    return "FILE" if is_descriptor_path(str(value)) else str(value)
+
+
+class UserFlags(Struct, frozen=True):
+    """What suggested commands need to reach the same cluster and files; never a secret."""
+
+    lockdoctor: tuple[str, ...] = ()
+    etcdctl: tuple[str, ...] = ()
+    limits: tuple[str, ...] = ()
+    """The limit flags from the command line, with their values."""
+    policy: Policy | None = None
+    """Decides which of those flags apply to a lock; None if all do."""
+    prefixes: tuple[str, ...] = ()
+    """The prefixes from the command line, shell-quoted; empty if they came from a file."""
+    portable: tuple[str, ...] = ()
+    """Flags for both programs that reach the cluster without this environment or config file."""
+    configured: tuple[str, ...] = ()
+    """Flags that reach the cluster through the config file, from any directory; may be empty."""
+    is_portable: bool = False
+    """The commands are for another account or host, without our history and secrets."""
+    credentials: str = ""
+    """What such an account needs in order to log in, as a noun phrase; empty if nothing."""
+    config: str | None = None
+    """The absolute path of the config file in use, if there is one; FILE for a pipe."""
+    is_in_go_module: bool = False
+    """The working directory has a go.mod that `--source .` could read."""
+
+    @property
+    def cluster(self) -> str:
+        """The value of --cluster; empty if it was not given."""
+        return dict(pairwise(self.lockdoctor)).get("--cluster", "")
+
+    def for_other_machine(self) -> UserFlags:
+        """Return the flags for someone who will run the command on another machine."""
+        return replace(self, lockdoctor=self.portable, etcdctl=self.portable, is_portable=True)
+
+    def for_page(self) -> UserFlags:
+        """
+        Like `for_other_machine`, but with the config file, and as short as that allows.
+
+        Without the file's limits and kinds, a command would judge a lock unlike the page does.
+        """
+        return replace(self.for_other_machine(), lockdoctor=self.configured or self.portable)
+
+    def for_lock(self, name: bytes) -> UserFlags:
+        """
+        Return the flags for a command that names a lock.
+
+        There a flag wins over the lock's [[lock]] table. So the flags that lost to it in this run
+        are left out, or the command could call a declared job leaked.
+        """
+        if self.policy is None:
+            return self
+        applied = self.policy.settings_for(name).limits
+        lost = {
+            "--" + key.removesuffix("_s").replace("_", "-")
+            for key, value in self.policy.overrides.items()
+            if applied.get(key) != value
+        }
+        pairs = zip(self.limits[::2], self.limits[1::2], strict=True)
+        return replace(
+            self, limits=tuple(word for pair in pairs if pair[0] not in lost for word in pair)
+        )
+
+    def without(self, flag: str) -> UserFlags:
+        """Return the flags without `flag` and its value, for a command that does not accept it."""
+        arguments = self.lockdoctor  # the flags for lockdoctor commands, as opposed to etcdctl's
+        if flag not in arguments:
+            return self
+        index = arguments.index(flag)
+        return replace(self, lockdoctor=(*arguments[:index], *arguments[index + 2 :]))
+
+
+NO_USER_FLAGS = UserFlags()

@@ -1,0 +1,69 @@
+"""Apply the rules to one lock, in order of precedence."""
+
+from __future__ import annotations
+
+from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.rules import lease_rules, lock_rules
+from lockdoctor.core.rules.lock_context import LockContext, Rule
+
+STATE_RULES: tuple[Rule, ...] = (
+    lock_rules.detect_eternal_lock,
+    lock_rules.detect_eternal_registration,
+    lease_rules.detect_dangling_holder,
+    lease_rules.detect_overdue_lease,
+    lease_rules.classify_quarantined,
+    lock_rules.detect_leaked_lock,
+    lease_rules.detect_reset_by_elections,
+    lock_rules.detect_likely_leak,
+    lease_rules.classify_slow_lease,
+    lock_rules.detect_expiring,
+    # The four reasons for which a lock with ordinary keepalives is called healthy:
+    lock_rules.clear_if_released,
+    lock_rules.clear_if_held_by_design,
+    lock_rules.clear_if_within_limit,
+    lock_rules.clear_if_usual_length,
+    lock_rules.detect_suspected_leak,
+    lock_rules.report_undetermined,
+)
+"""The first rule that returns a verdict decides the lock's state. The last one always does."""
+
+OTHER_RULES = (
+    lease_rules.detect_lost_lock,
+    lock_rules.detect_duplicate_candidate,
+    lock_rules.detect_stalled_holder,
+    lock_rules.detect_blocked_queue,
+    lock_rules.detect_eternal_waiter,
+    lease_rules.detect_dangling_waiter,
+    lease_rules.detect_expiring_waiters,
+    lease_rules.detect_late_renewal,
+    lease_rules.detect_long_ttl,
+    lease_rules.detect_leases_left_behind,
+    lease_rules.detect_shared_lease,
+)
+"""Rules for additional problems. All of them run, and each gets the state's verdict."""
+
+
+SUPERSEDE_OK_STATE = frozenset(
+    {VerdictKind.LOST_LOCK, VerdictKind.SELF_DEADLOCK, VerdictKind.STALLED_HOLDER}
+)
+"""When one of these verdicts is a warning, a state with severity OK is dropped from the report."""
+
+
+def diagnose(context: LockContext) -> tuple[Verdict, ...]:
+    """
+    Return the verdicts on one lock, worst first.
+
+    A lock that was lost, or whose holder is stalled, is not also reported as healthy.
+    """
+    state = next(verdict for rule in STATE_RULES if (verdict := rule(context)))
+    others = [verdict for rule in OTHER_RULES if (verdict := rule(context, state))]
+    if state.severity is Severity.OK and any(
+        verdict.severity and verdict.kind in SUPERSEDE_OK_STATE for verdict in others
+    ):
+        return tuple(sorted(others, key=lambda verdict: -verdict.severity))
+    verdicts = [state, *others]
+    if state.severity and state.confidence is Confidence.POSSIBLE:
+        # A lock that was lost matters more than a guess about its next holder. The sort below is
+        # stable, so this order decides between equal severities.
+        verdicts.sort(key=lambda verdict: verdict.kind is not VerdictKind.LOST_LOCK)
+    return tuple(sorted(verdicts, key=lambda verdict: -verdict.severity))

@@ -1,0 +1,383 @@
+"""The input of the lock rules: everything that one run knows about one lock."""
+
+from __future__ import annotations
+
+from bisect import bisect_left
+from collections.abc import Callable, Container, Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple
+
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.holds import ClaimedAge, FreedBefore, Held, LimitSource
+from lockdoctor.core.evidence.keys import (
+    ForeignHolder,
+    LeasesLeftBehind,
+    OtherKeys,
+    OtherLeaseNamed,
+    Rewritten,
+)
+from lockdoctor.core.evidence.processes import OpenerEnded
+from lockdoctor.core.evidence.queue import (
+    GaveUp,
+    GaveUpEarlier,
+    HandedOver,
+    HoldEnded,
+    PossibleAbandonedKey,
+    SimilarReleased,
+    Waiters,
+    WaitersExpired,
+    WaitersNotRenewed,
+)
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
+from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.sample_schedule import overdue_after_s
+from lockdoctor.core.locks.leases import NoSampleReason
+from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockKey, Recipe
+from lockdoctor.core.locks.policy import Thresholds
+from lockdoctor.core.locks.progress_page import PageSample
+from lockdoctor.core.model.hold_lengths import HoldRecord
+from lockdoctor.core.model.verdict import (
+    Confidence,
+    Remedy,
+    Severity,
+    UndeterminedReason,
+    Verdict,
+    VerdictKind,
+)
+from lockdoctor.core.rules.renewal_evidence import (
+    describe_renewals,
+    explain_unconfirmed_increases,
+    is_renewed,
+)
+
+MAX_OTHER_KEYS = 20
+"""How many of a lease's keys outside the lock are listed by name. The rest are only counted."""
+
+SIMILAR_FACTOR = 3
+"""Within one run, a hold is young up to this multiple of the longest that it saw released."""
+
+MIN_YOUNG_S = 10.0
+"""A hold is young at least this long: among very brief holds, some take a few seconds."""
+
+YOUNG_IF_UNTIMED_S = 60.0
+"""A hold is young at least this long if the release before it ended a hold of unknown length."""
+
+
+class DanglingKey(NamedTuple):
+    """A key that still exists although its lease is gone."""
+
+    key: LockKey
+    for_s: float
+    """How long the key has existed since its lease was found gone."""
+
+
+class HoldContext(NamedTuple):
+    """What is known about a lock's current hold."""
+
+    age: HoldAge | None
+    """None if the lock has no holder."""
+    renewals: int
+    """The keepalives proven since this hold was first seen. Its lease may be older."""
+    rewrites: int = 0
+    """How often the holder's key was seen rewritten on a fresh lease."""
+    is_written_again: bool = False
+    """The key of an election or a registration was rewritten since a run first saw it."""
+    is_new: bool = False
+    """The holder acquired the lock during this run, and recently."""
+    unconfirmed_s: float = 0.0
+    """How long before the report the keys were last known to be current. `age` ends there."""
+    is_released: bool = False
+    """The lock was held during the run and has no keys now."""
+    dangling: DanglingKey | None = None
+    opener_ended: OpenerEnded | None = None
+    """A profile shows that the goroutine that created the holder's session has exited."""
+
+
+class LeaseContext(NamedTuple):
+    """The holder's lease."""
+
+    trace: RenewalTrace | None
+    """None if it was not sampled."""
+    unread: NoSampleReason | str | None = None
+    """Why it could not be sampled."""
+    was_cut_short: bool = False
+    """The run was interrupted."""
+    needed_window_s: float = 0.0
+    """A scan window that would have been long enough to show the keepalives needed."""
+    left_behind: LeasesLeftBehind | None = None
+    """The old leases of a key that gets a new lease with each write."""
+
+
+class QueueContext(NamedTuple):
+    """The lock's waiters, and what happened in its queue."""
+
+    activity: QueueActivity
+    ended: tuple[WatchedEnd, ...] = ()
+    """The holds that ended during the run: the last one of each lease, with its trace."""
+    waited_s: tuple[float, ...] = ()
+    """How long each current waiter has waited, at least."""
+    has_live_waiter: bool = False
+    """Whether any waiter's lease is proven to be kept alive."""
+    unrenewed_waiters: WaitersNotRenewed | None = None
+    """The waiters that are overdue for a keepalive; None if there are none, or one is alive."""
+    blocking_for_s: float = 0.0
+    """How long ago this hold first blocked a waiter, at least; 0 if it never did."""
+    gave_up_earlier: int = 0
+    """How many waiters gave up behind this holder before the run, at least."""
+    gave_up_recently: bool = False
+    """One of those did so since the last run, or in the last ten minutes."""
+    unclosed: int = 0
+    """How many waiters gave up during the run and still keep their session alive."""
+    gave_up_elsewhere: bool = False
+    """The holder's own session gave up on another lock."""
+    similar: SimilarReleased | None = None
+    """The releases of locks whose names differ only by an ID; set for a lock's first hold only."""
+
+
+class HistoryContext(NamedTuple):
+    """What earlier runs and etcd's old revisions show about a lock."""
+
+    record: HoldRecord | None = None
+    """The previous holds of the lock's family; None if no run saw one end."""
+    excused_s: float = 0.0
+    """The age up to which the family's examples excuse this hold, if nobody waits for it."""
+    span_s: float = 0.0
+    """How far back that record goes."""
+    flagged: Container[Hold] = frozenset()
+    """The holds that earlier runs reported as leaked, suspect or blocking."""
+    expiring_waiter_runs: int = 0
+    """How many of the latest runs in a row found the lock's waiters not kept alive."""
+    freed_before: FreedBefore | None = None
+    """When lockdoctor force-released the lock, if that was before this hold began."""
+    earlier: Evidence | None = None
+    """The previous holds in old revisions, or why they are unknown; None if they were not read."""
+
+
+class ProgressContext(NamedTuple):
+    """The holder's progress, if progress keys or a progress URL are configured for the lock."""
+
+    page: PageSample | None = None
+    """The response of `progress_url`; None if none is set, or it could not be read."""
+    stalled_s: float = 0.0
+    """How long the page or the progress keys have not changed, at least."""
+
+
+class LockContext(NamedTuple):
+    """The input of every lock rule: one lock as it was at the end of the run."""
+
+    lock: Lock
+    thresholds: Thresholds
+    hold: HoldContext
+    lease: LeaseContext
+    queue: QueueContext
+    history: HistoryContext = HistoryContext()
+    progress: ProgressContext = ProgressContext()
+    limit_source: LimitSource | None = None
+    """Where the hold limit comes from; None if there is none."""
+
+    @property
+    def held_at_least_s(self) -> float:
+        """The proven minimum age of the hold; 0 if there is no holder."""
+        return self.hold.age.at_least_s if self.hold.age else 0.0
+
+    @property
+    def is_blocking(self) -> bool:
+        """Whether the lock has waiters, or any gave up or expired during the run."""
+        activity = self.queue.activity
+        return bool(self.lock.waiters or activity.gave_up or activity.expired_waiters)
+
+    @property
+    def has_blocked(self) -> bool:
+        """Whether this hold has ever blocked a waiter, in this run or before it."""
+        return self.is_blocking or bool(self.queue.gave_up_earlier or self.queue.blocking_for_s)
+
+    @property
+    def is_changing_hands(self) -> bool:
+        """Whether the hold followed a release, and is still as young as those that the run saw."""
+        activity = self.queue.activity
+        if not (self.hold.is_new and self.lock.queue_is_whole and activity.releases):
+            return False
+        if activity.longest_hold_s is None:  # the released hold began before the run
+            seen_s = activity.watched_s - self.held_at_least_s
+            young_s = max(YOUNG_IF_UNTIMED_S, SIMILAR_FACTOR * seen_s)
+        else:
+            young_s = max(MIN_YOUNG_S, SIMILAR_FACTOR * activity.longest_hold_s)
+        return self.is_younger_than(young_s)
+
+    def is_younger_than(self, young_s: float) -> bool:
+        """Return whether a hold that began during this run is known to be under this age."""
+        age, holder = self.hold.age, self.lock.holder
+        if age is None or holder is None:
+            return False
+        if holder.hold not in self.queue.activity.began:
+            # The watch missed its start, or the key is another lock's, so the proven age stays 0.
+            return age.at_most_s is not None and age.at_most_s < young_s
+        # The proven age also stands still until the watch confirms the keys.
+        return age.at_least_s + self.hold.unconfirmed_s < young_s
+
+    @property
+    def excused_s(self) -> float:
+        """The age up to which history excuses this hold; 0 once it has blocked anyone."""
+        return 0.0 if self.has_blocked else self.history.excused_s
+
+    @property
+    def is_recovering(self) -> bool:
+        """Whether a hold that an earlier run flagged has ended during this run."""
+        return any(end.key.hold in self.history.flagged for end in self.queue.ended)
+
+    @property
+    def is_within_limit(self) -> bool:
+        """Whether the hold is proven to be younger than the configured limit."""
+        at_most_s = self.hold.age.at_most_s if self.hold.age else None
+        return at_most_s is not None and at_most_s <= self.thresholds.limit_s
+
+    @property
+    def can_leak_by_age(self) -> bool:
+        """
+        Whether holding this lock for a long time can be a leak.
+
+        The key must be a lock, not an election or a registration, and so must a foreign key that
+        blocks it. The scanned range must also cover the whole queue.
+        """
+        is_lock = self.lock.kind is Kind.LOCK and self.lock.queue_is_whole
+        return is_lock and (not self.lock.foreign_holder or self.lock.foreign_kind is Kind.LOCK)
+
+    @property
+    def is_renewed(self) -> bool:
+        """Whether the holder's lease has a proven keepalive, and is neither gone nor overdue."""
+        return self.lease.trace is not None and is_renewed(self.lease.trace)
+
+    @property
+    def is_kept_alive(self) -> bool:
+        """Whether a client keeps the hold alive, by keepalives or by rewriting its key."""
+        return self.is_renewed or (self.hold.rewrites > 0 and not self.is_rewrite_overdue)
+
+    @property
+    def is_rewrite_overdue(self) -> bool:
+        """Whether the lease is overdue for a client that rewrites its key at 2/3 of the TTL."""
+        trace = self.lease.trace
+        if trace is None or trace.granted_ttl_s is None:
+            return False
+        granted_s = trace.granted_ttl_s
+        return trace.unrenewed_for_s > overdue_after_s(granted_s, granted_s * 2 / 3)
+
+    def build_verdict(
+        self,
+        kind: VerdictKind,
+        severity: Severity,
+        evidence: Sequence[Evidence],
+        remedy: Remedy,
+        *,
+        confidence: Confidence = Confidence.PROVEN,
+        key: LockKey | None = None,
+        reason: Evidence | UndeterminedReason | None = None,
+    ) -> Verdict:
+        """
+        Build a verdict on this lock, about `key` or by default the holder's key.
+
+        The first piece of evidence is its reason, unless `reason` names another. The confidence is
+        capped at LIKELY if the lock's kind is itself only likely.
+        """
+        subject = key or self.lock.holder
+        return Verdict(
+            kind=kind,
+            severity=severity,
+            confidence=confidence.cap_by_kind(self.lock.effective_kind),
+            lock=self.lock.id,
+            key=subject.key if subject else None,
+            leases=(subject.lease_id,) if subject and subject.has_lease else (),
+            reason=reason or evidence[0],
+            evidence=tuple(evidence),
+            remedy=remedy,
+        )
+
+    def hold_evidence(self) -> Iterator[Evidence]:
+        """Yield the hold's age, the previous holds, and anything odd about the holder's key."""
+        if self.hold.age and not self.hold.is_released:
+            yield Held(at_least_s=self.hold.age.at_least_s, at_most_s=self.hold.age.at_most_s)
+            if self.hold.age.claimed_s is not None:
+                yield ClaimedAge(claimed_s=self.hold.age.claimed_s)
+            if self.history.earlier is not None:
+                yield self.history.earlier
+            if self.history.freed_before is not None:
+                yield self.history.freed_before
+        if self.lock.foreign_holder and self.lock.holder:
+            yield ForeignHolder(key=self.lock.holder.key)
+        elif other_lease := _find_mismatched_lease(self.lock):
+            yield OtherLeaseNamed(other_lease)
+
+    def renewal_evidence(self) -> Iterator[Evidence]:
+        """Yield the proven keepalives, and the rewrites that serve as keepalives."""
+        if self.lease.trace and self.lease.trace.renewals:
+            yield describe_renewals(self.lease.trace)
+        if self.hold.rewrites:
+            yield Rewritten(self.hold.rewrites, self.held_at_least_s)
+
+    def leader_change_evidence(self) -> Iterator[Evidence]:
+        """Yield why a TTL increase was not counted as a keepalive, if one was not."""
+        change = explain_unconfirmed_increases(self.lease.trace) if self.lease.trace else None
+        if change:
+            yield change
+
+    def queue_evidence(self) -> Iterator[Evidence]:
+        """Yield evidence about the current waiters, and about those that gave up."""
+        if self.lock.waiters:
+            yield Waiters(len(self.lock.waiters), max(self.queue.waited_s, default=0.0))
+        if self.queue.unrenewed_waiters:
+            yield self.queue.unrenewed_waiters
+        if self.queue.activity.gave_up:
+            yield GaveUp(self.queue.activity.gave_up, watched_s=self.queue.activity.watched_s)
+        if self.queue.activity.expired_waiters:
+            yield WaitersExpired(self.queue.activity.expired_waiters)
+        if self.queue.gave_up_earlier:
+            yield GaveUpEarlier(self.queue.gave_up_earlier)
+
+    def release_evidence(self) -> Iterator[Evidence]:
+        """Yield how many holds were released during the run, and in which ways holds ended."""
+        if self.queue.activity.releases:
+            yield HandedOver(self.queue.activity.releases, watched_s=self.queue.activity.watched_s)
+        yield from map(HoldEnded, sorted({ended.how for ended in self.queue.activity.ended}))
+
+    def abandoned_key_evidence(self) -> Iterator[Evidence]:
+        """
+        Yield a hint that a failed attempt may have left the holder's key behind.
+
+        The hint is given if waiters that gave up left their sessions open, or if the holder's own
+        session gave up on another lock.
+        """
+        if self.queue.unclosed or self.queue.gave_up_elsewhere:
+            yield PossibleAbandonedKey(self.queue.unclosed, self.queue.gave_up_elsewhere)
+
+    def other_keys_evidence(self) -> Iterator[Evidence]:
+        """Yield the other keys on the holder's lease, which revoking the lease would delete too."""
+        attached = self.lease.trace.attached_keys if self.lease.trace else ()
+        if len(attached) <= 1 or self.lock.foreign_holder:
+            return
+        if self.lock.recipe is Recipe.RW_MUTEX:  # each attempt has a key of its own
+            lock_prefix = self.lock.name + b"/"
+            attached = tuple(key for key in attached if not key.startswith(lock_prefix))
+        lock_keys = {key.key for key in self.lock.keys}
+        # Subtract the lock's own keys. `attached` is sorted, so _contains can use binary search.
+        count = len(attached) - sum(_contains(attached, key) for key in lock_keys)
+        if count:
+            others = islice((key for key in attached if key not in lock_keys), MAX_OTHER_KEYS)
+            yield OtherKeys(count=count, keys=tuple(others))
+
+
+def _find_mismatched_lease(lock: Lock) -> str | None:
+    """Return the lease ID in the name of a Go holder's key, if the key is on another lease."""
+    key = lock.holder
+    if lock.recipe not in (Recipe.GO_MUTEX, Recipe.GO_ELECTION) or key is None or not key.has_lease:
+        return None
+    # Go's clients name the key <lock name>/<lease ID in hex>.
+    suffix = key.key.rpartition(b"/")[2]
+    return None if suffix == b"%x" % key.lease_id else suffix.decode()
+
+
+def _contains(sorted_keys: Sequence[bytes], key: bytes) -> bool:
+    index = bisect_left(sorted_keys, key)
+    return index < len(sorted_keys) and sorted_keys[index] == key
+
+
+Rule = Callable[[LockContext], "Verdict | None"]

@@ -1,0 +1,478 @@
+"""
+The rules for a single lock: leaked, suspected, eternal, blocked, healthy or undetermined.
+
+Each rule returns its verdict, or None if it does not apply. `diagnose` sets their order.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable
+
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.holds import (
+    FarBeyondPast,
+    KeptOut,
+    PageFailed,
+    PageUnchanged,
+    ProgressStopped,
+    WarnsAfter,
+    WithinLimit,
+)
+from lockdoctor.core.evidence.keys import ByDesign, NoLease
+from lockdoctor.core.evidence.queue import (
+    EndingDetail,
+    HoldEnded,
+    NoHandOver,
+    OnlyWaits,
+    SameCandidate,
+)
+from lockdoctor.core.evidence.renewals import LeaseEnded, NotRenewed
+from lockdoctor.core.inference.sample_schedule import is_overdue
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockKey
+from lockdoctor.core.locks.recipes.process_names import identifies_process
+from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.report.duplicate_candidates import find_duplicates, is_value_shared_by_all
+from lockdoctor.core.rules.lock_context import LockContext
+from lockdoctor.core.rules.outlier_rules import (
+    compute_warning_age_s,
+    detect_expiry_driven_queue,
+    detect_history_outlier,
+    detect_long_blocking,
+    is_old_suspect,
+    match_family_holds,
+    match_released_holds,
+)
+from lockdoctor.core.rules.renewal_evidence import describe_missing_renewal, describe_renewals
+from lockdoctor.core.rules.undetermined_rules import explain_undetermined
+
+HELD_BY_DESIGN = (Kind.ELECTION, Kind.REGISTRATION)
+"""The kinds that are held for as long as their process lives, so age alone proves no leak."""
+
+MIN_RENEWALS_TO_SUSPECT = 2
+"""How many keepalives a scan must prove before it suspects a lock that has no configured limit."""
+
+SLOW_EXPIRY_S = 60.0
+"""A lease that expires within Go's default TTL is just waited for, as after any restart."""
+
+
+def detect_eternal_lock(context: LockContext) -> Verdict | None:
+    """Report a lock or an election that is held by a key without a lease, which never expires."""
+    lock = context.lock
+    leaseless = _find_key_without_lease(lock, lock.owners)
+    if leaseless is None or context.hold.is_released:
+        return None
+    may_be_data = lock.may_be_data(leaseless)
+    # Some elections have no keys for their candidates, who are blocked all the same.
+    is_blocking = leaseless is lock.holder and (lock.waiters or lock.kind is Kind.ELECTION)
+    return context.build_verdict(
+        VerdictKind.ETERNAL_LOCK,
+        Severity.CRITICAL if is_blocking else Severity.WARNING,
+        [
+            NoLease(in_lock_shape=not may_be_data),
+            *context.hold_evidence(),
+            *context.queue_evidence(),
+        ],
+        Advice.FIND_PURPOSE_OF_KEY if may_be_data else Advice.DELETE_KEY,
+        key=leaseless,
+    )
+
+
+def detect_eternal_waiter(context: LockContext, _: Verdict) -> Verdict | None:
+    """Report a waiter without a lease: once it acquires the lock, the hold will never expire."""
+    lock = context.lock
+    leaseless = _find_key_without_lease(lock, lock.waiters)
+    if leaseless is None:
+        return None
+    waited_s = context.queue.waited_s[lock.waiters.index(leaseless)]
+    return context.build_verdict(
+        VerdictKind.ETERNAL_LOCK,
+        Severity.WARNING,
+        [NoLease(in_lock_shape=True), OnlyWaits(at_least_s=waited_s)],
+        Advice.DELETE_KEY,
+        key=leaseless,
+    )
+
+
+def _find_key_without_lease(lock: Lock, keys: Iterable[LockKey]) -> LockKey | None:
+    """Return the first of `keys` without a lease, if this is a fully scanned lock or election."""
+    if lock.kind not in CONTENDED_KINDS or not lock.queue_is_whole:
+        return None
+    return next((key for key in keys if not key.has_lease), None)
+
+
+def detect_eternal_registration(context: LockContext) -> Verdict | None:
+    """Report a registration without a lease, which will outlive its process."""
+    lock = context.lock
+    # The kind must be configured or proven by the key's layout, not just likely.
+    if lock.kind is not Kind.REGISTRATION or not lock.basis.is_certain:
+        return None
+    if lock.holder is None or lock.holder.has_lease or context.hold.is_released:
+        return None
+    return context.build_verdict(
+        VerdictKind.ETERNAL_REGISTRATION,
+        Severity.WARNING,
+        [NoLease(in_lock_shape=True)],
+        Advice.DELETE_REGISTRATION,
+    )
+
+
+def detect_stalled_holder(context: LockContext, _: Verdict) -> Verdict | None:
+    """
+    Report a holder that is kept alive but has made no progress for `max_stall_s`.
+
+    Progress is a change of the page at the lock's `progress_url`, or else a write under its
+    `progress` key prefix. Both are configured by the operator.
+    """
+    limits = context.thresholds
+    if limits.max_stall_s is None or context.lock.foreign_holder:
+        return None
+    if context.lock.kind not in CONTENDED_KINDS or not (context.is_renewed and context.hold.age):
+        return None
+    # Cap the stall at the age of the hold: a new holder needs time to get started.
+    stalled_s = min(context.progress.stalled_s, context.hold.age.at_least_s)
+    if stalled_s < limits.max_stall_s:
+        return None
+    page = context.progress.page
+    stall: Evidence
+    if not page:
+        stall = ProgressStopped(limits.progress or b"", stalled_s, limits.max_stall_s)
+    elif page.error_status is not None:
+        stall = PageFailed(page.url, page.error_status, page.answered_at)
+    else:
+        stall = PageUnchanged(page.url, stalled_s, limits.max_stall_s)
+    critical_s = limits.critical_hold_s
+    is_past_critical = critical_s is not None and context.hold.age.at_least_s >= critical_s
+    return context.build_verdict(
+        VerdictKind.STALLED_HOLDER,
+        Severity.CRITICAL if is_past_critical else Severity.WARNING,
+        [
+            stall,
+            *context.hold_evidence(),
+            *context.renewal_evidence(),
+            *context.queue_evidence(),
+        ],
+        Advice.FIND_STALLED_WORK,
+        # A progress page is another program's data, which proves nothing.
+        confidence=Confidence.LIKELY if page else Confidence.PROVEN,
+    )
+
+
+def detect_duplicate_candidate(context: LockContext, _: Verdict) -> Verdict | None:
+    """
+    Report an election in which the leader has likely campaigned again, and waits for itself.
+
+    The sign is a waiter with the leader's value. That counts only if the value identifies a
+    process, because all workers of a service may write the same one. It does not count if three or
+    more candidates all share the value. Nor does it count if the leader is not kept alive: that key
+    may be from before a restart, and will expire.
+    """
+    duplicates = find_duplicates(context.lock)
+    if not (duplicates and context.is_renewed) or is_value_shared_by_all(context.lock):
+        return None
+    if not identifies_process(duplicates[0].value):
+        return None
+    return context.build_verdict(
+        VerdictKind.SELF_DEADLOCK,
+        Severity.WARNING,
+        [SameCandidate(), *context.renewal_evidence(), *context.queue_evidence()],
+        Advice.RESIGN,
+        confidence=Confidence.LIKELY,
+        key=duplicates[0],
+    )
+
+
+def detect_leaked_lock(context: LockContext) -> Verdict | None:
+    """Report a hold that is kept alive and has lasted longer than the configured limit."""
+    if not (context.is_kept_alive and context.can_leak_by_age and _count_keepalives(context)):
+        return None
+    limit_s = context.thresholds.configured_limit_s
+    if limit_s is None or context.hold.age is None or context.hold.age.at_least_s < limit_s:
+        return None
+    critical_s = context.thresholds.critical_hold_s
+    is_past_critical = critical_s is not None and context.hold.age.at_least_s >= critical_s
+    # Callers with a timeout come and go between two checks, so the queue can be empty just now.
+    is_wanted = context.is_blocking or context.queue.gave_up_recently
+    never_released = NoHandOver(context.hold.age.at_least_s)
+    return context.build_verdict(
+        VerdictKind.LEAKED_LOCK,
+        Severity.CRITICAL if is_wanted or is_past_critical else Severity.WARNING,
+        [
+            *context.hold_evidence(),
+            *context.renewal_evidence(),
+            never_released,
+            *context.queue_evidence(),
+            *context.abandoned_key_evidence(),
+            *context.other_keys_evidence(),
+            *([context.limit_source] if context.limit_source else []),
+        ],
+        Advice.FREE_AND_FIX,
+        reason=never_released,
+    )
+
+
+def detect_likely_leak(context: LockContext) -> Verdict | None:
+    """Report a likely leak: a hold that is kept alive far longer than any in the lock's history."""
+    if context.thresholds.configured_limit_s is not None or not _is_never_released(context):
+        return None
+    outlier = detect_history_outlier(context)
+    return _build_leak_verdict(context, [], Severity.WARNING, outlier) if outlier else None
+
+
+def detect_suspected_leak(context: LockContext) -> Verdict | None:
+    """
+    Report a possible leak: a lock that is kept alive, never released, and cleared by no rule.
+
+    The verdict is the same in every command; only its severity differs. A person who runs a scan
+    wants to know now. `check` and `serve` wait until the hold is old, because most such holds are
+    jobs in progress. A hold that has a limit is left to that limit, unless it blocks others.
+    """
+    thresholds = context.thresholds
+    has_limit = thresholds.configured_limit_s is not None
+    if not _is_never_released(context) or (has_limit and not context.has_blocked):
+        return None
+    evidence: list[Evidence] = []
+    if context.queue.blocking_for_s and not context.is_blocking:
+        # No waiter is blocked in this run, but this hold blocked one earlier.
+        evidence.append(KeptOut(context.queue.blocking_for_s))
+    if detect_long_blocking(context):
+        # detect_blocked_queue reports this hold in every command, so do not warn twice.
+        return _build_leak_verdict(context, [], Severity.OK)
+    if is_old_suspect(context) or not thresholds.is_alerting:
+        return _build_leak_verdict(context, evidence, Severity.WARNING)
+    # Too young for an alert: say at what age it will warn, unless that is never (infinity).
+    if math.isfinite(age_s := compute_warning_age_s(context)):
+        evidence.append(WarnsAfter(age_s))
+    return _build_leak_verdict(context, evidence, Severity.OK)
+
+
+def _is_never_released(context: LockContext) -> bool:
+    """Return whether a lock is kept alive, and no release was seen."""
+    if context.is_changing_hands:
+        return False
+    if not (context.is_kept_alive and context.can_leak_by_age and context.hold.age):
+        return False
+    # A check samples once per run, so the one keepalive that it proves spans a whole interval.
+    # With a limit, a scan waits for only one.
+    needs_one = context.thresholds.is_alerting or context.thresholds.configured_limit_s is not None
+    return _count_keepalives(context) >= (1 if needs_one else MIN_RENEWALS_TO_SUSPECT)
+
+
+def _count_keepalives(context: LockContext) -> int:
+    """Count the proven keepalives of this hold. A rewrite on a fresh lease is one, too."""
+    return context.hold.renewals + context.hold.rewrites
+
+
+def _build_leak_verdict(
+    context: LockContext,
+    leading_evidence: list[Evidence],
+    severity: Severity,
+    outlier: FarBeyondPast | None = None,
+) -> Verdict:
+    """Build a suspected leak: likely if the hold is an outlier, and otherwise possible."""
+    never_released = NoHandOver(context.held_at_least_s)
+    verdict = context.build_verdict(
+        VerdictKind.SUSPECTED_LEAK,
+        severity,
+        [
+            *filter(None, [outlier]),
+            *leading_evidence,
+            *context.renewal_evidence(),
+            never_released,
+            *context.queue_evidence(),
+            *context.hold_evidence(),
+            *([context.hold.opener_ended] if context.hold.opener_ended else []),
+            *context.abandoned_key_evidence(),
+            *context.other_keys_evidence(),
+        ],
+        Advice.STATE_LIMIT
+        if context.thresholds.configured_limit_s is None
+        else Advice.SCAN_AGAIN_PAST_LIMIT,
+        confidence=Confidence.LIKELY if outlier else Confidence.POSSIBLE,
+        reason=outlier or never_released,
+    )
+    return replace(verdict, has_blocked=context.has_blocked)
+
+
+def detect_expiring(context: LockContext) -> Verdict | None:
+    """
+    Report a hold whose lease is running out or has expired, so that etcd releases the lock.
+
+    This does not apply to a client that rewrites its key on a fresh lease each time, although it
+    renews none of those leases.
+    """
+    # A lock that is free now goes by its last hold, which need not be the one in the snapshot.
+    last_end = context.queue.ended[-1] if context.hold.is_released and context.queue.ended else None
+    trace = last_end.trace if last_end else context.lease.trace
+    if trace is None or trace.last is None or context.is_changing_hands:
+        return None
+    # By default the lease is only overdue, and a late keepalive could still save it.
+    confidence, remedy = Confidence.LIKELY, Advice.NOTHING_TO_DO_UNLESS_RENEWED
+    reason: Evidence | None = None
+    if last_end and last_end.how is EndingDetail.EXPIRED:
+        confidence, remedy = Confidence.PROVEN, Advice.NOTHING_TO_DO_LOCK_FREED
+        reason = LeaseEnded()
+        evidence = [reason, *([describe_renewals(trace)] if trace.renewals else [])]
+    elif (
+        trace.is_gone
+        or context.hold.is_released  # the hold ended, but not provably by expiry
+        or (context.hold.rewrites and not context.is_rewrite_overdue)
+        or not is_overdue(trace)  # no keepalive is known to be missing
+        or _is_kept_alive_by_rewrites(context)  # a leader or a registration
+    ):
+        return None
+    else:
+        evidence = [*context.renewal_evidence(), *context.queue_evidence()]
+    return context.build_verdict(
+        VerdictKind.EXPIRING,
+        Severity.OK,
+        [
+            describe_missing_renewal(trace, trace.last.granted_ttl_s),
+            *evidence,
+            *context.leader_change_evidence(),
+        ],
+        remedy,
+        confidence=confidence,
+        key=last_end.key if last_end else None,
+        reason=reason,
+    )
+
+
+def _is_kept_alive_by_rewrites(context: LockContext) -> bool:
+    """
+    Return whether a leader or a registration is kept alive by rewrites instead of keepalives.
+
+    Such a client uses a new lease for each write, and is expected to write again within two thirds
+    of the TTL.
+    """
+    trace = context.lease.trace
+    if not context.hold.is_written_again or trace is None or trace.last is None or trace.renewals:
+        return False
+    return not context.is_rewrite_overdue
+
+
+def clear_if_released(context: LockContext) -> Verdict | None:
+    """Return healthy if the lock is free now, or its holder acquired it after a recent release."""
+    if not (context.hold.is_released or context.is_changing_hands):
+        return None
+    # If the watch missed the end of the hold, the snapshots still show that there was one.
+    evidence = [*context.release_evidence()] or [HoldEnded(EndingDetail.UNKNOWN)]
+    return _build_healthy_verdict(context, [*evidence, *context.leader_change_evidence()])
+
+
+def clear_if_held_by_design(context: LockContext) -> Verdict | None:
+    """Return healthy for an election or a registration whose client is alive."""
+    # These kinds are held for as long as their process lives, so their age does not matter.
+    if context.lock.kind not in HELD_BY_DESIGN:
+        return None
+    by_design = ByDesign(context.lock.kind.value)
+    if context.is_kept_alive:
+        keepalives = list(context.renewal_evidence())
+        details = [*keepalives, *context.leader_change_evidence(), *context.queue_evidence()]
+        return _build_healthy_verdict(context, [by_design, *details], reason=keepalives[0])
+    # A client that has just written its key is alive, although no keepalive is due yet.
+    if (context.hold.is_new and context.lock.queue_is_whole) or _is_kept_alive_by_rewrites(context):
+        return _build_healthy_verdict(
+            context, [by_design, *context.hold_evidence(), *context.queue_evidence()]
+        )
+    return None
+
+
+def clear_if_within_limit(context: LockContext) -> Verdict | None:
+    """Return healthy if the hold is proven to be younger than the configured limit."""
+    limit_s = context.thresholds.configured_limit_s
+    if limit_s is None or not (context.can_leak_by_age and context.is_within_limit):
+        return None
+    details = [*context.hold_evidence(), *context.renewal_evidence(), *context.queue_evidence()]
+    return _build_healthy_verdict(context, [WithinLimit(limit_s), *details])
+
+
+def clear_if_usual_length(context: LockContext) -> Verdict | None:
+    """Return healthy if no limit is configured and similar holds were released, without harm."""
+    if context.thresholds.configured_limit_s is not None or not context.can_leak_by_age:
+        return None
+    # Compare with the released holds on record, or else with this run's releases in its family.
+    comparison = match_released_holds(context) or match_family_holds(context)
+    if comparison is None:
+        return None
+    details = [*context.renewal_evidence(), *context.queue_evidence(), *context.hold_evidence()]
+    return _build_healthy_verdict(context, [comparison, *details], Confidence.LIKELY)
+
+
+def _build_healthy_verdict(
+    context: LockContext,
+    evidence: list[Evidence],
+    confidence: Confidence = Confidence.PROVEN,
+    reason: Evidence | None = None,
+) -> Verdict:
+    return context.build_verdict(
+        VerdictKind.HEALTHY,
+        Severity.OK,
+        evidence,
+        Advice.NOTHING,
+        confidence=confidence,
+        reason=reason,
+    )
+
+
+def report_undetermined(context: LockContext) -> Verdict:
+    """Return the fallback verdict, with the reason that no other rule applied and a remedy."""
+    reason, evidence, remedy = explain_undetermined(context)
+    return context.build_verdict(
+        VerdictKind.UNDETERMINED,
+        Severity.OK,
+        [
+            *evidence,
+            *context.renewal_evidence(),
+            *context.queue_evidence(),
+            *context.hold_evidence(),
+        ],
+        remedy,
+        confidence=Confidence.UNDETERMINED,
+        reason=reason,
+    )
+
+
+def find_countdown(state: Verdict) -> NotRenewed | None:
+    """Return the evidence that the current holder is not kept alive, if that is its state."""
+    return state.reason if isinstance(state.reason, NotRenewed) else None
+
+
+def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None:
+    """
+    Report a lock that blocks waiters, unless its state is already a finding.
+
+    It applies if one hold has blocked others for too long, if a waiter has exceeded `max_wait_s`,
+    or if the queue advances only through expiries. In a scan it also applies to a holder that is
+    not kept alive, but whose lease will block others for a long time yet.
+    """
+    if context.lock.kind is not Kind.LOCK or state.is_finding or not context.has_blocked:
+        return None
+    limit_s = context.thresholds.max_wait_s
+    is_waiting_long = limit_s is not None and any(
+        wait_s >= limit_s for wait_s in context.queue.waited_s
+    )
+    expiries = detect_expiry_driven_queue(context)
+    causes = [cause for cause in (detect_long_blocking(context), expiries) if cause is not None]
+    countdown = None if expiries else find_countdown(state)
+    # An alert waits for the usual 10 minutes, because a restart is not an incident.
+    is_slow_expiry = countdown and countdown.remaining_s > SLOW_EXPIRY_S
+    if not (causes or is_waiting_long or (is_slow_expiry and not context.thresholds.is_alerting)):
+        return None
+    remedy = Advice.WAIT_OR_REVOKE if countdown else Advice.ASK_HOLDER
+    return context.build_verdict(
+        VerdictKind.BLOCKED_QUEUE,
+        Severity.WARNING,
+        [
+            *causes,
+            *filter(None, [countdown]),
+            *context.queue_evidence(),
+            *context.release_evidence(),
+            *context.hold_evidence(),
+        ],
+        Advice.UNLOCK_OWN_KEY if expiries else remedy,
+        key=context.lock.waiters[0] if context.lock.waiters else None,
+        reason=expiries or countdown,
+    )

@@ -1,0 +1,266 @@
+"""
+Rules that compare a hold with the lock's history, and with the default warning times.
+
+From etcd alone, a leak, a long job and a leader look the same at first. Only a hold that was seen
+to be released before anyone reported it shows what is normal for a lock. Even so, history excuses
+only a hold that nobody waits for: a restart that ends a leak looks just like the end of a job.
+
+The thresholds come from the simulation that docs/how-it-decides.md describes.
+"""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterable, Iterator
+from itertools import pairwise
+
+from msgspec import Struct
+
+from lockdoctor.core.evidence.holds import FarBeyondPast, KeptOut, MovesByExpiry, ReleasedAfter
+from lockdoctor.core.evidence.queue import Ending, SimilarReleased
+from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.inference.queue_activity import WatchedEnd
+from lockdoctor.core.locks.durations import DAY_S, HOUR_S, MINUTE_S
+from lockdoctor.core.locks.locks import Lock
+from lockdoctor.core.locks.policy import Policy, Thresholds
+from lockdoctor.core.model.hold_lengths import EXCUSE_FACTOR, MAX_BOUNDS_GAP_S, HoldRecord
+from lockdoctor.core.model.prior_runs import PriorRuns
+from lockdoctor.core.model.verdict import Verdict, VerdictKind
+from lockdoctor.core.rules.lock_context import SIMILAR_FACTOR, LockContext
+
+BLOCKING_WARNS_AFTER_S = 10 * MINUTE_S
+"""How long one hold may block others before it is reported, unless `max_wait` is set."""
+
+MIN_HISTORY_S = 3 * DAY_S
+"""With a shorter history, rare long jobs may not have been seen yet."""
+
+FIRST_SAMPLE_DELAY_S = 1.0
+"""A new holder's lease is sampled within this time, which is too soon for a keepalive."""
+
+MIN_DEAD_HOLDERS = 2
+"""One holder that expires is a crash. This many in a row are a pattern."""
+
+
+class OutlierThreshold(Struct, frozen=True, kw_only=True):
+    """How much longer than a lock's released holds a hold must last to be an outlier."""
+
+    min_samples: int
+    min_distinct_hours: int
+    min_age_s: float
+    times_longest: int
+
+    def age_s(self, record: HoldRecord) -> float:
+        """Return the age at which a hold of this lock becomes an outlier."""
+        return max(self.min_age_s, self.times_longest * record.longest_s)
+
+    def is_exceeded(self, record: HoldRecord, held_s: float) -> bool:
+        """Return whether a hold is an outlier, in a record with enough holds to tell."""
+        return (
+            record.released >= self.min_samples
+            and record.hours >= self.min_distinct_hours
+            and held_s >= self.age_s(record)
+        )
+
+
+LEAK_BY_HISTORY = OutlierThreshold(
+    min_samples=20, min_distinct_hours=5, min_age_s=12 * HOUR_S, times_longest=30
+)
+"""When the lock's history alone makes a leak likely."""
+LEAK_WITH_PROFILE = OutlierThreshold(
+    min_samples=5, min_distinct_hours=3, min_age_s=6 * HOUR_S, times_longest=10
+)
+"""When a leak is likely if a profile also shows that the session's creator has exited."""
+
+
+def compute_excused_age_s(lock: Lock, age: HoldAge | None, prior_runs: PriorRuns) -> float:
+    """Return the age up to which its family's examples excuse a hold without waiters, or 0."""
+    record, holder = prior_runs.records.get(lock.id), lock.holder
+    if record is None or holder is None or age is None or age.at_most_s is None:
+        return 0.0
+    # The family can learn during this hold, which must not take back a warning.
+    if holder.hold in prior_runs.reported:
+        return 0.0
+    return record.excused_s if age.at_most_s - age.at_least_s <= MAX_BOUNDS_GAP_S else 0.0
+
+
+def compute_suspect_warning_age_s(thresholds: Thresholds, excused_s: float) -> float:
+    """Return the age at which `check` warns about a lock that blocks nobody."""
+    limit_s = thresholds.configured_limit_s
+    return max(thresholds.suspect_after_s, excused_s) if limit_s is None else limit_s
+
+
+def _compute_max_blocking_s(thresholds: Thresholds) -> float:
+    """Return how long one hold may block others. Within a hold limit, waiting is expected."""
+    if thresholds.max_wait_s is not None:
+        return thresholds.max_wait_s
+    return BLOCKING_WARNS_AFTER_S if thresholds.configured_limit_s is None else math.inf
+
+
+def _is_long_blocking(thresholds: Thresholds, blocking_s: float) -> bool:
+    return blocking_s > 0 and blocking_s >= _compute_max_blocking_s(thresholds)
+
+
+def compute_warning_age_s(context: LockContext) -> float:
+    """Return the age at which `check` warns about this hold; infinity if it never will."""
+    age_s = compute_suspect_warning_age_s(context.thresholds, context.excused_s)
+    if not context.has_blocked:
+        return age_s
+    blocking_began_at_age_s = context.held_at_least_s - context.queue.blocking_for_s
+    blocking_warning_age_s = blocking_began_at_age_s + _compute_max_blocking_s(context.thresholds)
+    return min(age_s, blocking_warning_age_s)
+
+
+def select_reporting_policy(policy: Policy, held_s: float, excused_s: float) -> Policy:
+    """
+    Return the policy that decides whether a hold is stored as reported.
+
+    Someone who tries `scan --max-hold 30s` on a job of usual length must not make `check` warn
+    about it. Any other hold that they saw as leaked may end by a restart, and must set no example.
+    """
+    return policy.for_check if held_s < excused_s else policy
+
+
+def has_reached_warning(context: LockContext, verdicts: Iterable[Verdict], policy: Policy) -> bool:
+    """Return whether `check` would warn about the current hold, given this run's verdicts."""
+    held_s, excused_s = context.held_at_least_s, context.history.excused_s
+    reporting = select_reporting_policy(policy, held_s, excused_s)
+    if reporting is not policy and not is_past_warning_age(
+        reporting.thresholds_for(context.lock.name),
+        kept_alive_s=held_s,
+        blocking_s=context.queue.blocking_for_s,
+        excused_s=context.excused_s,
+    ):
+        return False
+    return any(
+        verdict.kind is VerdictKind.LEAKED_LOCK
+        or isinstance(verdict.reason, FarBeyondPast)
+        or (verdict.kind is VerdictKind.BLOCKED_QUEUE and detect_long_blocking(context) is not None)
+        or (verdict.kind is VerdictKind.SUSPECTED_LEAK and is_old_suspect(context))
+        for verdict in verdicts
+    )
+
+
+def is_past_warning_age(
+    thresholds: Thresholds, *, kept_alive_s: float, blocking_s: float, excused_s: float
+) -> bool:
+    """
+    Return whether `check` would have warned about a lock's hold by the time it was this old.
+
+    Args:
+        kept_alive_s: The hold's length, at least; 0 if no keepalive is proven.
+        blocking_s: How long before then it first blocked a waiter; 0 if it never did.
+    """
+    if _is_long_blocking(thresholds, blocking_s):
+        return True
+    age_s = compute_suspect_warning_age_s(thresholds, 0.0 if blocking_s else excused_s)
+    return kept_alive_s > 0 and kept_alive_s >= age_s
+
+
+def is_old_suspect(context: LockContext) -> bool:
+    """Return whether a hold is old enough for `check` to warn even if it blocks nobody."""
+    age_s = compute_suspect_warning_age_s(context.thresholds, context.excused_s)
+    return context.held_at_least_s >= age_s
+
+
+def match_released_holds(context: LockContext) -> ReleasedAfter | None:
+    """
+    Return the evidence that the lock has been released after a hold of similar length.
+
+    This needs an upper bound on the age. A leak that no run has seen for a week is "held 41s+" too.
+    """
+    age, excused_s = context.hold.age, context.excused_s
+    is_usual = age is not None and age.at_most_s is not None and age.at_most_s < excused_s
+    return ReleasedAfter(excused_s / EXCUSE_FACTOR) if is_usual else None
+
+
+def match_family_holds(context: LockContext) -> SimilarReleased | None:
+    """
+    Return the evidence that a new hold is no longer than usual for the lock's family.
+
+    A service that acquires one lock per order never releases the same lock twice, so only the other
+    locks can show what is usual.
+    """
+    similar = context.queue.similar
+    if similar is None:
+        return None
+    # Even if those holds were very short, allow the time until a new holder is first sampled.
+    young_s = max(FIRST_SAMPLE_DELAY_S, SIMILAR_FACTOR * similar.longest_s)
+    return similar if context.is_younger_than(young_s) else None
+
+
+def detect_history_outlier(context: LockContext) -> FarBeyondPast | None:
+    """
+    Return the evidence that the hold is likely a leak: it is far longer than any on record.
+
+    Less history is needed if a profile shows that the goroutine that created the holder's session
+    has exited.
+    """
+    record, held_s = context.history.record, context.held_at_least_s
+    if record is None:
+        return None
+    # The history must reach back far enough to include rare long jobs.
+    by_history = context.history.span_s >= MIN_HISTORY_S and LEAK_BY_HISTORY.is_exceeded(
+        record, held_s
+    )
+    by_profile = context.hold.opener_ended is not None and LEAK_WITH_PROFILE.is_exceeded(
+        record, held_s
+    )
+    if not (by_history or by_profile):
+        return None
+    return FarBeyondPast(released=record.released, longest_s=record.longest_s)
+
+
+def list_verdict_change_ages_s(
+    thresholds: Thresholds, record: HoldRecord | None, excused_s: float
+) -> Iterator[float]:
+    """Yield the hold ages at which these rules can change the verdict on an uncontended lock."""
+    # The age at which `check` starts to warn about a suspected leak.
+    yield compute_suspect_warning_age_s(thresholds, excused_s)
+    if record is not None:
+        # The age at which the hold stops being usual, then those at which a leak becomes likely.
+        yield excused_s
+        yield LEAK_BY_HISTORY.age_s(record)
+        yield LEAK_WITH_PROFILE.age_s(record)
+
+
+def detect_long_blocking(context: LockContext) -> KeptOut | None:
+    """Return the evidence that one hold has blocked others for too long, whatever the cause."""
+    blocking_s = context.queue.blocking_for_s
+    return KeptOut(blocking_s) if _is_long_blocking(context.thresholds, blocking_s) else None
+
+
+def detect_expiry_driven_queue(context: LockContext) -> MovesByExpiry | None:
+    """
+    Return the evidence that the queue advances only because leases expire.
+
+    This happens when waiters give up but leave their keys on leases that nobody keeps alive. A
+    restarted leader leaves such a lease too, but that one had been kept alive before.
+    """
+    # After a leaking service is restarted, its waiters expire one by one. That is the recovery.
+    if not context.lock.waiters or context.is_recovering:
+        return None
+    ends = sorted(context.queue.ended, key=lambda end: end.seen_at)
+    # A dead holder expired without ever sending a keepalive. Each hold began when the previous one
+    # ended, so the first one, whose start is unknown, is in neither list.
+    dead: list[WatchedEnd] = []
+    others: list[WatchedEnd] = []
+    for previous, end in pairwise(ends):
+        if _was_dead_holder(previous, end):
+            dead.append(end)
+        else:
+            others.append(end)
+    if len(dead) < MIN_DEAD_HOLDERS:
+        return None
+    # A single live holder shows that the queue also advances normally.
+    if any(end.is_released or (end.trace and end.trace.renewals) for end in others):
+        return None
+    return MovesByExpiry(holds=len(dead), watched_s=context.queue.activity.watched_s)
+
+
+def _was_dead_holder(previous: WatchedEnd, end: WatchedEnd) -> bool:
+    """Return whether the next hold after `previous` is proven to have expired unrenewed."""
+    trace = end.trace
+    if trace is None or trace.renewals or end.how.ending is not Ending.EXPIRED:
+        return False
+    # If sampling began later, it could have missed a keepalive.
+    return trace.samples[0].answered_at <= previous.seen_at + FIRST_SAMPLE_DELAY_S

@@ -1,0 +1,368 @@
+"""
+The wait-for graph of sessions: find deadlock cycles, and locks blocked behind other locks.
+
+The nodes are sessions (leases). In Go's recipe, a waiter waits until every key ahead of it in the
+queue is gone, not just the holder's. So a cycle can pass through a session that is only ahead of
+another in a queue. That session will acquire the lock first, and keep it if it is stuck elsewhere.
+Releasing the holder in front of such a cycle does not break it. A holder that waits for no lock is
+never part of a cycle, however many waiters it has.
+
+Time and memory are proportional to the number of keys. A queue of n keys has n(n-1)/2 waits, but
+one edge from each key to its predecessor represents them all.
+
+Source: waitDeletes in etcd's client/v3/concurrency/key.go.
+"""
+
+from __future__ import annotations
+
+from collections import deque
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from functools import cached_property
+from itertools import count, pairwise
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Kind, Lock, LockId, Recipe
+from lockdoctor.core.report.blocking_tree import BlockedCount, BlockedLock, BlockingTree
+from lockdoctor.core.report.strong_components import find_strong_components
+
+
+class WaitEdge(NamedTuple):
+    """An edge of the wait-for graph: in the queue of `lock`, `waiter` waits for another session."""
+
+    waiter: LeaseId
+    lock: Lock
+    waits_for: LeaseId
+    """The session that holds the lock, or is ahead of the waiter in its queue."""
+
+    @property
+    def is_waiting_for_holder(self) -> bool:
+        """Whether the session that is waited for holds the lock, as opposed to waiting itself."""
+        return self.lock.holder is not None and self.lock.holder.lease_id == self.waits_for
+
+
+class Cycle(Struct, frozen=True, kw_only=True):
+    """A deadlock: sessions that each wait for another of them."""
+
+    edges: tuple[WaitEdge, ...]
+    """One short cycle, in order: each edge's waiter waits for the next edge's waiter."""
+    sessions: frozenset[LeaseId]
+    """All deadlocked sessions. If several cycles overlap, there are more than `edges` shows."""
+    breaker: LeaseId | None
+    """
+    The session whose revocation breaks every cycle with the least damage; None if no single one
+    does.
+    """
+
+    @property
+    def is_between_holders(self) -> bool:
+        """Whether each session waits for a holder, not merely for a waiter ahead of it."""
+        return all(edge.is_waiting_for_holder for edge in self.edges)
+
+
+def _trace_cycle(start: LeaseId, reached_by: Mapping[LeaseId, WaitEdge]) -> list[WaitEdge]:
+    """Return the cycle through `start`, given the edge by which a search reached each session."""
+    edges = [reached_by[start]]
+    while edges[-1].waiter != start:
+        edges.append(reached_by[edges[-1].waiter])
+    return edges[::-1]
+
+
+def _rotate_to_lowest_name(cycle: list[WaitEdge]) -> list[WaitEdge]:
+    """Rotate a cycle to begin at its lowest lock name, so that it is always listed the same way."""
+    first = min(range(len(cycle)), key=lambda index: (cycle[index].lock.name, cycle[index].waiter))
+    return cycle[first:] + cycle[:first]
+
+
+def _list_waits(edges: Sequence[WaitEdge]) -> list[tuple[bytes, LeaseId]]:
+    """Return (lock name, waiter) for each edge, which serves as a cycle's sort key."""
+    return [(edge.lock.name, edge.waiter) for edge in edges]
+
+
+MAX_SEARCH_STARTS = 16
+"""From how many sessions, at most, the search for a short cycle is started."""
+
+FIFO_RECIPES = frozenset({Recipe.GO_MUTEX, Recipe.VITESS})
+"""The recipes in which each waiter waits for every key ahead of it."""
+
+KeyCounter = Callable[[LeaseId], int]
+"""Returns the number of keys attached to a lease, as far as they were read."""
+
+
+def _select_contended(locks: Iterable[Lock]) -> list[Lock]:
+    """
+    Return the locks with waiters that can take part in a deadlock, sorted by name.
+
+    Elections are excluded: candidates wait for as long as they live, by design, and often work
+    meanwhile. So are locks with several holders at once, where a waiter does not wait for every key
+    ahead of it, and queues that may extend beyond the scanned prefix (not `queue_is_whole`), whose
+    real holder may not have been read.
+    """
+    eligible = (
+        lock
+        for lock in locks
+        if lock.waiters
+        and lock.holder
+        and lock.kind is Kind.LOCK
+        and lock.queue_is_whole
+        and lock.recipe in FIFO_RECIPES
+    )
+    return sorted(eligible, key=lambda lock: lock.name)
+
+
+class WaitGraph:
+    """
+    Which session waits for which, at one moment.
+
+    Internally a lock is identified by its index in `_locks`. Position 0 in its queue is the holder.
+    """
+
+    def __init__(self, locks: Iterable[Lock], keys_on: KeyCounter | None = None) -> None:
+        """
+        Build the graph of the locks that have waiters.
+
+        Args:
+            keys_on: Counts the keys that revoking a lease would delete. By default, only the
+                lease's keys in these queues are counted.
+        """
+        self._locks = _select_contended(locks)
+        # A key without a lease is a node of its own. Real lease IDs have only 64 bits.
+        fake_ids = count(2**64)
+        # Each lock's queue as lease IDs, holder first, in the same order as `_locks`.
+        self._queues = [
+            [key.lease_id if key.has_lease else LeaseId(next(fake_ids)) for key in lock.keys]
+            for lock in self._locks
+        ]
+        # For each session, (index of the lock, position in its queue) for all of its keys.
+        self._positions: dict[LeaseId, list[tuple[int, int]]] = {}
+        for index, queue in enumerate(self._queues):
+            for position, lease in enumerate(queue):
+                self._positions.setdefault(lease, []).append((index, position))
+        self._keys_on = keys_on or (lambda lease: len(self._get_positions(lease)))
+
+    def find_cycles(self) -> list[Cycle]:
+        """Return the deadlocks, sorted by lock name. Cycles that share sessions count as one."""
+        # Every cycle needs a session that has more than one queue position.
+        if not any(map(self._is_in_several_queues, self._positions)):
+            return []
+        # Search two graphs. In the first, a waiter waits only for the holder. In the second, it
+        # waits for every key ahead of it, so each component there contains whole cycles of the
+        # first.
+        holder_cycles = find_strong_components(_link_to_holders(self._queues))
+        by_session = {session: cycle for cycle in holder_cycles for session in cycle}
+        cycles = []
+        for component in map(
+            frozenset, find_strong_components(_link_to_predecessors(self._queues))
+        ):
+            # The holder cycles in this component, each once. Lists are not hashable, hence `id`.
+            inner_cycles = {
+                id(cycle): cycle
+                for session in sorted(component)
+                if (cycle := by_session.get(session))
+            }
+            if inner_cycles:
+                # Prefer cycles of holders. The component's other sessions are merely queued
+                # ahead of a session in one of them.
+                cycles += [
+                    self._build_cycle(frozenset(cycle), component)
+                    for cycle in inner_cycles.values()
+                ]
+            else:
+                cycles.append(self._build_cycle(component, component, holders_only=False))
+        return sorted(cycles, key=lambda cycle: _list_waits(cycle.edges))
+
+    def build_blocking_tree(self) -> list[BlockedLock]:
+        """
+        Return the blocking tree, flattened: each root, then the locks blocked behind it.
+
+        The roots that block the most waiters come first, and each lock appears once. A lock that
+        neither blocks another lock nor is blocked by one is omitted.
+        """
+        return list(BlockingTree(self._locks, self._locks_awaited_by_holders).list_rows())
+
+    def count_blocked(self, locks: Collection[LockId]) -> BlockedCount | None:
+        """Count what some locks block, directly or indirectly; None if that takes too long."""
+        indexes = {index for index, lock in enumerate(self._locks) if lock.id in locks}
+        return BlockingTree(self._locks, self._locks_awaited_by_holders).count_blocked(indexes)
+
+    def map_awaited_locks(self) -> dict[LockId, LockId]:
+        """Map each lock whose holder is itself waiting to the first lock that it waits for."""
+        return {
+            self._locks[index].id: self._locks[awaited[0]].id
+            for index, awaited in self._locks_awaited_by_holders.items()
+        }
+
+    def find_involved_locks(self, cycle: Cycle) -> frozenset[LockId]:
+        """
+        Return the locks that a deadlock involves.
+
+        These are the locks on its edges, plus any that one of its sessions holds and another waits
+        for.
+        """
+        held = {index for session in cycle.sessions for index in self._find_held_locks(session)}
+        off_cycle = (
+            self._locks[index].id
+            for index in held
+            if any(key.lease_id in cycle.sessions for key in self._locks[index].waiters)
+        )
+        return frozenset([*(edge.lock.id for edge in cycle.edges), *off_cycle])
+
+    @cached_property
+    def _locks_awaited_by_holders(self) -> dict[int, list[int]]:
+        """For each lock whose holder waits elsewhere, the indexes of the awaited locks."""
+        waits: dict[int, list[int]] = {}
+        for index, lock in enumerate(self._locks):
+            if lock.holder and lock.holder.has_lease:
+                positions = self._get_positions(lock.holder.lease_id)
+                awaited = {other for other, position in positions if position} - {index}
+                if awaited:
+                    waits[index] = sorted(awaited)
+        return waits
+
+    def _get_positions(self, lease: LeaseId) -> Sequence[tuple[int, int]]:
+        """Return (lock index, position) for each queue that a session is in."""
+        return self._positions.get(lease, ())
+
+    def _find_held_locks(self, lease: LeaseId) -> list[int]:
+        """Return the indexes of the locks that a session holds."""
+        return [index for index, position in self._get_positions(lease) if not position]
+
+    def _is_in_several_queues(self, lease: LeaseId) -> bool:
+        """Return whether a session has more than one queue position. Every cycle needs one."""
+        return len(self._get_positions(lease)) > 1
+
+    def _build_cycle(
+        self,
+        sessions: frozenset[LeaseId],
+        component: frozenset[LeaseId],
+        *,
+        holders_only: bool = True,
+    ) -> Cycle:
+        """
+        Build the Cycle for `sessions`, a subset of the strongly connected `component`.
+
+        Its `breaker` is the session whose revocation breaks every cycle in the whole component.
+
+        Args:
+            holders_only: Follow only waits for a holder, not those for a waiter ahead in the queue.
+        """
+        edges = self._find_short_cycle(sessions, holders_only=holders_only)
+        return Cycle(edges=edges, sessions=sessions, breaker=self._find_breaker(edges, component))
+
+    def _find_short_cycle(
+        self, sessions: frozenset[LeaseId], *, holders_only: bool
+    ) -> tuple[WaitEdge, ...]:
+        """
+        Return a short cycle among `sessions`, beginning at its lowest lock name.
+
+        Every cycle passes through a session with several queue positions, so the search starts only
+        from those, and from MAX_SEARCH_STARTS of them at most.
+        """
+        candidates = [lease for lease in sessions if self._is_in_several_queues(lease)]
+        starts = sorted(candidates, key=lambda lease: (-len(self._get_positions(lease)), lease))
+        paths = (
+            self._search_cycle(start, sessions, holders_only=holders_only)
+            for start in starts[:MAX_SEARCH_STARTS]
+        )
+        cycles = (_rotate_to_lowest_name(path) for path in paths if path)
+        shortest = min(cycles, key=lambda edges: (len(edges), _list_waits(edges)))
+        return tuple(shortest)
+
+    def _search_cycle(
+        self, start: LeaseId, inside: frozenset[LeaseId], *, holders_only: bool
+    ) -> list[WaitEdge] | None:
+        """Return the shortest cycle from `start` within `inside`, by breadth-first search."""
+        reached_by: dict[LeaseId, WaitEdge] = {}  # the edge that first led to each session
+        # For each lock's index, how many keys at the front of its queue were visited. Skipping them
+        # keeps the search linear, although every waiter waits for all keys ahead of it.
+        visited_counts: dict[int, int] = {}
+        pending = deque([start])
+        while pending:
+            session = pending.popleft()
+            for edge in self._list_unvisited_edges(
+                session, visited_counts, holders_only=holders_only
+            ):
+                if edge.waits_for not in inside or edge.waits_for in reached_by:
+                    continue
+                reached_by[edge.waits_for] = edge
+                if edge.waits_for == start:
+                    return _trace_cycle(start, reached_by)
+                pending.append(edge.waits_for)
+        return None
+
+    def _list_unvisited_edges(
+        self, session: LeaseId, visited_counts: dict[int, int], *, holders_only: bool
+    ) -> Iterator[WaitEdge]:
+        """Yield the edges from a session to the unvisited ones ahead, and mark those visited."""
+        for index, position in self._get_positions(session):
+            lock, queue = self._locks[index], self._queues[index]
+            until = min(position, 1) if holders_only else position
+            visited = visited_counts.get(index, 0)
+            for ahead in queue[visited:until]:
+                yield WaitEdge(session, lock, ahead)
+            visited_counts[index] = max(visited, until)
+
+    def _find_breaker(
+        self, edges: Sequence[WaitEdge], component: frozenset[LeaseId]
+    ) -> LeaseId | None:
+        """
+        Return the session whose revocation breaks every cycle in a component; None if none does.
+
+        Sessions are tried in order of least damage. The answer must be on every cycle, so it is on
+        `edges`, and the cycles that survive a failed try narrow the candidates further.
+        """
+        queues = self._restrict_queues(component)  # without the sessions outside the component
+        candidates = {edge.waits_for for edge in edges}
+        for lease in sorted(candidates, key=self._rank_damage):
+            if lease not in candidates:  # ruled out by an earlier try
+                continue
+            # Simulate the revocation: remove the session from every queue, and look for cycles
+            # again.
+            remaining_queues = [[other for other in queue if other != lease] for queue in queues]
+            remaining_cycles = find_strong_components(_link_to_predecessors(remaining_queues))
+            if not remaining_cycles:
+                return lease
+            candidates.intersection_update(*remaining_cycles)
+        return None
+
+    def _restrict_queues(self, sessions: frozenset[LeaseId]) -> list[list[LeaseId]]:
+        """Return the queues that these sessions are in, with all other sessions removed."""
+        # For each lock's index, the (queue position, session) pairs of these sessions.
+        positions: dict[int, list[tuple[int, LeaseId]]] = {}
+        for session in sessions:
+            for index, position in self._get_positions(session):
+                positions.setdefault(index, []).append((position, session))
+        return [[session for _, session in sorted(queue)] for queue in positions.values()]
+
+    def _rank_damage(self, lease: LeaseId) -> tuple[int, int, LeaseId]:
+        """
+        Return a sort key for the damage of revoking a lease: keys deleted, then waiters affected.
+
+        Those waiters would acquire their locks while the old holder still believes that it has
+        them.
+        """
+        return self._keys_on(lease), self.count_waiters_behind(lease), lease
+
+    def count_waiters_behind(self, lease: LeaseId) -> int:
+        """Count the waiters for the locks that a session holds."""
+        return sum(len(self._locks[index].waiters) for index in self._find_held_locks(lease))
+
+
+def _link_to_predecessors(queues: Iterable[Sequence[LeaseId]]) -> dict[LeaseId, list[LeaseId]]:
+    """Return an edge from each waiter to the key directly ahead of it. These imply all others."""
+    edges: dict[LeaseId, list[LeaseId]] = {}
+    for queue in queues:
+        for ahead, waiter in pairwise(queue):
+            edges.setdefault(waiter, []).append(ahead)
+    return edges
+
+
+def _link_to_holders(queues: Iterable[Sequence[LeaseId]]) -> dict[LeaseId, list[LeaseId]]:
+    """Return an edge from each waiter to the holder of its lock."""
+    edges: dict[LeaseId, list[LeaseId]] = {}
+    for queue in queues:
+        for waiter in queue[1:]:
+            edges.setdefault(waiter, []).append(queue[0])
+    return edges

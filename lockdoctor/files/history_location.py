@@ -1,0 +1,94 @@
+"""Parses where the history is stored: a SQLite file or a PostgreSQL database."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+from typing import TypeAlias
+from urllib.parse import quote, urlencode
+
+from lockdoctor.errors import ConfigError
+from lockdoctor.files.safe_writes import expand_home
+
+_POSTGRES_URL = re.compile(
+    r"postgres(?:ql)?://(?:(?P<user>[^:/?#@]*)(?::[^/?#@]*)?@)?(?P<where>[^?#@]*)"
+    r"(?:\?(?P<settings>[^#@]*))?"
+)
+
+_PUBLIC_PARAMETERS = frozenset(
+    {"service", "host", "port", "dbname", "user", "sslmode", "sslrootcert"}
+)
+
+
+class DatabaseAddress:
+    """
+    The libpq connection URL of a history in PostgreSQL.
+
+    str() and repr() omit the password and any parameter that could hold a secret.
+    """
+
+    def __init__(self, url: str) -> None:
+        """
+        Parse a URL, which may include a password.
+
+        Raises:
+            ConfigError: The URL is invalid, or has unescaped characters that could make part of the
+                password look like the host.
+        """
+        match = _POSTGRES_URL.fullmatch(url)
+        if not match:
+            raise ConfigError(
+                "The history URL is invalid. Write postgresql://USER@HOST/DATABASE."
+                " In a password, write %40 for @, %2F for / and %3F for ?."
+            )
+        self.full_url = url
+        user = f"{match['user']}@" if match["user"] else ""
+        settings = (match["settings"] or "").split("&")
+        shown = "&".join(
+            setting for setting in settings if setting.partition("=")[0] in _PUBLIC_PARAMETERS
+        )
+        self._shown = f"postgresql://{user}{match['where']}{'?' if shown else ''}{shown}"
+
+    def __str__(self) -> str:
+        """Return the URL without secrets, for output and suggested commands."""
+        return self._shown
+
+    __repr__ = __str__
+
+    def __eq__(self, other: object) -> bool:
+        return isinstance(other, DatabaseAddress) and other.full_url == self.full_url
+
+    def __hash__(self) -> int:
+        return hash(self.full_url)
+
+
+HistoryLocation: TypeAlias = "Path | DatabaseAddress"
+
+_URL_SCHEME = re.compile(r"postgres(?:ql)?(?::|\+\w+:(?=//))")
+"""The scheme of a libpq URL, or of a SQLAlchemy URL, which also names a driver."""
+
+_SETTING = re.compile(r"\s*(\w+)\s*=\s*('(?:\\.|[^'\\])*'|(?:\\.|[^\s'\\])*)(?=\s|$)", re.DOTALL)
+"""One keyword=value pair. Source: "Keyword/Value Connection Strings" in libpq's manual."""
+
+
+def parse_history_location(text: str) -> HistoryLocation:
+    """
+    Parse a history setting into a file path or a PostgreSQL address.
+
+    PostgreSQL is recognized by a URL, or by libpq keywords (`host=db.example.org dbname=ops`)
+    unless a file with that name exists.
+    """
+    if scheme := _URL_SCHEME.match(text):
+        return DatabaseAddress(f"postgresql:{text[scheme.end() :]}")
+    settings = _SETTING.findall(text)
+    is_database = {"host", "hostaddr", "dbname", "service"} & {name for name, _ in settings}
+    if not is_database or _SETTING.sub("", text).strip() or Path(text).exists():
+        return expand_home(text)
+    pairs = [(name, _unquote(value)) for name, value in settings]
+    return DatabaseAddress(f"postgresql://?{urlencode(pairs, quote_via=quote, safe='/:,')}")
+
+
+def _unquote(value: str) -> str:
+    """Remove libpq's single quotes and backslash escapes from a value."""
+    inner = value[1:-1] if value.startswith("'") else value
+    return re.sub(r"\\(.)", r"\1", inner, flags=re.DOTALL)

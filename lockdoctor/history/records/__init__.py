@@ -1,0 +1,1 @@
+"""Store and load each kind of record that a run leaves for later runs."""

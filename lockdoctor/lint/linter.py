@@ -1,0 +1,52 @@
+"""The linter's entry points, which say what to install if the `lint` extra is missing."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterator
+from contextlib import contextmanager
+from pathlib import Path
+from typing import TYPE_CHECKING
+
+from lockdoctor.errors import ConfigError, format_install_hint
+from lockdoctor.lint.source_files import read_sources
+
+if TYPE_CHECKING:
+    from lockdoctor.lint.findings import LintReport
+    from lockdoctor.lint.tracing.session_map import SessionMap
+
+
+def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:
+    """
+    Lint source files, and directories recursively.
+
+    Args:
+        notes: Whether to include the optional rules.
+
+    Raises:
+        ConfigError: A path cannot be read, or tree-sitter is not installed.
+    """
+    with _require_extra():
+        from lockdoctor.lint.engine import lint_sources  # noqa: PLC0415  # an extra
+    return lint_sources(read_sources(paths), notes=notes)
+
+
+def map_sessions(path: Path) -> SessionMap:
+    """
+    Find where the Go source under a path creates sessions, and what becomes of them.
+
+    Raises:
+        ConfigError: The path cannot be read, or tree-sitter is not installed.
+    """
+    with _require_extra():
+        from lockdoctor.lint.tracing.source_map import map_source_sessions  # noqa: PLC0415  # an extra
+    return map_source_sessions(read_sources([path]))
+
+
+@contextmanager
+def _require_extra() -> Iterator[None]:
+    try:
+        yield
+    except ImportError as error:
+        raise ConfigError(
+            f"Linting needs the `lint` extra ({error}). {format_install_hint('lint')}"
+        ) from error

@@ -1,0 +1,1 @@
+"""Work out which lock names a call in Go source can produce."""

@@ -1,0 +1,238 @@
+"""Describes the calls that acquire a lock outside any helper: their names, and how they leak."""
+
+from __future__ import annotations
+
+import re
+from collections.abc import Iterator
+from dataclasses import dataclass
+from functools import cached_property
+from itertools import islice
+
+from tree_sitter import Node
+
+from lockdoctor.lint.engine import Analysis
+from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Place, Rule
+from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.go.scopes import Function, GoFile
+from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
+from lockdoctor.lint.lock_names.name_flow import NameFlow
+from lockdoctor.lint.lock_names.name_patterns import ANY_NAME
+from lockdoctor.lint.lock_names.name_text import Names, limit_names
+from lockdoctor.lint.tracing.session_map import CallerSite, LockLeak
+
+_MAX_CHAINS = 64
+"""A call with more ways through its helpers than this can also lock any name."""
+
+
+@dataclass
+class LockCallers:
+    """The acquisitions in a source tree, each with the helpers that it goes through."""
+
+    analysis: Analysis
+
+    @cached_property
+    def sites(self) -> list[Hold]:
+        """Every acquisition that is part of a program, in helpers too."""
+        holds = (hold for hold in self.analysis.locks.holds if not hold.function.file.is_test)
+        return sorted(holds, key=lambda hold: hold.place)
+
+    def describe_callers(self) -> Iterator[CallerSite]:
+        """Yield each acquisition in Go that no callers stand for, and each leak in Python."""
+        module = self.analysis.module
+        flow = NameFlow(module)
+        for site in self.sites:
+            if not self._has_callers(site) and site.acquisition.kind != "Election":
+                yield CallerSite(
+                    place=site.place,
+                    function=site.function.name,
+                    names=tuple(self.find_names(site, flow)),
+                    release=site.release_name or "releasing it",
+                    is_released=site.is_released,
+                    is_checked=all(map(self._is_checked, self._list_links(site))),
+                    has_other_backends=module.has_several_backends(site.call, site.function),
+                    shares_session=bool(site.shares_session) and not self._runs_once(site),
+                    owns_session=site.shares_session is False,
+                    leak=self._find_leak(site),
+                )
+        for found in self.analysis.findings:
+            if found.rule is Rule.LOCK_NOT_RELEASED and found.place.file.endswith(".py"):
+                yield CallerSite(
+                    place=found.place,
+                    function=found.function,
+                    names=(ANY_NAME,),
+                    release="releasing it",
+                    leak=LockLeak(found, found),
+                )
+
+    def _has_callers(self, site: Hold) -> bool:
+        """Return whether a call is in a helper whose callers, if it has any, are sites too."""
+        locks, helper = self.analysis.locks, site.function.outermost
+        return locks.is_in_helper(site) and (
+            helper in locks.called_helpers or self.is_followed(helper)
+        )
+
+    def _is_checked(self, site: Hold) -> bool:
+        is_ignored = site.place in self._ignored_places
+        # A helper outside the directory of --source gets no findings. Its callers do.
+        default = self.analysis.locks.is_in_helper(site)
+        return self.analysis.lock_calls.get(site.place, default) and not is_ignored
+
+    def find_names(self, site: Hold, flow: NameFlow) -> Names:
+        """Return the names that a call can lock, through any of its helpers."""
+        chains = list(islice(self._list_chains(site), _MAX_CHAINS + 1))
+        names = [
+            name
+            for chain in chains[:_MAX_CHAINS]
+            for name in flow.find_names([(link.function, link.call) for link in chain])
+        ]
+        return limit_names([*names, ANY_NAME] if len(chains) > _MAX_CHAINS else names)
+
+    def is_followed(self, helper: Function) -> bool:
+        """Return whether every call of a helper that a program here can make is a known site."""
+        module, name = self.analysis.module, helper.name
+        home = module.package_of(helper.file)
+        # If the source calls none of a package's helpers, a dependency probably does.
+        if all(
+            module.package_of(called.file) is not home
+            for called in self.analysis.locks.called_helpers
+        ):
+            return False
+        is_exported = name[:1].isupper()
+        if is_exported and not any(package.name == "main" for package in module.packages.values()):
+            return False
+        packages = module.packages.values() if is_exported else [home]
+        return not any(
+            self._may_be_unknown_call(file, mention, helper)
+            for package in packages
+            for file in package.files
+            if not file.is_test
+            for mention in file.find_nodes(re.escape(name.encode()) + rb"\b")
+        )
+
+    def _may_be_unknown_call(self, file: GoFile, mention: Node, helper: Function) -> bool:
+        """Return whether a name may refer to a helper, although it is no known site."""
+        use = mention.parent if mention.type == "field_identifier" else mention
+        if use is None or use.parent is None or node_text(mention) != helper.name:
+            return False
+        if use.type not in {"identifier", "selector_expression"} or use.parent == helper.node:
+            return False
+        call = use.parent if get_field(use.parent, "function") == use else None
+        if call in self._calls:
+            return False
+        if call is not None and len(list_arguments(call)) != len(helper.parameter_names):
+            return False
+        module, operand = self.analysis.module, get_field(use, "operand")
+        home = module.package_of(helper.file)
+        if operand is None:
+            return not helper.receiver_type and module.package_of(file) is home
+        if module.types.is_package_name(operand, file):
+            return module.import_package(file, node_text(operand)) is home
+        # A method value may be the helper, and so may a call on a value of unknown type.
+        return call is None or module.types.type_of(operand, file) is None
+
+    @cached_property
+    def _calls(self) -> set[Node]:
+        return {site.call for site in self.sites}
+
+    @cached_property
+    def _sites_by_helper(self) -> dict[Function, list[Hold]]:
+        by_helper: dict[Function, list[Hold]] = {}
+        for site in self.sites:
+            by_helper.setdefault(site.function.outermost, []).append(site)
+        return by_helper
+
+    @cached_property
+    def _findings(self) -> dict[tuple[Place, Rule], Finding]:
+        findings = (*self.analysis.findings, *self.analysis.superseded)
+        return {(finding.place, finding.rule): finding for finding in findings}
+
+    @cached_property
+    def _ignored_places(self) -> set[Place]:
+        ignored = (entry.finding for entry in self.analysis.ignored)
+        return {finding.place for finding in ignored if finding.rule in SESSION_LEAK_RULES}
+
+    def _list_chains(self, *outer: Hold) -> Iterator[tuple[Hold, ...]]:
+        """Yield each way from a call through its helpers to etcd's own Lock."""
+        if not outer[-1].helpers:
+            yield outer
+        for site in self._list_inner(outer[-1]):
+            if site not in outer:
+                yield from self._list_chains(*outer, site)
+
+    def _list_links(self, site: Hold) -> list[Hold]:
+        """Return a call, and each acquisition in the helpers that it goes through."""
+        links, todo = dict[Hold, None](), [site]
+        while todo:
+            if (link := todo.pop()) not in links:
+                links[link] = None
+                todo += reversed(self._list_inner(link))
+        return list(links)
+
+    def _list_inner(self, site: Hold) -> list[Hold]:
+        return [
+            inner
+            for helper in site.helpers
+            for inner in self._sites_by_helper.get(helper.function, ())
+        ]
+
+    def _runs_once(self, site: Hold) -> bool:
+        """Return whether a call is the only one, and is made once, as by a leader at startup."""
+        if sum(not self.analysis.locks.is_in_helper(other) for other in self.sites) > 1:
+            return False
+        function, node = site.function.outermost, site.call
+        for _ in range(len(self.sites) + 3):
+            while node.parent is not None and node.type != "for_statement":
+                node = node.parent
+            if node.parent is not None or function.is_main:
+                return node.parent is None
+            callers = list(self.analysis.module.find_callers(function))
+            if len(callers) != 1:
+                return False
+            function, node = callers[0][0].outermost, callers[0][1]
+        return False
+
+    def _find_leak(self, site: Hold) -> LockLeak | None:
+        """Return the finding that can leave a call's lock held: its own, or else a helper's."""
+        links = self._list_links(site)
+        for link in links:
+            found = self._findings.get((link.place, Rule.LOCK_NOT_RELEASED))
+            if not link.releases and link.own_session:
+                # After `NewMutex(s, name).Lock(ctx)`, only closing the session releases the lock.
+                place = link.own_session.place
+                found = self._findings.get((place, Rule.SESSION_NOT_CLOSED))
+                found = found or self._findings.get((place, Rule.REPEATED_SESSION))
+            if found is not None:
+                return LockLeak(found, self._find_fix(found), is_in_helper=link is not site)
+        failed_releases = [
+            found
+            for found in self.analysis.findings
+            if found.rule is Rule.CANCELED_RELEASE or found.cause is Cause.SKIPPED
+        ]
+        helper_files = {link.place.file for link in links if link is not site}
+        for found in failed_releases:
+            if _is_in(found, site):
+                return LockLeak(found, found)
+        for found in failed_releases:
+            is_callers = any(_is_in(found, other) for other in self.sites if other not in links)
+            if found.place.file in helper_files and not is_callers:
+                return LockLeak(found, found, is_in_helper=True)
+        return None
+
+    def _find_fix(self, leak: Finding) -> Finding:
+        """Return the finding that lint reports for a leak, so that both print the same fix."""
+        if leak not in self.analysis.superseded:
+            return leak
+        reported = (
+            found
+            for found in self.analysis.findings
+            if found.rule in SESSION_LEAK_RULES
+            if (found.place.file, found.function) == (leak.place.file, leak.function)
+        )
+        return next(reported, leak)
+
+
+def _is_in(finding: Finding, site: Hold) -> bool:
+    """Return whether a finding is in the top-level function that contains a call."""
+    node = site.function.outermost.node
+    is_inside = node.start_point[0] < finding.place.line <= node.end_point[0] + 1
+    return is_inside and finding.place.file == site.place.file

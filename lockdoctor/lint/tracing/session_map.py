@@ -1,0 +1,100 @@
+"""Where source creates sessions and acquires locks, for matching to a lock and its process."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping
+from typing import NamedTuple
+
+from msgspec import Struct
+
+from lockdoctor.lint.findings import Finding, Place
+from lockdoctor.lint.lock_names.name_patterns import NamePattern
+
+
+class SessionSite(Struct, frozen=True, kw_only=True):
+    """A call that creates a session: NewSession, or a helper that calls it."""
+
+    place: Place
+    function: str
+    is_closure: bool = False
+    open_lines: range
+    """The lines of the function at which the session can exist. In a loop, that is all of it."""
+    closes: bool = False
+    """Whether the function closes the session on any path."""
+    unlocks: bool = False
+    """Whether the function releases a lock or resigns anywhere."""
+    escapes: bool = False
+    """Whether other code gets the session, or an ignore comment says that it is meant to stay."""
+    lock_escapes: bool = False
+    """Whether other code gets a lock of this session, and so can release it."""
+    lock_names: tuple[NamePattern, ...] = ()
+    """The names of all the session's locks; empty if any of them has no constant text."""
+    release: str = ""
+    """For a call of a lock helper: what releases the lock, such as `Release`."""
+    is_in_helper: bool = False
+    """Whether the function returns with the lock held, to callers that are sites themselves."""
+    leaks: tuple[Finding, ...] = ()
+    """The findings that explain why the session stays open, those on the session first."""
+
+    @property
+    def can_release(self) -> bool:
+        """Whether the function can end the hold of a lock itself."""
+        return self.closes or self.unlocks
+
+
+class LockLeak(NamedTuple):
+    """Why a call can leave its lock held."""
+
+    cause: Finding
+    fixed_by: Finding
+    """The finding whose fix to print: `cause`, or the one on the session that covers it."""
+    is_in_helper: bool = False
+
+
+class CallerSite(Struct, frozen=True, kw_only=True):
+    """A call that acquires a lock, directly or through helpers, outside any helper."""
+
+    place: Place
+    function: str
+    names: tuple[NamePattern, ...]
+    release: str
+    """What releases the lock, such as `Unlock` or `Release`."""
+    is_released: bool = False
+    """Whether the function releases the lock on any path."""
+    is_checked: bool = False
+    """Whether lint followed every path, and no ignore comment hides what it found."""
+    has_other_backends: bool = False
+    """Whether the call goes through an interface that is also implemented without etcd."""
+    owns_session: bool = False
+    """Whether the function or its helper creates a session for this one lock."""
+    shares_session: bool = False
+    """Whether the program locks on the same session repeatedly."""
+    leak: LockLeak | None = None
+
+
+class FunctionSpan(NamedTuple):
+    """A top-level function or method, and the lines that it covers."""
+
+    name: str
+    lines: range
+
+
+class FileOutline(Struct, frozen=True, kw_only=True):
+    """What it takes to tell whether a Go file is the one that a program was built from."""
+
+    is_main: bool
+    functions: tuple[FunctionSpan, ...]
+    lines: tuple[str, ...]
+
+
+class SessionMap(Struct, frozen=True, kw_only=True):
+    """The sessions and locks in a source tree, which may contain several programs."""
+
+    sites: tuple[SessionSite, ...] = ()
+    callers: tuple[CallerSite, ...] = ()
+    other_leaks: tuple[Finding, ...] = ()
+    """Findings in functions that create no session, such as a lock on a shared session."""
+    leaks: tuple[Finding, ...] = ()
+    """All the findings that can explain an open session."""
+    files: Mapping[str, FileOutline] = {}
+    """By path: the files of every `package main`, and of those that use sessions or locks."""

@@ -1,0 +1,193 @@
+"""The lock table of a page: a row per family, which opens to a row per lock."""
+
+from __future__ import annotations
+
+import heapq
+from collections import Counter
+from collections.abc import Callable, Iterator, Sequence
+from itertools import islice
+from typing import NamedTuple, TypeAlias
+
+from lockdoctor.core.formatting import JSON_HINT, and_more, count
+from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.html.builder import (
+    Markup,
+    badge,
+    collapsed_section,
+    grouped_table,
+    join_markup,
+    tag,
+)
+from lockdoctor.output.html.status import is_young_suspect, recurrence_text, warning_text
+from lockdoctor.output.rows import EMPTY_CELL, LockRow, family_row, lock_row, split_by_family
+from lockdoctor.output.status import Tone, lock_status, lock_tone
+
+MAX_FAMILIES = 300
+MAX_MEMBERS = 500
+MIN_MEMBERS = 3
+"""
+The limits on the size of the table: its families, and the rows behind them in all. Each family
+shows at least MIN_MEMBERS of its locks.
+"""
+
+OPEN_FAMILIES = 8
+"""A folded table shows this many rows, so that the findings under it stay within reach."""
+
+LockTitleRenderer: TypeAlias = Callable[[Lock], str]
+"""Renders the name of a lock, as plain text or as a link."""
+
+_HEADINGS = (
+    *("Lock", "Status", "Held", "Usual", "Waiters", "Releases"),
+    *("Lease", "TTL", "Kind", "Holder"),
+)
+_OPTIONAL_HEADINGS = ("Usual", "Releases", "Kind", "Holder")
+
+
+class _Family(NamedTuple):
+    """Locks of one family that share a row: those with the same problem, or those without one."""
+
+    pattern: bytes
+    parts: list[tuple[LockReport, list[Lock]]]
+    """Its locks, with the reports that cover them."""
+
+    @property
+    def size(self) -> int:
+        return sum(len(locks) for _, locks in self.parts)
+
+    def first_locks(self, limit: int) -> list[LockReport]:
+        """Return a report per lock, for at most `limit` locks: by harm, or else by name."""
+        members = ((report, lock) for report, locks in self.parts for lock in locks)
+        if _is_notable(self.parts[0][0]):
+            first = list(islice(members, limit))
+        else:
+            first = heapq.nsmallest(limit, members, key=lambda member: member[1].name)
+        return [report.for_lock(lock) for report, lock in first]
+
+
+def lock_table(
+    report: Report, title: LockTitleRenderer, *, is_folded: bool = False
+) -> Iterator[Markup]:
+    """Yield the table of a report's locks with its heading and filter, if there are any locks."""
+    families = _group_by_family(report)
+    if not families:
+        return
+    shown = families[:MAX_FAMILIES]
+    folded = sum(family.size > 1 for family in shown)
+    max_members = max(MIN_MEMBERS, MAX_MEMBERS // max(1, folded))
+    has_kinds = any(lock.lock.kind is not Kind.LOCK for lock in report.listed_groups)
+    table = _Table(report, title, has_kinds, max_members)
+    label = "Filter by name, status or lease"
+    search = tag("input", type="search", id="filter", placeholder=label, aria_label=label)
+    yield tag("div", tag("h2", "Locks"), search, class_="toolbar")
+    rest = shown[OPEN_FAMILIES:] if is_folded and len(shown) > OPEN_FAMILIES + 1 else []
+    yield grouped_table(
+        _HEADINGS,
+        map(table.family_rows, shown),
+        optional=_OPTIONAL_HEADINGS,
+        kind="locks",
+        open_groups=len(shown) - len(rest),
+    )
+    if rest:
+        yield tag("details", tag("summary", _describe_rest(rest)), class_="all-rows")
+    yield tag("p", "No lock on this page matches the filter.", id="no-match", hidden="")
+    if hidden := sum(family.size for family in families[MAX_FAMILIES:]):
+        yield tag("p", and_more(hidden, "more lock", JSON_HINT))
+    yield tag("p", tag("small", '"+" means at least.'), class_="dim")
+
+
+def _describe_rest(families: Sequence[_Family]) -> str:
+    """Count the locks in the folded rows, and those of them with a finding."""
+    parts = [part for family in families for part in family.parts]
+    found = sum(len(locks) for report, locks in parts if report.has_finding)
+    more = count(sum(family.size for family in families), "more lock")
+    return f"{more}, {f'{found:,}' if found else 'none'} with a finding"
+
+
+def _group_by_family(report: Report) -> list[_Family]:
+    """
+    Group the locks: findings by harm, then suspects, then the rest.
+
+    The rest are in the order of their names. A busy lock's status changes from one refresh of a
+    live page to the next, and its row must not move with it.
+    """
+    notable: dict[tuple[bytes, str, Tone], _Family] = {}
+    quiet: dict[bytes, _Family] = {}
+    for group in report.listed_groups:
+        for pattern, locks in split_by_family(group):
+            family = _Family(pattern, [])
+            if _is_notable(group):
+                family = notable.setdefault((pattern, lock_status(group), lock_tone(group)), family)
+            else:
+                family = quiet.setdefault(pattern, family)
+            family.parts.append((group, locks))
+    return [*notable.values(), *(quiet[pattern] for pattern in sorted(quiet))]
+
+
+def _is_notable(lock: LockReport) -> bool:
+    """Return whether a lock has a finding, an accepted one, or is a suspect."""
+    return bool(lock.verdict.severity) or is_young_suspect(lock)
+
+
+class _Table(NamedTuple):
+    """Builds the cells of one table."""
+
+    report: Report
+    title: LockTitleRenderer
+    has_kinds: bool
+    max_members: int
+
+    def family_rows(self, family: _Family) -> list[Sequence[str]]:
+        """Return the row of a family and those of its locks, or the row of its only lock."""
+        rows = [self._lock_cells(lock) for lock in family.first_locks(self.max_members)]
+        if family.size == 1:
+            return rows
+        more = family.size - len(rows)
+        rest = [[and_more(more, "more lock", JSON_HINT)]] if more else []
+        return [self._family_cells(family), *rows, *rest]
+
+    def _lock_cells(self, lock: LockReport) -> Sequence[str]:
+        row = lock_row(lock, self.report.sampled_since, self.report.openers)
+        status = badge(f"{row.status} (accepted)" if row.is_accepted else row.status, row.tone)
+        return self._cells(self.title(lock.lock), join_markup((status, _remark(lock))), row, lock)
+
+    def _family_cells(self, family: _Family) -> Sequence[str]:
+        statuses: Counter[tuple[str, Tone]] = Counter()
+        for group, locks in family.parts:
+            statuses[lock_status(group), lock_tone(group)] += len(locks)
+        badges = (
+            badge(f"{number:,} {status}" if len(statuses) > 1 else status, tone)
+            for (status, tone), number in statuses.most_common()
+        )
+        oldest = max((group for group, _ in family.parts), key=lambda group: group.held_s)
+        row = family_row(family.pattern, family.parts)
+        status = join_markup((*badges, _remark(oldest)))
+        return self._cells(collapsed_section(row.name), status, row, oldest)
+
+    def _cells(self, name: str, status: str, row: LockRow, lock: LockReport) -> Sequence[str]:
+        usual = lock.record.usual if lock.record else None
+        return (
+            name,
+            status,
+            row.held_text,
+            usual.text if usual else EMPTY_CELL,
+            row.waiters_text,
+            f"{row.releases:,}",
+            row.lease_text,
+            row.ttl_text,
+            row.kind.value if self.has_kinds else EMPTY_CELL,
+            row.holder or EMPTY_CELL,
+        )
+
+
+def _remark(lock: LockReport) -> Markup | None:
+    """Say how often a lock's finding has recurred, or else when a young suspect will warn."""
+    text = recurrence_text(lock)
+    return tag("small", text) if text else warns_in(lock)
+
+
+def warns_in(lock: LockReport) -> Markup | None:
+    """Say when a young suspect becomes a warning; None for any other lock."""
+    text = warning_text(lock)
+    return tag("small", text) if text else None

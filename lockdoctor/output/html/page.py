@@ -1,0 +1,382 @@
+"""
+Render a report as HTML: its status, the lock table, and the findings with their TTL charts.
+
+`--html` writes these sections as one self-contained file, and `serve` embeds them in its pages.
+"""
+
+from __future__ import annotations
+
+import base64
+import hashlib
+from collections.abc import Iterable, Iterator, Sequence
+from importlib import resources
+from itertools import zip_longest
+from typing import TextIO
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor import __version__
+from lockdoctor.core.evidence.coverage import gap_text
+from lockdoctor.core.evidence.keys import describe_similar_sessions
+from lockdoctor.core.formatting import (
+    JSON_HINT,
+    and_more,
+    display_name,
+    format_timestamp,
+    lock_title,
+    lower_bound,
+    safe,
+    zone_label,
+)
+from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.model.verdict import Verdict, VerdictKind
+from lockdoctor.core.report.findings import Finding, LockReport, SessionReport
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.html.builder import (
+    Markup,
+    badge,
+    banner,
+    bullet_list,
+    collapsed_section,
+    definition_list,
+    html_table,
+    join_markup,
+    tag,
+)
+from lockdoctor.output.html.charts import lock_charts, ttl_chart
+from lockdoctor.output.html.locks import LockTitleRenderer, lock_table, warns_in
+from lockdoctor.output.html.status import finding_anchor, report_banner, scan_status
+from lockdoctor.output.html.steps import code_block, folded_step_list, step_list
+from lockdoctor.output.messages import lock as lock_texts
+from lockdoctor.output.messages.block import Block, list_blocks, source_lines, unflagged_lines
+from lockdoctor.output.messages.clients import HolderLine
+from lockdoctor.output.messages.cluster_map import (
+    CHANGES_TITLE,
+    LEADER_CAVEAT,
+    MAP_TITLE,
+    instance_rows,
+)
+from lockdoctor.output.messages.findings import finding_headline
+from lockdoctor.output.messages.process_details import process_lines
+from lockdoctor.output.messages.reasons import explain_session, explain_verdict
+from lockdoctor.output.messages.run_notes import describe_run
+from lockdoctor.output.messages.summary import (
+    Message,
+    alarm_messages,
+    coverage_messages,
+    remark_messages,
+)
+from lockdoctor.output.messages.undetermined import (
+    describe_undetermined,
+    describe_unrecognized_keys,
+)
+from lockdoctor.output.rows import EMPTY_CELL, ttl_text
+from lockdoctor.output.status import (
+    Tone,
+    lock_status,
+    lock_tone,
+    main_verdict,
+    verdict_status,
+    verdict_tone,
+)
+from lockdoctor.output.ttl_history import ttl_history
+
+MAX_ROWS = 500
+MAX_FINDINGS = 50
+MAX_LINES = 100
+"""The most lines in one list or queue. Like the limits above, it bounds the size of a page."""
+
+BRAND = Markup(
+    '<svg viewBox="0 0 20 20" aria-hidden="true"><rect x="3" y="9" width="14" height="10" rx="2"/>'
+    '<path d="M6 9V6a4 4 0 0 1 8 0v3M10 13v2"/></svg>lockdoctor'
+)
+
+_PAGE_HEAD = """<!DOCTYPE html>
+<html lang="en">
+<head>
+<meta charset="utf-8">
+{title}
+<meta name="viewport" content="width=device-width, initial-scale=1">
+<meta http-equiv="Content-Security-Policy" content="{policy}">
+<style>
+{style}</style>
+</head>
+"""
+
+
+class PageOrigin(Struct, frozen=True, kw_only=True):
+    """The command that produced an HTML page, for its title and footer."""
+
+    command: str
+    """The command line, without secrets."""
+    subject: bytes | None = None
+    """The lock or lease that the command was given; None for a scan of prefixes."""
+
+
+def write_html_report(report: Report, origin: PageOrigin, out: TextIO) -> None:
+    """
+    Write a report as a self-contained HTML page.
+
+    Its suggested commands name the cluster, so that they work for a reader who lacks this run's
+    environment variables and working directory.
+    """
+    title = prefixes_text(report) if origin.subject is None else display_name(origin.subject)
+    heading = report_title(title, report, safe(report.user_flags.cluster))
+    report = replace(report, user_flags=report.user_flags.for_page())
+    if origin.subject is None:
+        sections = (report_banner(report, scan_status(report)), heading, *render_overview(report))
+    else:
+        sections = (heading, *_subject_sections(report))
+    write_html_page(title, out, *sections, render_footer(origin, report))
+
+
+def write_html_page(title: str, out: TextIO, *content: Markup) -> None:
+    """Write a complete HTML page around `content`. It loads no resources."""
+    style, script = read_asset("page.css"), read_asset("page.js")
+    # The hash lets this one script run, and no other.
+    digest = base64.b64encode(hashlib.sha256(script.encode()).digest()).decode()
+    policy = f"default-src 'none'; style-src 'unsafe-inline'; script-src 'sha256-{digest}'"
+    head = _PAGE_HEAD.format(title=tag("title", f"lockdoctor: {title}"), policy=policy, style=style)
+    header = tag("header", tag("span", BRAND, class_="brand"))
+    out.write(head + tag("body", header, tag("main", *content), tag("script", Markup(script))))
+    out.write("\n</html>\n")
+
+
+def read_asset(name: str) -> str:
+    """Return the stylesheet or the script that all pages share."""
+    return resources.files(__package__).joinpath(name).read_text(encoding="utf-8")
+
+
+def prefixes_text(report: Report) -> str:
+    return ", ".join(display_name(prefix) for prefix in report.prefixes if prefix) or "All keys"
+
+
+def page_title(title: str, *remarks: str) -> Markup:
+    """Return the heading of a page, with remarks such as the time beside it."""
+    return tag("div", tag("h1", title), tag("p", " · ".join(remarks), class_="dim"), class_="title")
+
+
+def report_title(title: str, report: Report, scope: str) -> Markup:
+    """Return the heading of a page, with its scope (by default the endpoint) and its time."""
+    scope = scope or safe(report.cluster.endpoint).removeprefix("http://")
+    return page_title(title, scope, f"{format_timestamp(report.ended_at)} {zone_label()}")
+
+
+def render_footer(origin: PageOrigin | None, report: Report | None = None) -> Markup:
+    """Build the page footer: how the scan ran, its command line, and the lockdoctor version."""
+    fields = (
+        ("Scan", describe_run(report) if report else ""),
+        ("Command", tag("code", origin.command) if origin else ""),
+        ("Version", f"lockdoctor {__version__}"),
+    )
+    return tag("footer", definition_list(fields))
+
+
+def render_overview(report: Report, title: LockTitleRenderer = lock_title) -> Iterator[Markup]:
+    """Yield the sections under a scan's banner: locks, findings, the cluster map and details."""
+    yield from _banners(alarm_messages(report))
+    # The banner has the OK.
+    messages = [message for message in remark_messages(report) if message.label != "OK"]
+    yield from _banners(message for message in messages if message.tone is not Tone.NEUTRAL)
+    if report.located_findings:
+        yield from lock_table(report, title, is_folded=True)
+        yield from _finding_sections(report, title)
+        yield from _cluster_map(report)
+    else:
+        yield from _cluster_map(report)
+        yield from lock_table(report, title)
+    yield _line_card(unflagged_lines(report), report)
+    # Notes come and go on a live page. Down here they move nothing that people are reading.
+    if notes := [message.text for message in messages if message.tone is Tone.NEUTRAL]:
+        yield tag("h2", "Notes")
+        yield tag("div", bullet_list(notes), class_="dim")
+    yield from _detail_sections(report)
+
+
+def render_lock_article(lock: LockReport, report: Report) -> Markup:
+    """Build the full view of one lock: its findings, TTL chart, steps, queue and evidence."""
+    main, key = main_verdict(lock), None if lock.is_released else lock.lock.holder
+    fields = [("Lock", lock_texts.format_lock_field(lock.lock))]
+    if key is not None:
+        fields += [
+            ("Key", lock_texts.format_key_field(key)),
+            ("Lease", lock_texts.format_lease_field(lock, key)),
+            ("Held", lock_texts.format_held_field(lock, report)),
+        ]
+    block = Block.of_lock(lock, report)
+    if key is not None and not block.holder:
+        fields.append(("Holder", lock_texts.format_holder_field(lock, report)))
+    fields += _line_fields([*block.holder, *block.code, *block.also], report)
+    # `serve` does not warn about a young suspect yet, but its page has the same advice.
+    is_flagged = bool(main.severity) or main.kind is VerdictKind.SUSPECTED_LEAK
+    reason = explain_verdict(main, lock, report)
+    return tag(
+        "article",
+        tag(
+            "header",
+            badge(lock_status(lock), lock_tone(lock)),
+            warns_in(lock) if is_flagged else f"{reason[0].upper()}{reason[1:]}.",
+        ),
+        _finding_paragraph(block) if is_flagged else None,
+        _with_chart(lock_charts(lock, report.sampled_since), definition_list(fields)),
+        step_list(block.steps, report.user_flags) if is_flagged else None,
+        _queue_table("Also held by", lock, lock.lock.sharers, ()),
+        _queue_table("Waiter", lock, lock.lock.waiters, lock.waited_s),
+        _evidence_list(lock.verdicts),
+        _collapsed_list(
+            "Origin of the leases, not verified", lock_texts.describe_key_origins(lock, report)
+        ),
+        _collapsed_list("Keys on the holder's lease", lock_texts.list_attached_keys(lock)),
+        class_=lock_tone(lock).value,
+    )
+
+
+def _subject_sections(report: Report) -> Iterator[Markup]:
+    """Yield the HTML sections for `show`, which reports on the lock or lease that was named."""
+    yield from _banners(alarm_messages(report))
+    yield from (render_lock_article(lock, report) for lock in report.all_locks)
+    yield from (_session_article(session, report) for session in report.sessions)
+    yield from (
+        _finding_card(block, lock_title) for block in list_blocks(report) if not block.finding.lock
+    )
+    yield _line_card(source_lines(report), report)
+    yield from _banners(coverage_messages(report))
+    yield from _detail_sections(report)
+
+
+def _banners(lines: Iterable[Message]) -> Iterator[Markup]:
+    return (banner(message.text, message.tone) for message in lines)
+
+
+def _finding_sections(report: Report, title: LockTitleRenderer) -> Iterator[Markup]:
+    """Yield a card for each lock with findings, and for each finding that names no lock."""
+    blocks = list_blocks(report)
+    yield tag("h2", "Findings")
+    for index, block in enumerate(blocks[:MAX_FINDINGS]):
+        yield _finding_card(block, title, finding_anchor(index))
+    if blocks[MAX_FINDINGS:]:
+        yield tag("p", and_more(len(blocks) - MAX_FINDINGS, "more finding", JSON_HINT))
+
+
+def _finding_card(block: Block, title: LockTitleRenderer, anchor: str | None = None) -> Markup:
+    (verdict, lock), report = block.finding, block.report
+    fields = _line_fields([*block.holder, *block.code, *block.also], report)
+    tone = verdict_tone(verdict)
+    heading = tag("h3", title(lock.lock)) if lock else None
+    return tag(
+        "article",
+        tag("header", badge(verdict_status(verdict), tone), heading),
+        _with_chart(
+            lock_charts(lock, report.sampled_since) if lock else None,
+            _finding_paragraph(block),
+            definition_list(fields) if fields else None,
+            folded_step_list(block.steps, report.user_flags),
+            _evidence_list(lock.verdicts if lock else [verdict]),
+        ),
+        class_=tone.value,
+        id=anchor,
+    )
+
+
+def _session_article(session: SessionReport, report: Report) -> Markup:
+    verdict, heading = session.verdict, f"Lease {hex_id(session.trace.lease_id)}"
+    return tag(
+        "article",
+        tag("header", badge(verdict_status(verdict), verdict_tone(verdict)), tag("h3", heading)),
+        _with_chart(
+            ttl_chart(session.trace, report.sampled_since),
+            definition_list([("Status", explain_session(session))]),
+            _evidence_list([verdict]),
+        ),
+    )
+
+
+def _cluster_map(report: Report) -> Iterator[Markup]:
+    rows = instance_rows(report)[:MAX_ROWS]
+    if rows:
+        yield tag("h2", MAP_TITLE)
+        cells = ((row.name, badge(row.status, row.tone), row.leader, row.keys) for row in rows)
+        yield html_table(("Name", "Status", "Leader", "Keys"), cells)
+    if any(row.leader != EMPTY_CELL for row in rows):
+        yield tag("p", LEADER_CAVEAT, class_="dim")
+
+
+def _with_chart(chart: Markup | None, *content: Markup | None) -> Markup:
+    return tag("div", tag("div", *content), chart, class_="split")
+
+
+def _finding_paragraph(block: Block) -> Markup:
+    """Build a finding's paragraph, with its acceptance and the lines of any deadlock cycle."""
+    text, *cycle = block.describe().split("\n")
+    if accepted := block.finding.verdict.accepted:
+        text += f" Accepted until {accepted.until}: {safe(accepted.reason)}"
+    return join_markup((tag("p", text), bullet_list(cycle)))
+
+
+def _line_fields(lines: Iterable[HolderLine], report: Report) -> list[tuple[str, str]]:
+    return [
+        (line.label, code_block(line.text, report.user_flags) if line.is_command else line.text)
+        for line in lines
+    ]
+
+
+def _line_card(lines: Sequence[HolderLine], report: Report) -> Markup:
+    return tag("article", definition_list(_line_fields(lines, report))) if lines else Markup()
+
+
+def _queue_table(
+    heading: str, lock: LockReport, keys: Sequence[LockKey], waited_s: Sequence[float]
+) -> Markup | None:
+    """Build a table of a lock's waiters or co-holders, or return None if `keys` is empty."""
+    if not keys:
+        return None
+    rows = (
+        (
+            tag("code", hex_id(key.lease_id) if key.has_lease else "no lease"),
+            lower_bound(seconds) if seconds else EMPTY_CELL,
+            ttl_text(ttl_history(lock.traces.get(key.lease_id))),
+        )
+        for key, seconds in zip_longest(keys[:MAX_LINES], waited_s[: min(len(keys), MAX_LINES)])
+    )
+    table = html_table((heading, "Waiting", "TTL"), rows, optional=["Waiting"])
+    more = tag("p", and_more(len(keys) - MAX_LINES, "more key")) if keys[MAX_LINES:] else None
+    return join_markup((table, more))
+
+
+def _evidence_list(verdicts: Iterable[Verdict]) -> Markup:
+    """Build a collapsed list of the verdicts' evidence, without duplicates."""
+    sentences = (fact.sentence() for verdict in verdicts for fact in verdict.evidence)
+    return _collapsed_list("Evidence", dict.fromkeys(sentences))
+
+
+def _detail_sections(report: Report) -> Iterator[Markup]:
+    """Yield the Details heading and its collapsed lists, unless all of them are empty."""
+    lists: dict[str, Iterable[str]] = {
+        CHANGES_TITLE: (change.sentence() for change in report.changes[-MAX_LINES:]),
+        "Accepted findings": (_describe_accepted(finding, report) for finding in report.accepted),
+        "Not classified": map(describe_undetermined, report.undetermined_groups),
+        "Unrecognized keys": map(describe_unrecognized_keys, report.unknown_groups),
+        "Keyless leases": map(describe_similar_sessions, report.session_groups),
+        "Processes": (line for process in report.processes for line in process_lines(process)),
+        "Not scanned": map(gap_text, report.coverage_gaps),
+    }
+    sections = [_collapsed_list(title, lines) for title, lines in lists.items()]
+    if any(sections):
+        yield tag("h2", "Details")
+        yield from sections
+
+
+def _describe_accepted(finding: Finding, report: Report) -> str:
+    text, accepted = finding_headline(finding, report), finding.verdict.accepted
+    return f"{text} Until {accepted.until}: {safe(accepted.reason)}" if accepted else text
+
+
+def _collapsed_list(title: str, lines: Iterable[str]) -> Markup:
+    """Build a collapsed list with a count in its title, or empty markup if there are no lines."""
+    lines = list(lines)
+    more = [and_more(len(lines) - MAX_LINES, "more line")] if lines[MAX_LINES:] else []
+    if not lines:
+        return Markup()
+    return collapsed_section(f"{title} ({len(lines):,})", bullet_list(lines[:MAX_LINES] + more))

@@ -1,0 +1,123 @@
+"""Derive the evidence schemas, and so docs/evidence.md, from the classes and evidence.json."""
+
+from __future__ import annotations
+
+import enum
+import json
+from functools import cache
+from pathlib import Path
+from types import NoneType
+from typing import Any, get_args
+
+from msgspec import Struct
+from msgspec.structs import fields as fields_of
+
+from lockdoctor.core.evidence import (
+    code,
+    groups,
+    holds,
+    keys,
+    leads,
+    processes,
+    queue,
+    renewals,
+    sessions,
+    shared_sessions,
+)
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
+
+_MODULES = (renewals, holds, queue, keys, shared_sessions, sessions, groups, processes, code, leads)
+
+EVIDENCE_TYPES = tuple(
+    evidence_type
+    for module in _MODULES
+    for evidence_type in Evidence.__subclasses__()
+    if evidence_type.__module__ == module.__name__
+)
+"""Every evidence class, grouped by the module that defines it."""
+
+_RETIRED = {
+    "description": "Similar holds ended without a proven release. Only reports of 0.5.0 have this.",
+    "fields": {
+        "kind": {"const": "endings-unknown"},
+        "text": "sentence",
+        "holds": "integer: How many.",
+    },
+}
+
+_SHORTHAND_TYPES = {
+    int: "integer",
+    float: "number",
+    str: "string",
+    bool: "boolean",
+    bytes: "bytes",
+    LeaseId: "lease",
+}
+
+
+def evidence_schema() -> dict[str, Any]:
+    """Return the definitions `evidence` and `verdict_kind`, in the schema shorthand."""
+    order = list(_load_descriptions())
+    kinds = sorted(EVIDENCE_TYPES, key=lambda kind: order.index(kind.json_name()))
+    verdicts = {
+        "description": "The name of a verdict; `lockdoctor explain NAME` describes it.",
+        "enum": [kind.value for kind in VerdictKind],
+    }
+    return {
+        "evidence": {"oneOf": [*map(_build_evidence_schema, kinds), _RETIRED]},
+        "verdict_kind": verdicts,
+    }
+
+
+def _build_evidence_schema(kind: type[Evidence]) -> dict[str, Any]:
+    docs = _load_descriptions()[kind.json_name()]
+    descriptions = docs.get("fields", {})
+    fields = {
+        name: _add_description(field, name, descriptions)
+        for name, field in _translate_struct(kind).items()
+    }
+    return {
+        "description": docs["description"],
+        "optional": docs.get("optional", ()),  # fields that the reports of earlier releases lack
+        "fields": {"kind": {"const": kind.json_name()}, "text": "sentence", **fields},
+    }
+
+
+@cache
+def _load_descriptions() -> Any:
+    return json.loads(Path(__file__).with_name("evidence.json").read_text(encoding="utf-8"))
+
+
+def _add_description(field: Any, name: str, descriptions: dict[str, str]) -> Any:
+    """Attach a field's description. Fields of list items have dotted names: `latest.writes`."""
+    if isinstance(field, str):
+        return f"{field}: {descriptions[name]}" if name in descriptions else field
+    if "list" in field:
+        item_fields = field["list"]["fields"]
+        described = {
+            part: _add_description(item_field, f"{name}.{part}", descriptions)
+            for part, item_field in item_fields.items()
+        }
+        field = {"list": {"fields": described}}
+    return {"description": descriptions[name], **field}
+
+
+def _translate_struct(struct: type[Struct]) -> dict[str, Any]:
+    return {field.name: _translate_type(field.name, field.type) for field in fields_of(struct)}
+
+
+def _translate_type(name: str, annotation: Any) -> Any:
+    type_args = get_args(annotation)
+    if NoneType in type_args:
+        return f"{_translate_type(name, type_args[0])}?"
+    if str in type_args:  # a union of free text and an enum
+        return "string"
+    if type_args:  # a tuple of keys or of structs
+        item_type = type_args[0]
+        item_fields = {"key": "bytes"} if item_type is bytes else _translate_struct(item_type)
+        return {"list": {"fields": item_fields}}
+    if isinstance(annotation, type) and issubclass(annotation, enum.Enum):
+        return {"enum": [member.value for member in annotation]}
+    return "time" if name.endswith("_at") else _SHORTHAND_TYPES[annotation]

@@ -1,0 +1,409 @@
+"""
+Write a report as one JSON document.
+
+report.schema.json describes the fields, and docs/json.md says which of them are stable.
+
+The document is pure ASCII. Keys appear both as escaped text and as exact base64, lease IDs in hex
+as etcdctl prints them, and durations in seconds. null means unknown.
+"""
+
+from __future__ import annotations
+
+import base64
+from collections.abc import Callable, Iterable, Iterator
+from functools import partial
+from itertools import islice
+from typing import Any, TextIO
+
+from lockdoctor.core.evidence.coverage import CoverageGap, part_text, reason_text
+from lockdoctor.core.formatting import printable, safe
+from lockdoctor.core.inference.deadlines import is_usable
+from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample, padded_hex_id
+from lockdoctor.core.locks.locks import Lock, LockKey
+from lockdoctor.core.model.hold_lengths import HoldBounds
+from lockdoctor.core.model.prior_runs import ResolvedFinding
+from lockdoctor.core.model.verdict import Accepted, Verdict
+from lockdoctor.core.report.blocking_tree import BlockedLock
+from lockdoctor.core.report.cluster_map import Instance
+from lockdoctor.core.report.findings import LockReport, SessionReport, expand_in_order
+from lockdoctor.core.report.report import Report
+from lockdoctor.core.report.unknown_keys import UnknownGroup
+from lockdoctor.output.json.evidence import change_json, evidence_json, fields_json
+from lockdoctor.output.json.processes import local_process_json, process_json, server_json
+from lockdoctor.output.json.values import (
+    SCHEMA_VERSION,
+    Json,
+    alarms_json,
+    dump_json,
+    lease_id_json,
+    lock_json,
+    pick_fields,
+    round_to_ms,
+    scalar_json,
+    text_and_base64,
+    timestamp_json,
+)
+from lockdoctor.output.messages.cluster_map import describe_instances
+from lockdoctor.output.messages.remedies import remedy_text
+from lockdoctor.output.messages.run_notes import note_text
+from lockdoctor.output.status import lock_status
+from lockdoctor.output.ttl_history import ttl_history
+
+
+def write_document(report: Report | None, out: TextIO, **more: Json) -> None:
+    """
+    Stream a report as JSON, with one line per lock, session and finding.
+
+    Args:
+        report: None if etcd was not scanned.
+        more: Extra top-level objects, which are written before those of the report.
+    """
+    fragments = _document_fragments(report, more)
+    # Batch the fragments: in containers, each write is often a system call.
+    while chunk := "".join(islice(fragments, 100)):
+        out.write(chunk)
+
+
+def _document_fragments(report: Report | None, more: Json) -> Iterator[str]:
+    """Yield the text of the JSON document in fragments, so that it is never all in memory."""
+    yield f'{{\n "schema_version": {SCHEMA_VERSION}'
+    report_fields: Json = {}
+    if report:
+        report_fields = {
+            "run": _run_json(report),
+            "cluster": _cluster_json(report),
+            "server": server_json(report.server_counters),
+        }
+    for name, value in (more | report_fields).items():
+        yield f",\n {dump_json(name)}: {dump_json(value)}"
+    for name, items in _top_level_lists(report) if report else ():
+        yield f",\n {dump_json(name)}: ["
+        for index, item in enumerate(items):
+            yield ",\n  " if index else "\n  "
+            yield from item
+        yield "]"
+    yield "\n}\n"
+
+
+def _top_level_lists(report: Report) -> Iterator[tuple[str, Iterable[Iterable[str]]]]:
+    """
+    Yield each top-level list with its name.
+
+    Each item is an iterable of JSON fragments, because one lock can have 100,000 waiters.
+    """
+    yield "prefixes", _serialize_each(partial(text_and_base64, "prefix"), report.prefixes)
+    yield "locks", _serialize_locks(report)
+    yield "unknown_keys", _serialize_each(_unknown_group_json, report.unknown_groups)
+    yield "sessions", _serialize_each(_session_json, report.sessions)
+    yield "session_groups", _serialize_each(fields_json, report.session_groups)
+    yield "findings", _serialize_each(_verdict_json, report.findings)
+    yield "accepted", _serialize_each(_verdict_json, (found.verdict for found in report.accepted))
+    yield "gone", _serialize_each(_resolved_json, report.resolved)
+    yield "processes", _serialize_each(process_json, report.processes)
+    yield "local_processes", _serialize_each(local_process_json, report.local_processes or ())
+    yield "blocking", _serialize_each(_blocked_lock_json, report.blocking)
+    yield "unseen", _serialize_each(_coverage_gap_json, report.coverage_gaps)
+    instances = zip(report.instances, describe_instances(report), strict=True)
+    yield "instances", _serialize_each(_instance_json, instances)
+    yield "changes", _serialize_each(change_json, report.changes)
+    yield "notes", _serialize_each(note_text, report.notes)
+
+
+def _serialize_each(to_json: Callable[[Any], Any], items: Iterable[Any]) -> Iterator[tuple[str]]:
+    """Convert and serialize each item as a single JSON fragment."""
+    return ((dump_json(to_json(item)),) for item in items)
+
+
+def _unknown_group_json(group: UnknownGroup) -> Json:
+    return {
+        "lease": None if group.lease_id is None else padded_hex_id(group.lease_id),
+        **text_and_base64("folder", group.directory),
+        "keys": group.key_count,
+        **text_and_base64("sample", group.first_key),
+    }
+
+
+def _instance_json(instance_and_row: tuple[Instance, tuple[str, str]]) -> Json:
+    """Convert a cluster map entry, paired with its (name, description) text, to JSON."""
+    instance, row = instance_and_row
+    return {
+        "product": scalar_json(instance.product or None),
+        **text_and_base64("instance", instance.name),
+        **text_and_base64("root", instance.root),
+        "text": ": ".join(row),
+        "leaders": [
+            {
+                **text_and_base64("lock", leader.lock_name),
+                "owner": leader.owner,
+                "earlier": leader.previous_owner,
+            }
+            for leader in instance.leaders
+        ],
+        "registrations": instance.registrations.total(),
+        **pick_fields(instance, "lacks_leader", "standbys", "held", "waiters", "unknown", "leased"),
+        "findings": instance.findings,
+    }
+
+
+def _run_json(report: Report) -> Json:
+    reused = report.reused
+    return {
+        "started_at": timestamp_json(report.started_at),
+        **pick_fields(report, "window_s", "watched_s", "lookups", "renewals", "past_runs"),
+        "partial": report.interrupted is not None,
+        "interrupted": scalar_json(report.interrupted),
+        "based_on": timestamp_json(reused.until_at) if reused else None,
+        "keepalive_ago_s": round_to_ms(reused.keepalive_ago_s) if reused else None,
+        "seen_holders": [
+            {
+                "lease": lease_id_json(lease_id),
+                **pick_fields(holder, "process", "host"),
+                "seen_at": timestamp_json(holder.seen_at),
+                "exited_at": timestamp_json(holder.exited_at) if holder.exited_at else None,
+            }
+            for lease_id, holder in report.seen_holders.items()
+        ],
+    }
+
+
+def _cluster_json(report: Report) -> Json:
+    cluster = report.cluster
+    return {
+        "cluster_id": f"{cluster.cluster_id:x}",
+        **pick_fields(cluster, "version", "raft_term", "leader_changes", "revision", "endpoint"),
+        "alarms": alarms_json(cluster.alarms),
+    }
+
+
+def _serialize_locks(report: Report) -> Iterator[Iterable[str]]:
+    """Yield the JSON fragments of each lock in report order, expanding equivalent locks."""
+    templates = {
+        id(group): _LockTemplate(group) for group in report.lock_groups if group.equivalents
+    }
+    for lock, group in expand_in_order(report.lock_groups):
+        yield (templates[id(group)].fill(lock),) if group.equivalents else _serialize_lock(group)
+
+
+class _LockTemplate:
+    """
+    The JSON that a group of equivalent locks shares, with placeholders for what differs.
+
+    Filling it in is faster than serializing each lock; `make bench` times a snapshot as JSON.
+    """
+
+    def __init__(self, report: LockReport) -> None:
+        self._report = report
+        self._single_sample_cache: dict[int | None, str] = {}
+        """The JSON of a lease that was sampled once, cached by its remaining TTL."""
+        placeholder = "\0"  # cannot collide: all text in a report is escaped
+        key_fields = dict.fromkeys(("key", "key_base64", "lease"), placeholder)
+        fields = {**_fields_before_waiters(report), "waiters": [], **_fields_after_waiters(report)}
+        fields.update(
+            name=placeholder, name_base64=placeholder, held_about_s=placeholder, holder=placeholder
+        )
+        for verdict in fields["verdicts"]:
+            verdict.update(
+                key_fields, lock=placeholder, lock_base64=placeholder, leases=[placeholder]
+            )
+        self._template = dump_json(fields).replace("%", "%%").replace(dump_json(placeholder), "%s")
+
+    def fill(self, lock: Lock) -> str:
+        """Return the complete JSON object of one lock in the group."""
+        report, holder_key = self._report, lock.keys[0]
+        name, key = _serialize_bytes(lock.name), _serialize_bytes(holder_key.key)
+        lease_id = f'"{padded_hex_id(holder_key.lease_id)}"'
+        holder = (
+            f'{{"key": {key[0]}, "key_base64": {key[1]},'
+            f' "create_revision": {holder_key.create_revision}, "lease": {lease_id},'
+            f" {self._serialize_lease(report.traces[holder_key.lease_id])}"
+        )
+        about_s = round_to_ms(report.estimate_age_s(holder_key))
+        # The values must be in the order in which their placeholders appear in the template.
+        verdicts = (*name, *key, lease_id, lease_id) * len(report.verdicts)
+        return self._template % (*name, "null" if about_s is None else about_s, holder, *verdicts)
+
+    def _serialize_lease(self, trace: RenewalTrace) -> str:
+        """Serialize a lease's fields without the opening brace, to end the holder's object."""
+        if len(trace.samples) > 1:
+            return dump_json(_lease_fields(trace))[1:]
+        remaining_s = _remaining_ttl_s(trace.samples[0])
+        if remaining_s not in self._single_sample_cache:
+            self._single_sample_cache[remaining_s] = dump_json(_lease_fields(trace))[1:]
+        return self._single_sample_cache[remaining_s]
+
+
+def _serialize_bytes(raw: bytes) -> tuple[str, str]:
+    """Serialize bytes as two JSON strings: escaped text, and base64."""
+    return dump_json(printable(raw)), f'"{base64.b64encode(raw).decode()}"'
+
+
+def _serialize_lock(report: LockReport) -> Iterator[str]:
+    """Yield one lock's JSON object in fragments, one per waiter."""
+    # Strip the inner braces of the two halves, and splice the waiters in between them.
+    yield dump_json(_fields_before_waiters(report))[:-1] + ', "waiters": ['
+    for index, waiter in enumerate(report.lock.waiters):
+        yield (", " if index else "") + dump_json(_contender_json(waiter, report))
+    yield "], " + dump_json(_fields_after_waiters(report))[1:]
+
+
+def _fields_before_waiters(report: LockReport) -> Json:
+    lock, age = report.lock, report.age
+    return {
+        **text_and_base64("name", lock.name),
+        **text_and_base64("prefix", report.prefix),
+        "recipe": lock.recipe.value,
+        "kind": lock.kind.value,
+        "kind_basis": lock.basis.json_name,
+        "verdict": report.verdict.kind.value,
+        "severity": report.verdict.severity.name.lower(),
+        "held_at_least_s": round_to_ms(age.at_least_s if age else None),
+        "held_at_most_s": round_to_ms(age.at_most_s if age else None),
+        "held_about_s": round_to_ms(age.estimated_s if age else None),
+        "held_claimed_s": round_to_ms(age.claimed_s if age else None),
+        "usual_hold": _usual_hold_json(report.released_holds),
+        "holder": _contender_json(lock.holder, report) if lock.holder else None,
+        "foreign_holder": lock.foreign_holder,
+        "sharers": [_contender_json(sharer, report) for sharer in lock.sharers],
+    }
+
+
+def _usual_hold_json(usual: HoldBounds | None) -> Json | None:
+    if usual is None:
+        return None
+    return {
+        "holds": usual.holds,
+        "at_least_s": round_to_ms(usual.shortest_s),
+        "at_most_s": round_to_ms(usual.longest_s),
+    }
+
+
+def _fields_after_waiters(report: LockReport) -> Json:
+    activity = report.activity
+    is_watched = activity.watched_s > 0
+    return {
+        "queue_is_whole": report.lock.queue_is_whole,
+        "queue_watched_s": round_to_ms(activity.watched_s),
+        "status": lock_status(report),
+        "queue_has_gap": activity.has_gap,
+        "releases": activity.releases if is_watched else None,
+        "hand_overs": activity.hand_overs if is_watched else None,
+        "gave_up": activity.gave_up if is_watched else None,
+        "verdicts": [_verdict_json(verdict) for verdict in report.verdicts],
+    }
+
+
+def _contender_json(key: LockKey, report: LockReport) -> Json:
+    """Convert the key of a holder or waiter, together with its lease's samples, to JSON."""
+    return {
+        **text_and_base64("key", key.key),
+        "create_revision": key.create_revision,
+        "lease": lease_id_json(key.lease_id),
+        **_lease_fields(report.traces.get(key.lease_id)),
+    }
+
+
+def _session_json(session: SessionReport) -> Json:
+    origin = session.origin
+    return {
+        "lease": padded_hex_id(session.trace.lease_id),
+        **_lease_fields(session.trace),
+        "member": f"{origin.member_id:x}" if origin and origin.member_id is not None else None,
+        "member_bits": f"{origin.member_bits:04x}" if origin else None,
+        "granted_after_at": timestamp_json(origin.not_before_at) if origin else None,
+        "is_new": session.is_new,
+        "gave_up": session.gave_up,
+        "verdict": session.verdict.kind.value,
+        "severity": session.verdict.severity.name.lower(),
+        "confidence": session.verdict.confidence.value,
+        "evidence": [evidence_json(evidence) for evidence in session.verdict.evidence],
+        "remedy": remedy_text(session.verdict.remedy),
+        "why_not_judged": scalar_json(session.verdict.undetermined_reason),
+    }
+
+
+def _lease_fields(trace: RenewalTrace | None) -> Json:
+    """Return the JSON fields of a lease's TTL and samples; null or empty if it was not sampled."""
+    last = trace.samples[-1] if trace and trace.samples else None
+    history = ttl_history(trace) if trace and trace.renewals else None
+    return {
+        "granted_ttl_s": trace.granted_ttl_s if trace else None,
+        "remaining_ttl_s": _remaining_ttl_s(last),
+        "is_gone": trace.is_gone if last and trace else None,
+        "renewals": trace.renewals if trace else None,
+        "renewal_period_s": round_to_ms(history.interval_s if history else None),
+        "looks": [_sample_json(trace, sample) for sample in trace.samples] if trace else [],
+    }
+
+
+def _sample_json(trace: RenewalTrace, sample: Sample) -> Json:
+    return {
+        "after_s": round_to_ms(sample.answered_at - trace.samples[0].answered_at),
+        "remaining_ttl_s": _remaining_ttl_s(sample),
+    }
+
+
+def _remaining_ttl_s(sample: Sample | None) -> int | None:
+    """
+    Return a sample's remaining TTL, or None if the sample has no usable one.
+
+    A member that is not the etcd leader can report an infinite TTL.
+    """
+    if not isinstance(sample, LeaseSample) or not is_usable(sample):
+        return None
+    return sample.remaining_ttl_s
+
+
+def _verdict_json(verdict: Verdict) -> Json:
+    leases = [padded_hex_id(LeaseId(lease)) for lease in verdict.leases]
+    return {
+        "verdict": verdict.kind.value,
+        "severity": verdict.severity.name.lower(),
+        "confidence": verdict.confidence.value,
+        **lock_json(verdict.lock),
+        **text_and_base64("key", verdict.key),
+        "lease": leases[0] if len(leases) == 1 else None,
+        "leases": leases,
+        "evidence": [evidence_json(evidence) for evidence in verdict.evidence],
+        "remedy": remedy_text(verdict.remedy, verdict.lock),
+        "why_not_judged": scalar_json(verdict.undetermined_reason),
+        "accepted": _accepted_json(verdict.accepted),
+    }
+
+
+def _accepted_json(accepted: Accepted | None) -> Json | None:
+    if accepted is None:
+        return None
+    return {"until": accepted.until.isoformat(), "reason": safe(accepted.reason)}
+
+
+def _resolved_json(finding: ResolvedFinding) -> Json:
+    return {
+        "verdict": finding.kind.value,
+        **lock_json(finding.lock),
+        "since_at": timestamp_json(finding.since_at),
+        "runs": finding.runs,
+        "is_fixed": finding.is_fixed,
+        "releases": finding.releases,
+        "force_released_at": finding.force_released_at
+        and timestamp_json(finding.force_released_at),
+    }
+
+
+def _blocked_lock_json(blocked: BlockedLock) -> Json:
+    return {
+        **lock_json(blocked.lock),
+        "level": blocked.level,
+        **text_and_base64("behind", blocked.behind.name if blocked.behind else None),
+        "session": None if blocked.session is None else padded_hex_id(blocked.session),
+        "waiters": blocked.waiters,
+        "blocks": blocked.total_waiters,
+    }
+
+
+def _coverage_gap_json(gap: CoverageGap) -> Json:
+    return {
+        "what": part_text(gap.what),
+        "count": gap.count,
+        "why": reason_text(gap.why),
+    }

@@ -1,0 +1,1 @@
+"""The client address behind a lease, from --pcap and --etcd-log."""

@@ -1,0 +1,1 @@
+"""The processes on this host, for --local and --pid: their connections and memory."""

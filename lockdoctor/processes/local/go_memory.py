@@ -1,0 +1,233 @@
+"""
+Finds the leases that a Go etcd client keeps alive, in the memory of a running process.
+
+clientv3's lessor has `keepAlives map[LeaseID]*keepAlive`. The search looks for a lease ID whose
+map value points to a live keepAlive. It needs no symbols and nothing of Go's heap layout. Memory
+is opened read-only, the process is never stopped, and only lease IDs leave this module.
+"""
+
+from __future__ import annotations
+
+import os
+import re
+import struct
+import time
+from collections.abc import Collection, Iterable, Iterator
+from pathlib import Path
+from typing import NamedTuple, Protocol
+
+from lockdoctor.core.locks.leases import LeaseId
+
+CHUNK_BYTES = 1 << 18
+"""Bytes searched at a time; small enough to stay in the CPU's cache."""
+
+PAGEMAP_BYTES = 1 << 28
+"""Bytes of address space whose page table entries are read at a time."""
+
+VALUE_OFFSETS = (8, 64)
+"""From a map key to its value: adjacent since Go 1.24, after a bucket's 8 keys before that."""
+
+_WORD_BYTES = 8
+_YEAR_1885 = -2_682_288_000
+"""The epoch of the wall clock in a time.Time with a monotonic reading, in POSIX seconds."""
+
+_KEEP_ALIVE = struct.Struct("<13Q")
+_HEAP = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[anon:[^\n]*)?$")
+"""A private anonymous mapping in /proc/PID/maps. Go 1.25 and later name theirs."""
+
+_PRESENT = re.compile(rb"[\x80-\xff]+")
+_NONZERO = re.compile(rb"[^\0]")
+
+
+class Memory(Protocol):
+    """The address space of a process."""
+
+    def read(self, address: int, size: int) -> bytes:
+        """Return `size` bytes, with zeros for what is not mapped."""
+
+    def chunks(self) -> Iterable[tuple[int, bytes]]:
+        """Yield the address and content of each piece of the heap; both are word-aligned."""
+
+
+class SearchResult(NamedTuple):
+    """The leases found, and whether all of the heap was searched."""
+
+    leases: frozenset[LeaseId]
+    is_complete: bool
+    abandoned: frozenset[LeaseId] = frozenset()
+    """Those of the leases that the client renews although it has closed all their channels."""
+
+
+class ProcessMemory:
+    """The memory of a running process, through /proc/PID/mem."""
+
+    def __init__(self, directory: Path) -> None:
+        """
+        Open the memory of the process with this /proc directory.
+
+        Raises:
+            OSError: The process is gone, or this user lacks ptrace permission.
+        """
+        self._directory = directory
+        self._descriptor = os.open(directory / "mem", os.O_RDONLY)
+        self._page_bytes = os.sysconf("SC_PAGE_SIZE")
+
+    def close(self) -> None:
+        """Close the memory file."""
+        os.close(self._descriptor)
+
+    def read(self, address: int, size: int) -> bytes:
+        """
+        Return `size` bytes, with zeros for what is not mapped: most pointers tried are guesses.
+
+        Raises:
+            ProcessLookupError: The process has exited.
+        """
+        try:
+            data = os.pread(self._descriptor, size, address)
+        except (OSError, OverflowError):
+            return bytes(size)
+        if not data:  # an unmapped address is an error; only a dead address space is empty
+            raise ProcessLookupError
+        return data.ljust(size, b"\0")
+
+    def chunks(self) -> Iterator[tuple[int, bytes]]:
+        """Yield the resident pages of the heap. Reading any other page would fault it in."""
+        with (self._directory / "maps").open("rb") as maps:
+            regions = [(int(m[1], 16), int(m[2], 16)) for m in map(_HEAP.match, maps) if m]
+        for start, end in regions:
+            for first, last in self._resident_ranges(start, end):
+                for address in range(first, last, CHUNK_BYTES):
+                    yield address, self.read(address, min(CHUNK_BYTES, last - address))
+        self.read(0, 1)  # a process that exited has no resident pages, which is not "no leases"
+
+    def _resident_ranges(self, start: int, end: int) -> Iterator[tuple[int, int]]:
+        """
+        Yield the parts of an address range that are in RAM, according to /proc/PID/pagemap.
+
+        The client walks its keepalive map twice a second, so the map is always resident.
+        """
+        page = self._page_bytes
+        try:
+            pagemap = (self._directory / "pagemap").open("rb", buffering=0)
+        except FileNotFoundError:  # gVisor, and kernels without CONFIG_PROC_PAGE_MONITOR
+            yield start, end
+            return
+        with pagemap:
+            for base in range(start, end, PAGEMAP_BYTES):
+                pages = min(PAGEMAP_BYTES, end - base) // page
+                entries = os.pread(
+                    pagemap.fileno(), pages * _WORD_BYTES, base // page * _WORD_BYTES
+                )
+                # An entry's last byte holds bit 63, which means "present in RAM".
+                for run in _PRESENT.finditer(entries[_WORD_BYTES - 1 :: _WORD_BYTES]):
+                    yield base + run.start() * page, base + run.end() * page
+
+
+def find_kept_alive(memory: Memory, leases: Collection[LeaseId], until: float) -> SearchResult:
+    """
+    Return which of the leases a Go client in this memory keeps alive.
+
+    Freed map entries stay in memory, so a lease that the same process stopped keeping alive can be
+    included until etcd expires it. Pass only leases that etcd still has.
+
+    Args:
+        until: The deadline, as a time.monotonic() value. At the deadline, the leases found so far
+            are returned.
+
+    Raises:
+        OSError: The process has exited.
+    """
+    finder = WordFinder(leases)
+    readers: dict[LeaseId, int] = {}
+    is_complete = True
+    for address, chunk in memory.chunks():
+        for offset, lease in finder.find(chunk):
+            if not readers.get(lease):
+                counts = (_count_readers(memory, address + offset + gap) for gap in VALUE_OFFSETS)
+                readers.update((lease, count) for count in counts if count is not None)
+        if time.monotonic() > until:
+            is_complete = False
+            break
+    abandoned = frozenset(lease for lease, count in readers.items() if not count)
+    return SearchResult(frozenset(readers), is_complete, abandoned)
+
+
+class WordFinder:
+    """
+    Finds many 64-bit words in one pass, at C speed.
+
+    The IDs that one etcd member grants share their upper half, which is its member ID and its
+    start time. Each distinct upper half gets one bit of a byte. A table maps each of the upper
+    bytes to the bits of the halves that have it, and a word can match only if one bit survives
+    all four tables. This is a Bloom filter, applied to a whole chunk with bytes.translate.
+    """
+
+    def __init__(self, leases: Collection[LeaseId]) -> None:
+        """Prepare the search. IDs that fit in 32 bits are skipped: memory is full of those."""
+        self._leases = {
+            lease.to_bytes(_WORD_BYTES, "little", signed=True): lease
+            for lease in leases
+            if lease >> 32 not in (0, -1)
+        }
+        self._tables = {position: bytearray(256) for position in (7, 6, 5, 4)}
+        for number, half in enumerate({word[4:] for word in self._leases}):
+            for position, table in self._tables.items():
+                table[half[position - 4]] |= 1 << number % 8
+
+    def find(self, chunk: bytes) -> Iterator[tuple[int, LeaseId]]:
+        """Yield the offset and value of each aligned word that is one of the leases."""
+        mask = -1
+        for position, table in self._tables.items():
+            mask &= int.from_bytes(chunk[position::_WORD_BYTES].translate(table), "little")
+            if not mask:
+                return
+        for match in _NONZERO.finditer(mask.to_bytes(len(chunk) // _WORD_BYTES, "little")):
+            offset = match.start() * _WORD_BYTES
+            if lease := self._leases.get(chunk[offset : offset + _WORD_BYTES]):
+                yield offset, lease
+
+
+def _count_readers(memory: Memory, value_address: int) -> int | None:
+    """
+    Count the channels of the clientv3.keepAlive that a map value points to; None unless it is live.
+
+    The struct is the same in clients 3.3 to 3.7 (client/v3/lease.go):
+
+        chs []chan<- *LeaseKeepAliveResponse
+        ctxs []context.Context
+        deadline, nextKeepAlive time.Time
+        donec chan struct{}
+    """
+    address = _read_word(memory, value_address)
+    if not address or address % _WORD_BYTES:
+        return None
+    words = _KEEP_ALIVE.unpack(memory.read(address, _KEEP_ALIVE.size))
+    channels, length, capacity, _, contexts, _, deadline, _, zone, next_at, _, next_zone, done = (
+        words
+    )
+    if not (
+        length == contexts <= capacity
+        and zone == next_zone
+        and deadline >> 63 == next_at >> 63 == 1  # both have a monotonic reading
+        # Only a keepalive response from etcd moves the deadline, so it proves a renewal.
+        and (deadline >> 30 & (1 << 33) - 1) + _YEAR_1885 + 1 >= time.time()
+    ):
+        return None
+    if length:
+        is_live = _is_open_channel(memory, _read_word(memory, channels), _WORD_BYTES)
+    else:
+        # closeRequireLeader makes new, empty slices and leaves the entry in the map (etcd issue
+        # 22094). A canceled context instead shortens them, which keeps their capacity.
+        is_live = not capacity and bool(done) and _is_open_channel(memory, done, 0)
+    return int(length) if is_live else None
+
+
+def _is_open_channel(memory: Memory, address: int, element_bytes: int) -> bool:
+    """Return whether the runtime.hchan at this address is open and has elements of this size."""
+    size, closed = struct.unpack("<H2xI", memory.read(address + 3 * _WORD_BYTES, _WORD_BYTES))
+    return bool(size == element_bytes and not closed)
+
+
+def _read_word(memory: Memory, address: int) -> int:
+    return int.from_bytes(memory.read(address, _WORD_BYTES), "little")

@@ -1,0 +1,1 @@
+"""Goroutine dumps of Go processes, for --pprof and --pprof-file."""

@@ -1,0 +1,1 @@
+"""The lease counters that etcd's members publish for Prometheus."""

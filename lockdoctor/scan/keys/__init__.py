@@ -1,0 +1,1 @@
+"""Read and watch the keys under a prefix, and the keys around them."""

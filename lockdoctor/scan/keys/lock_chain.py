@@ -1,0 +1,69 @@
+"""Follow a lock's holder to the locks that it waits for, which might form a deadlock."""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterable
+
+from lockdoctor.core.interfaces import Cluster
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample
+from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.locks.recipes.grouping import QueueId, queue_of_key
+from lockdoctor.core.locks.recipes.registry import RecipeRegistry
+from lockdoctor.errors import AccessDeniedError
+
+MAX_LOCKS = 20
+"""The maximum number of locks to follow from one holder to the next."""
+
+
+async def follow_lock_chain(
+    cluster: Cluster, queues: Iterable[QueueId], registry: RecipeRegistry
+) -> frozenset[QueueId]:
+    """
+    Return the queues, plus every queue that their holders also have a key in, transitively.
+
+    A holder that waits for another lock may be part of a deadlock, so that lock is scanned too.
+    Only queues with waiters are followed, and the search stops at about MAX_LOCKS queues.
+    """
+    reached, pending = set(queues), list(queues)
+    followed: set[LeaseId] = set()
+    # If a read is denied, return the queues that were reached until then.
+    with contextlib.suppress(AccessDeniedError):
+        while pending and len(reached) < MAX_LOCKS:
+            queue = pending.pop()
+            keys = await _read_queue(cluster, queue, registry)
+            # The oldest key is the holder, and any further key is a waiter.
+            if len(keys) > 1 and keys[0].has_lease and keys[0].lease_id not in followed:
+                followed.add(keys[0].lease_id)
+                new_queues = await _read_lease_queues(cluster, keys[0].lease_id, registry) - reached
+                reached |= new_queues
+                pending += new_queues
+    return frozenset(reached)
+
+
+async def _read_queue(cluster: Cluster, queue: QueueId, registry: RecipeRegistry) -> list[LockKey]:
+    """Read the keys of a queue, the oldest first."""
+    prefix = registry.definition_of(queue.recipe).queue_prefix(queue.name)
+    keys = (await cluster.keys(prefix)).keys
+    members = (key for key in keys if queue_of_key(key, registry) == queue)
+    return sorted(members, key=lambda key: key.create_revision)
+
+
+async def _read_lease_queues(
+    cluster: Cluster, lease_id: LeaseId, registry: RecipeRegistry
+) -> set[QueueId]:
+    """Read which queues a lease has keys in."""
+    queues: set[QueueId] = set()
+    async for sample in cluster.read_leases([lease_id], with_keys=True):
+        if isinstance(sample, LeaseSample):
+            # The attached keys are None if this etcd user may not list them.
+            for name in (sample.attached_keys or ())[:MAX_LOCKS]:
+                queues |= {
+                    queue_of_key(key, registry) for key in await read_single_key(cluster, name)
+                }
+    return queues
+
+
+async def read_single_key(cluster: Cluster, name: bytes) -> list[LockKey]:
+    """Read one key. The list is empty if the key does not exist."""
+    return [key for key in (await cluster.keys(name)).keys if key.key == name]

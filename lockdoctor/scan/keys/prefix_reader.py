@@ -1,0 +1,282 @@
+"""Read the keys of one prefix at both ends of a scan, and watch them in between."""
+
+from __future__ import annotations
+
+from collections.abc import Callable, Iterator
+
+from lockdoctor.core.analysis.scan_data import PrefixData
+from lockdoctor.core.inference.queue_activity import find_give_up_times, replay_events
+from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, KeySnapshot, Kind, Lock, LockId, LockKey
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.recipes.grouping import group_into_locks, queue_of, queue_of_key
+from lockdoctor.core.model.prior_runs import PriorRuns
+from lockdoctor.core.rules.session_rules import find_replaced_leases
+from lockdoctor.errors import WrongClusterError
+from lockdoctor.scan.keys.key_watcher import KeyWatcher, is_after
+
+
+class PrefixReader:
+    """The keys under one prefix during a run: the first read, the watch events, the last read."""
+
+    def __init__(self, prefix: bytes, first: KeySnapshot, policy: Policy) -> None:
+        self.prefix = prefix
+        self._policy = policy
+        self.first = first
+        self.locks = group_into_locks(first.keys, prefix, policy)
+        """The locks that the keys formed at the first read."""
+        self._latest_grouping: tuple[tuple[LockKey, ...], list[Lock]] = first.keys, self.locks
+        """The watch's latest keys and the locks they form, cached because grouping is expensive."""
+        self._last: KeySnapshot | None = None
+        self._watch: KeyWatcher | None = None
+
+    def watch(
+        self, cluster: Cluster, on_last_key_deleted: Callable[[LeaseId], None], stop: StopRequest
+    ) -> None:
+        """
+        Start watching the prefix from the revision after the first read.
+
+        Args:
+            on_last_key_deleted: Called with a lease when it loses its last key under the prefix.
+            stop: Requested if a different cluster responds.
+        """
+        # `may_matter` filters out keys without a lease that can only be plain data.
+        self._watch = KeyWatcher(
+            cluster, self.prefix, self.first, self._policy.may_matter, on_last_key_deleted, stop
+        )
+
+    @property
+    def has_gap(self) -> bool:
+        """Whether the watch missed events."""
+        return self._watch is not None and self._watch.has_gap
+
+    @property
+    def revision(self) -> int:
+        """The revision up to which the state of the keys is known."""
+        return self._watch.revision if self._watch else self.first.revision
+
+    def hand_over(
+        self, policy: Policy, on_last_key_deleted: Callable[[LeaseId], None], stop: StopRequest
+    ) -> PrefixReader | None:
+        """
+        Return a reader whose first read is this one's last, and hand it the running watch.
+
+        Returns None if there is no watch, or the keys were not read a second time.
+        """
+        if self._watch is None or self._last is None:
+            return None
+        successor = PrefixReader(self.prefix, self._last, policy)
+        successor._watch, self._watch = self._watch, None
+        successor._watch.hand_over(self._last, on_last_key_deleted, stop)
+        return successor
+
+    def add_checkpoint(self, checkpoint: KeySnapshot) -> None:
+        """Give the watch a freshly read revision: the keys are current once it gets there."""
+        if self._watch is not None:
+            self._watch.add_checkpoint(checkpoint)
+
+    async def read_again(self, cluster: Cluster, clock: Clock) -> None:
+        """
+        Read the watched keys again, and wait until the watch has caught up with that read.
+
+        Raises:
+            WrongClusterError: etcd's data was replaced: its revision went back, or a key has a
+                different lease without having been written.
+        """
+        if self._watch is not None:
+            # `may_matter` filters out keys without a lease that can only be plain data.
+            last = await cluster.keys(self.prefix, self._policy.may_matter)
+            if _is_data_replaced(self.first, last):
+                raise WrongClusterError.for_replaced_data()
+            self._last = last
+            await self._watch.catch_up(last, clock)
+
+    def require_same_cluster(self) -> None:
+        """Raise WrongClusterError if the watch reached a different cluster."""
+        if self._watch is not None:
+            self._watch.require_same_cluster()
+
+    @property
+    def events(self) -> tuple[WatchEvent, ...]:
+        """The watch events so far; after the last read, only those up to its revision."""
+        if self._watch is None:
+            return ()
+        if self._last is None:
+            return self._watch.events
+        last_revision = self._last.revision
+        return tuple(event for event in self._watch.events if not is_after(event, last_revision))
+
+    @property
+    def only_gained_keys(self) -> bool:
+        """Whether no lock was held at first, and the watch saw nothing but writes of new keys."""
+        if self.has_gap or any(lock.kind in CONTENDED_KINDS for lock in self.locks):
+            return False
+        if any(isinstance(event, KeyDeleted) for event in self.events):
+            return False
+        written = (event.key for event in self.events if isinstance(event, KeyPut))
+        return all(key.create_revision > self.first.revision for key in written)
+
+    @property
+    def has_new_lock_at_last_read(self) -> bool:
+        """Whether the second read found a new lock, or the prefix's first registration."""
+        kinds = CONTENDED_KINDS if self.locks else (*CONTENDED_KINDS, Kind.REGISTRATION)
+        locks = self._group_into_locks(self._last.keys) if self._last else ()
+        return any(
+            key.create_revision > self.first.revision
+            for lock in locks
+            if lock.kind in kinds
+            for key in lock.keys
+        )
+
+    @property
+    def leases(self) -> set[LeaseId]:
+        """The leases that had a key under the prefix at any time during the run."""
+        written = (event.key for event in self.events if isinstance(event, KeyPut))
+        return {key.lease_id for key in (*self.first.keys, *written)}
+
+    def has_seen_lock(self) -> bool:
+        """Return whether a lock or an election has had a key at any time during the run."""
+        written = {event.key.key: event.key for event in self.events if isinstance(event, KeyPut)}
+        new_locks = group_into_locks(list(written.values()), self.prefix, self._policy)
+        return any(lock.kind in CONTENDED_KINDS for lock in (*self.locks, *new_locks))
+
+    def find_leases_missing_from_last_read(self) -> set[LeaseId]:
+        """Return the leases that had a key under the prefix, but have none at the last read."""
+        current = (key.lease_id for key in (self._last or self.first).keys)
+        return set(filter(None, self.leases.difference(current)))  # 0 means no lease
+
+    def find_leases_missing_from_watch(self) -> set[LeaseId]:
+        """Return the leases of the first read whose last key the watch has seen go."""
+        if self._watch is None:
+            return set()
+        leases = (key.lease_id for key in self.first.keys if key.has_lease)
+        return {lease_id for lease_id in leases if not self._watch.has_key_on(lease_id)}
+
+    def find_abandoned_leases(self) -> Iterator[LeaseId]:
+        """Yield the leases that lost their key by giving up on a lock, or to another lease."""
+        if any(isinstance(event, KeyDeleted) for event in self.events):
+            since, registry = self.first.answered_at, self._policy.recipes
+            yield from find_give_up_times(replay_events(self.locks, self.events, since, registry))
+        yield from find_replaced_leases(self.first.keys, self.events)
+
+    def count_holder_rewrites(self) -> dict[LockId, int]:
+        """
+        Return the number of rewrites of each lock whose holder has moved to a new lease.
+
+        Some clients keep a lock by rewriting its key on a fresh lease instead of sending
+        keepalives. Only holders from the first read count, and only if their key still exists.
+        """
+        rewritten: dict[bytes, LockKey] = {}
+        for event in self.events:
+            # etcd's version counts the writes to a key, and is 1 when the key is created.
+            if isinstance(event, KeyPut) and event.key.version > 1:
+                rewritten[event.key.key] = event.key
+            elif isinstance(event, KeyDeleted):
+                rewritten.pop(event.key, None)
+        rewrites = {}
+        for lock in self.locks if rewritten else ():
+            original = lock.holder
+            current = rewritten.get(original.key) if original and lock.kind is Kind.LOCK else None
+            if (
+                original
+                and current
+                and current.hold == original.hold
+                and current.lease_id != original.lease_id
+            ):
+                rewrites[lock.id] = current.version - original.version
+        return rewrites
+
+    def find_moving_queues(self, now: float) -> Iterator[Lock]:
+        """Yield the current locks that have waiters, or another holder than at the first read."""
+        if self._watch is None:
+            return
+        if (keys := self._watch.snapshot(now).keys) is self.first.keys:
+            yield from (lock for lock in self.locks if lock.waiters)
+            return
+        first_holds = {lock.holder.hold for lock in self.locks if lock.holder}
+        for lock in self._group_into_locks(keys):
+            if lock.waiters or (lock.holder and lock.holder.hold not in first_holds):
+                yield lock
+
+    def awaits_whole_hold(self) -> bool:
+        """
+        Return whether the scan should wait to see one hold from start to end.
+
+        That is the case if keys were deleted and locks with new names were acquired, but none of
+        the keys created during the run has been deleted yet.
+        """
+        events = self.events
+        deleted = {event.key for event in events if isinstance(event, KeyDeleted)}
+        puts = (event.key for event in events if isinstance(event, KeyPut)) if deleted else ()
+        created = {key.key: key for key in puts if key.version == 1}  # 1 is a key's first write
+        if not created or not deleted.isdisjoint(created):
+            return False
+        initial_queues = {queue_of(lock) for lock in self.locks}
+        return any(
+            queue_of_key(key, self._policy.recipes) not in initial_queues
+            for key in created.values()
+        )
+
+    def awaits_next_hold(self, key: LockKey) -> bool:
+        """Return whether a key that is known to be gone may be back, and has not gone again."""
+        deleted = [event.key for event in self.events if isinstance(event, KeyDeleted)].count(
+            key.key
+        )
+        is_back = any(
+            isinstance(event, KeyPut) and event.key.key == key.key for event in self.events
+        )
+        return not deleted or (deleted == 1 and is_back)
+
+    def find_hold_limits(self, prior_runs: PriorRuns) -> Iterator[tuple[Lock, float]]:
+        """Yield each lock with a configured hold limit, and when its hold will exceed it."""
+        for lock in (lock for lock in self.locks if lock.kind is Kind.LOCK):
+            limit_s = self._policy.thresholds_for(lock.name).configured_limit_s
+            if limit_s is not None:
+                # The hold counts from when an earlier run first saw it, or else from the first
+                # read.
+                yield lock, limit_s + prior_runs.held_since(lock.holder, self.first.answered_at)
+
+    def build_data(self, as_of: float | None = None) -> PrefixData:
+        """
+        Return what was read. Without a watch, the first read is also the last.
+
+        Args:
+            as_of: The current time, to take the final state of the keys from the watch rather than
+                from a second read.
+        """
+        last = self._last if self._watch else self.first
+        last_locks = None
+        if self._watch is not None and as_of is not None:
+            last = self._watch.snapshot(as_of)
+            last_locks = self._group_into_locks(last.keys)
+        return PrefixData(
+            prefix=self.prefix,
+            first=self.first,
+            last=last,
+            events=self.events,
+            first_locks=self.locks,
+            last_locks=last_locks,
+        )
+
+    def _group_into_locks(self, keys: tuple[LockKey, ...]) -> list[Lock]:
+        """Group keys into locks, reusing the previous result if no key has changed."""
+        # The watch returns the same tuple until a key changes, so identity is enough.
+        if self._latest_grouping[0] is not keys:
+            self._latest_grouping = keys, group_into_locks(keys, self.prefix, self._policy)
+        return list(self._latest_grouping[1])
+
+    async def close(self) -> None:
+        """Stop watching."""
+        if self._watch is not None:
+            await self._watch.close()
+
+
+def _is_data_replaced(first: KeySnapshot, last: KeySnapshot) -> bool:
+    """Return whether two reads cannot be of the same data, as after a restore or a rebuild."""
+    # Moving a key to another lease is a write, so it would have changed the mod revision.
+    leases = {(key.key, key.mod_revision): key.lease_id for key in first.keys}
+    return last.revision < first.revision or any(
+        leases.get((key.key, key.mod_revision), key.lease_id) != key.lease_id for key in last.keys
+    )

@@ -1,0 +1,1 @@
+"""Sample the TTL of leases: which ones, when, and until when."""

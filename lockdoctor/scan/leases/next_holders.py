@@ -1,0 +1,100 @@
+"""Choose the holders to sample after a lock has changed hands."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Iterator, Mapping, Sequence
+from itertools import islice
+
+from lockdoctor.core.inference.deadlines import infer_deadline, is_usable
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockId, LockKey
+from lockdoctor.scan.keys.prefix_reader import PrefixReader
+
+MAX_HOLDERS = 4
+"""How many successive holders of one lock are enough to show how its queue moves."""
+
+MAX_LOCKS = 100
+"""The maximum number of locks whose next holders one run samples."""
+
+EXPIRY_SLACK_S = 1.0
+"""How long before its deadline a lease may appear to expire."""
+
+MAX_MOVING_KEYS = 100
+"""How many keys of queues that move are sampled at a time, which is about once a second."""
+
+
+def find_keys_near_deadline(
+    prefixes: Sequence[PrefixReader], samples: Mapping[LeaseId, Sequence[Sample]], now: float
+) -> Iterator[LockKey]:
+    """
+    Return the keys whose leases could expire soon, of locks with waiters or a new holder.
+
+    Close deletes a key and its lease together, as an expiry does. Only a sample from before that
+    shows that the lease had time left.
+    """
+    locks = (lock for reader in prefixes for lock in reader.find_moving_queues(now))
+    keys = (key for lock in locks if lock.kind in CONTENDED_KINDS for key in lock.keys)
+    due = (
+        key
+        for key in keys
+        if key.has_lease and _may_have_expired(samples.get(key.lease_id, ()), now)
+    )
+    return islice(due, MAX_MOVING_KEYS)
+
+
+class NextHolders:
+    """
+    Finds the successors of holders that expired.
+
+    An expiry is not a release, so it does not show that a lock is healthy. The next holder may be
+    dead as well, or may leak the lock again.
+    """
+
+    def __init__(self) -> None:
+        self._successor_counts: Counter[LockId] = Counter()
+        self._lock_by_lease: dict[LeaseId, tuple[PrefixReader, LockId]] = {}
+
+    def find_after_expiry(
+        self,
+        lease_id: LeaseId,
+        samples: Sequence[Sample],
+        prefixes: Sequence[PrefixReader],
+        now: float,
+    ) -> Iterator[Lock]:
+        """
+        Yield the lock of a lease that just lost its key, if the next holder should be sampled.
+
+        That is the case if the lease may have expired, the lock now has a holder with a lease, and
+        the limits on locks and successors are not used up.
+        """
+        if not _may_have_expired(samples, now):
+            return
+        if not self._lock_by_lease:
+            # Index the locks by lease only when first needed: most runs see no expiry.
+            for reader in prefixes:
+                for lock in (lock for lock in reader.locks if lock.kind is Kind.LOCK):
+                    self._lock_by_lease.update(
+                        (key.lease_id, (reader, lock.id)) for key in lock.keys
+                    )
+        if lease_id not in self._lock_by_lease:
+            return
+        reader, lock_id = self._lock_by_lease[lease_id]
+        is_over_budget = (
+            lock_id not in self._successor_counts and len(self._successor_counts) >= MAX_LOCKS
+        )
+        if is_over_budget or self._successor_counts[lock_id] >= MAX_HOLDERS:
+            return
+        self._successor_counts[lock_id] += 1
+        # With `as_of`, `last_locks` is the current state of the locks, taken from the watch.
+        for lock in reader.build_data(as_of=now).last_locks or ():
+            if lock.id == lock_id and lock.holder and lock.holder.has_lease:
+                # Index the successor too, in case its lease also expires.
+                self._lock_by_lease[lock.holder.lease_id] = reader, lock_id
+                yield lock
+
+
+def _may_have_expired(samples: Sequence[Sample], now: float) -> bool:
+    """Return whether a lease's last known deadline has passed, or it ended before any sample."""
+    usable = [sample for sample in samples if isinstance(sample, LeaseSample) and is_usable(sample)]
+    return not usable or infer_deadline(usable[-1]).earliest - EXPIRY_SLACK_S <= now

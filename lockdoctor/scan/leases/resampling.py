@@ -1,0 +1,61 @@
+"""How `watch` and `serve` keep sampling leases that are already decided."""
+
+from __future__ import annotations
+
+from msgspec import Struct
+
+from lockdoctor.core.inference.sample_schedule import keep_alive_period_s
+from lockdoctor.core.inference.sample_spans import compact_samples, trailing_keyless_samples
+from lockdoctor.core.locks.leases import LeaseSample, Sample
+
+OVERDUE_PROOF_DELAY_S = 2.5
+"""How long after a keepalive is overdue a sample can prove it. etcd rounds the TTL down."""
+
+MAX_REPEATED_PER_S = 100
+"""The maximum average rate of repeated samples, over all leases."""
+
+RECENT_KEYLESS_SAMPLES = 4
+"""How many of a keyless lease's latest samples are kept. They show how often it is renewed."""
+
+RECENT_CHARTED_SAMPLES = 60
+"""How many of a holder's latest samples are kept in full, for its TTL history."""
+
+
+class Resampling(Struct, frozen=True):
+    """The sampling policy of a continuous scan, which lasts for its whole window."""
+
+    has_carry_over: bool
+    """Whether the previous interval's samples suffice for a report, so that none is awaited."""
+
+    def next_sample_at(self, last: LeaseSample, tracked_count: int) -> float:
+        """
+        Return the latest time that would catch a stopped client before its lease expires.
+
+        Args:
+            tracked_count: The number of tracked leases. With many, the rate limit takes precedence.
+        """
+        granted_s = last.granted_ttl_s
+        # If the client stops, its lease is provably overdue but not yet expired for this long.
+        visible_for_s = granted_s - keep_alive_period_s(granted_s) - OVERDUE_PROOF_DELAY_S
+        return last.answered_at + max(1.0, visible_for_s, tracked_count / MAX_REPEATED_PER_S)
+
+    def compact(self, samples: tuple[Sample, ...]) -> tuple[Sample, ...]:
+        """Thin out older samples, since every interim report replays all that are kept."""
+        # If the latest samples found no keys, the lease is a session. Its last few show how often
+        # it is renewed, so they stay.
+        keyless = trailing_keyless_samples(samples)
+        if len(keyless) > RECENT_KEYLESS_SAMPLES:
+            with_key = samples[: -len(keyless)]
+            return (
+                with_key
+                + compact_samples(keyless[:-RECENT_KEYLESS_SAMPLES])
+                + keyless[-RECENT_KEYLESS_SAMPLES:]
+            )
+        # A holder's latest samples stay for its TTL history. Older ones that prove nothing more are
+        # dropped.
+        if not keyless and len(samples) > 2 * RECENT_CHARTED_SAMPLES:
+            return (
+                compact_samples(samples[:-RECENT_CHARTED_SAMPLES])
+                + samples[-RECENT_CHARTED_SAMPLES:]
+            )
+        return samples

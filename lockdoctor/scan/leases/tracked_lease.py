@@ -1,0 +1,85 @@
+"""The sampler's state for one lease."""
+
+from __future__ import annotations
+
+import enum
+import math
+from collections.abc import Sequence
+
+from msgspec import Struct
+
+from lockdoctor.core.inference.renewals import TraceBuilder
+from lockdoctor.core.inference.sample_schedule import (
+    ASSUME_STEADY_LEADER,
+    estimate_decided_at,
+    next_sample_at,
+)
+from lockdoctor.core.locks.leases import Sample
+
+
+class LeaseRole(enum.Enum):
+    """Why a lease is being sampled."""
+
+    LOCK = "lock"
+    """It carries a key under the scanned prefixes."""
+    SESSION = "session"
+    """It may be a keyless session. Each sample also asks for its keys."""
+    DROPPED = "dropped"
+    """It is no longer sampled: its key was deleted, it has keys elsewhere, or a request failed."""
+
+
+class TrackedLease(Struct, gc=False):
+    """What the sampler still wants to know about one lease."""
+
+    role: LeaseRole
+    needed_renewals: int
+    """How many proven renewals decide it; 0 if a single sample is enough."""
+    counts_from: float = -math.inf
+    """Renewals before this time are ignored, for example those from while a holder was waiting."""
+    is_leaving: bool = False
+    """Its key was just deleted. One more sample shows whether the lease went with it."""
+    _builder: TraceBuilder | None = None
+    """The renewals so far, updated with each sample. Freed once the lease is decided."""
+    _estimate: tuple[int, float] | None = None
+    """The last result of `estimate_decided_at`, after the `needed_renewals` that it assumed."""
+
+    def count_from(self, at: float) -> None:
+        """Ignore renewals before `at`. The cutoff never moves back."""
+        self.counts_from = max(at, self.counts_from)
+        self._builder = self._estimate = None
+
+    def counted_samples(self, samples: Sequence[Sample]) -> Sequence[Sample]:
+        """Return the samples since `counts_from`, or only the last if none is that recent."""
+        if samples[0].asked_at >= self.counts_from:
+            return samples
+        # The cutoff can move while a request is in flight. Its sample alone proves no renewal, so
+        # the lease stays undecided.
+        counted = tuple(sample for sample in samples if sample.asked_at >= self.counts_from)
+        return counted or samples[-1:]
+
+    def add(self, sample: Sample) -> None:
+        """Update the renewal count with a new sample."""
+        self._estimate = None
+        if self._builder is not None:
+            self._builder.add(sample)
+
+    def estimate_decided_at(self, samples: Sequence[Sample]) -> float:
+        """Estimate when the lease will be decided. Cached: progress asks five times a second."""
+        # The cache holds the number of renewals that the estimate assumed, and the estimated time.
+        if self._estimate is None or self._estimate[0] != self.needed_renewals:
+            at = estimate_decided_at(self.counted_samples(samples), self.needed_renewals)
+            self._estimate = self.needed_renewals, at
+        return self._estimate[1]
+
+    def next_sample_at(self, samples: Sequence[Sample]) -> float | None:
+        """Return when another sample could decide the lease; None if it is already decided."""
+        counted = self.counted_samples(samples)
+        # Count every TTL increase as a renewal here. The scan rules out a leader change afterward.
+        # The builder is kept between calls, so that it does not replay all samples each time.
+        builder = self._builder or TraceBuilder(ASSUME_STEADY_LEADER, counted)
+        at = next_sample_at(counted, self.needed_renewals, builder)
+        # A sample from before `counts_from` is used only to pick the next time. The builder that
+        # counted it must not be kept.
+        is_reusable = at is not None and counted[0].asked_at >= self.counts_from
+        self._builder = builder if is_reusable else None
+        return at

@@ -1,0 +1,172 @@
+"""What stands first in a mail, and what stands under each finding."""
+
+from __future__ import annotations
+
+import re
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.commands.check.notify.messages import format_chat, format_mail
+from lockdoctor.commands.check.notify.payloads import alerts_json, webhook_json
+from lockdoctor.commands.check.notify.state_machine import rank_story
+from lockdoctor.core.model.recent_runs import SeenHolder
+from tests.support.commands.incident import revoke_steps
+from tests.support.factories.checks import a_check_result, a_leak, a_suspect
+from tests.support.factories.notifications import PROGRAM, REPEAT_S, Recipient
+from tests.support.factories.reports import NOON
+from tests.support.scan.cron_jobs import CronJob
+
+JOB = b"/l/export/1"
+
+
+@pytest.fixture
+def cron(tmp_path):
+    job = CronJob(tmp_path)
+    job.run_for(5)
+    return job
+
+
+def run_jobs(cron, times):
+    """Run a job that is seen to block its waiter for 15m, and return its warnings."""
+    warnings = []
+    for _ in range(times):
+        leases = cron.cluster.block(JOB)
+        warnings += cron.run_for(20).values()
+        cron.cluster.close_sessions(*leases)
+        cron.run_for(5)
+    return warnings
+
+
+def first_step(mail):
+    return re.search(r"lockdoctor (\w+)", mail)[1]
+
+
+def test_init_comes_first_from_the_third_warning_on(cron):
+    assert list(map(first_step, run_jobs(cron, 4))) == ["show", "show", "init", "init"]
+
+
+def test_hold_of_twice_the_longest_of_three_gets_one_more_mail(cron):
+    run_jobs(cron, 3)
+    cron.cluster.block(JOB)
+
+    usual, hang = (mails := cron.run_for(90)).values()
+
+    assert "unusually long" not in usual
+    assert hang.splitlines()[0].endswith("(unusually long)")
+    assert "was seen to last" in hang  # checks know only a lower bound of each earlier hold
+    assert max(mails) in {35, 40}
+    assert first_step(hang) == "show"
+
+
+def test_two_earlier_holds_make_no_hold_unusual(cron):
+    run_jobs(cron, 2)
+    cron.cluster.block(JOB)
+
+    assert len(cron.run_for(60)) == 1
+
+
+def test_many_hangs_of_one_family_send_three_mails_between_two_reminders(cron):
+    run_jobs(cron, 3)
+    mails = []
+    for number in range(5):
+        cron.cluster.block(b"/l/export/%d" % number)
+        mails += cron.run_for(5).values()
+    mails += cron.run_for(50).values()
+
+    assert sum("unusually long" in mail.splitlines()[0] for mail in mails) == 3
+    cron.cluster.clock.advance(REPEAT_S)
+    assert "still open" in cron.mail()
+    cron.cluster.block(b"/l/export/9")
+    assert "/l/export/9 is blocking (unusually long)" in "".join(cron.run_for(40).values())
+
+
+def test_hang_stands_before_a_recurring_job(cron):
+    run_jobs(cron, 1)
+    cron.cluster.block(JOB)
+    cron.run_for(15)
+    (job,) = Recipient().receive(cron.check()).stories
+    hang = replace(job.lead, notification=replace(job.lead.notification, is_outlier=True))
+
+    assert rank_story(replace(job, changes=[hang])) < rank_story(job)
+
+
+def test_new_leak_stands_before_a_recurring_job_and_each_has_its_command(cron):
+    run_jobs(cron, 1)
+    for name in (JOB, JOB, b"/l/wallet"):
+        cron.cluster.block(name)
+
+    (mail,) = cron.run_for(15).values()
+
+    assert revoke_steps(mail) == ["lockdoctor revoke /l/wallet", "lockdoctor revoke /l/export/1"]
+
+
+@pytest.mark.parametrize(("limit_s", "tag"), [(1500.0, "(new)"), (600.0, "(2nd time in 7d)")])
+def test_hold_within_a_later_limit_is_not_counted_as_a_leak(cron, limit_s, tag):
+    run_jobs(cron, 1)
+    cron.set_limits(JOB, max_hold_s=limit_s)
+    cron.cluster.block(JOB)
+
+    (mail,) = cron.run_for(40).values()
+
+    assert mail.splitlines()[0].endswith(tag)
+
+
+def test_every_named_lock_has_its_command_and_no_step_is_a_narrower_scan():
+    names = [b"/my-lock/%c" % letter for letter in b"123456ghijklmn"]
+    check = a_check_result(*(a_suspect(name, waiters=1) for name in names))
+
+    body = format_mail(Recipient().receive(check)).body
+
+    assert len(set(revoke_steps(body))) == len(names) - 1  # the family's sixth is only counted
+    assert re.findall(r"lockdoctor scan (\S+)", body) == ["/my-lock/"]
+
+
+def test_every_destination_names_a_known_holder():
+    key = a_leak().lock.holder
+    seen = SeenHolder(hold=key.hold, process="orders (pid 9414)", host="web-3", seen_at=NOON)
+    check = a_check_result(a_leak(), seen_holders={key.lease_id: seen})
+    to_people, to_program = Recipient().receive(check), Recipient(PROGRAM).receive(check)
+
+    (change,) = webhook_json(to_program)["changes"]
+    (alert,) = alerts_json(to_program)
+
+    texts = [format_mail(to_people).body, format_chat(to_people).body]
+    for text in (*texts, change["holder"], alert["annotations"]["description"]):
+        assert "orders (pid 9414) on web-3" in text
+    assert change["revoke_command"] == "lockdoctor revoke /my-lock/orders"
+
+
+def test_keys_of_unknown_kind_are_mentioned_once_even_if_they_return(cron):
+    mails = []
+    for name in (b"/l/jobs/nightly", b"/l/other/weekly"):
+        lease = cron.cluster.session(240)
+        cron.cluster.put(name, b"worker-1", lease)
+        mails += cron.run_for(10).values()
+        assert cron.check().health.name == "OK"
+        cron.cluster.close_sessions(lease)
+        cron.cluster.clock.advance(86_400)
+        mails += cron.run_for(5).values()
+
+    (mail,) = mails
+    assert mail.startswith("NOTE")
+    assert "1 leased key of unknown kind under /l/jobs/" in mail
+
+
+def test_mail_on_a_hand_made_lock_counts_no_waiters_and_repeats_the_doubt(cron):
+    cron.cluster.put(b"/l/lock/backup", b"locked", cron.cluster.session(240))
+
+    (mail,) = cron.run_for(70).values()
+
+    assert "waiters cannot be seen" in mail
+    assert "Only its name says" in mail
+
+
+@pytest.mark.parametrize(("gave_up", "why"), [(3, "gave up"), (0, "blocked others earlier")])
+def test_blocking_lock_with_an_empty_queue_says_why_it_is_blocking(gave_up, why):
+    lock = replace(a_suspect(gave_up=1), gave_up_earlier=gave_up)
+
+    body = format_mail(Recipient().receive(a_check_result(lock))).body
+
+    assert why in body
+    assert "no waiters" not in body

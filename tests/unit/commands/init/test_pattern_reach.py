@@ -1,0 +1,55 @@
+"""A new pattern is known to override a table exactly if it changes one of that table's locks."""
+
+from itertools import product
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.commands.init.pattern_reach import find_overridden_table
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Policy, Rule, Scope
+
+LONG = {"max_hold_s": 21600.0}
+
+
+def pattern(text: bytes, limits=None) -> Rule:
+    return Rule(text, limits or {"max_hold_s": 600.0}, scope=Scope.PATTERN)
+
+
+@pytest.mark.parametrize(
+    ("table", "is_overridden"),
+    [
+        (Rule(b"/locks/export", LONG), True),
+        (Rule(b"/locks/export/", LONG), True),
+        (Rule(b"/locks/export/all", LONG), False),
+        (Rule(b"/locks/export", {"max_ttl_s": 1.0}), False),
+        (Rule(b"/locks/", LONG), False),  # the family's own
+        (Rule(b"/locks/export", LONG, scope=Scope.NAME), False),
+        (Rule(b"/locks/export", {"critical_hold_s": 21600.0}, scope=Scope.NAME), True),
+        (Rule(b"/locks/export", {"kind": Kind.LOCK}, scope=Scope.NAME), True),
+        (pattern(b"/*/*rt", LONG), True),
+        (pattern(b"/locks/*rt", LONG), False),
+    ],
+)
+def test_table_is_overridden_unless_it_wins_or_lies_elsewhere(table, is_overridden):
+    found = find_overridden_table(pattern(b"/locks/*"), b"/locks/17", Policy(rules=(table,)))
+
+    assert found == (table if is_overridden else None)
+
+
+NAMES = [bytes(name) for size in range(1, 6) for name in product(b"ab/", repeat=size)]
+TEXTS = st.text("ab/*", min_size=1, max_size=4).map(str.encode)
+
+
+@given(TEXTS, TEXTS, st.sampled_from(Scope))
+def test_no_change_to_a_lock_of_another_table_goes_unnoticed(ours, theirs, scope):
+    new, table, member = pattern(ours), Rule(theirs, LONG, scope=scope), ours.replace(b"*", b"1")
+    before, after = Policy(rules=(table,)), Policy(rules=(table, new))
+    is_changed = any(
+        before.settings_for(name).rules and after.thresholds_for(name).max_hold_s == 600
+        for name in NAMES
+    )
+
+    if is_changed and not before.settings_for(member).rules:
+        assert find_overridden_table(new, member, before) == table

@@ -1,0 +1,75 @@
+"""Only an explicit answer declares or limits a lock."""
+
+from __future__ import annotations
+
+import io
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.commands.init.families import Family
+from lockdoctor.commands.init.proposals import Doubt, Proposal
+from lockdoctor.commands.init.questions import Interview
+from lockdoctor.commands.init.tables import LEADER, LockTable
+from lockdoctor.core.locks.policy import Limits
+
+QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NEVER_RELEASED)
+
+
+@pytest.mark.parametrize(
+    ("typed", "limits"),
+    [
+        ("l\n", [LEADER]),
+        ("y\n Leader \n", [LEADER]),
+        ("j\n\n", [Limits(max_hold_s=3600.0)]),
+        ("j\n90\n0\n90m\n", [Limits(max_hold_s=5400.0)]),
+        ("leaks\n2m\n", [Limits(max_hold_s=120.0)]),
+        ("k\n\n", []),
+        ("s\n", []),
+        ("\n", []),
+        ("", []),
+        ("l", []),
+        ("j\n", []),
+    ],
+)
+def test_answer_decides_the_table_and_a_typo_asks_again(typed: str, limits: list[Limits]) -> None:
+    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about(
+        [QUESTION], print, lambda _: None
+    )
+
+    assert [table.limits for table in tables] == limits
+
+
+@pytest.mark.parametrize(("typed", "limits"), [("j\n\n", []), ("j\n2h\n", [{"max_hold_s": 7200}])])
+def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Limits]) -> None:
+    question = Proposal(family=QUESTION.family, doubt=Doubt.NEVER_RELEASED)
+    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about(
+        [question], print, lambda _: None
+    )
+
+    assert [table.limits for table in tables] == limits
+
+
+@pytest.mark.parametrize("first", ["k\n\n", "s\n"], ids=["a leak", "not sure"])
+@pytest.mark.parametrize(("neighbor", "subject"), [(b"/app/a", b"/app/b"), (b"/app/c", b"/app/*")])
+def test_pattern_is_not_offered_if_it_would_silence_a_lock_that_was_left_to_warn(
+    first: str, neighbor: bytes, subject: bytes
+) -> None:
+    questions = [
+        replace(QUESTION, family=Family(subject=name, names=frozenset({name})))
+        for name in (b"/app/a", b"/app/b")
+    ]
+    pattern = LockTable(Family(subject=b"/app/*"), LEADER, "", {neighbor: 900.0})
+
+    tables = Interview(io.StringIO(f"{first}l\ny\n"), io.StringIO()).ask_about(
+        questions, print, lambda _: pattern
+    )
+
+    assert [table.family.subject for table in tables] == [subject]
+
+
+@pytest.mark.parametrize(
+    ("typed", "is_yes"), [("y\n", True), ("l\nYES\n", True), ("\n", False), ("", False)]
+)
+def test_only_yes_confirms(typed: str, *, is_yes: bool) -> None:
+    assert Interview(io.StringIO(typed), io.StringIO()).confirm("Add?") is is_yes

@@ -1,0 +1,49 @@
+"""Terminal output of `journal`. The complete output is in tests/golden/approved."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+import pytest
+
+from lockdoctor.commands.journal.query import render_entry, render_entry_list
+from lockdoctor.core.locks.actions import Result
+from lockdoctor.remediation.plan.journal_entry import Entry, Reason
+from tests.support.factories.output import page
+from tests.support.factories.reports import a_key, an_intent, an_outcome
+
+HOSTILE = b"/x\x1b[31m\n[bold]|\xff"
+DONE = Entry(an_intent("aaaa"), an_outcome("aaaa"))
+UNFINISHED = Entry(an_intent("bbbb"), None)
+
+
+def render_list(*shown: Entry, total: int | None = None, notes: Sequence[str] = ()) -> str:
+    return page(render_entry_list(shown, len(shown) if total is None else total, notes), 100)
+
+
+def entry_text(entry: Entry, width: int = 80) -> str:
+    return page(render_entry(entry, []), width)
+
+
+def test_list_suggests_show_for_an_unknown_outcome() -> None:
+    assert render_list(DONE, UNFINISHED).endswith("  lockdoctor journal show bbbb\n")
+    assert "journal show" not in render_list(DONE)
+
+
+@pytest.mark.parametrize("width", [20, 80, 160])
+def test_control_characters_and_invalid_bytes_are_escaped(width: int) -> None:
+    text = HOSTILE.decode("utf-8", "surrogateescape")
+    intent = an_intent(
+        text,
+        locks=(HOSTILE,),
+        keys=(a_key(HOSTILE, value=HOSTILE),),
+        why=Reason(verdict=text, confidence=text, evidence=(text,)),
+        of=text,
+        treated_under=HOSTILE,
+    )
+    entry = Entry(intent, an_outcome(text, Result.DONE, detail=text))
+
+    for shown in (entry_text(entry, width), render_list(entry, notes=[text])):
+        assert "\x1b" not in shown
+        assert "\udcff" not in shown
+        assert r"\x1b[31m" in shown or width < 80

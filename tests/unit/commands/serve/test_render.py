@@ -1,0 +1,121 @@
+"""The web UI, without JavaScript."""
+
+from __future__ import annotations
+
+import re
+from html import unescape
+from urllib.parse import quote
+
+import pytest
+
+from lockdoctor.commands.check.health import Health
+from lockdoctor.commands.serve.previous_holds import LockHistory
+from lockdoctor.commands.serve.render import NO_HISTORY
+from lockdoctor.core.locks.locks import Hold
+from tests.support.factories.live_states import an_event
+from tests.support.factories.report_examples import everything
+from tests.support.factories.reports import a_report
+from tests.support.factories.shared_cluster import a_shared_cluster
+from tests.support.factories.stored import a_cluster, a_stored_hold
+from tests.support.serve.site import RunningSite
+
+ORDERS = b"/my-lock/orders"
+
+
+def test_pages_are_complete_without_javascript(site: RunningSite) -> None:
+    assert site.get("/").status == 200
+    site.history = LockHistory(seen=[a_stored_hold(hold=Hold(ORDERS + b"/1", 1))])
+    site.show(everything(), an_event(lock=ORDERS))
+
+    page = unescape(site.get("/").text)
+    assert page.index("<table") < page.index("is likely leaked") < page.index("Recent events")
+    link = f"locks/?name={quote(ORDERS, safe='')}"
+    assert f'href="{link}"' in page
+
+    lock_page = site.get(f"/{link}").text
+    assert site.get(f"/locks/{quote(ORDERS, safe='')}").text == lock_page  # the old URL form
+    assert 'class="chart"' in lock_page
+    assert "Previous holds" in lock_page
+    assert lock_page.count("<time>") == 1
+
+
+def test_only_html_requests_enable_per_second_sampling(site):
+    """Prometheus and API clients poll all day, and draw no chart."""
+    site.show(everything())
+    site.get("/metrics")
+    site.get("/api/v1/report")
+    assert not site.audience.has_viewers()
+
+    site.get("/")
+
+    assert site.audience.has_viewers()
+
+
+def test_unknown_lock_is_not_found_in_ui_and_api(site: RunningSite) -> None:
+    site.show(a_report())
+
+    assert site.get("/locks/x").status == 404
+    assert site.get("/api/v1/locks/x").text == '{"error":"No such lock: x"}'
+
+
+@pytest.mark.foresees_failures
+def test_etcd_error_is_shown_above_last_report(site: RunningSite) -> None:
+    site.show(everything())
+    assert "Cannot reach" not in site.get("/").text
+    site.show(everything(), error="Cannot reach etcd.")
+
+    page = site.get("/").text
+    assert page.index("Cannot reach etcd.") < page.index("<h1>")
+
+
+@pytest.mark.foresees_failures
+@pytest.mark.parametrize(
+    ("report", "error", "status"),
+    [
+        (None, None, Health.UNKNOWN),
+        (None, "Cannot reach etcd.", Health.UNKNOWN),
+        (a_shared_cluster(has_leaks=False), None, Health.OK),
+        (a_shared_cluster(has_leaks=False), "Cannot reach etcd.", Health.UNKNOWN),
+        (a_shared_cluster(has_leaks=True), "Cannot reach etcd.", Health.CRITICAL),
+        (everything(), None, Health.WARNING),
+    ],
+)
+def test_banner_has_the_status_of_the_metrics(site: RunningSite, report, error, status) -> None:
+    site.show(report, error=error)
+
+    assert re.findall("<strong>(.*?)<", site.get("/").text) == [status.name]
+    assert f'lockdoctor_status{{cluster="prod"}} {status.value}' in site.get("/metrics").text
+
+
+@pytest.mark.parametrize(("name", "shown"), [("a:1,b:2,c:3", "a:1 +2"), ("eu,us", "eu,us")])
+def test_cluster_without_a_name_goes_by_its_first_endpoint(name: str, shown: str) -> None:
+    with RunningSite([name]) as site:
+        site.show(a_report(), cluster=name)
+
+        assert f"<h1>{shown}</h1>" in site.get("/").text
+
+
+@pytest.mark.foresees_failures
+def test_overview_lists_monitored_and_stored_clusters_worst_first() -> None:
+    elsewhere = a_cluster(cluster_id=7, endpoint="etcd-7:2379")
+    with RunningSite(["prod", "test", "dead"]) as site:
+        site.show(everything())
+        site.show(a_report(), cluster="test")
+        site.show(None, cluster="dead", error="Cannot reach etcd.")
+        page = site.get("/").text
+        assert "dead: Cannot reach etcd." in page
+        assert "3 clusters: 1 with findings, 1 not scanned" in page
+        assert re.findall("<strong>(.*?)<", page) == ["UNKNOWN"]
+        assert page.index("dead</a> UNKNOWN") < page.index("prod</a> WARNING")
+        assert page.rindex(">WARNING<") < page.rindex(">OK<")
+        assert NO_HISTORY in page
+
+        site.show(a_report(), cluster="test", error="Cannot reach etcd.")
+        assert ">OK<" not in site.get("/").text
+
+        site.stored_fleet = (elsewhere,)
+        site.show(a_report(), cluster="test")
+        page = site.get("/").text
+        assert NO_HISTORY not in page
+        assert "<span>etcd-7:2379</span>" in page
+        assert f'href="locks/?name={quote(ORDERS, safe="")}&amp;cluster=prod"' in page

@@ -1,0 +1,51 @@
+"""Which names say that a key is a lock, and which keys may be one queue."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock, possible_queue_of
+
+LOCKS = """
+    /my-lock/job1 /cron/lock/backup locks/orders JobLock /app/orders.lock lock:orders /a/LOCK_KEY
+    /mutex/a /lock/ /lock1 /locks/order:1042 /lock/lock:1042 /workers/7/lock /DBLock/a
+""".split()  # noqa: SIM905
+
+OTHERS = """
+    /clock/a /blocks/1 /lock-service/web-1 /deadlock/a /unlock /locker/7 /locksmith/a /BLOCK/1
+    /lock/workers/a /smart-lock/devices/7 /lock/192.0.2.7 /lock/192.0.2.7:80/a /lock/web-1:8080
+    /lock/[fd00::7]:80 /lock/fd00::7 /lock/http://web/ /lock/localhost:80 /jobs/nightly
+    /lock/worker/a /lock/node/a /services/lock-service /nodes/lock-server-1
+""".split()  # noqa: SIM905
+
+
+@pytest.mark.parametrize("name", LOCKS + OTHERS)
+def test_name_says_lock_only_with_the_whole_word_and_no_sign_of_a_registry(name):
+    assert is_named_like_lock(name.encode()) is (name in LOCKS)
+
+
+@given(st.binary(), st.sampled_from(LOCKS))
+def test_namespace_hides_no_lock(namespace, name):
+    assert is_named_like_lock(namespace + b"/" + name.encode())
+
+
+@given(st.sampled_from(LOCKS), st.ip_addresses())
+def test_key_that_ends_in_an_address_is_no_lock(name, address):
+    assert not is_named_like_lock(f"{name}/{address}".encode())
+
+
+@given(st.uuids(), st.integers(1 << 56, (1 << 63) - 1))
+def test_random_ids_share_a_possible_queue(uuid, lease):
+    names = (
+        f"/lock/a/{last}".encode()
+        for last in (uuid, lease, f"{lease:016x}", f"web-1-{uuid}", "9f86d081")
+    )
+
+    assert set(map(possible_queue_of, names)) == {b"/lock/a/*"}
+
+
+@pytest.mark.parametrize(
+    "name", [b"/lock/order-1042", b"/lock/reconciliation", b"/694da2b1945dbde8/lock"]
+)
+def test_ordinary_name_is_no_part_of_a_queue(name):
+    assert possible_queue_of(name) == name

@@ -1,0 +1,299 @@
+"""Deadlock verdicts, and how waits between locks affect other verdicts."""
+
+from __future__ import annotations
+
+from collections.abc import Sequence
+
+from msgspec.structs import replace
+
+from lockdoctor.core.analysis.analyze import analyze
+from lockdoctor.core.analysis.scan_data import PrefixData, ScanData, SessionData
+from lockdoctor.core.evidence.queue import (
+    Blocks,
+    CheapestBreak,
+    CycleEdge,
+    HolderWaits,
+    NoSingleBreak,
+    WaitCycle,
+)
+from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
+from lockdoctor.core.locks.locks import KeySnapshot, Lock, LockKey
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.locks.recipes.grouping import group_into_locks
+from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorRuns
+from lockdoctor.core.model.verdict import Advice, Confidence, Severity, VerdictKind
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.report import ClusterInfo, Report
+from lockdoctor.core.rules.deadlock_rules import _add_deadlocks, _Deadlock, analyze_waits
+from tests.support.factories.reports import a_lease_sample, a_lock, a_lock_report, a_verdict
+
+RENEWED_TTLS = ((0.1, 58), (22.0, 57), (43.0, 56))
+"""(time, remaining TTL) samples of a 60s lease that is renewed every 20s."""
+
+
+def a_queue(name: bytes, *leases: int, since: int = 10) -> list[LockKey]:
+    """Return the keys of a mutex, holder first."""
+    return [
+        LockKey(
+            key=b"%s/%x" % (name, lease),
+            create_revision=since + n,
+            mod_revision=since + n,
+            version=1,
+            lease_id=LeaseId(lease),
+        )
+        for n, lease in enumerate(leases)
+    ]
+
+
+def a_run(
+    *queues: list[LockKey],
+    last: Sequence[list[LockKey]] | None = None,
+    ending: Sequence[int] = (),
+    attached: dict[int, tuple[bytes, ...]] | None = None,
+    policy: Policy | None = None,
+    past: PriorRuns = NO_PRIOR_RUNS,
+    prefixes: Sequence[bytes] = (b"/l/",),
+) -> Report:
+    """Analyze a 45s scan in which every lease, except those in `ending`, was renewed twice."""
+    first_keys = [key for queue in queues for key in queue]
+    last_keys = [key for queue in (queues if last is None else last) for key in queue]
+    samples: dict[LeaseId, list[Sample]] = {
+        lease: [
+            a_lease_sample(
+                at=at,
+                remaining_ttl_s=58 - int(at) if lease in ending else left,
+                lease_id=lease,
+                attached_keys=(attached or {}).get(lease),
+            )
+            for at, left in RENEWED_TTLS
+        ]
+        for lease in {key.lease_id for key in (*first_keys, *last_keys)}
+    }
+    everything = [sample for lease_samples in samples.values() for sample in lease_samples]
+    return analyze(
+        ScanData(
+            started_at=0.0,
+            ended_at=45.0,
+            window_s=60.0,
+            lookups=len(everything),
+            interrupted=None,
+            policy=policy or Policy(),
+            cluster=ClusterInfo(
+                cluster_id=1, version="3", endpoint="e", raft_term=2, revision=9, leader_changes=0
+            ),
+            loaded_prior_runs=past,
+            prefixes=tuple(
+                PrefixData(
+                    prefix=prefix,
+                    first=_snapshot(prefix, first_keys, 0.0),
+                    last=_snapshot(prefix, last_keys, 45.0) if last_keys else None,
+                    events=(),
+                    first_locks=_first_locks(prefix, first_keys, policy or Policy()),
+                )
+                for prefix in prefixes
+            ),
+            samples=samples,
+            unread={},
+            leadership=Leadership.from_samples(everything, [LeadershipProbe(44.5, 2, 7)]),
+            sessions=SessionData(),
+            coverage_gaps=(),
+        )
+    )
+
+
+def _first_locks(prefix: bytes, keys: list[LockKey], policy: Policy) -> list[Lock]:
+    return group_into_locks(_snapshot(prefix, keys, 0.0).keys, prefix, policy)
+
+
+def _snapshot(prefix: bytes, keys: list[LockKey], at: float) -> KeySnapshot:
+    matching = sorted((key for key in keys if key.key.startswith(prefix)), key=lambda key: key.key)
+    return KeySnapshot(asked_at=at, answered_at=at, revision=100, raft_term=2, keys=tuple(matching))
+
+
+def _lock(report: Report, name: bytes) -> LockReport:
+    return next(lock for lock in report.all_locks if lock.lock.name == name)
+
+
+def test_deadlock_is_reported_once_for_both_locks() -> None:
+    report = a_run(a_queue(b"/l/a", 1, 2, 3), a_queue(b"/l/b", 2, 1))
+
+    (finding,) = report.located_findings
+    verdict = finding.verdict
+    assert (verdict.kind, verdict.severity) == (VerdictKind.DEADLOCK, Severity.CRITICAL)
+    assert verdict.confidence is Confidence.PROVEN
+    assert verdict.leases == (1, 2)
+    assert (verdict.key, verdict.remedy) == (b"/l/a/1", Advice.END_NAMED_SESSION)
+    assert verdict.evidence == (
+        WaitCycle(
+            ring=(
+                CycleEdge(LeaseId(2), b"/l/a", LeaseId(1), is_holder=True),
+                CycleEdge(LeaseId(1), b"/l/b", LeaseId(2), is_holder=True),
+            ),
+            sessions=2,
+            stood_s=45.0,
+        ),
+        CheapestBreak(LeaseId(2), keys=2, waiters=1),
+        Blocks(waiters=3, locks=0),
+    )
+    assert [lock.verdict.kind for lock in report.all_locks] == [VerdictKind.DEADLOCK] * 2
+    assert finding.blocked_waiters == 3
+
+
+def test_deadlock_seen_in_one_key_read_is_likely() -> None:
+    """One read shows that the cycle exists, not that it persists."""
+    first = [a_queue(b"/l/a", 1), a_queue(b"/l/b", 2)]
+    report = a_run(*first, last=[a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)])
+
+    (verdict,) = report.findings
+    assert (verdict.kind, verdict.confidence) == (VerdictKind.DEADLOCK, Confidence.LIKELY)
+
+
+def test_deadlock_with_a_reacquired_key_is_only_likely() -> None:
+    first = [a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)]
+    again = [a_queue(b"/l/a", 1, 2, since=50), a_queue(b"/l/b", 2, 1)]
+
+    assert a_run(*first, last=again).findings[0].confidence is Confidence.LIKELY
+
+
+def test_cycle_with_an_expiring_session_is_not_a_deadlock() -> None:
+    """The cycle breaks when the lease expires."""
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), ending=[2])
+
+    assert VerdictKind.DEADLOCK not in {finding.kind for finding in report.findings}
+
+
+def test_deadlock_replaces_the_leaked_lock_verdict() -> None:
+    policy = Policy(overrides=Limits(max_hold_s=10.0))
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), policy=policy)
+
+    assert [finding.kind for finding in report.findings] == [VerdictKind.DEADLOCK]
+
+
+def test_leak_ahead_of_a_cycle_is_reported_with_a_likely_deadlock() -> None:
+    report = a_run(a_queue(b"/l/a", 9, 1, 2), a_queue(b"/l/b", 8, 2, 1))
+
+    kinds = [verdict.kind for verdict in _lock(report, b"/l/a").verdicts]
+    assert kinds == [VerdictKind.DEADLOCK, VerdictKind.SUSPECTED_LEAK]
+    deadlock = report.findings[0]
+    assert deadlock.confidence is Confidence.LIKELY
+    assert set(deadlock.leases) == {1, 2}
+
+
+def test_chain_of_waits_is_attributed_to_its_root_lock() -> None:
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 3), a_queue(b"/l/c", 3, 4, 5))
+
+    assert [(row.level, row.lock.name, row.total_waiters) for row in report.blocking] == [
+        (0, b"/l/a", 4),
+        (1, b"/l/b", None),
+        (2, b"/l/c", None),
+    ]
+    root, *others = report.findings
+    assert (root.lock, root.severity) == (_lock(report, b"/l/a").lock.id, Severity.WARNING)
+    assert (root.kind, root.confidence) == (VerdictKind.SUSPECTED_LEAK, Confidence.POSSIBLE)
+    assert root.evidence[-1] == Blocks(waiters=4, locks=2)
+    assert [other.confidence for other in others] == [Confidence.POSSIBLE] * 2
+    assert {other.remedy for other in others} == {Advice.FREE_OTHER_LOCK_FIRST}
+    assert HolderWaits(lock=b"/l/b") in _lock(report, b"/l/c").verdict.evidence
+
+
+def test_session_waiting_behind_its_own_key_is_a_self_deadlock() -> None:
+    """Go's Mutex waits for every older key under its prefix, even one of the same session."""
+    inner, outer = a_queue(b"/l/a/b", 7, since=5), a_queue(b"/l/a", 7)
+    report = a_run(inner, outer)
+
+    verdict = report.findings[0]
+    assert (verdict.kind, verdict.confidence) == (VerdictKind.SELF_DEADLOCK, Confidence.PROVEN)
+    assert (verdict.leases, verdict.remedy) == ((7,), Advice.NEVER_LOCK_ABOVE)
+    assert _lock(report, b"/l/a").verdict is verdict
+
+
+def test_leaked_lock_is_critical_only_with_waiters() -> None:
+    policy = Policy(overrides=Limits(max_hold_s=10.0))
+    report = a_run(a_queue(b"/l/a", 1), a_queue(b"/l/b", 2, 3), policy=policy)
+
+    assert _lock(report, b"/l/a").verdict.severity is Severity.WARNING
+    assert _lock(report, b"/l/b").verdict.severity is Severity.CRITICAL
+
+
+def test_cheapest_break_avoids_a_session_with_keys_elsewhere() -> None:
+    attached = {2: (b"/l/a/2", b"/l/b/2", b"/x"), 1: (b"/l/a/1", b"/l/b/1")}
+    report = a_run(a_queue(b"/l/a", 1, 2, 3, 4, 5), a_queue(b"/l/b", 2, 1), attached=attached)
+
+    assert report.findings[0].evidence[1] == CheapestBreak(LeaseId(1), keys=2, waiters=4)
+
+
+def test_only_keys_outside_the_cycle_make_a_lease_shared() -> None:
+    attached = {1: (b"/l/a/1", b"/l/b/1"), 2: (b"/l/a/2", b"/l/b/2", b"/x")}
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), attached=attached)
+    kinds = {
+        lock.lock.name: [verdict.kind for verdict in lock.verdicts] for lock in report.all_locks
+    }
+
+    assert kinds == {
+        b"/l/a": [VerdictKind.DEADLOCK],
+        b"/l/b": [VerdictKind.DEADLOCK, VerdictKind.SHARED_LEASE],
+    }
+
+
+def test_deadlock_that_no_single_revoke_breaks_names_no_session() -> None:
+    names = [(1, 2), (2, 1), (2, 3), (3, 2), (1, 3), (3, 1)]
+    report = a_run(*(a_queue(b"/l/%d%d" % pair, *pair) for pair in names))
+
+    assert report.findings[0].evidence[1] == NoSingleBreak()
+    assert report.findings[0].remedy is Advice.END_SESSIONS_ONE_BY_ONE
+
+
+def test_deadlock_is_found_across_prefixes() -> None:
+    """The prefixes are read one after another, but every hold exists in both key reads."""
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/m/b", 2, 1), prefixes=(b"/l/", b"/m/"))
+
+    (verdict,) = report.findings
+    assert (verdict.kind, verdict.confidence) == (VerdictKind.DEADLOCK, Confidence.PROVEN)
+
+
+def test_one_key_read_proves_a_deadlock_that_a_prior_run_saw() -> None:
+    queues = [a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)]
+    sightings = KeySightings(
+        first_answered_at=-3600.0, last_asked_at=-60.0, held_first_answered_at=-3600.0
+    )
+    prior_runs = replace(
+        NO_PRIOR_RUNS, holds={key.hold: sightings for queue in queues for key in queue}
+    )
+    report = a_run(*queues, last=[], past=prior_runs)
+
+    (verdict,) = report.findings
+    assert (verdict.kind, verdict.confidence) == (VerdictKind.DEADLOCK, Confidence.PROVEN)
+    cycle = verdict.evidence[0]
+    assert isinstance(cycle, WaitCycle)
+    assert cycle.stood_s >= 3600
+
+
+def test_proven_deadlock_replaces_the_leak_despite_a_second_likely_one() -> None:
+    report = a_lock_report(None, a_verdict(), a_verdict(VerdictKind.LONG_TTL))
+    holder = report.lock.holder
+    assert holder is not None
+    proven, likely = (
+        _Deadlock(
+            a_verdict(VerdictKind.DEADLOCK, confidence=confidence),
+            frozenset({holder.lease_id}),
+            frozenset({report.lock.id}),
+            frozenset({holder.key}),
+        )
+        for confidence in (Confidence.PROVEN, Confidence.LIKELY)
+    )
+
+    kinds = [verdict.kind for verdict in _add_deadlocks(report, [proven, likely]).verdicts]
+    assert kinds == [VerdictKind.DEADLOCK, VerdictKind.DEADLOCK, VerdictKind.LONG_TTL]
+
+
+def test_lost_lock_verdict_ignores_what_the_current_holder_blocks() -> None:
+    """The verdict is about the previous holder."""
+    first, second = a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 3)
+    reports = []
+    for name, (holder, waiter) in ((b"/l/a", first), (b"/l/b", second)):
+        lock = replace(a_lock(name, holder=holder), waiters=(waiter,))
+        reports.append(a_lock_report(lock, a_verdict(VerdictKind.LOST_LOCK, lock=lock)))
+
+    analyzed, tree = analyze_waits(reports, lambda *_: 45.0)
+    assert (analyzed, len(tree)) == (reports, 2)

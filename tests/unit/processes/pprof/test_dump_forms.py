@@ -1,0 +1,86 @@
+"""A goroutine dump gives the same result however it was copied, logged or encoded."""
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.errors import ProcessReadError
+from lockdoctor.processes.pprof.pprof_parser import parse_dump
+from tests.support.processes.dump_forms import FORMS, GROUPED, LISTED, PANIC, per_line
+
+
+def parse(dump):
+    return parse_dump(dump if isinstance(dump, bytes) else dump.encode())
+
+
+@pytest.mark.parametrize("dump", [LISTED, GROUPED], ids=["debug=2", "debug=1"])
+@pytest.mark.parametrize("form", FORMS)
+def test_same_result_as_the_clean_file(form, dump):
+    assert parse(dump).sessions == 10
+    assert parse(FORMS[form](dump)) == parse(dump)
+
+
+@given(
+    prefix=st.text("abZ09 :[]()/|.-_=@#,\t", max_size=40),
+    separator=st.sampled_from([" ", "\t", "|", ">"]),
+    dump=st.sampled_from([LISTED, GROUPED]),
+)
+def test_any_prefix_is_ignored(prefix, separator, dump):
+    assert parse(per_line(lambda line: prefix + separator + line)(dump)) == parse(dump)
+
+
+def test_panic_of_one_goroutine_is_refused_rather_than_counted_as_no_sessions():
+    with pytest.raises(ProcessReadError, match="GOTRACEBACK=all"):
+        parse(PANIC + PANIC.replace("9001", "9002"))
+
+
+def test_panic_with_every_goroutine_is_read():
+    assert parse(f"panic: boom\n\n{LISTED}exit status 2\n") == parse(LISTED)
+
+
+@given(width=st.integers(20, 140))
+def test_wrapped_lines_never_pass_for_a_complete_count(width):
+    wrap = per_line(lambda line: "\n".join(line[i : i + width] for i in range(0, len(line), width)))
+    try:
+        counts = parse(wrap(LISTED))
+    except ProcessReadError:
+        return
+    assert counts.sessions or counts.keepalives
+    assert not counts.is_whole or (counts.sessions, counts.keepalives) == (10, 11)
+
+
+def test_log_tail_that_lost_the_start_is_a_lower_bound():
+    tail = LISTED[LISTED.index("\n\t", len(LISTED) // 2) :]
+
+    assert not parse(tail).is_whole
+
+
+def test_saved_http_error_names_the_status():
+    with pytest.raises(ProcessReadError, match="HTTP 404"):
+        parse("HTTP/1.1 404 Not Found\r\n\r\n404 page not found\n")
+
+
+@pytest.mark.parametrize(
+    ("state", "parked_in"),
+    [
+        ("select (no cases)", "select {}"),
+        ("select (no cases), 7 minutes, locked to thread", "select {}"),
+        ("chan receive (nil chan)", "a receive from a nil channel"),
+        ("select (no cases) (leaked)", "select {}"),
+        ("chan receive (leaked)", "a channel receive that Go reports as leaked"),
+        ("sync.Mutex.Lock (leaked) (scan)", "sync.Mutex.Lock that Go reports as leaked"),
+        ('select (leaked) labels:{"a": "b"}', "a select that Go reports as leaked"),
+        ('select labels:{"a": " (leaked)"}', ""),
+        ("chan receive (scan)", ""),
+        ("select", ""),
+        ("chan receive, 7 minutes", ""),
+        ("sleep", ""),
+    ],
+)
+def test_creator_is_parked_only_in_a_state_that_it_cannot_leave(state, parked_in):
+    header = LISTED.partition("\n")[0]
+    assert header.startswith("goroutine 1 [")
+
+    openers = parse(LISTED.replace(header, f"goroutine 1 [{state}]:", 1)).openers
+
+    assert openers[1].parked_in == parked_in
