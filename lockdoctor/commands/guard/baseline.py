@@ -16,6 +16,7 @@ _HEADER = (
     r"# COUNT KIND NAME; in NAME, * matches any text and \x2a is a literal *",
 )
 _KINDS = {kind.value: kind for kind in LeftoverKind}
+_GUESSED_KINDS = (LeftoverKind.KEY, LeftoverKind.LOCK)
 _COUNT = re.compile(r"[1-9][0-9]{0,17}")
 
 _Pattern = tuple[LeftoverKind, str]
@@ -53,7 +54,7 @@ def format_baseline(entries: Iterable[BaselineEntry]) -> str:
 
 
 def apply_baseline(
-    leftovers: Iterable[Leftover], entries: Sequence[BaselineEntry]
+    leftovers: Sequence[Leftover], entries: Sequence[BaselineEntry]
 ) -> tuple[list[Leftover], tuple[BaselineEntry, ...]]:
     """
     Return the leftovers that no entry accepts, and the entries that match no leftover.
@@ -65,14 +66,17 @@ def apply_baseline(
         allowance[entry.kind, entry.name] += entry.count
     index = _PatternIndex(allowance)
     used: set[_Pattern] = set()
-    unaccepted = []
-    for leftover in leftovers:
-        matching = list(index.matching(leftover.kind, _escaped_name(leftover)))
+    accepted: set[int] = set()
+    # Those that fit two kinds come last, or they could use up the only entry that fits another.
+    for position, leftover in sorted(enumerate(leftovers), key=lambda it: it[1].has_guessed_kind):
+        kinds = _GUESSED_KINDS if leftover.has_guessed_kind else (leftover.kind,)
+        name = _escaped_name(leftover)
+        matching = [pattern for kind in kinds for pattern in index.matching(kind, name)]
         used.update(matching)
         if pattern := next((pattern for pattern in matching if allowance[pattern]), None):
             allowance[pattern] -= 1
-        else:
-            unaccepted.append(leftover)
+            accepted.add(position)
+    unaccepted = [left for position, left in enumerate(leftovers) if position not in accepted]
     return unaccepted, tuple(entry for entry in entries if (entry.kind, entry.name) not in used)
 
 

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import re
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from functools import cached_property
 
@@ -23,6 +24,9 @@ TTL_ROUNDING_S = 2.0
 
 MAX_KEEPALIVE_DELAY_S = 1.0
 """How late a live client's keepalive can be. Go's client checks twice a second."""
+
+_LOCK_WORD = re.compile(rb"lock|mutex", re.IGNORECASE)
+"""Matches every name that any release takes for that of a hand-made lock."""
 
 
 class LeftoverKind(enum.Enum):
@@ -69,6 +73,8 @@ class Leftover(Struct, frozen=True, kw_only=True):
     lease_id: LeaseId = NO_LEASE
     trace: RenewalTrace | None = None
     """What the samples of its lease prove; None if it has no lease, or that was not sampled."""
+    has_guessed_kind: bool = False
+    """It is a lock or a key by its name alone, so another release may have called it the other."""
 
     @property
     def identity(self) -> Hold | LeaseId:
@@ -136,6 +142,7 @@ def find_leftover_keys(
                     key=key,
                     lease_id=key.lease_id,
                     trace=traces.get(key.lease_id),
+                    has_guessed_kind=_has_guessed_kind(lock, key),
                 )
 
 
@@ -157,6 +164,11 @@ def _classify_key(lock: Lock, key: LockKey) -> LeftoverKind | None:
     if lock.kind in CONTENDED_KINDS:
         return LeftoverKind.LOCK if key in lock.owners else LeftoverKind.WAITER
     return LeftoverKind.KEY if key.has_lease else None
+
+
+def _has_guessed_kind(lock: Lock, key: LockKey) -> bool:
+    is_plain_key = lock.name == key.key and not lock.basis.is_certain
+    return is_plain_key and _LOCK_WORD.search(key.key) is not None
 
 
 class BaselineEntry(Struct, frozen=True, kw_only=True):

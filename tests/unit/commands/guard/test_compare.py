@@ -8,6 +8,7 @@ from collections.abc import Callable
 
 import pytest
 
+from lockdoctor.commands.guard.baseline import apply_baseline, parse_baseline
 from lockdoctor.commands.guard.compare import GuardRequest, find_leftovers, take_snapshot
 from lockdoctor.commands.guard.leftovers import GuardReport, LeftoverKind
 from lockdoctor.core.locks.leases import LeaseId
@@ -168,3 +169,32 @@ def test_unrelated_leases_are_looked_up_about_once() -> None:
 
     assert run_guard(command).unattributed_count == 1000
     assert clusters[0].lookups < 1100
+
+
+def leave_keys(*keys: bytes) -> Callable[[FakeCluster], object]:
+    return lambda cluster: [cluster.put(key, b"w1", lease_id=cluster.grant(TTL_S)) for key in keys]
+
+
+@pytest.mark.parametrize("key", [b"/a/lock/job", b"/a/leader_lock"])
+@pytest.mark.parametrize("line", ["1 key {}", "1 lock {}", "1 key /a/*", "1 lock /a/*"])
+def test_baseline_accepts_a_key_with_a_locks_name_as_either_kind(key: bytes, line: str) -> None:
+    """Releases differ in which names they take for a lock's."""
+    leftovers = run_guard(leave_keys(key)).leftovers
+
+    assert len(leftovers) == 1
+    assert apply_baseline(leftovers, parse_baseline(line.format(key.decode()))) == ([], ())
+
+
+def test_baseline_keeps_mutexes_and_registrations_apart() -> None:
+    mutex = run_guard(lambda cluster: acquire(cluster, "/a/lock")).leftovers
+    registration = run_guard(leave_keys(b"/a/web-1")).leftovers
+
+    assert len(apply_baseline(mutex, parse_baseline("1 key /a/*"))[0]) == 1
+    assert len(apply_baseline(registration, parse_baseline("1 lock /a/*"))[0]) == 1
+
+
+def test_key_with_a_locks_name_leaves_a_mutex_its_baseline_entry() -> None:
+    report = run_guard(lambda cluster: (leave_keys(b"/a/lock/job")(cluster), acquire(cluster)))
+
+    assert apply_baseline(report.leftovers, parse_baseline("1 lock /a/*\n1 key /a/*")) == ([], ())
+    assert len(apply_baseline(report.leftovers, parse_baseline("1 lock /a/*"))[0]) == 1
