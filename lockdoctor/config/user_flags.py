@@ -21,6 +21,7 @@ from lockdoctor.config.connection import (
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.user_flags import UserFlags, repeat_value
+from lockdoctor.files.history_location import PASSWORD_SETTING
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
 from lockdoctor.output.messages.suggested_commands import prefix_argument, quote_for_shell
 
@@ -156,6 +157,8 @@ def redact_command_line(argv: Sequence[str]) -> str:
             text = f"{flag}={_redact(flag, value)}"
         else:
             text = _URL_SECRETS.sub(REDACTED, word) if "://" in word else word
+            if setting := PASSWORD_SETTING.search(text):  # --history takes libpq's keywords
+                text = text[: setting.end()] + REDACTED
         shown.append(quote_for_shell(os.fsencode(text)) or REDACTED)
     return " ".join(shown)
 

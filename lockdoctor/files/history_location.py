@@ -2,10 +2,11 @@
 
 from __future__ import annotations
 
+import os
 import re
 from pathlib import Path
 from typing import TypeAlias
-from urllib.parse import quote, urlencode
+from urllib.parse import quote, unquote, urlencode
 
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.safe_writes import expand_home
@@ -17,6 +18,20 @@ _POSTGRES_URL = re.compile(
 
 _PUBLIC_PARAMETERS = frozenset(
     {"service", "host", "port", "dbname", "user", "sslmode", "sslrootcert"}
+)
+
+PASSWORD_SETTING = re.compile(r"(?:password|pwd)\s*=", re.IGNORECASE)
+"""The start of a password in a connection string, in the syntax of libpq, JDBC or ODBC."""
+
+_CONNECTION_STRING = re.compile(rf"://|:[^/]*@|{PASSWORD_SETTING.pattern}", re.IGNORECASE)
+"""What a file's path does not contain: a URL's scheme, USER:PASSWORD@, or a password setting."""
+
+_BAD_PORT = re.compile(r":(?!\d*(?:[,/]|$))(?![^\[]*\])")
+"""A colon that starts no port and is not in an IPv6 address, as in USER:PASSWORD without a host."""
+
+_INVALID = (
+    "The history is neither a path nor a valid URL. Write postgresql://USER@HOST/DATABASE, with no"
+    " quotes in the value. In a password, write %40 for @, %2F for / and %3F for ?."
 )
 
 
@@ -36,11 +51,8 @@ class DatabaseAddress:
                 password look like the host.
         """
         match = _POSTGRES_URL.fullmatch(url)
-        if not match:
-            raise ConfigError(
-                "The history URL is invalid. Write postgresql://USER@HOST/DATABASE."
-                " In a password, write %40 for @, %2F for / and %3F for ?."
-            )
+        if not match or _BAD_PORT.search(match["where"].partition("/")[0]):
+            raise ConfigError(_INVALID)
         self.full_url = url
         user = f"{match['user']}@" if match["user"] else ""
         settings = (match["settings"] or "").split("&")
@@ -48,6 +60,9 @@ class DatabaseAddress:
             setting for setting in settings if setting.partition("=")[0] in _PUBLIC_PARAMETERS
         )
         self._shown = f"postgresql://{user}{match['where']}{'?' if shown else ''}{shown}"
+        # After a wrong separator, the password is part of the setting before it.
+        if PASSWORD_SETTING.search(unquote(self._shown)):
+            raise ConfigError(_INVALID)
 
     def __str__(self) -> str:
         """Return the URL without secrets, for output and suggested commands."""
@@ -77,12 +92,20 @@ def parse_history_location(text: str) -> HistoryLocation:
 
     PostgreSQL is recognized by a URL, or by libpq keywords (`host=db.example.org dbname=ops`)
     unless a file with that name exists.
+
+    Raises:
+        ConfigError: It is some other connection string. As a path, it would be printed with its
+            password.
     """
     if scheme := _URL_SCHEME.match(text):
         return DatabaseAddress(f"postgresql:{text[scheme.end() :]}")
+    if os.path.exists(text):  # noqa: PTH110  # Path.exists can raise an error that quotes the text
+        return expand_home(text)
     settings = _SETTING.findall(text)
     is_database = {"host", "hostaddr", "dbname", "service"} & {name for name, _ in settings}
-    if not is_database or _SETTING.sub("", text).strip() or Path(text).exists():
+    if not is_database or _SETTING.sub("", text).strip():
+        if _CONNECTION_STRING.search(text):
+            raise ConfigError(_INVALID)
         return expand_home(text)
     pairs = [(name, _unquote(value)) for name, value in settings]
     return DatabaseAddress(f"postgresql://?{urlencode(pairs, quote_via=quote, safe='/:,')}")

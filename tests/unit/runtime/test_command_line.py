@@ -19,6 +19,7 @@ from lockdoctor.config.user_flags import redact_command_line
         (["--user=ops:s3cret"], "--user=ops:..."),
         (["--endpoints", "https://ops:s3/cr,et@a:1"], "--endpoints https://...a:1"),
         (["--pprof=a=http://a:1/x?token=s3cret"], "'--pprof=a=http://a:1/x?...'"),
+        (["--history", "host=db password='s3 cret'"], "--history 'host=db password=...'"),
         (["/a\udcff\n"], r"$'/a\377\012'"),
     ],
 )
