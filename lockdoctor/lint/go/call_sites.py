@@ -103,6 +103,7 @@ class OpeningCall:
             cause=why,
             call=" ".join(name.split()),
             function=self.function.name,
+            is_in_literal=self.function.node.type == "func_literal",
             source=line_at(file.source, self.call.start_byte - self.call.start_point[1]),
             width=len(name.split("\n", 1)[0]),
             related=related,

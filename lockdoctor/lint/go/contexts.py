@@ -47,6 +47,16 @@ class Origin(NamedTuple):
         return node_text(get_field(self.node, "function")) in DEADLINE_CONSTRUCTORS
 
     @property
+    def is_canceled_on_return(self) -> bool:
+        """Whether this call returns a cancel function, which its function defers."""
+        cancel = OpeningCall(self.node, self.function, 1).target
+        return f"defer {node_text(cancel)}()" in node_text(self.function.node)
+
+    def comes_before(self, call: Node) -> bool:
+        """Return whether this step is made before a call, in its function or one around it."""
+        return self.node.start_byte < call.start_byte and is_within(call, self.function.node)
+
+    @property
     def is_request(self) -> bool:
         """Whether this is the context of an HTTP or gRPC request, which its client can cancel."""
         kinds = list(self.function.outermost.parameters.values())
@@ -132,6 +142,19 @@ def find_callers_limit(module: Siblings, origin: Origin, depth: int = 0) -> Orig
     return None
 
 
+def has_unseen_caller(module: Siblings, origin: Origin, depth: int = 0) -> bool:
+    """Return whether a context parameter can come from a function that has no caller in sight."""
+    position = origin.parameter
+    if position is None or depth >= _MAX_CALLS:
+        return False
+    callers = list(module.find_callers(origin.function))
+    return not callers or any(
+        has_unseen_caller(module, step, depth + 1)
+        for caller, call in callers
+        for step in trace_context(module, _argument(call, position), caller)
+    )
+
+
 def unlocks_with(module: Siblings, function: Function, position: int, depth: int = 0) -> bool:
     """Return whether a function's context parameter reaches etcd's Unlock or Resign undetached."""
     package = module.package_of(function.file)
@@ -204,9 +227,7 @@ def find_context_canceled_on_return(function: Function, context: str) -> Node | 
     context_call = find_defining_call(function, context)
     if context_call is None or function.file.enclosing_function(context_call) is not function:
         return None
-    cancel = OpeningCall(context_call, function, 1).target
-    is_canceled = f"defer {node_text(cancel)}()" in node_text(function.node)
-    return context_call if is_canceled else None
+    return context_call if Origin(function, context_call).is_canceled_on_return else None
 
 
 def find_canceled_field(package: Package, context: Node) -> Origin | None:

@@ -69,8 +69,8 @@ def check_hold(locks: ModuleLocks, hold: Hold) -> Finding | NotAnalyzed | None:
         return _report_leaks(hold, [*skips, *returns], severity, Cause.NEXT_ITERATION)
     if hold.leaks:
         return _report_leaks(hold, hold.leaks, severity, Cause.RETURNS)
-    finding = _check_kept_lock(hold) if hold.must_release else _check_never_released(locks, hold)
-    return finding or _explain_gap(locks, hold)
+    finding = _check_kept_lock(hold) if hold.must_release else None
+    return finding or _check_never_released(locks, hold) or _explain_gap(locks, hold)
 
 
 def _explain_gap(locks: ModuleLocks, hold: Hold) -> NotAnalyzed | None:

@@ -16,6 +16,7 @@ from lockdoctor.lint.go.contexts import (
     find_canceled_field,
     find_client_context,
     find_done_wait,
+    has_unseen_caller,
     trace_context,
     unlocks_with,
 )
@@ -38,7 +39,7 @@ from lockdoctor.lint.go.syntax import (
     list_children,
     node_text,
 )
-from lockdoctor.lint.go.uses import Effect
+from lockdoctor.lint.go.uses import Effect, classify_use, outlives_function
 
 _CONSTRUCTOR_NAME = re.compile(r"(?i)new|create|make|build|open")
 
@@ -50,10 +51,11 @@ def check_unlock_contexts(package: Package) -> Iterator[Finding]:
         if lock is None or not arguments or called_name(call) not in RELEASE_METHODS:
             continue
         scope = _find_deferring_function(function)
-        if _closes_session(lock, scope, package):
+        # The function around a literal may close the session, unless it has returned by then.
+        closers = {scope} if _find_former_owner(package, scope) else {scope, scope.outermost}
+        if any(_closes_session(lock, closer, package) for closer in closers):
             continue
-        acquisitions = package.acquisitions_by_function.get(scope, ())
-        acquire = next((a.opening.call for a in acquisitions if a.lock == node_text(lock)), None)
+        acquire = _find_acquire(package, lock, scope)
         if found := _explain_end(package, OpeningCall(call, scope), arguments[0], acquire):
             yield _report(scope, call, *found, arguments[0])
 
@@ -63,6 +65,28 @@ def _find_deferring_function(function: Function) -> Function:
     if find_statement(function.node).type != "defer_statement":
         return function
     return function.file.enclosing_function(function.node) or function
+
+
+def _find_former_owner(package: Package, function: Function) -> Function | None:
+    """For a literal that is returned or stored, return the function that it outlives."""
+    owner = function.file.enclosing_function(function.node)
+    if owner is None:
+        return None
+    first = classify_use(package, function.node, "", "cancel", owner)
+    variable = first.handle.root if first.handle and not first.handle.path else ""
+    later = (classify_use(package, name, "", "cancel", owner) for name in owner.find_uses(variable))
+    kept = (use.handle for use in (first, *later) if use.handle and use.call is None)
+    is_kept = any(outlives_function(to, owner) or to.root in owner.results for to in kept)
+    return owner if is_kept else None
+
+
+def _find_acquire(package: Package, lock: Node, function: Function) -> Node | None:
+    """Return the call that acquires a lock in a function, or else in a function around it."""
+    for acquisition in package.acquisitions_by_function.get(function, ()):
+        if acquisition.lock == node_text(lock):
+            return acquisition.opening.call
+    outer = function.file.enclosing_function(function.node)
+    return None if outer is None else _find_acquire(package, lock, outer)
 
 
 def _closes_session(lock: Node, function: Function, package: Package) -> bool:
@@ -89,19 +113,24 @@ def check_release_context(module: Module, hold: Hold) -> Iterator[Finding | NotA
             yield _report(function, close, Cause.CLIENT_CONTEXT, Origin(function, client_context))
     elif _is_closed_anyway(hold):
         return
+    # A session that is not known to be shared has an owner, who may close it.
+    is_certain = bool(client_context or hold.helpers or hold.shares_session)
     for call, context in _find_release_contexts(module, hold):
-        if found := _explain_end(hold.package, OpeningCall(call, function), context, hold.call):
+        found = _explain_end(hold.package, OpeningCall(call, function), context, hold.call)
+        if found and is_certain:
             yield _report(function, call, *found, context)
             return
         parameter = _find_parameter(module, context, hold)
         if parameter is None:
             continue
         # If the client ends with the caller's context too, no Close can make up for the release.
-        if (limit := find_callers_limit(module, parameter)) or client_context is not None:
+        limit = find_callers_limit(module, parameter)
+        if (limit and is_certain) or client_context is not None:
             yield _report(function, call, Cause.CALLER_ENDS, limit or parameter, context)
             return
-        if not any(module.find_callers(parameter.function)):
-            reason = f"{function.name} unlocks with its caller's context, and no caller is in sight"
+        if limit or has_unseen_caller(module, parameter):
+            doubt = "which can end first" if limit else "and no caller is in sight"
+            reason = f"{function.name} unlocks with its caller's context, {doubt}"
             yield NotAnalyzed(hold.place, reason)
 
 
@@ -137,8 +166,10 @@ def _is_closed_anyway(hold: Hold) -> bool:
     """Return whether the lock's session may be closed too, which releases the lock."""
     package, function = hold.package, hold.function
     if not hold.helpers:
-        # A session that is not known to be shared has an owner, who may close it.
-        return hold.shares_session is not True or any(_find_session_closes(hold))
+        if hold.shares_session:
+            return any(_find_session_closes(hold))
+        ending = find_ending(package, function.outermost)
+        return hold.own_session is not None or ReleaseEffect.CLOSES_SESSION in ending
     helper = hold.helpers[0]
     receiver = package.module.types.receiver_of(helper.function)
     if receiver is not None and writes_keys(package, receiver):
@@ -181,13 +212,14 @@ def _explain_end(
     function = release.function
     if canceled := find_canceled_field(package, context):
         return Cause.DONE, canceled
+    former_owner = _find_former_owner(package, function)
     for origin in trace_context(package.module, context, function):
         if origin.is_request:
             return Cause.REQUEST_ENDED, origin
-        # A deadline that starts in a deferred literal, or after Lock, is meant for the release.
-        is_for_release = origin.function is not function and is_within(origin.node, function.node)
-        starts_first = acquire is not None and origin.node.start_byte < acquire.start_byte
-        if origin.has_deadline and starts_first and not is_for_release:
+        if origin.function is former_owner and origin.is_canceled_on_return:
+            return Cause.DONE, origin
+        # A deadline that starts in the literal that unlocks, or after Lock, is for the release.
+        if acquire and origin.has_deadline and origin.comes_before(acquire):
             return Cause.TIMED_OUT, origin
     wait = find_done_wait(context, release.call, function)
     return None if wait is None else (Cause.DONE, Origin(function, wait))
