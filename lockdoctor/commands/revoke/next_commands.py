@@ -105,6 +105,9 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
         """Yield commands that select the locks that this run left alone, by status or by key."""
+        if any(lock.is_presumed_leader for lock in left_alone):  # a status would select it too
+            others = (lock for lock in left_alone if not lock.is_presumed_leader)
+            left_alone = [replace(lock, needs_name=True) for lock in others]
         if by_status := [lock for lock in left_alone if not lock.needs_name]:
             flags = {"--verdict": sorted({lock.status for lock in by_status})}
             yield self._build_revoke(

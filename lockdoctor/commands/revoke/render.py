@@ -316,12 +316,17 @@ def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
     yield Text(f"Left alone: {count(len(locks), 'lock')}", style="bold")
     for lock in locks[:MAX_NAMED_KEYS]:
         limit_s = lock.under_limit_s
-        limit = f"; may be healthy, and within its limit of {duration(limit_s)}" if limit_s else ""
-        yield indented(f"{display_name(lock.lock)} ({lock.status}{limit})")
+        doubt = f"; may be healthy, and within its limit of {duration(limit_s)}" if limit_s else ""
+        if lock.is_presumed_leader:
+            doubt = "; its name suggests a leader"
+        yield indented(f"{display_name(lock.lock)} ({lock.status}{doubt})")
     if locks[MAX_NAMED_KEYS:]:
         yield indented(and_more(len(locks) - MAX_NAMED_KEYS, "more lock"))
-    yield Text(f"To revoke {'them' if locks[1:] else 'it'}:")
-    yield from (NoWrapText(f"  {line}") for line in commands.include_left_alone(locks))
+    if lines := list(commands.include_left_alone(locks)):
+        which = "them" if locks[1:] else "it"
+        has_leader = any(lock.is_presumed_leader for lock in locks)
+        yield Text(f"To revoke {'the rest' if has_leader else which}:")
+        yield from (NoWrapText(f"  {line}") for line in lines)
 
 
 def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:

@@ -323,6 +323,10 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         is_declared = any("kind" in rule.limits for rule in settings.lock_rules)
         return settings.thresholds.kind if is_declared else self.flag_kind
 
+    def has_limit(self, name: bytes) -> bool:
+        """Return whether a hold limit is configured for a lock."""
+        return self.thresholds_for(name).configured_limit_s is not None
+
     def has_ttl_limit(self, name: bytes) -> bool:
         """Return whether a maximum TTL is explicitly configured for a lock."""
         return "max_ttl_s" in self.settings_for(name).limits

@@ -16,7 +16,8 @@ from lockdoctor.core.evidence.queue import Blocks, Ending
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Kind, LockKey, Seniority
+from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Seniority
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
 from lockdoctor.core.model.hold_lengths import MIN_EXAMPLES, MIN_HOLDS
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
@@ -143,6 +144,15 @@ class LockReport(Struct, frozen=True, kw_only=True):
             return False
         has_usual_length = self.record is not None and len(self.record.examples) >= MIN_EXAMPLES
         return not has_usual_length and self.family_releases < MIN_REGULAR_RELEASES
+
+    @property
+    def is_presumed_leader(self) -> bool:
+        """Whether it is only suspected, has a leader's name, and nobody has said what it is."""
+        leak = self.leak
+        if leak is None or leak.kind is not VerdictKind.SUSPECTED_LEAK or self.is_declared_job:
+            return False
+        is_declared = self.lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
+        return not is_declared and is_named_like_leader(self.lock.name)
 
     @property
     def has_own_proof(self) -> bool:

@@ -63,6 +63,7 @@ MAX_LISTED = 2
 MAX_CYCLE_SESSIONS = 4
 
 NAME_ONLY = "Only its name says that it is a lock."
+LEADER_NAME = "Its name suggests a leader, which is held by design."
 MAY_HAVE_WAITED = (
     "Keys with such IDs may be one lock's queue, in which only the oldest holds it. Its age may"
     " include waiting."
@@ -121,7 +122,9 @@ def underlying_leak(finding: Finding) -> Finding:
 def find_leaking_lease(finding: Finding) -> LeaseId | None:
     """Return the lease of the holder that a finding calls leaked or suspect; None for any other."""
     verdict, lock = underlying_leak(finding)
-    is_leak = lock is not None and verdict.kind in LOCK_LEAKS and not lock.lock.foreign_holder
+    if lock is None or lock.is_presumed_leader:  # it must not go with its session's leaks
+        return None
+    is_leak = verdict.kind in LOCK_LEAKS and not lock.lock.foreign_holder
     return verdict.leases[0] if is_leak and verdict.leases else None
 
 
@@ -142,7 +145,8 @@ def brief_finding_text(
     else:
         state = f"is {word}{' and kept alive' if is_alive else ''}"
     sentences = [f"{brief_title(lock)} {state}."]
-    if with_doubt and not (lock.has_own_proof or first_evidence([verdict], HolderWaits)):
+    is_explained = lock.has_own_proof or lock.is_presumed_leader
+    if with_doubt and not (is_explained or first_evidence([verdict], HolderWaits)):
         sentences.append(
             "It may be a job or a leader." if lock.may_be_leader else "It may be a job."
         )
@@ -224,6 +228,8 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
 
 def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     """Yield the facts that change what the reader should do, such as a foreign holder."""
+    if lock.is_presumed_leader:
+        yield LEADER_NAME
     if lock.lock.basis is Basis.NAME:
         yield NAME_ONLY
     if lock.lock.seniority is not Seniority.NONE:
@@ -283,7 +289,7 @@ def _describe_possible_causes(verdict: Verdict, lock: LockReport, report: Report
     if lock.max_hold_s is not None:
         left = at_most(max(0.0, lock.max_hold_s - lock.held_s))
         yield f"It may be within its limit of {duration(lock.max_hold_s)} for up to {left} more."
-    elif lock.has_own_proof:
+    elif lock.has_own_proof or lock.is_presumed_leader:
         if is_blocking:
             yield _as_sentence(describe_immortal_lease(lock, report, with_resets=False))
     elif is_blocking:

@@ -39,6 +39,7 @@ from lockdoctor.output.messages.steps import (
     rescan_command,
     scan_at_limit,
     stopped_holder_steps,
+    unknown_key_step,
 )
 from lockdoctor.output.messages.suggested_commands import Flags
 
@@ -71,6 +72,11 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
 def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps of the worst block, extended to the other leaks if it is a leak."""
     first = blocks[0]
+    for leader in blocks if blocks[1:] else ():
+        if classify_finding(leader.finding) is Situation.PRESUMED_LEADER:
+            # Its standbys may rank it first, which must not hide the steps for a leak beside it.
+            others = _steps_for_blocks([block for block in blocks if block is not leader], report)
+            return leader.steps[:1] + others if leader is first else others + leader.steps[:1]
     leaks = [block for block in blocks if classify_finding(block.finding) in RELEASABLE]
     if not leaks or leaks[0] is not first or not (first.alike or leaks[1:]):
         return first.steps
@@ -135,8 +141,7 @@ def _unknown_keys_step(report: Report) -> Step:
         if lock.holder
     )
     if oldest := min(leased, key=itemgetter(0), default=None):
-        command = commands.show_command(oldest[1], report.user_flags, {"--kind": "lock"})
-        return Step("If it is a lock", command)
+        return unknown_key_step(oldest[1], report)
     return Step(
         "Inspect a key", commands.show_command(report.lock_groups[0].lock, report.user_flags)
     )

@@ -19,7 +19,8 @@ from lockdoctor.core.evidence.leads import CodeLead
 from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.core.formatting import format_time
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, Seniority
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, Seniority
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
@@ -81,6 +82,8 @@ class Situation(enum.Enum):
     HOLDER_EXITED = enum.auto()
     NOT_KEPT_ALIVE = enum.auto()
     """The holder sends no keepalives. It may be gone, paused, or a client that never renews."""
+    PRESUMED_LEADER = enum.auto()
+    """Its name says that the holder leads, so it is freed only once it is over a limit."""
     HOLDER_WAITS = enum.auto()
     """The holder is as stuck as its waiters."""
     MAY_BE_WAITING = enum.auto()
@@ -115,6 +118,7 @@ def classify_finding(finding: Finding) -> Situation:
     situations = {
         Situation.HOLDER_EXITED: lock.has_holder_exited,
         Situation.NOT_KEPT_ALIVE: lock.is_not_kept_alive and not moves_by_expiry,
+        Situation.PRESUMED_LEADER: is_leak and lock.is_presumed_leader,
         Situation.HOLDER_WAITS: is_leak and HolderWaits in facts,
         Situation.MAY_BE_WAITING: is_leak and lock.lock.seniority is Seniority.LATER,
         Situation.BEFORE_LIMIT: (
@@ -295,6 +299,22 @@ def healthy_step(finding: Finding, report: Report) -> Step | None:
     return Step("If it is healthy", command, "to stop its warning")
 
 
+def _declare(finding: Finding, report: Report) -> Step | None:
+    step = healthy_step(finding, report)
+    return (
+        step._replace(label="Declare it", note="a leader, or a job with a limit") if step else None
+    )
+
+
+def unknown_key_step(lock: Lock, report: Report, subject: str = "it") -> Step:
+    """Return the step that gets a verdict for one leased key of unknown kind, and for no other."""
+    kind, noun = (
+        (Kind.ELECTION, "leader") if is_named_like_leader(lock.name) else (Kind.LOCK, "lock")
+    )
+    command = commands.show_command(lock, report.user_flags, {"--kind": kind.value})
+    return Step(f"If {subject} is a {noun}", command)
+
+
 def scan_at_limit(finding: Finding, report: Report) -> Step | None:
     """Say when a hold that has a limit will be over it. Only a history can show that."""
     lock = finding.lock
@@ -344,6 +364,7 @@ def _close_sessions(finding: Finding, _: Report) -> Step | None:
 _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] = {
     Situation.HOLDER_EXITED: (_free_now,),
     Situation.NOT_KEPT_ALIVE: (find_holder, _free_now, advice_step),
+    Situation.PRESUMED_LEADER: (_declare, _inspect_cause, find_holder),
     Situation.HOLDER_WAITS: (_inspect_cause, find_holder),
     Situation.MAY_BE_WAITING: (),
     Situation.BEFORE_LIMIT: (find_holder, scan_at_limit),

@@ -37,6 +37,9 @@ class KindPolicy(Protocol):
     def specific_kind_of(self, name: bytes) -> Kind | None:
         """Return a lock's kind if --kind or a [[lock]] sets it, rather than only a [[prefix]]."""
 
+    def has_limit(self, name: bytes) -> bool:
+        """Return whether a hold limit is configured for a lock."""
+
     def configures_key(self, key: bytes) -> bool:
         """Return whether a kind is configured for exactly this key, by its full name."""
 

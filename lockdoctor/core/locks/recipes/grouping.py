@@ -101,7 +101,7 @@ def group_into_locks(keys: Sequence[LockKey], prefix: bytes, policy: KindPolicy)
         return name in queues[Recipe.GO_MUTEX] or policy.kind_of(name) not in {None, Kind.LOCK}
 
     # A name is only a guess, so it changes nothing about a mutex that its key blocks.
-    return sorted(recognize_hand_made(grouped, is_excluded), key=attrgetter("name"))
+    return sorted(recognize_hand_made(grouped, policy, is_excluded), key=attrgetter("name"))
 
 
 def _find_guarded_data(
@@ -143,7 +143,7 @@ def build_released_lock(queue: QueueId, policy: KindPolicy, key: LockKey | None 
         layout=recipe.name,
         has_queue=recipe.has_queue,
     )
-    return with_kind_from_name(with_configured_kind(lock, policy))
+    return with_kind_from_name(with_configured_kind(lock, policy), policy)
 
 
 def queue_of(lock: Lock | LockId) -> QueueId:

@@ -13,11 +13,14 @@ from collections.abc import Callable, Iterable, Sequence
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, Seniority
+from lockdoctor.core.locks.recipes.configured_kinds import KindPolicy
 
 _OPEN_LAYOUTS = frozenset({"leased-key", "single-key-empty", "single-key-uuid", "go-zero-other"})
 """The recipes of leased keys that locks and registrations have in common."""
 
 _LOCK_WORDS = frozenset({b"lock", b"locks", b"mutex"})
+
+_LEADER_WORDS = frozenset({b"leader", b"master", b"election"})
 
 _REGISTRY_WORDS = frozenset(
     b"agent agents clients devices endpoint endpoints heartbeat heartbeats hosts instance instances"
@@ -64,15 +67,27 @@ def is_named_like_lock(name: bytes) -> bool:
     return False
 
 
-def with_kind_from_name(lock: Lock) -> Lock:
+def is_named_like_leader(name: bytes) -> bool:
+    """Return whether a name says that its holder leads, as /lock/leader or MasterLock do."""
+    return any(word.lower() in _LEADER_WORDS for word in _WORD.findall(name))
+
+
+def is_lock_by_name(name: bytes, policy: KindPolicy) -> bool:
+    """Return whether a name makes a key a lock. A leader's does so only if it has a hold limit."""
+    return is_named_like_lock(name) and (not is_named_like_leader(name) or policy.has_limit(name))
+
+
+def with_kind_from_name(lock: Lock, policy: KindPolicy) -> Lock:
     """Make a key a lock if its name says so, and neither its layout nor a setting has a say."""
     is_open = lock.layout in _OPEN_LAYOUTS and lock.basis is not Basis.POLICY
-    if is_open and is_named_like_lock(lock.name):
+    if is_open and is_lock_by_name(lock.name, policy):
         return replace(lock, kind=Kind.LOCK, basis=Basis.NAME)
     return lock
 
 
-def recognize_hand_made(locks: Sequence[Lock], is_excluded: Callable[[bytes], bool]) -> list[Lock]:
+def recognize_hand_made(
+    locks: Sequence[Lock], policy: KindPolicy, is_excluded: Callable[[bytes], bool]
+) -> list[Lock]:
     """
     Return the locks with kinds from their names, and with their seniority in a possible queue.
 
@@ -84,7 +99,7 @@ def recognize_hand_made(locks: Sequence[Lock], is_excluded: Callable[[bytes], bo
     for index, lock in enumerate(locks):
         if lock.layout not in _OPEN_LAYOUTS:
             continue
-        named = with_kind_from_name(lock)
+        named = with_kind_from_name(lock, policy)
         if named.kind is not Kind.LOCK or named.holder is None or is_excluded(lock.name):
             continue
         result[index] = named

@@ -51,9 +51,9 @@ def leader_whose_standbys_retry(cluster):
             cluster.at(at + 2, partial(cluster.delete, key))
 
 
-def one_patient_waiter(cluster):
+def one_patient_waiter(cluster, name=b"/leader/a"):
     for _ in range(2):
-        take(cluster, b"/leader/a")
+        take(cluster, name)
 
 
 def busy_leader_prefix(cluster):
@@ -108,7 +108,7 @@ def test_lock_that_leaks_its_own_sessions_is_not_offered_as_a_leader():
 
 
 def test_leak_with_one_patient_waiter_gets_the_steps_of_any_suspect():
-    report = sampled(one_patient_waiter, b"/leader/")
+    report = sampled(partial(one_patient_waiter, name=b"/jobs/a"), b"/jobs/")
 
     assert labels(report) == labels(sampled(incidents.reference_leak))
     assert labels(report)[:2] == ["Find the holder", "Free the lock"]

@@ -4,7 +4,11 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock, possible_queue_of
+from lockdoctor.core.locks.recipes.hand_made import (
+    is_named_like_leader,
+    is_named_like_lock,
+    possible_queue_of,
+)
 
 LOCKS = """
     /my-lock/job1 /cron/lock/backup locks/orders JobLock /app/orders.lock lock:orders /a/LOCK_KEY
@@ -49,3 +53,16 @@ def test_random_ids_share_a_possible_queue(uuid, lease):
 )
 def test_ordinary_name_is_no_part_of_a_queue(name):
     assert possible_queue_of(name) == name
+
+
+@given(
+    st.sampled_from(LOCKS),
+    st.sampled_from(["leader", "master", "election"]),
+    st.sampled_from(["/{}", "/{}_lock", "/db-{}", "/db.{}:1"]),
+)
+def test_only_the_whole_word_names_a_leader(name, word, form):
+    def names_leader(text):
+        return is_named_like_leader((name + form.format(text)).encode())
+
+    assert all(map(names_leader, (word, word.upper(), f"Job{word.title()}")))
+    assert not any(map(names_leader, (f"{word}board", f"s{word}", "")))

@@ -1,0 +1,114 @@
+"""No printed step deposes what its name calls a leader, unless it is over a limit."""
+
+import re
+from pathlib import Path
+from uuid import UUID
+
+import pytest
+
+from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+
+PLAIN = ["/supervisor/leader_lock", "/lock/leader", "/app/MasterLock", "/election/a/lock"]
+MUTEX, PYTHON_ETCD3 = "/controller/leader", "/locks//controller/master_lock"
+UUID1 = UUID("c232ab00-9414-11ec-b3c8-9f6bdeced846").bytes
+
+
+@pytest.fixture
+def incident(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as opened:
+        yield opened
+
+
+def hold(incident, name):
+    """Hold a name in the layout that the constants above give it."""
+    if name == MUTEX:
+        return incident.lock(name), incident.lock(name)
+    value = UUID1 if name == PYTHON_ETCD3 else b"web-1"
+    return incident.cluster.put(name.encode(), value, incident.cluster.session(15))
+
+
+def commands_of(screen):
+    return re.findall(r":\s+lockdoctor (\w+ \S+)", screen)
+
+
+@pytest.mark.parametrize("name", PLAIN)
+@pytest.mark.parametrize("line", ["scan --all-keys", "scan {}", "show {}", "scan {} --details"])
+def test_plain_key_is_of_unknown_kind_and_is_never_made_a_lock(incident, name, line):
+    hold(incident, name)
+
+    screen = unwrapped(incident.run(line.format(name)))
+
+    assert incident.status != 1
+    assert name in screen
+    assert ("--kind lock" in screen, revoke_steps(screen)) == (False, [])
+
+
+@pytest.mark.parametrize("name", [MUTEX, PYTHON_ETCD3])
+@pytest.mark.parametrize("line", ["scan /", "show {}", "scan / --details"])
+def test_lock_keeps_its_status_and_is_first_declared(incident, name, line):
+    hold(incident, name)
+
+    screen = incident.run(line.format(name))
+
+    assert (incident.status, revoke_steps(screen), "orphaned" in screen) == (1, [], False)
+    assert commands_of(screen)[0].rstrip("/") == f"init {name}"
+
+
+def test_mail_gives_no_step_that_frees_it(incident):
+    hold(incident, MUTEX)
+
+    mails = ""
+    for _ in range(4):
+        mails += incident.run("check / --changes")
+        incident.cluster.clock.advance(300)
+
+    assert (commands_of(mails)[0], revoke_steps(mails)) == (f"init {MUTEX}/", [])
+
+
+@pytest.mark.parametrize("name", [PLAIN[0], MUTEX, PYTHON_ETCD3])
+def test_hold_over_a_limit_is_freed_by_the_printed_step(incident, name):
+    hold(incident, name)
+    before = set(incident.cluster.key_names)
+
+    (step,) = revoke_steps(incident.run("scan / --max-hold 5s"))
+    incident.run(step, f"{name}\n")
+
+    assert len(before - set(incident.cluster.key_names)) == 1
+
+
+def test_limit_of_another_lock_does_not_make_it_a_lock(incident):
+    Path("lockdoctor.toml").write_text('[[lock]]\nname = "/lock/job"\nmax_hold = "5s"\n')
+    hold(incident, "/lock/leader")
+
+    assert incident.json("scan /lock/")["findings"] == []
+
+
+@pytest.mark.parametrize("is_same_session", [False, True])
+def test_leak_beside_it_is_freed_alone(incident, is_same_session):
+    leader, _ = hold(incident, MUTEX)
+    before = set(incident.cluster.key_names)
+    incident.lock("/controller/job", leader if is_same_session else None)
+
+    (step,) = revoke_steps(incident.run("scan /controller/"))
+    incident.run(step, "/controller/job\n")
+
+    assert set(incident.cluster.key_names) == before
+
+
+def test_suggestion_of_revoke_selects_only_the_other_locks(incident):
+    incident.lock(MUTEX)
+    before = set(incident.cluster.key_names)
+    incident.lock("/controller/job")
+
+    (step,) = revoke_steps(incident.run("revoke --prefix /controller/ --yes"))
+    incident.run(step, f"/controller/job\n{MUTEX}\n")
+
+    assert set(incident.cluster.key_names) == before
+
+
+def test_script_that_selects_suspects_still_gets_it(incident):
+    incident.lock(MUTEX)
+
+    incident.run("revoke --prefix /controller/ --verdict suspect --yes")
+
+    assert not incident.cluster.key_names
