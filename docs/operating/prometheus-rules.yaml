@@ -29,12 +29,11 @@ groups:
           runbook_url: "https://example.org/lockdoctor/docs/verdicts.md#{{ $labels.verdict }}"
 
       # For example a suspect or blocking lock, a lock pile-up, or a duplicate registration.
-      # It waits for consecutive checks, since a warning may resolve with the next one.
+      # There is no `for`, because lockdoctor has already waited before it reports a warning.
       - alert: EtcdLockFindingWarning
         expr: >-
           lockdoctor_lock_finding{severity="warning"} == 1
           or (lockdoctor_findings{severity="warning"} > 0 unless ignoring (lock) lockdoctor_lock_finding)
-        for: 10m
         labels:
           severity: warning
         annotations:
@@ -86,6 +85,21 @@ groups:
           severity: warning
         annotations:
           summary: "lockdoctor on {{ $labels.instance }} has not run for 15 minutes"
+          runbook_url: "https://example.org/lockdoctor/docs/runbook.md#the-check-does-not-run"
+
+      # Prometheus cannot scrape `serve`, or the node_exporter with a check's textfile. Their alerts
+      # then resolve, although the findings may remain. A target is known by its job's name, or else
+      # by the metrics that it had in the last day.
+      - alert: EtcdLockTargetDown
+        expr: >-
+          up{job=~".*lockdoctor.*"} == 0
+          or (up == 0 and on (job, instance) count_over_time(lockdoctor_up[1d]))
+        for: 5m
+        labels:
+          severity: warning
+        annotations:
+          summary: "Prometheus cannot scrape lockdoctor on {{ $labels.instance }}"
+          description: Its alerts have resolved, but their locks may still be stuck.
           runbook_url: "https://example.org/lockdoctor/docs/runbook.md#the-check-does-not-run"
 
       # No metrics at all. Remove this rule if lockdoctor does not always run.

@@ -27,6 +27,10 @@ class Sample:
     name: str
     labels: dict[str, str]
     value: float
+    minutes: int = 32
+    """For how long it has that value."""
+    then: str = "stale"
+    """What follows, in promtool's notation."""
 
 
 def samples(page: str) -> list[Sample]:
@@ -57,11 +61,11 @@ def assert_firing(metrics: list[Sample], *alerts: tuple[str, str], after: str = 
 
 
 def run_promtool(metrics: list[Sample], checks: dict[str, Any]) -> None:
-    """Run one test of `promtool test rules` on metrics that stay the same for 31 minutes."""
+    """Run one test of `promtool test rules`. By default, metrics stay the same for 31 minutes."""
     series = [
         {
-            "series": sample.name + _selector({**sample.labels, "instance": "ops-1:9100"}),
-            "values": f"{sample.value:f}+0x31",
+            "series": sample.name + _selector({"instance": "ops-1:9100", **sample.labels}),
+            "values": f"{sample.value:f} " * sample.minutes + sample.then,
         }
         for sample in metrics
     ]

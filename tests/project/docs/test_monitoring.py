@@ -43,6 +43,7 @@ PROMQL_KEYWORDS = frozenset(
         "absent",
         "and",
         "by",
+        "count_over_time",
         "max",
         "min",
         "or",
@@ -78,7 +79,7 @@ def served() -> list[Sample]:
 NOSPACE = ClusterAlarm(name="NOSPACE", member_id=1)
 LEAK = page(a_check_result(a_leak(), a_healthy_lock(), sessions=(a_session(),)))
 HEALTHY = page(a_check_result(a_healthy_lock(), sessions=(a_session(),)))
-EXPORTED = [*LEAK, *served()]
+EXPORTED = [*LEAK, *served(), Sample("up", {}, 1)]  # Prometheus adds `up`
 LABELS = {sample.name: sample.labels.keys() | SCRAPE_LABELS for sample in EXPORTED}
 VALUES = {
     (sample.name, label): {o.labels.get(label) for o in EXPORTED if o.name == sample.name}
@@ -106,7 +107,9 @@ def unknown(expression: str) -> list[str]:
                 problems.append(f"{metric} has no label {label}")
             elif how == "=" and value not in VALUES[metric, label]:
                 problems.append(f"{metric} has no {label} {value}")
-    bare = re.sub(r"\b(?:by|ignoring) \([^)]*\)|\[\d+m\]", "", SELECTOR.sub(r"\1", expression))
+    bare = re.sub(
+        r"\b(?:by|ignoring|on) \([^)]*\)|\[\d+[md]\]", "", SELECTOR.sub(r"\1", expression)
+    )
     metrics = set(WORD.findall(bare)) - PROMQL_KEYWORDS
     problems += [f"no metric {metric}" for metric in sorted(metrics - LABELS.keys())]
     for names in re.findall(r"\bby \(([^)]*)\)", expression):
@@ -167,12 +170,36 @@ def test_healthy_check_fires_nothing_and_failed_check_fires_unknown() -> None:
     assert_firing(page(FAILED), ("EtcdLockCheckUnknown", ""))
 
 
-def test_each_lock_has_its_own_alert_and_warnings_wait() -> None:
+def test_each_lock_has_its_own_alert_at_once() -> None:
     metrics = page(a_check_result(a_leak(), a_suspect(b"/my-lock/a"), a_suspect(b"/my-lock/b")))
     leak = (CRITICAL, "/my-lock/orders")
 
-    assert_firing(metrics, leak, after="9m")
-    assert_firing(metrics, leak, (WARNING, "/my-lock/a"), (WARNING, "/my-lock/b"))
+    assert_firing(metrics, leak, (WARNING, "/my-lock/a"), (WARNING, "/my-lock/b"), after="0m")
+
+
+def a_target(job: str, instance: str, metrics: list[Sample], dies_at: int = 32) -> list[Sample]:
+    """Return what Prometheus stores of a target that stops answering at some minute."""
+    target = {"job": job, "instance": instance}
+    scraped = (Sample(each.name, each.labels | target, each.value, dies_at) for each in metrics)
+    return [*scraped, Sample("up", target, 1, dies_at, then="0+0x31")]
+
+
+@pytest.mark.parametrize(
+    ("job", "metrics", "dies_at", "fires"),
+    [
+        pytest.param("lockdoctor", LEAK, 10, True, id="serve dies with a finding open"),
+        pytest.param("node", LEAK, 10, True, id="the exporter of a check's textfile dies"),
+        pytest.param("ops-lockdoctor", [], 0, True, id="the chart's serve never starts"),
+        pytest.param("lockdoctor", HEALTHY, 13, False, id="serve restarts"),
+        pytest.param("node", [], 10, False, id="another exporter dies"),
+    ],
+)
+def test_dead_target_alerts_beside_a_live_one(
+    job: str, metrics: list[Sample], dies_at: int, *, fires: bool
+) -> None:
+    both = [*a_target(job, "a:9817", HEALTHY), *a_target(job, "b:9817", metrics, dies_at)]
+
+    assert_firing(both, *([("EtcdLockTargetDown", "")] if fires else []), after="15m")
 
 
 def test_lock_with_two_findings_has_one_alert() -> None:
