@@ -27,6 +27,7 @@ from lockdoctor.core.rules.outlier_rules import (
     BLOCKING_WARNS_AFTER_S,
     compute_excused_age_s,
     compute_suspect_warning_age_s,
+    subtract_slack,
 )
 from tests.simulation.companies import MINUTE_S, SPAN_S, LockUse, Use
 from tests.support.factories.reports import a_lock, a_lock_report
@@ -81,7 +82,7 @@ class Seen(NamedTuple):
     @property
     def can_warn(self) -> bool:
         """Whether it lasts as long as the shortest limit."""
-        return self.first + _checks_to_prove(BLOCKING_WARNS_AFTER_S) <= self.last
+        return self.first + _checks_to_prove(subtract_slack(BLOCKING_WARNS_AFTER_S)) <= self.last
 
     def blocking_s(self, check: int) -> float:
         """Return for how long it is proven to have blocked others; negative if it has not."""
@@ -194,7 +195,7 @@ class _Checks:
     def _warns(self, seen: Seen, check: int) -> bool:
         age, thresholds = seen.age_at(check), Thresholds(**self._settings)
         blocking_s = seen.blocking_s(check)
-        if not self._settings and blocking_s - READ_S >= BLOCKING_WARNS_AFTER_S:
+        if not self._settings and blocking_s - READ_S >= subtract_slack(BLOCKING_WARNS_AFTER_S):
             return True
         if age.at_least_s < compute_suspect_warning_age_s(thresholds, 0.0):
             return False

@@ -55,20 +55,20 @@ AFTER_JOBS = 4 * 45 * MINUTE_S
 """When four jobs of 30 minutes have passed."""
 
 CASES = {
-    "the reference leak": Case(leaks(1, 90, 0), [68], attempt_s=NEVER),
-    "the per-request leak": Case(leaks(1, 30, 0), [18]),
-    "a leak that a restart ends after each warning": Case(leaks(5, 40, 15 * MINUTE_S), [18] * 5),
+    "the reference leak": Case(leaks(1, 90, 0), [63], attempt_s=NEVER),
+    "the per-request leak": Case(leaks(1, 30, 0), [13]),
+    "a leak that a restart ends after each warning": Case(leaks(5, 40, 15 * MINUTE_S), [13] * 5),
     "a leak whose key is deleted after each warning": Case(
-        leaks(5, 40, 15 * MINUTE_S), [18] * 5, closes=False
+        leaks(5, 40, 15 * MINUTE_S), [13] * 5, closes=False
     ),
-    "a crash loop with waiters": Case(leaks(5, 40, 0, has_lapsed=True), [18] * 5, patience_s=NEVER),
-    "a deploy every 2h": Case(leaks(4, 105, 15 * MINUTE_S), [68] * 4, attempt_s=NEVER),
+    "a crash loop with waiters": Case(leaks(5, 40, 0, has_lapsed=True), [13] * 5, patience_s=NEVER),
+    "a deploy every 2h": Case(leaks(4, 105, 15 * MINUTE_S), [63] * 4, attempt_s=NEVER),
     "a leak after jobs, with a request every 10m": Case(
-        [*jobs(4, 30), *leaks(1, 90, 0, after=AFTER_JOBS)], [28] * 5, attempt_s=10 * MINUTE_S
+        [*jobs(4, 30), *leaks(1, 90, 0, after=AFTER_JOBS)], [23] * 5, attempt_s=10 * MINUTE_S
     ),
-    "a queue of jobs that unlock": Case(jobs(4, 30, 0), [18] * 4, patience_s=NEVER, closes=False),
+    "a queue of jobs that unlock": Case(jobs(4, 30, 0), [13] * 4, patience_s=NEVER, closes=False),
     "cron jobs whose hosts all try at one tick": Case(
-        jobs(2, 30), [18] * 2, attempt_s=NEVER, wanted_s=0.5
+        jobs(2, 30), [13] * 2, attempt_s=NEVER, wanted_s=0.5
     ),
     "a leak after jobs, with a limit": Case(
         [*jobs(1, 30), *leaks(1, 60, 0, after=45 * MINUTE_S)], [0, 48], limit_s=40 * MINUTE_S
@@ -77,7 +77,7 @@ CASES = {
         [*jobs(3, 55), *repeat(1, 80, 0, Work.JOB, after=4 * HOUR_S)], [0] * 4, attempt_s=NEVER
     ),
     "a leak with a late waiter, after such jobs": Case(
-        [*jobs(3, 55), *leaks(1, 90, 0, after=4 * HOUR_S)], [0, 0, 0, 68], attempt_s=HOUR_S
+        [*jobs(3, 55), *leaks(1, 90, 0, after=4 * HOUR_S)], [0, 0, 0, 63], attempt_s=HOUR_S
     ),
 }
 QUICK = {"the reference leak", "the per-request leak", "cron jobs whose hosts all try at one tick"}
@@ -116,7 +116,7 @@ def test_real_checks_warn_when_expected_and_as_predicted(name: str) -> None:
 
 
 @pytest.mark.parametrize("team", list(Team))
-@pytest.mark.parametrize(("attempt_s", "minute"), [(60.0, 18), (NEVER, 68)])
+@pytest.mark.parametrize(("attempt_s", "minute"), [(60.0, 13), (NEVER, 63)])
 def test_leak_that_is_restarted_after_each_warning_stays_on_time(team, attempt_s, minute):
     case = Case(leaks(40, 4 * 60, 4 * HOUR_S), [minute] * 40, attempt_s=attempt_s)
 

@@ -31,6 +31,14 @@ from lockdoctor.core.rules.lock_context import SIMILAR_FACTOR, LockContext
 BLOCKING_WARNS_AFTER_S = 10 * MINUTE_S
 """How long one hold may block others before it is reported, unless `max_wait` is set."""
 
+SLACK_SHARE, MAX_SLACK_S = 0.05, 30.0
+"""
+How much sooner than a warning time `check` may warn. A configured limit has no slack.
+
+Warning times are multiples of cron's interval, and a proven age falls a little short of that.
+Without a slack, 10m would usually become 15m.
+"""
+
 MIN_HISTORY_S = 3 * DAY_S
 """With a shorter history, rare long jobs may not have been seen yet."""
 
@@ -83,31 +91,44 @@ def compute_excused_age_s(lock: Lock, age: HoldAge | None, prior_runs: PriorRuns
     return record.excused_s if age.at_most_s - age.at_least_s <= MAX_BOUNDS_GAP_S else 0.0
 
 
-def compute_suspect_warning_age_s(thresholds: Thresholds, excused_s: float) -> float:
+def subtract_slack(warning_s: float) -> float:
+    """Return the least proven age at which `check` takes a warning time as reached."""
+    return warning_s - min(SLACK_SHARE * warning_s, MAX_SLACK_S)
+
+
+def compute_suspect_warning_age_s(
+    thresholds: Thresholds, excused_s: float, *, with_slack: bool = True
+) -> float:
     """Return the age at which `check` warns about a lock that blocks nobody."""
-    limit_s = thresholds.configured_limit_s
-    return max(thresholds.suspect_after_s, excused_s) if limit_s is None else limit_s
+    if thresholds.configured_limit_s is not None:
+        return thresholds.configured_limit_s
+    after_s = thresholds.suspect_after_s
+    return max(subtract_slack(after_s) if with_slack else after_s, excused_s)
 
 
-def _compute_max_blocking_s(thresholds: Thresholds) -> float:
+def _compute_max_blocking_s(thresholds: Thresholds, *, with_slack: bool) -> float:
     """Return how long one hold may block others. Within a hold limit, waiting is expected."""
     if thresholds.max_wait_s is not None:
         return thresholds.max_wait_s
-    return BLOCKING_WARNS_AFTER_S if thresholds.configured_limit_s is None else math.inf
+    if thresholds.configured_limit_s is not None:
+        return math.inf
+    return subtract_slack(BLOCKING_WARNS_AFTER_S) if with_slack else BLOCKING_WARNS_AFTER_S
 
 
-def _is_long_blocking(thresholds: Thresholds, blocking_s: float) -> bool:
-    return blocking_s > 0 and blocking_s >= _compute_max_blocking_s(thresholds)
+def _is_long_blocking(thresholds: Thresholds, blocking_s: float, *, with_slack: bool) -> bool:
+    max_blocking_s = _compute_max_blocking_s(thresholds, with_slack=with_slack)
+    return blocking_s > 0 and blocking_s >= max_blocking_s
 
 
 def compute_warning_age_s(context: LockContext) -> float:
-    """Return the age at which `check` warns about this hold; infinity if it never will."""
-    age_s = compute_suspect_warning_age_s(context.thresholds, context.excused_s)
+    """Return the age that reports give for this hold's warning; infinity if it will never warn."""
+    thresholds = context.thresholds
+    age_s = compute_suspect_warning_age_s(thresholds, context.excused_s, with_slack=False)
     if not context.has_blocked:
         return age_s
     blocking_began_at_age_s = context.held_at_least_s - context.queue.blocking_for_s
-    blocking_warning_age_s = blocking_began_at_age_s + _compute_max_blocking_s(context.thresholds)
-    return min(age_s, blocking_warning_age_s)
+    max_blocking_s = _compute_max_blocking_s(thresholds, with_slack=False)
+    return min(age_s, blocking_began_at_age_s + max_blocking_s)
 
 
 def select_reporting_policy(policy: Policy, held_s: float, excused_s: float) -> Policy:
@@ -131,11 +152,12 @@ def has_reached_warning(context: LockContext, verdicts: Iterable[Verdict], polic
         excused_s=context.excused_s,
     ):
         return False
+    is_long = _is_long_blocking(context.thresholds, context.queue.blocking_for_s, with_slack=True)
     return any(
         verdict.kind is VerdictKind.LEAKED_LOCK
         or isinstance(verdict.reason, FarBeyondPast)
-        or (verdict.kind is VerdictKind.BLOCKED_QUEUE and detect_long_blocking(context) is not None)
-        or (verdict.kind is VerdictKind.SUSPECTED_LEAK and is_old_suspect(context))
+        or (verdict.kind is VerdictKind.BLOCKED_QUEUE and is_long)
+        or (verdict.kind is VerdictKind.SUSPECTED_LEAK and (is_long or is_old_suspect(context)))
         for verdict in verdicts
     )
 
@@ -150,7 +172,7 @@ def is_past_warning_age(
         kept_alive_s: The hold's length, at least; 0 if no keepalive is proven.
         blocking_s: How long before then it first blocked a waiter; 0 if it never did.
     """
-    if _is_long_blocking(thresholds, blocking_s):
+    if _is_long_blocking(thresholds, blocking_s, with_slack=True):
         return True
     age_s = compute_suspect_warning_age_s(thresholds, 0.0 if blocking_s else excused_s)
     return kept_alive_s > 0 and kept_alive_s >= age_s
@@ -225,8 +247,10 @@ def list_verdict_change_ages_s(
 
 def detect_long_blocking(context: LockContext) -> KeptOut | None:
     """Return the evidence that one hold has blocked others for too long, whatever the cause."""
-    blocking_s = context.queue.blocking_for_s
-    return KeptOut(blocking_s) if _is_long_blocking(context.thresholds, blocking_s) else None
+    thresholds, blocking_s = context.thresholds, context.queue.blocking_for_s
+    # Only alerts have the slack: `revoke --verdict blocked-queue` must not select a lock early.
+    is_long = _is_long_blocking(thresholds, blocking_s, with_slack=thresholds.is_alerting)
+    return KeptOut(blocking_s) if is_long else None
 
 
 def detect_expiry_driven_queue(context: LockContext) -> MovesByExpiry | None:

@@ -151,7 +151,8 @@ def test_hold_that_only_scans_saw_blocking_for_10m_is_reported_and_counted_at_on
 @pytest.mark.parametrize(
     ("has_waiter", "limits", "held_s", "was_reported"),
     [
-        (True, {}, 590.0, False),
+        (True, {}, 560.0, False),
+        (True, {}, 590.0, True),
         (True, {}, 615.0, True),
         (False, {}, 615.0, False),
         (True, {"max_wait_s": 900.0}, 615.0, False),
@@ -169,7 +170,7 @@ def test_hold_that_reaches_the_warning_and_ends_within_one_scan_is_reported(
     site.cluster.at(site.cluster.now + held_s, partial(site.cluster.revoke, leases[0]))
     site.check(replace(request, window_s=0.0), after_s=1)
     leak(site.cluster, b"/l/other", ttl_s=90)  # keeps the scan going
-    site.check(replace(request, window_s=90.0), after_s=575.0)
+    site.check(replace(request, window_s=90.0), after_s=held_s - 20)
 
     (past,) = site.record().holds
     assert (past.was_reported, past.is_example) == (was_reported, not was_reported)

@@ -22,7 +22,7 @@ from lockdoctor.core.evidence.processes import OpenerEnded
 from lockdoctor.core.evidence.queue import EndingDetail
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
-from lockdoctor.core.locks.policy import Thresholds
+from lockdoctor.core.locks.policy import Policy, Thresholds
 from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.rules.diagnose import diagnose
 from lockdoctor.core.rules.lock_context import LockContext
@@ -30,6 +30,7 @@ from lockdoctor.core.rules.outlier_rules import (
     detect_expiry_driven_queue,
     detect_history_outlier,
     detect_long_blocking,
+    has_reached_warning,
 )
 from tests.support.factories.contexts import NEVER_RENEWED, RENEWED_TWICE, a_context, changed
 from tests.support.factories.past_holds import a_record
@@ -217,22 +218,27 @@ def test_lock_without_history_is_suspected_at_any_age(held_s, is_contended, is_s
     lock = CONTENDED if is_contended else ALONE
     context = a_case(held_s, lock=lock, thresholds=Thresholds(is_alerting=not is_scan))
 
-    assert state(context) == (SUSPECT if is_scan or held_s >= HOUR else QUIET_SUSPECT)
+    assert state(context) == (SUSPECT if is_scan or held_s >= HOUR - 30 else QUIET_SUSPECT)
 
 
 @pytest.mark.parametrize(
-    ("suspect_after_s", "excused_s", "warns_at_s"),
-    [(HOUR, 0.0, HOUR), (MINUTE, 0.0, MINUTE), (HOUR, 59 * MINUTE, HOUR), (HOUR, DAY, DAY)],
+    ("suspect_after_s", "excused_s", "warns_at_s", "slack_s"),
+    [
+        (HOUR, 0.0, HOUR, 30),
+        (MINUTE, 0.0, MINUTE, 3),
+        (HOUR, 59 * MINUTE, HOUR, 30),
+        (HOUR, DAY, DAY, 0),
+    ],
 )
 def test_check_warns_about_an_uncontended_hold_at_the_announced_age(
-    suspect_after_s, excused_s, warns_at_s
+    suspect_after_s, excused_s, warns_at_s, slack_s
 ):
     limits = Thresholds(is_alerting=True, suspect_after_s=suspect_after_s)
-    before = a_case(warns_at_s - 1, thresholds=limits, excused_s=excused_s)
+    before = a_case(warns_at_s - slack_s - 1, thresholds=limits, excused_s=excused_s)
 
     assert state(before) == QUIET_SUSPECT
     assert WarnsAfter(warns_at_s) in diagnose(before)[0].evidence
-    assert state(a_case(warns_at_s, thresholds=limits, excused_s=excused_s)) == SUSPECT
+    assert state(a_case(warns_at_s - slack_s, thresholds=limits, excused_s=excused_s)) == SUSPECT
 
 
 def test_suspect_after_off_silences_only_locks_without_waiters():
@@ -248,7 +254,7 @@ def test_suspect_after_off_silences_only_locks_without_waiters():
     [
         (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE, lock=CONTENDED), True),
         (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE), True),  # no waiter is queued right now
-        (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE - 1, lock=CONTENDED), False),
+        (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE - 31, lock=CONTENDED), False),
         (a_case(30 * MINUTE, excused_s=DAY, blocking_for_s=10 * MINUTE), True),
         (a_case(9 * HOUR), False),
     ],
@@ -257,6 +263,15 @@ def test_ten_minutes_of_blocking_is_a_blocked_queue(context, is_blocked, thresho
     kind, severity, _ = state(context._replace(thresholds=thresholds))
 
     assert ((kind, severity) == (VerdictKind.BLOCKED_QUEUE, Severity.WARNING)) is is_blocked
+
+
+@pytest.mark.parametrize("is_alerting", [True, False])
+def test_only_an_alert_has_slack_but_any_run_stores_the_hold_as_reported(is_alerting):
+    thresholds = Thresholds(is_alerting=is_alerting)
+    context = a_case(20 * MINUTE, blocking_for_s=570.0, lock=CONTENDED, thresholds=thresholds)
+
+    assert (state(context)[0] is VerdictKind.BLOCKED_QUEUE) is is_alerting
+    assert has_reached_warning(context, diagnose(context), Policy(is_alerting=is_alerting))
 
 
 def test_blocking_lock_within_max_hold_is_not_an_alert():
