@@ -17,15 +17,14 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from lockdoctor.commands.init.config_text import format_table
 from lockdoctor.commands.init.tables import LockTable
-from lockdoctor.config.file import Config, parse_config
+from lockdoctor.config.file import parse_config
 from lockdoctor.config.rules import find_lock_tables
 from lockdoctor.config.toml_lines import find_line
 from lockdoctor.config.toml_reader import TomlTable, parse_toml
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
-from lockdoctor.files.inputs import CONFIG, KIB, decode, format_size, read_bytes
+from lockdoctor.files.inputs import CONFIG, KIB, decode, format_size
 from lockdoctor.files.safe_writes import DEFAULT_FILE_MODE, can_write_in, resolve_links
 
 MIN_ROOM_BYTES = 4 * KIB
@@ -43,6 +42,8 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
     """Empty if the file is missing, or is a pipe or a device."""
     cluster: str | None = None
     """The only cluster to which new tables apply; None for all."""
+    beginning: str = ""
+    """The connection and the prefixes that it gets first, if it is new."""
 
     @cached_property
     def text(self) -> str:
@@ -58,6 +59,11 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
     def is_special(self) -> bool:
         """Whether it is not a regular file, but a pipe or a device."""
         return self.path.exists() and not self.path.is_file()
+
+    @property
+    def is_readable(self) -> bool:
+        """Whether a check could get settings from it now."""
+        return self.path.is_file() or self.path.is_fifo()
 
     def require_changeable(self) -> None:
         """
@@ -94,34 +100,36 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
             return []
         return [
             find_line(self.text, (*own.path, "max_hold"))
-            for own in self._find_own_tables(table, self.cluster)
+            for own in self._find_own_tables(table)
             if "max_hold" in own.content
         ]
 
-    def _find_own_tables(self, table: LockTable, cluster: str | None) -> list[TomlTable]:
+    def _find_own_tables(self, table: LockTable) -> list[TomlTable]:
         is_there = table.family.has_own_table  # spares a search for each new table
-        return find_lock_tables(self._root, table.rule, cluster) if is_there else []
+        return find_lock_tables(self._root, table.rule, self.cluster) if is_there else []
 
     @cached_property
     def _root(self) -> TomlTable:
         return parse_toml(self.path, self.text)
 
-    def compose(
-        self, tables: Sequence[LockTable], comments: Sequence[str] = (), beginning: str = ""
-    ) -> bytes:
+    def compose(self, tables: Sequence[LockTable], comments: Sequence[str] = ()) -> bytes:
         """
-        Return the content with new tables and comments, after `beginning` if the file is new.
+        Return the content with new tables and comments.
 
         Raises:
             FileRefusedError: The file would be rejected, or a table would have no effect.
         """
-        lines, blocks = self.content.splitlines(keepends=True), [beginning] * bool(beginning)
+        lines, blocks = (
+            self.content.splitlines(keepends=True),
+            [self.beginning] if self.beginning else [],
+        )
         for table in tables:
             numbers = self.find_limit_lines(table)
             for number in numbers:
                 value = format_duration(table.limits["max_hold_s"]).encode()
                 lines[number - 1] = _MAX_HOLD.sub(rb'\1"%b"' % value, lines[number - 1])
-            blocks += [] if numbers else [format_table(table, self.cluster)]
+            if not numbers:
+                blocks.append(table.format(self.cluster))
         addition = "\n".join((*blocks, *comments))
         if addition and self.content:
             addition = ("\n" if self.text.endswith("\n") else "\n\n") + addition
@@ -140,7 +148,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
             config = parse_config(parse_toml(self.path, decode(content, CONFIG)))
         except ConfigError as error:
             raise self._conflict(tables, str(error).rstrip(".")) from error
-        if len(config.warnings) > len(self._config.warnings):
+        if len(config.warnings) > len(parse_config(self._root).warnings):
             raise self._conflict(tables, "one of its settings would have no effect")
         policy = config.for_cluster(self.cluster or "").build_policy({})
         for table in tables:
@@ -150,18 +158,12 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
             ):
                 raise self._conflict([table], "another table would win over the new one")
 
-    @cached_property
-    def _config(self) -> Config:
-        return parse_config(self._root)
-
     def _conflict(self, tables: Sequence[LockTable], reason: str) -> FileRefusedError:
         """Return the error for a table that does not fit, which names the one in its way."""
-        own = self._find_own_tables(tables[0], self.cluster) if len(tables) == 1 else []
+        own = self._find_own_tables(tables[0]) if len(tables) == 1 else []
         if own:
-            where = own[0].location()
-            return FileRefusedError(
-                f"That conflicts with the [[lock]] at {where}. Edit that table."
-            )
+            problem = f"That conflicts with the [[lock]] at {own[0].location()}"
+            return FileRefusedError(f"{problem}. Edit that table.")
         return self._refusal(reason, "Edit the file")
 
     def _refusal(self, problem: str, advice: str) -> FileRefusedError:
@@ -214,8 +216,3 @@ def _write_from(descriptor: int, content: bytes, offset: int) -> None:
     while offset < len(content):
         offset += os.pwrite(descriptor, content[offset:], offset)
     os.ftruncate(descriptor, len(content))
-
-
-def read_existing(path: Path) -> bytes:
-    """Return the bytes of a config file; b"" if it is missing, or is a pipe or a device."""
-    return read_bytes(path, CONFIG) if path.is_file() else b""

@@ -14,8 +14,9 @@ import pwd
 import shlex
 import shutil
 import sys
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from pathlib import Path
+from typing import NamedTuple
 
 from msgspec import Struct
 
@@ -23,7 +24,6 @@ from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.config.connection import (
     ConnectionValues,
     find_differences,
-    merge_sources,
     with_absolute_paths,
 )
 from lockdoctor.config.file import Config
@@ -54,41 +54,48 @@ _SECRETS = (
 """Each secret setting, the setting of its file, its variable, and its name for people."""
 
 
+class Instruction(NamedTuple):
+    """What a person must do, and the text to paste for it, if any."""
+
+    sentence: str
+    command: str = ""
+
+
 class CheckSettings(Struct, frozen=True, kw_only=True):
     """What a check needs in order to repeat this run from anywhere. It holds no secret."""
 
     connection: ConnectionValues
     history: HistoryLocation | None
     prefixes: tuple[bytes, ...]
-    preparations: tuple[tuple[str, str], ...] = ()
-    """What must be done first: pairs of a sentence and its command, which may be empty."""
-
-
-class CronLine(Struct, frozen=True):
-    """A crontab line, and what must be done before it works."""
-
-    line: str
-    preparations: tuple[tuple[str, str], ...]
-    notifies: bool
-    """Whether the line sends notifications, besides what it prints for cron to mail."""
-    notify_step: str
-    """The command that tests those notifications, or else the one that saves their URL."""
+    preparations: tuple[Instruction, ...] = ()
+    """How to create the files that hold its secrets."""
 
 
 def collect_check_settings(
-    sources: Sequence[ConnectionValues],
+    connection: ConnectionValues,
     history: HistoryLocation | None,
     prefixes: tuple[bytes, ...],
     environ: Mapping[str, str],
 ) -> CheckSettings:
-    """
-    Return this run's settings, with absolute paths, and with files in the place of secrets.
-
-    Args:
-        sources: The connection settings that this run used, highest precedence first.
-    """
-    values = merge_sources(sources)
-    preparations = list(_move_secrets_to_files(values, environ))
+    """Return this run's settings, with absolute paths, and with files in the place of secrets."""
+    values, preparations = connection.copy(), []
+    for secret, file_setting, variable, noun in _SECRETS:
+        is_used = secret in values or file_setting in values
+        is_prompted = noun == "password" and "user" in values
+        value = values.pop(secret, None)
+        # A pipe, as from <(pass show etcd), is gone by the time that cron runs.
+        file = values.get(file_setting, "")
+        is_lasting = Path(file).is_file() and not is_descriptor_path(file)
+        if is_lasting or not (is_used or is_prompted):
+            continue
+        path = _name_state_file(f"etcd-{noun}", _identify_login(values), environ)
+        values[file_setting] = str(path)
+        is_in_environ = value is not None and environ.get(variable) == value
+        sentence = (
+            f"First save the {noun} for cron{'' if is_in_environ else ' (this waits for it)'}:"
+        )
+        command = _build_save_command(path, variable if is_in_environ else None)
+        preparations.append(Instruction(sentence, command))
     return CheckSettings(
         connection=with_absolute_paths(values),
         history=history.absolute() if isinstance(history, Path) else history,
@@ -97,80 +104,87 @@ def collect_check_settings(
     )
 
 
-def build_cron_line(
+def list_cron_instructions(
     flags: InitFlags, config: Config, settings: CheckSettings, environ: Mapping[str, str]
-) -> CronLine:
+) -> Iterator[Instruction]:
     """
-    Return the line for a check every five minutes.
+    Yield the line for a check every five minutes, after what it needs, and how to get its alerts.
 
     Args:
         config: The config file as it is now. Its `file` is set only if that exists.
     """
-    preparations = list(settings.preparations)
-    in_file = config.cluster(flags.cluster) if flags.cluster else config.connection
+    yield from settings.preparations
+    yield from _list_omissions(flags, config, settings)
     program = [*find_program(), "check"]
     file = list(format_flags([("config", config.file and config.file.absolute())]))
-    if is_descriptor_path(str(config.file)):
-        preparations.append(("Save the config to a file, and replace FILE with its path.", ""))
-    words = program.copy()
+    scope = file  # a prefix that is added to the file makes no new job
     if set(settings.prefixes) != set(outermost_prefixes(list_configured_prefixes(config.rules))):
-        words += (word for prefix in settings.prefixes for word in _prefix_words(prefix))
-    words += file
-    scope = words[len(program) :]  # a prefix that is added to the file makes no new job
-    words += format_flags(
-        [("cluster", flags.cluster), *find_differences(settings.connection, in_file)]
-    )
-    if history := find_unusual_history(settings, config):
-        words += ["--history", str(history)]
-    is_cut = isinstance(url := settings.history, DatabaseAddress) and url.full_url != str(url)
-    if is_cut and settings.history != config.history:
-        preparations.append(
-            ("The history's URL is given without secrets. Put them in ~/.pgpass.", "")
-        )
-    words += format_limit_flags(flags)
-    addresses = [parse_address(url, "--metrics") for url in flags.metrics]
-    words += (word for address in addresses for word in ("--metrics", address.display_url))
-    if any(address.authorization or address.url != address.display_url for address in addresses):
-        preparations.append(
-            ("The --metrics URLs are shown without their passwords and queries.", "")
-        )
-    if flags.max_rate != LookupFlags().max_rate:
-        words += ["--max-rate", str(flags.max_rate)]
-    words += ["--no-metrics"] * flags.no_metrics + ["--no-sessions"] * flags.no_sessions
-    command = shlex.join([*words, "--changes", "--notify-unknown"])
+        scope = [*(word for prefix in settings.prefixes for word in _prefix_words(prefix)), *file]
+    command = shlex.join([*program, *scope, *_list_check_flags(flags, config, settings)])
 
     # Debian's cron copies the crontab's variables into each mail, so the URL is read from a file.
-    job = (*_identify_login(settings.connection), *scope)
-    url_file = _name_state_file("notify", job, environ)
-    notify_step = _build_save_command(url_file, None)
-    notifies = os.access(url_file, os.R_OK)
-    if environ.get(NOTIFY_VARIABLE):
-        notifies = True
-        step = _build_save_command(url_file, NOTIFY_VARIABLE)
-        preparations.append(("First save the notification URL for cron:", step))
-    if notifies:
+    url_file = _name_state_file("notify", (*_identify_login(settings.connection), *scope), environ)
+    if has_url := environ.get(NOTIFY_VARIABLE):
+        save = _build_save_command(url_file, NOTIFY_VARIABLE)
+        yield Instruction("First save the notification URL for cron:", save)
+    if has_url or os.access(url_file, os.R_OK):
         assignment = f'{NOTIFY_VARIABLE}="$(cat {shlex.quote(str(url_file))})"'
         command = f"{assignment} {command}"
-        notify_step = f"{assignment} {shlex.join([*program, *file, '--notify-test'])}"
+        test = f"{assignment} {shlex.join([*program, *file, '--notify-test'])}"
+        alerts = Instruction("To send a test notification:", test)
+    else:
+        mail = "Cron mails each change to the MAILTO address in the crontab."
+        if shutil.which("sendmail", path=MAIL_PATH) is None:
+            mail = "This host has no sendmail, so cron discards what a check prints."
+        chat = "To use chat or a webhook, run this command, type a --notify URL, and then run init"
+        alerts = Instruction(f"{mail} {chat} again:", _build_save_command(url_file, None))
 
     if len(os.fsencode(_escape_for_cron(command))) > MAX_COMMAND_BYTES:
-        command, step = _move_to_script(command, environ)
-        preparations.append(("The command is too long for a crontab. Save it as a script:", step))
-    return CronLine(
-        f"{SCHEDULE} {_escape_for_cron(command)}", tuple(preparations), notifies, notify_step
-    )
+        script = _name_state_file("check", [command], environ).with_suffix(".sh")
+        directory, target = shlex.quote(str(script.parent)), shlex.quote(str(script))
+        save = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(command)} > {target}"
+        yield Instruction("The command is too long for a crontab. Save it as a script:", save)
+        command = f"/bin/sh {target}"
+    line = f"{SCHEDULE} {_escape_for_cron(command)}"
+    yield Instruction("To check from cron, add this line with `crontab -e`:", line)
+    yield alerts
+
+
+def _list_check_flags(flags: InitFlags, config: Config, settings: CheckSettings) -> Iterator[str]:
+    """Yield the flags for whatever this run used and the config file does not say."""
+    in_file = config.cluster(flags.cluster) if flags.cluster else config.connection
+    differences = find_differences(settings.connection, in_file)
+    yield from format_flags([("cluster", flags.cluster), *differences])
+    if history := find_unusual_history(settings, config):
+        yield from ("--history", str(history))
+    yield from format_limit_flags(flags)
+    for url in flags.metrics:
+        yield from ("--metrics", parse_address(url, "--metrics").display_url)
+    if flags.max_rate != LookupFlags().max_rate:
+        yield from ("--max-rate", str(flags.max_rate))
+    if flags.no_metrics:
+        yield "--no-metrics"
+    if flags.no_sessions:
+        yield "--no-sessions"
+    yield from ("--changes", "--notify-unknown")
+
+
+def _list_omissions(
+    flags: InitFlags, config: Config, settings: CheckSettings
+) -> Iterator[Instruction]:
+    """Yield what the line cannot repeat."""
+    if is_descriptor_path(str(config.file)):
+        yield Instruction("Save the config to a file, and replace FILE with its path.")
+    url = settings.history
+    if isinstance(url, DatabaseAddress) and url.full_url != str(url) and url != config.history:
+        yield Instruction("The history's URL is given without secrets. Put them in ~/.pgpass.")
+    addresses = (parse_address(url, "--metrics") for url in flags.metrics)
+    if any(address.authorization or address.url != address.display_url for address in addresses):
+        yield Instruction("The --metrics URLs are shown without their passwords and queries.")
 
 
 def _escape_for_cron(command: str) -> str:
     return command.replace("%", r"\%")  # a bare % is a line break. Source: crontab(5).
-
-
-def _move_to_script(command: str, environ: Mapping[str, str]) -> tuple[str, str]:
-    """Return a short command that runs a long one from a file, and how to create the file."""
-    script = _name_state_file("check", [command], environ).with_suffix(".sh")
-    directory, target = shlex.quote(str(script.parent)), shlex.quote(str(script))
-    save = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(command)} > {target}"
-    return f"/bin/sh {target}", save
 
 
 def _name_state_file(stem: str, owner: Iterable[str], environ: Mapping[str, str]) -> Path:
@@ -203,11 +217,6 @@ def find_unusual_history(settings: CheckSettings, config: Config) -> HistoryLoca
     return None if is_same else settings.history
 
 
-def can_send_mail() -> bool:
-    """Return whether this host has the program that cron sends mail with."""
-    return shutil.which("sendmail", path=MAIL_PATH) is not None
-
-
 def find_program() -> list[str]:
     """Return the words that start this lockdoctor without the help of PATH."""
     script = shutil.which(sys.argv[0]) if Path(sys.argv[0]).name.startswith("lockdoctor") else None
@@ -225,25 +234,3 @@ def _prefix_words(prefix: bytes) -> list[str]:
     if not (prefix.isascii() and text.isprintable()) or text.startswith("-") or {*"%\\"} & {*text}:
         return ["--prefix-hex", prefix.hex()]
     return [text]
-
-
-def _move_secrets_to_files(
-    values: ConnectionValues, environ: Mapping[str, str]
-) -> Iterator[tuple[str, str]]:
-    """Replace each secret in `values` with a file, and yield how to create that file."""
-    for secret, file_setting, variable, noun in _SECRETS:
-        is_used = secret in values or file_setting in values
-        is_prompted = noun == "password" and "user" in values
-        value = values.pop(secret, None)
-        # A pipe, as from <(pass show etcd), is gone by the time that cron runs.
-        file = values.get(file_setting, "")
-        is_lasting = Path(file).is_file() and not is_descriptor_path(file)
-        if is_lasting or not (is_used or is_prompted):
-            continue
-        path = _name_state_file(f"etcd-{noun}", _identify_login(values), environ)
-        values[file_setting] = str(path)
-        if value is not None and environ.get(variable) == value:
-            yield f"First save the {noun} for cron:", _build_save_command(path, variable)
-        else:
-            sentence = f"First save the {noun} for cron (this waits for it):"
-            yield sentence, _build_save_command(path, None)

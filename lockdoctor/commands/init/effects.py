@@ -1,13 +1,13 @@
-"""Show a person the tables that `init` is about to write, and what they will change."""
+"""Say what the tables that `init` is about to write will change."""
 
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
 from lockdoctor.commands.init.config_file import ConfigFile
-from lockdoctor.commands.init.config_text import list_table_lines
 from lockdoctor.commands.init.families import Family
-from lockdoctor.commands.init.messages import MAX_LISTED_LOCKS, format_age, table_name
+from lockdoctor.commands.init.messages import MAX_LISTED_LOCKS, format_age
+from lockdoctor.commands.init.render import Paragraph
 from lockdoctor.commands.init.tables import LockTable
 from lockdoctor.core.formatting import brief_name, count, safe
 from lockdoctor.core.locks.durations import format_duration
@@ -16,32 +16,37 @@ from lockdoctor.core.locks.policy import Rule, Scope
 from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 
 _OVER_LIMIT = (
-    "A hold over its limit counts as leaked: CRITICAL with waiters, and `revoke --yes` can free it."
+    "`revoke --yes` can free a hold over its limit. That counts as leaked: CRITICAL with waiters."
 )
 
 
-def list_changes(tables: Sequence[LockTable], file: ConfigFile) -> Iterator[tuple[list[str], str]]:
-    """Yield lines of TOML, and the paragraph about their effects. Like effects are said once."""
+def list_changes(tables: Sequence[LockTable], file: ConfigFile) -> Iterator[Paragraph]:
+    """Yield the TOML that a file will get, and its effects. Like effects are said once."""
+    if file.beginning:
+        yield f"\n{safe(str(file.path))} is new, so it begins with the settings of this run:"
+        yield ["", *map(safe, file.beginning.splitlines())]
     lines_by_effects: dict[str, list[str]] = {}
     for table in tables:
-        lines = list_table_lines(table, file.cluster)
+        lines = table.list_lines(file.cluster)
         if numbers := file.find_limit_lines(table):
             lines[-1] += f"  # changes line {', '.join(map(str, numbers))}"
         shown = lines_by_effects.setdefault(" ".join(_list_effects(table)), [])
-        shown += [*[""] * bool(shown), *map(safe, lines)]
-    has_limit = any("max_hold_s" in table.limits for table in tables)
+        shown += ["", *map(safe, lines)]
     for effects, lines in lines_by_effects.items():
-        is_only = len(lines_by_effects) == 1
-        yield lines, f"{effects} {_OVER_LIMIT}" if is_only and has_limit else effects
-    if has_limit and len(lines_by_effects) > 1:
-        yield [], _OVER_LIMIT
+        yield from (lines, f"\n{effects}")
+    if any("max_hold_s" in table.limits for table in tables):
+        yield _OVER_LIMIT
 
 
 def explain_replaced_pattern(pattern: bytes, overridden: Rule) -> str:
     """Say why a family gets tables by name, or none."""
+    heading = "[[prefix]]" if overridden.scope is Scope.PREFIX else "[[lock]]"
+    table = (
+        f"{heading} {brief_name(overridden.prefix)}" if overridden.prefix else "top-level limits"
+    )
     return (
-        f"The pattern {brief_name(pattern)} would override {table_name(overridden)}, so it is not"
-        " added. Only locks that had long holds get a table, by name."
+        f"The pattern {brief_name(pattern)} would override the {table}, so it is not added."
+        " Only locks that had long holds get a table, by name."
     )
 
 

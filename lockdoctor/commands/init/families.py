@@ -9,14 +9,13 @@ from typing import NamedTuple
 
 from msgspec import Struct, field
 
-from lockdoctor.commands.init.job_limit import needs_answer
 from lockdoctor.core.locks.durations import MINUTE_S
 from lockdoctor.core.locks.locks import Basis, Kind, LockId
 from lockdoctor.core.locks.name_pattern import WILDCARD
 from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope, Thresholds, is_under_prefix
 from lockdoctor.core.locks.recipes.grouping import QueueId, build_released_lock
 from lockdoctor.core.locks.recipes.plain_keys import is_plain
-from lockdoctor.core.model.history_rows import StoredRun
+from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.core.model.hold_lengths import (
     HoldRecord,
     PastHold,
@@ -26,6 +25,7 @@ from lockdoctor.core.model.hold_lengths import (
 )
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 
 MAX_RUN_GAP_S = 30 * MINUTE_S
 """A longer pause between two runs does not count as history: it can hide a long job."""
@@ -71,6 +71,16 @@ class Family(Struct, frozen=True, kw_only=True):
     def is_settled(self) -> bool:
         """Whether lockdoctor.toml says how long it may be held."""
         return self.limit_s is not None or not self.is_lock
+
+    @property
+    def is_declared(self) -> bool:
+        """Whether it is settled, and has a [[lock]] table, which wins over a wider pattern."""
+        return self.is_settled and any(rule.scope is not Scope.PREFIX for rule in self.tables)
+
+    @property
+    def example(self) -> bytes:
+        """The name of one of its locks."""
+        return min(self.names, default=self.subject)
 
     @property
     def has_own_table(self) -> bool:
@@ -190,23 +200,23 @@ def _find_group(name: bytes, prefix: bytes, lock: LockReport | None, policy: Pol
     # A leader under a prefix of jobs needs its own table, and so may a lock that the user names.
     may_differ = lock and lock.leak and (is_named or (lock.may_be_leader and not has_table))
     only = name if may_differ and settings.thresholds.configured_limit_s is not None else None
+    # An ID within the prefix stays in the pattern, so that the table affects no lock outside.
     fixed = max(len(prefix), len(settings.prefix_rule.prefix) if settings.prefix_rule else 0)
-    return _Group(prefix, _pattern_of(name, fixed), id(settings), only)
-
-
-def _pattern_of(name: bytes, fixed: int) -> bytes:
-    """
-    Return the pattern of a name's family, or the name itself if no pattern can express it.
-
-    Args:
-        fixed: The length of its prefix. An ID in there stays, so the table affects no lock outside.
-    """
-    return name[:fixed] + family_pattern(name[fixed:]) if can_be_pattern(name) else name
+    pattern = name[:fixed] + family_pattern(name[fixed:]) if can_be_pattern(name) else name
+    return _Group(prefix, pattern, id(settings), only)
 
 
 def can_be_pattern(name: bytes) -> bool:
     """Return whether a pattern can contain a name. It has no escapes, and no form in hex."""
     return WILDCARD not in name and name.decode("utf-8", "surrogateescape").isprintable()
+
+
+def needs_answer(hold: PastHold, limit_s: float | None) -> bool:
+    """Return whether a hold like this one would, or might, be reported under a family's limit."""
+    if limit_s is not None:
+        return hold.at_least_s > limit_s
+    # Unreported long holds count too: one waiter is enough to make the next one warn.
+    return hold.was_reported or hold.at_least_s >= BLOCKING_WARNS_AFTER_S
 
 
 def measure_history_s(runs: Iterable[StoredRun], prefix: bytes) -> float:
@@ -220,3 +230,15 @@ def measure_history_s(runs: Iterable[StoredRun], prefix: bytes) -> float:
     gaps_s = (later[0] - earlier[0] for earlier, later in pairwise(spans))
     last_s = spans[-1][1] - spans[-1][0] if spans else 0.0
     return sum(gap_s for gap_s in gaps_s if gap_s <= MAX_RUN_GAP_S) + last_s
+
+
+def measure_longest_holds(
+    report: Report, records: Iterable[HoldRecord], sightings: Iterable[StoredSightings]
+) -> dict[bytes, float]:
+    """Return each lock that the scan or the history has seen, with its longest hold, at least."""
+    holds = [(lock.held_s, lock.lock.name) for lock in report.all_locks]
+    holds += ((hold.at_least_s, hold.lock.name) for record in records for hold in record.holds)
+    for seen in sightings:
+        if seen.held_first_answered_at is not None:
+            holds.append((seen.last_asked_at - seen.held_first_answered_at, seen.lock_name))
+    return {name: held_s for held_s, name in sorted(holds)}

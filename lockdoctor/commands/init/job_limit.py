@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import math
 
+from lockdoctor.commands.init.families import needs_answer
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.durations import DAY_S, HOUR_S, MINUTE_S
 from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold
@@ -53,14 +54,6 @@ def find_lone_outlier(record: HoldRecord | None) -> PastHold | None:
     if len(holds) < 2 or not needs_answer(holds[-1], None):  # noqa: PLR2004  # one to compare with
         return None
     return holds[-1] if holds[-1].at_least_s > OUTLIER_FACTOR * estimate_s(holds[-2]) else None
-
-
-def needs_answer(hold: PastHold, limit_s: float | None) -> bool:
-    """Return whether a hold like this one would, or might, be reported under a family's limit."""
-    if limit_s is not None:
-        return hold.at_least_s > limit_s
-    # Unreported long holds count too: one waiter is enough to make the next one warn.
-    return hold.was_reported or hold.at_least_s >= BLOCKING_WARNS_AFTER_S
 
 
 def _list_possible_jobs(record: HoldRecord | None) -> list[PastHold]:

@@ -1,4 +1,4 @@
-"""What `init` says about a family: in its table, in its questions, and in TOML comments."""
+"""What `init` says about a family: in its questions, and in the comments above its tables."""
 
 from __future__ import annotations
 
@@ -26,78 +26,21 @@ from lockdoctor.core.formatting import (
     times,
 )
 from lockdoctor.core.locks.durations import MINUTE_S, format_duration
-from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Rule, Scope
 from lockdoctor.core.model.hold_lengths import PastHold
-from lockdoctor.core.model.verdict import VerdictKind
-from lockdoctor.output.status import lock_status
 
 MIN_SHOWN_S = 0.1
 MAX_LISTED_HOLDS = 6
 MAX_LISTED_LOCKS = 10
 
-_BRIEF_DOUBTS = {
-    Doubt.LEAKS_SESSIONS: "leaks sessions",
-    Doubt.OVER_LIMIT: "over its limit",
-    Doubt.NEVER_RELEASED: "never released",
-    Doubt.HELD_LONGER: "may be leaked",
-    Doubt.COVERS_OTHERS: "matches other locks",
-    Doubt.OTHER_CLUSTER: "maybe another cluster",
-}
 _ODD_ENDINGS = {Ending.EXPIRED: "expired", Ending.FORCE_RELEASED: "force-released"}
 
 
-def setting_text(limits: Limits) -> str:
-    """Return the line of TOML that decides how long a lock may be held."""
-    kind = limits.get("kind", Kind.LOCK)
-    if kind is not Kind.LOCK:
-        return f'kind = "{kind.value}"'
-    if "max_hold_s" in limits:
-        return f'max_hold = "{format_duration(limits["max_hold_s"])}"'
-    return f'critical_hold = "{format_duration(limits["critical_hold_s"])}"'
-
-
-def table_name(rule: Rule) -> str:
-    """Name a table of the config file, such as "the [[prefix]] /locks/export"."""
-    if not rule.prefix and rule.scope is Scope.PREFIX:
-        return "the settings for all keys"
-    return f"the [[{'prefix' if rule.scope is Scope.PREFIX else 'lock'}]] {brief_name(rule.prefix)}"
-
-
-def proposal_cell(proposal: Proposal) -> str:
-    """Return the PROPOSAL cell of a family."""
-    family = proposal.family
-    if proposal.doubt:
-        doubt = _BRIEF_DOUBTS.get(proposal.doubt) or _brief_long_holds(family)
-        return "; ".join(filter(None, (doubt, _queue_text(family))))
-    if family.is_settled:
-        is_over = any(
-            lock.leak and lock.leak.kind is VerdictKind.LEAKED_LOCK for lock in family.held
-        )
-        return f"{'exceeds' if is_over else 'has'} {setting_text(family.settings)}"
-    if proposal.limit_s is not None:
-        return setting_text(Limits(max_hold_s=proposal.limit_s))
-    if family.other_finding:
-        return f"none; {lock_status(family.other_finding)}"
-    if proposal.overridden:
-        return "none; would override a table"
-    if family.record and not family.released:
-        return "none; no release was seen"
-    return "none yet" if family.history_s < MIN_HISTORY_S else "none; the defaults fit"
-
-
-def _brief_long_holds(family: Family) -> str:
-    if family.limit_s is not None:
-        return _BRIEF_DOUBTS[Doubt.OVER_LIMIT]
-    reported = _count_reported(family.long_holds)
-    return f"reported {times(reported)}" if reported else "long holds"
-
-
-def _count_reported(holds: Sequence[PastHold]) -> int:
+def count_reported(holds: Sequence[PastHold]) -> int:
     return sum(max(1, hold.count) for hold in holds if hold.was_reported)
 
 
-def _queue_text(family: Family) -> str:
+def describe_queue(family: Family) -> str:
+    """Count who gave up on its locks, or else who waits for them; "" if nobody."""
     if gave_up := sum(lock.gave_up_count for lock in family.held):
         return f"{gave_up:,}+ gave up"
     waiters = sum(len(lock.lock.waiters) for lock in family.held)
@@ -106,49 +49,40 @@ def _queue_text(family: Family) -> str:
 
 def explain_doubt(proposal: Proposal) -> str:
     """Say why a person must decide, and what is known of the holds."""
-    sentences = list(_describe_family(proposal))
-    if proposal.other is not None:
-        pattern = brief_name(proposal.family.subject)
-        sentences.append(f"The pattern {pattern} also matches {brief_name(proposal.other)}.")
-    return " ".join(sentences)
+    return " ".join(_list_facts(proposal))
 
 
-def _describe_family(proposal: Proposal) -> Iterator[str]:
-    family = proposal.family
-    name = brief_name(family.subject)
-    if family.long_holds:
+def _list_facts(proposal: Proposal) -> Iterator[str]:
+    family, record = proposal.family, proposal.family.record
+    name, long_holds = brief_name(family.subject), family.long_holds
+    if long_holds:
         yield _describe_long_holds(family)
     elif family.is_singled_out and family.limit_s is not None:
         yield f"{name} has a limit of {format_duration(family.limit_s)}."
-    elif (
-        family.record
-        and family.released
-        and any(lock.name not in family.names for lock in family.record.locks)
-    ):
+    elif not family.released:
+        yield f"{name} was never seen released."
+    elif record and any(lock.name not in family.names for lock in record.locks):
         yield f"Locks like {name} were released {times(family.released)}."
     else:
-        released = f"released {times(family.released)}"
-        yield f"{name} was {released if family.released else 'never seen released'}."
-    usual = family.record and family.record.usual
-    if usual and not (family.long_holds and usual.at_least_s >= MIN_LIMIT_S):  # or it was just said
+        yield f"{name} was released {times(family.released)}."
+    usual = record and record.usual
+    if usual and not (long_holds and usual.at_least_s >= MIN_LIMIT_S):  # or it was just said
         yield usual.sentence()
-    for lock in family.held[:1] if family.held_s >= 1 or family.suspect else ():
-        which = "It" if lock.lock.name == family.subject else brief_name(lock.lock.name)
-        queue = _queue_text(family)
-        yield f"{which} is held now, for {format_age(lock.held_s)}{f' ({queue})' * bool(queue)}."
+    if family.held_s >= 1 or family.suspect:
+        oldest, queue = family.held[0].lock.name, describe_queue(family)
+        which = "It" if oldest == family.subject else brief_name(oldest)
+        yield f"{which} is held now, for {format_age(family.held_s)}{queue and f' ({queue})'}."
     if proposal.doubt is Doubt.LEAKS_SESSIONS:
         yield "Its waiters give up and leave their sessions open, so it is probably leaked."
-    elif (
-        family.suspect
-        and not family.long_holds
-        and (family.released or family.suspect.gave_up_count)
-    ):
+    elif family.suspect and not long_holds and (family.released or family.suspect.gave_up_count):
         yield "It may be leaked."
+    if proposal.other is not None:
+        yield f"The pattern {name} also matches {brief_name(proposal.other)}."
 
 
 def _describe_long_holds(family: Family) -> str:
     holds = family.long_holds
-    name, reported = brief_name(family.subject), _count_reported(holds)
+    name, reported = brief_name(family.subject), count_reported(holds)
     if family.limit_s is not None:
         limit = format_duration(family.limit_s)
         return (

@@ -8,7 +8,7 @@ hold. So `init` sets one unasked only if it delays no warning by much, and overr
 from __future__ import annotations
 
 import enum
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -20,7 +20,7 @@ from lockdoctor.commands.init.job_limit import (
     round_up_limit,
     suggest_limit_s,
 )
-from lockdoctor.commands.init.pattern_reach import find_overridden_table
+from lockdoctor.commands.init.patterns import find_overridden_table
 from lockdoctor.core.locks.durations import DAY_S, MINUTE_S
 from lockdoctor.core.locks.name_pattern import compile_name_pattern
 from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
@@ -38,20 +38,18 @@ UNASKED_FACTOR = 1.5
 
 
 class Doubt(enum.Enum):
-    """Why only a person can declare or limit a family."""
+    """Why only a person can declare or limit a family. The value says so in the table of them."""
 
-    LEAKS_SESSIONS = enum.auto()
-    """A session leak is tied to it."""
-    LONG_HOLDS = enum.auto()
+    LEAKS_SESSIONS = "leaks sessions"
+    LONG_HOLDS = "long holds"
     """Holds that have ended were reported, or were long enough for that."""
-    OVER_LIMIT = enum.auto()
-    """Its current hold is over its limit."""
-    NEVER_RELEASED = enum.auto()
-    HELD_LONGER = enum.auto()
+    OVER_LIMIT = "over its limit"
+    NEVER_RELEASED = "never released"
+    HELD_LONGER = "may be leaked"
     """It has been released before, but its current hold is suspect."""
-    COVERS_OTHERS = enum.auto()
+    COVERS_OTHERS = "matches other locks"
     """Its pattern also matches a lock of another family that has no table."""
-    OTHER_CLUSTER = enum.auto()
+    OTHER_CLUSTER = "maybe another cluster"
     """The config file connects to other endpoints, where its table would apply too."""
 
 
@@ -64,8 +62,8 @@ class Proposal(Struct, frozen=True, kw_only=True):
     doubt: Doubt | None = None
     other: bytes | None = None
     """A lock of another family that the pattern matches too."""
-    overridden: Rule | None = None
-    """A table of lockdoctor.toml that a limit would override, which is why none is proposed."""
+    would_override: bool = False
+    """No limit is proposed, because it would override a table of lockdoctor.toml."""
 
     @property
     def may_be_leader(self) -> bool:
@@ -90,22 +88,20 @@ def propose_all(
     without_table = [
         name
         for proposal in proposals
-        if not _has_lock_table(proposal.family) and (proposal.doubt or proposal.limit_s is None)
+        if not proposal.family.is_declared and (proposal.doubt or proposal.limit_s is None)
         for name in sorted(proposal.family.names)
     ]
-    proposals = [_check_pattern(proposal, without_table) for proposal in proposals]
-    if is_other_cluster:
-        proposals = [
-            replace(proposal, doubt=Doubt.OTHER_CLUSTER)
-            if proposal.limit_s and not proposal.doubt
-            else proposal
-            for proposal in proposals
-        ]
+    for index, proposal in enumerate(proposals):
+        family, other = proposal.family, None
+        if not (proposal.limit_s or proposal.doubt):
+            continue
+        if family.scope is Scope.PATTERN:  # * matches more than IDs
+            matched = filter(compile_name_pattern(family.subject).fullmatch, without_table)
+            other = next((name for name in matched if name not in family.names), None)
+        if other or is_other_cluster:
+            doubt = Doubt.COVERS_OTHERS if other else Doubt.OTHER_CLUSTER
+            proposals[index] = replace(proposal, doubt=proposal.doubt or doubt, other=other)
     return sorted(proposals, key=lambda proposal: (not proposal.doubt, proposal.limit_s is None))
-
-
-def _has_lock_table(family: Family) -> bool:
-    return family.is_settled and any(rule.scope is not Scope.PREFIX for rule in family.tables)
 
 
 def propose(family: Family) -> Proposal:
@@ -116,8 +112,19 @@ def propose(family: Family) -> Proposal:
         is_usable = limit_s is not None and family.held_s < limit_s
         return Proposal(family=family, limit_s=limit_s if is_usable else None, doubt=doubt)
     limit_s = None if family.is_settled or family.other_finding else _derive_limit_s(family)
-    overridden = next((rule for rule in family.tables if limit_s and rule.concerns_holds), None)
-    return Proposal(family=family, limit_s=None if overridden else limit_s, overridden=overridden)
+    return Proposal(family=family, limit_s=limit_s)
+
+
+def _check_reach(proposal: Proposal, policy: Policy) -> Proposal:
+    """Withdraw an unasked limit that would override a table, of this family or of other locks."""
+    family = proposal.family
+    if proposal.doubt or proposal.limit_s is None:
+        return proposal
+    new = Rule(family.subject, Limits(max_hold_s=proposal.limit_s), scope=family.scope)
+    has_setting = any(rule.concerns_holds for rule in family.tables)
+    if has_setting or find_overridden_table(new, family.example, policy):
+        return Proposal(family=family, would_override=True)
+    return proposal
 
 
 def _find_doubt(family: Family) -> Doubt | None:
@@ -144,25 +151,3 @@ def _derive_limit_s(family: Family) -> float | None:
     at_most_s = max(hold.longest_s for hold in examples)
     limit_s = round_up_limit(max(UNASKED_FACTOR * max(map(estimate_s, holds)), at_most_s))
     return limit_s if limit_s <= MAX_UNASKED_LIMIT_S else None
-
-
-def _check_reach(proposal: Proposal, policy: Policy) -> Proposal:
-    """Withdraw an unasked limit whose pattern would override the table of other locks."""
-    family = proposal.family
-    if family.scope is not Scope.PATTERN or proposal.doubt or proposal.limit_s is None:
-        return proposal
-    rule = Rule(family.subject, Limits(max_hold_s=proposal.limit_s), scope=family.scope)
-    overridden = find_overridden_table(rule, min(family.names), policy)
-    return Proposal(family=family, overridden=overridden) if overridden else proposal
-
-
-def _check_pattern(proposal: Proposal, names: Iterable[bytes]) -> Proposal:
-    """Add a doubt if the family's pattern matches one of `names`: * matches more than IDs."""
-    family = proposal.family
-    if family.scope is not Scope.PATTERN or not (proposal.limit_s or proposal.doubt):
-        return proposal
-    matches = compile_name_pattern(family.subject).fullmatch
-    other = next((name for name in names if name not in family.names and matches(name)), None)
-    if other is None:
-        return proposal
-    return replace(proposal, doubt=proposal.doubt or Doubt.COVERS_OTHERS, other=other)

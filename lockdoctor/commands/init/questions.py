@@ -3,20 +3,23 @@
 from __future__ import annotations
 
 import contextlib
-import textwrap
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable, Mapping
 from typing import TextIO
 
+from lockdoctor.commands.init.config_file import ConfigFile
+from lockdoctor.commands.init.families import Family
 from lockdoctor.commands.init.messages import explain_doubt, explain_neighbors, explain_suggestion
+from lockdoctor.commands.init.patterns import extend_to_neighbors
 from lockdoctor.commands.init.proposals import Proposal
+from lockdoctor.commands.init.render import Paragraph, show
 from lockdoctor.commands.init.tables import LEADER, LockTable
 from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.durations import format_duration, parse_duration
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Scope
+from lockdoctor.core.locks.policy import Limits, Policy, Scope
 from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock, possible_queue_of
 from lockdoctor.errors import FileRefusedError
-from lockdoctor.runtime.terminal import drop_typed_input, terminal_width, wait_for_input
+from lockdoctor.runtime.terminal import drop_typed_input, wait_for_input
 
 _ANSWERS = {
     **dict.fromkeys(("j", "job", "jobs"), "j"),
@@ -38,57 +41,46 @@ class Interview:
     def __init__(self, answers: TextIO, prompts: TextIO) -> None:
         self._answers, self._prompts = answers, prompts
         self._has_ended = False
-        self._offered: set[bytes] = set()
-        self._left_to_warn: set[bytes] = set()
-        """The locks whose answer gave no table, such as a leak. No pattern may silence them."""
 
     def ask_about(
         self,
         proposals: Iterable[Proposal],
-        verify: Callable[[LockTable], object],
-        extend: Callable[[LockTable], LockTable | None],
+        file: ConfigFile,
+        policy: Policy,
+        longest_s: Mapping[bytes, float],
     ) -> list[LockTable]:
         """
         Ask about each doubt, and return the tables that the answers call for.
 
         Args:
-            verify: Raises FileRefusedError for a table that the config file cannot take.
-            extend: Returns the same table for the lock's neighbors too, if it has any.
+            policy: That of the file before the change.
+            longest_s: The longest hold of each lock that the scan or the history has seen.
         """
         tables: list[LockTable] = []
+        offered: set[bytes] = set()
+        left_to_warn: set[bytes] = set()  # such as a leak, which no pattern may silence
         for proposal in proposals:
             is_answered = any(table.answers_for(proposal.family) for table in tables)
             if not proposal.doubt or is_answered or self._has_ended:
                 continue
             self.say(f"\n{explain_doubt(proposal)}")
-            table = self._ask_until_accepted(proposal, verify)
+            while (table := self._ask_for_table(proposal)) and (error := _find_error(table, file)):
+                self.say(error)
             if table is None:
-                self._left_to_warn |= proposal.family.names
+                left_to_warn |= proposal.family.names
                 continue
-            wider = extend(table)
-            tables.append(wider if wider and self._offer(wider) else table)
+            wider = extend_to_neighbors(table, longest_s, policy)
+            # The file refuses a pattern for a lock whose table by name would win over it.
+            if wider and left_to_warn.isdisjoint(wider.neighbors) and not _find_error(wider, file):
+                pattern = wider.family.subject
+                if pattern not in offered:
+                    offered.add(pattern)
+                    self.say(explain_neighbors(wider))
+                    table = (
+                        wider if self.confirm(f"Apply this to {brief_name(pattern)}?") else table
+                    )
+            tables.append(table)
         return tables
-
-    def _ask_until_accepted(
-        self, proposal: Proposal, verify: Callable[[LockTable], object]
-    ) -> LockTable | None:
-        while table := self._ask_for_table(proposal):
-            try:
-                verify(table)
-            except FileRefusedError as error:  # noqa: PERF203  # a person sets the pace
-                self.say(safe(str(error)))
-            else:
-                break
-        return table
-
-    def _offer(self, table: LockTable) -> bool:
-        """Ask whether an answer holds for a whole pattern. Each pattern is offered once."""
-        pattern = table.family.subject
-        if pattern in self._offered or not self._left_to_warn.isdisjoint(table.neighbors):
-            return False
-        self._offered.add(pattern)
-        self.say(explain_neighbors(table))
-        return self.confirm(f"Apply this to {brief_name(pattern)}?")
 
     def confirm(self, question: str) -> bool:
         """Ask a question that takes yes or no."""
@@ -97,29 +89,20 @@ class Interview:
             if answer in {"y", "yes", "n", "no", ""}:
                 return answer.startswith("y")
 
-    def show(self, lines: Iterable[str], *, is_continued: bool = False) -> None:
-        """Print lines of TOML as an indented block, or as the rest of the one above."""
-        block = [*lines, ""]
-        if block[0] and not is_continued:
-            block.insert(0, "")
-        self._prompts.writelines(f"  {line}".rstrip() + "\n" for line in block)
-
     def _ask_for_table(self, proposal: Proposal) -> LockTable | None:
-        choice = self._ask_kind(proposal)
+        family, choice = proposal.family, self._ask_kind(proposal)
         if choice == "l":
-            return LockTable(proposal.family, LEADER, "A leader: it is held by design.")
+            return LockTable(family, LEADER, "A leader: it is held by design.")
         if choice == "n":
             limits = Limits(kind=Kind.REGISTRATION)
-            return LockTable(proposal.family, limits, "Not a lock: it is kept alive by design.")
-        family, name = proposal.family, proposal.family.subject
-        may_wait = family.is_plain_key and possible_queue_of(name) != name
-        if may_wait and choice != "s" and not is_named_like_lock(name):
+            return LockTable(family, limits, "Not a lock: it is kept alive by design.")
+        if choice != "s" and _may_wait(family) and not is_named_like_lock(family.subject):
             self.say("Its name is random, and it may be a waiter. Such keys need a [[recipe]].")
             return None
         limit_s = None
         if choice == "j":
             limit_s = self._ask_limit(explain_suggestion(proposal), proposal.limit_s)
-        elif choice == "k" and proposal.family.limit_s is None:
+        elif choice == "k" and family.limit_s is None:
             # How long a leak lasted says nothing about a healthy hold, so nothing is suggested.
             limit_s = self._ask_limit(_LIMIT_FOR_LEAKS, None)
         if limit_s is None:
@@ -127,10 +110,10 @@ class Interview:
         comment = "A job" if choice == "j" else "It has leaked before"
         limits = Limits(max_hold_s=limit_s)
         # The kind allows `revoke --yes`, so it is kept from whatever may match a waiter.
-        is_one_holder = family.scope is Scope.NAME and not may_wait
+        is_one_holder = family.scope is Scope.NAME and not _may_wait(family)
         if family.is_plain_key and is_one_holder and not family.has_own_table:
-            limits["kind"] = Kind.LOCK
-        return LockTable(proposal.family, limits, f"{comment}: a longer hold is a leak.")
+            limits = Limits(kind=Kind.LOCK) | limits
+        return LockTable(family, limits, f"{comment}: a longer hold is a leak.")
 
     def _ask_kind(self, proposal: Proposal) -> str:
         ended = len(proposal.family.long_holds)
@@ -167,13 +150,9 @@ class Interview:
                 return parse_duration(format_duration(limit_s))  # as the file will have it
             self.say("The limit must be at least 1s.")
 
-    def say(self, text: str) -> None:
-        """Print text, wrapped to the terminal."""
-        for line in text.split("\n"):
-            wrapped = textwrap.fill(
-                line, terminal_width(), break_long_words=False, break_on_hyphens=False
-            )
-            self._prompts.write(f"{wrapped}\n")
+    def say(self, *paragraphs: Paragraph) -> None:
+        """Print text where the questions are."""
+        show(self._prompts, *paragraphs)
 
     def _read(self, prompt: str) -> str:
         """Return a line without its spaces; "" once the input has ended."""
@@ -196,3 +175,17 @@ class Interview:
             self._has_ended = True
             return ""
         return line.strip()
+
+
+def _may_wait(family: Family) -> bool:
+    """Return whether it is a plain key whose random name may be a place in a queue."""
+    return family.is_plain_key and possible_queue_of(family.subject) != family.subject
+
+
+def _find_error(table: LockTable, file: ConfigFile) -> str | None:
+    """Return why the file cannot take a table, if it cannot."""
+    try:
+        file.compose([table])
+    except FileRefusedError as error:
+        return safe(str(error))
+    return None

@@ -1,17 +1,21 @@
-"""The [[lock]] tables that `init` is about to write."""
+"""The tables that `init` writes, and their TOML."""
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping, Sequence
+import json
+import textwrap
+from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
-from msgspec.structs import replace
 
-from lockdoctor.commands.init.families import Family, select_holds
-from lockdoctor.commands.init.pattern_reach import find_overridden_table
-from lockdoctor.config.rules import merge_rules
+from lockdoctor.commands.init.families import Family, can_be_pattern
+from lockdoctor.config.connection import ConnectionValues
+from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.core.locks.policy import Limits, Rule, Scope
+from lockdoctor.files.history_location import HistoryLocation
+
+COMMENT_WIDTH = 98
 
 LEADER = Limits(kind=Kind.ELECTION)
 
@@ -21,7 +25,7 @@ class LockTable(Struct, frozen=True):
 
     family: Family
     limits: Limits
-    comment: str
+    comment: str = ""
     neighbors: Mapping[bytes, float] = {}
     """The locks of other rows to which a person extended it, each with its longest known hold."""
 
@@ -35,42 +39,52 @@ class LockTable(Struct, frozen=True):
         has_table = any(rule.scope is Scope.NAME for rule in other.tables)
         return bool(self.neighbors) and other.names <= self.neighbors.keys() and not has_table
 
+    def list_lines(self, cluster: str | None) -> list[str]:
+        """Return its TOML, for one cluster or with None for all. An ambiguous name is in hex."""
+        key, subject = self.family.scope.value, self.family.subject
+        is_text = self.family.scope is Scope.PATTERN or can_be_pattern(subject)
+        selector = {key: subject.decode()} if is_text else {f"{key}_hex": subject.hex()}
+        return ["[[lock]]", *format_settings({"cluster": cluster, **selector, **self.limits})]
 
-def confine_patterns(
-    tables: Sequence[LockTable], policy: Policy
-) -> tuple[list[LockTable], dict[bytes, Rule]]:
-    """
-    Replace each pattern that would override another table, old or new, with tables by name.
-
-    Args:
-        policy: That of lockdoctor.toml before the change.
-
-    Returns:
-        The tables, and each replaced pattern with the table that it would have overridden.
-    """
-    confined: list[LockTable] = []
-    replaced = {}
-    for table in tables:
-        family, overridden = table.family, None
-        if family.scope is Scope.PATTERN:
-            others = (other.rule for other in tables if other is not table)
-            extended = replace(policy, rules=merge_rules((*policy.rules, *others)))
-            overridden = find_overridden_table(table.rule, min(family.names), extended)
-        if overridden:
-            replaced[family.subject] = overridden
-        confined += _split_by_name(table) if overridden else [table]
-    return confined, replaced
+    def format(self, cluster: str | None) -> str:
+        """Return its TOML below its comment."""
+        return _join([*format_comment(self.comment), *self.list_lines(cluster)])
 
 
-def _split_by_name(table: LockTable) -> Iterator[LockTable]:
-    """Yield a table for each lock that the question was about. Other names may never recur."""
-    family = table.family
-    names = {hold.lock.name for hold in family.long_holds}
-    names.update(lock.lock.name for lock in family.held if lock.leak or lock.is_undetermined)
-    for name in sorted(names & family.names):
-        held = tuple(lock for lock in family.held if lock.lock.name == name)
-        record = select_holds(
-            family.record.holds if family.record else (), own := frozenset({name})
-        )
-        one = replace(family, subject=name, scope=Scope.NAME, names=own, held=held, record=record)
-        yield replace(table, family=one)
+def format_beginning(
+    connection: ConnectionValues, history: HistoryLocation | None, prefixes: Sequence[bytes]
+) -> str:
+    """Return the settings with which a new file begins. The connection must hold no secret."""
+    blocks = [format_settings({"history": str(history)})] if history else []
+    if connection:
+        blocks.append(["[connection]", *format_settings(connection)])
+    for prefix in filter(None, prefixes):  # no table can select every key
+        text = prefix.decode("utf-8", "surrogateescape")
+        selector = {"prefix": text} if text.isprintable() else {"prefix_hex": prefix.hex()}
+        blocks.append(["[[prefix]]", *format_settings(selector)])
+    return "\n".join(map(_join, blocks))
+
+
+def format_settings(values: Mapping[str, object]) -> list[str]:
+    """Return a line of TOML for each value except None. A float is a duration."""
+    given = ((name.removesuffix("_s"), value) for name, value in values.items())
+    return [f"{name} = {_format_value(value)}" for name, value in given if value is not None]
+
+
+def _format_value(value: object) -> str:
+    if isinstance(value, float):
+        value = format_duration(value)
+    elif isinstance(value, Kind):
+        value = value.value
+    # JSON's strings, booleans and arrays are TOML's, except that TOML also escapes DEL.
+    return json.dumps(value, ensure_ascii=False).replace("\x7f", r"\u007f")
+
+
+def format_comment(text: str) -> list[str]:
+    """Return a text as the lines of a TOML comment."""
+    lines = textwrap.wrap(text, COMMENT_WIDTH, break_long_words=False, break_on_hyphens=False)
+    return [f"# {line}" for line in lines]
+
+
+def _join(lines: Sequence[str]) -> str:
+    return "".join(f"{line}\n" for line in lines)

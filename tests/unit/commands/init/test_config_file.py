@@ -10,13 +10,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.commands.init.config_file import ConfigFile
-from lockdoctor.commands.init.config_text import format_beginning, format_undecided
 from lockdoctor.commands.init.families import Family
 from lockdoctor.commands.init.proposals import Doubt, Proposal
-from lockdoctor.commands.init.tables import LEADER, LockTable
+from lockdoctor.commands.init.tables import LEADER, LockTable, format_beginning
+from lockdoctor.commands.init.update import ConfigUpdate
 from lockdoctor.config.file import Config, parse_config, read_config
 from lockdoctor.config.toml_reader import parse_toml
-from lockdoctor.core.locks.policy import Rule, Scope
+from lockdoctor.core.locks.policy import Policy, Rule, Scope
 from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
 from lockdoctor.files.inputs import CONFIG, decode
 
@@ -39,11 +39,16 @@ def add_table(path: Path, seen: bytes) -> None:
 def test_any_name_gives_one_rule_for_that_lock_and_a_comment_gives_none(name, doubt):
     family = Family(subject=name)
     proposal = Proposal(family=family, limit_s=60.0, doubt=doubt, other=name)
-    comments = list(format_undecided([proposal], "", None))
+
+    def comment_out(content):
+        file = ConfigFile(path=PATH, content=content)
+        return list(ConfigUpdate(file, Policy(), [proposal])._comment_out_doubts())
+
+    comments = comment_out(b"")
     content = ConfigFile(path=PATH, content=b"").compose([LockTable(family, LEADER, "")], comments)
 
     assert parse(content).rules == (Rule(name, LEADER, scope=Scope.NAME),)
-    assert (len(comments), list(format_undecided([proposal], content.decode(), None))) == (1, [])
+    assert (len(comments), comment_out(content)) == (1, [])
 
 
 @given(st.lists(NAMES, unique=True, max_size=3), st.text(min_size=1, max_size=9))

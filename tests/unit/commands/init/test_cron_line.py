@@ -2,27 +2,44 @@
 
 from __future__ import annotations
 
-import io
 import shlex
 import subprocess
 from pathlib import Path
-from typing import Any
+from typing import Any, NamedTuple
 
 import pytest
 
-from lockdoctor.commands.init.cron_line import CronLine, build_cron_line, collect_check_settings
+from lockdoctor.commands.init.cron_line import (
+    Instruction,
+    collect_check_settings,
+    list_cron_instructions,
+)
 from lockdoctor.commands.init.options import InitFlags
-from lockdoctor.commands.init.render import cron_parts
+from lockdoctor.commands.init.render import render_instructions
+from lockdoctor.config.clusters import merge_connection
 from lockdoctor.config.file import Config
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
-from lockdoctor.output.terminal.layout import write_renderables
-from lockdoctor.scan.prepare import list_connection_sources
 
 FILE = Config(
     file=Path("/etc/lockdoctor.toml"),
     connection={"endpoints": ("a:2379",), "cacert": "/etc/ca.pem"},
     clusters={"fra1": {"endpoints": ("fra1:2379",)}},
 )
+
+
+class CronLine(NamedTuple):
+    preparations: tuple[Instruction, ...]
+    line: str
+    alerts: Instruction
+
+    @property
+    def notifies(self) -> bool:
+        return self.alerts.command.endswith("--notify-test")
+
+
+def build_cron_line(*arguments: Any) -> CronLine:
+    *preparations, (_, line), alerts = list_cron_instructions(*arguments)
+    return CronLine(tuple(preparations), line, alerts)
 
 
 def cron_line(
@@ -32,9 +49,9 @@ def cron_line(
     **options: Any,
 ) -> CronLine:
     flags = InitFlags(**options)
-    sources = list_connection_sources(flags, FILE, environ, warn=lambda _: None)
+    connection = merge_connection(FILE, flags, environ, flags.cluster)
     environ = {"HOME": "/home/ops"} | environ
-    settings = collect_check_settings(sources, history, prefixes, environ)
+    settings = collect_check_settings(connection, history, prefixes, environ)
     return build_cron_line(flags, FILE, settings, environ)
 
 
@@ -115,7 +132,7 @@ def test_command_that_crontab_would_refuse_moves_to_a_script(tmp_path: Path) -> 
 
 
 def test_piped_config_must_be_saved_before_cron_can_read_it() -> None:
-    settings = collect_check_settings([], None, (), {})
+    settings = collect_check_settings({}, None, (), {})
 
     cron = build_cron_line(InitFlags(), Config(file=Path("/dev/fd/63")), settings, {})
 
@@ -125,11 +142,12 @@ def test_piped_config_must_be_saved_before_cron_can_read_it() -> None:
 
 
 @pytest.mark.parametrize("has_mail", [True, False])
-def test_host_without_a_mail_program_is_told_that_alerts_are_lost(*, has_mail: bool) -> None:
-    parts = cron_parts(cron_line({}), is_new_file=False, has_mail=has_mail)
-    write_renderables(parts, out := io.StringIO(), width=500, color=False)
+def test_host_without_a_mail_program_is_told_that_alerts_are_lost(tmp_path, monkeypatch, has_mail):
+    monkeypatch.setattr("lockdoctor.commands.init.cron_line.MAIL_PATH", str(tmp_path))
+    if has_mail:
+        (tmp_path / "sendmail").touch(0o755)
 
-    assert ("discards" in out.getvalue()) is not has_mail
+    assert ("discards" in cron_line({}).alerts.sentence) is not has_mail
 
 
 def test_each_connection_gets_its_own_password_file():
@@ -161,7 +179,7 @@ def test_notification_url_reaches_the_check_through_a_private_file(tmp_path, mon
     ("name", "is_printed"), [("caf\udce9", False), ("a\nb", False), ("café", True)]
 )
 def test_line_is_printed_only_if_its_paths_can_be(name, is_printed):
-    parts = cron_parts(cron_line({}, Path("/", name, "h.db")), is_new_file=False, has_mail=True)
-    write_renderables(parts, out := io.StringIO(), width=500, color=False)
+    settings = collect_check_settings({}, Path("/", name, "h.db"), (), {})
+    paragraphs = render_instructions(list_cron_instructions(InitFlags(), FILE, settings, {}))
 
-    assert ("*/5" in out.getvalue()) is is_printed
+    assert ("*/5" in str(paragraphs)) is is_printed

@@ -3,17 +3,25 @@
 from __future__ import annotations
 
 import io
+from pathlib import Path
 
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.families import Family
 from lockdoctor.commands.init.proposals import Doubt, Proposal
 from lockdoctor.commands.init.questions import Interview
-from lockdoctor.commands.init.tables import LEADER, LockTable
-from lockdoctor.core.locks.policy import Limits
+from lockdoctor.commands.init.tables import LEADER
+from lockdoctor.core.locks.policy import Limits, Policy
 
 QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NEVER_RELEASED)
+
+
+def ask(typed, proposals, longest_s=None):
+    file = ConfigFile(path=Path("/etc/lockdoctor.toml"), content=b"")
+    interview = Interview(io.StringIO(typed), io.StringIO())
+    return interview.ask_about(proposals, file, Policy(), longest_s or {b"/a": 0.0})
 
 
 @pytest.mark.parametrize(
@@ -33,9 +41,7 @@ QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NE
     ],
 )
 def test_answer_decides_the_table_and_a_typo_asks_again(typed: str, limits: list[Limits]) -> None:
-    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about(
-        [QUESTION], print, lambda _: None
-    )
+    tables = ask(typed, [QUESTION])
 
     assert [table.limits for table in tables] == limits
 
@@ -43,9 +49,7 @@ def test_answer_decides_the_table_and_a_typo_asks_again(typed: str, limits: list
 @pytest.mark.parametrize(("typed", "limits"), [("j\n\n", []), ("j\n2h\n", [{"max_hold_s": 7200}])])
 def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Limits]) -> None:
     question = Proposal(family=QUESTION.family, doubt=Doubt.NEVER_RELEASED)
-    tables = Interview(io.StringIO(typed), io.StringIO()).ask_about(
-        [question], print, lambda _: None
-    )
+    tables = ask(typed, [question])
 
     assert [table.limits for table in tables] == limits
 
@@ -59,11 +63,7 @@ def test_pattern_is_not_offered_if_it_would_silence_a_lock_that_was_left_to_warn
         replace(QUESTION, family=Family(subject=name, names=frozenset({name})))
         for name in (b"/app/a", b"/app/b")
     ]
-    pattern = LockTable(Family(subject=b"/app/*"), LEADER, "", {neighbor: 900.0})
-
-    tables = Interview(io.StringIO(f"{first}l\ny\n"), io.StringIO()).ask_about(
-        questions, print, lambda _: pattern
-    )
+    tables = ask(f"{first}l\ny\n", questions, {b"/app/b": 900.0, neighbor: 900.0})
 
     assert [table.family.subject for table in tables] == [subject]
 

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.commands.init.pattern_reach import find_overridden_table
+from lockdoctor.commands.init.patterns import find_overridden_table
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Policy, Rule, Scope
 
