@@ -249,9 +249,7 @@ def detect_suspected_leak(context: LockContext) -> Verdict | None:
 
 
 def _is_never_released(context: LockContext) -> bool:
-    """Return whether a lock is kept alive, and no release was seen."""
-    if context.is_changing_hands:
-        return False
+    """Return whether the current hold is kept alive, and so has not been released."""
     if not (context.is_kept_alive and context.can_leak_by_age and context.hold.age):
         return False
     # A check samples once per run, so the one keepalive that it proves spans a whole interval.
