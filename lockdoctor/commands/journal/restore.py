@@ -27,7 +27,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.actions import Action, Result, WriteOutcome
-from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.leases import NO_LEASE, RESTORE_MARK, LeaseId, choose_lease_id
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.errors import NO_RESPONSE_ERRORS, ConfigError
 from lockdoctor.options.cluster import ConnectionFlags
@@ -124,8 +124,8 @@ async def execute_restore(
     """
     Write the planned keys back in order, skipping any that exist again by then.
 
-    A requested stop takes effect after the current key. The new lease is granted before the intent
-    is journaled; if the restore then fails, the lease simply expires.
+    A requested stop takes effect after the current key. If the restore fails, the new lease simply
+    expires.
 
     Raises:
         JournalError: The intent could not be written, so no key was restored.
@@ -133,11 +133,17 @@ async def execute_restore(
         WrongClusterError: The cluster is not the entry's, so no key was restored.
     """
     await require_cluster(context, plan.entry.intent)
-    new_lease = NO_LEASE if plan.ttl_s is None else await context.key_writer.grant(plan.ttl_s)
+    new_lease = NO_LEASE
+    if plan.ttl_s is not None:
+        new_lease = choose_lease_id(RESTORE_MARK, plan.entry.intent.lease_id, context.clock.now())
     action = _RestoreAction(context, plan, new_lease)
-    return await action.writer.run_journaled(
-        _build_intent(context, plan, new_lease), lambda: action.run(stop)
+    result = await action.writer.run_journaled(
+        _build_intent(context, plan, new_lease),
+        lambda: action.run(stop),
     )
+    if action.grant_error:  # raised only now that the entry has its outcome
+        raise action.grant_error
+    return result
 
 
 class _RestoreAction:
@@ -147,12 +153,20 @@ class _RestoreAction:
         self.writer = GuardedWriter(context, plan)
         self._key_writer = context.key_writer
         self._keys = plan.keys
-        self._lease_id = lease_id
+        self._lease_id, self._ttl_s = lease_id, plan.ttl_s
+        self.grant_error: Exception | None = None
         self._skipped: list[SkippedKey] = []
         self._failure: FailureReason | None = None
 
     async def run(self, stop: StopRequest) -> ActionResult[RestorePlan]:
         """Write the keys back in order. Skip those that exist, and stop at any other failure."""
+        try:
+            if self._ttl_s is not None:
+                await self._key_writer.grant(self._ttl_s, self._lease_id)
+        except NO_RESPONSE_ERRORS as error:
+            self.grant_error, self._failure = error, str(error)
+        except asyncio.CancelledError:  # a second signal
+            self._failure = Failure(FailureKind.CUT_OFF)
         for index, key in enumerate(self._keys):
             if stop.reason or self._failure:
                 self._skipped += [

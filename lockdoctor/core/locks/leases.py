@@ -22,6 +22,9 @@ A moved key no longer names its own lease, so this is what still shows that it i
 not generate such an ID before 2041: bits 32 to 47 of its IDs are the top of a timestamp.
 """
 
+RESTORE_MARK = QUARANTINE_MARK + 1
+"""The same for the lease of restored keys."""
+
 MAX_LOOKUPS_PER_S = 5_000
 """The default limit on lease lookups per second: a tenth to a third of what a member can serve."""
 
@@ -90,9 +93,13 @@ class FailedSample(Struct, frozen=True, kw_only=True):
 Sample: TypeAlias = LeaseSample | LeaseNotFound
 
 
-def new_quarantine_lease_id(original: LeaseId, at: float) -> LeaseId:
-    """Return an ID with the QUARANTINE_MARK that differs for each lease and time."""
-    return LeaseId(QUARANTINE_MARK << 32 | zlib.crc32(b"%d %f" % (original, at)))
+def choose_lease_id(mark: int, original: LeaseId, at: float) -> LeaseId:
+    """
+    Return an ID with a mark that differs for each original lease and time.
+
+    lockdoctor chooses the IDs of its leases, so that the journal names one before it is granted.
+    """
+    return LeaseId(mark << 32 | zlib.crc32(b"%d %f" % (original, at)))
 
 
 def is_quarantine_lease(lease_id: LeaseId) -> bool:

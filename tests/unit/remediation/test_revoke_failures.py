@@ -37,6 +37,7 @@ WRITES = [
     (Action.RELEASE, "delete"),
     (Action.QUARANTINE, "move"),
 ]
+GRANT = Action.QUARANTINE, "grant"
 
 
 @pytest.mark.parametrize(("action", "step"), WRITES)
@@ -301,7 +302,7 @@ def test_cluster_id_change_before_any_write_raises() -> None:
     run_remediation_scenario(scenario)
 
 
-@pytest.mark.parametrize(("action", "step"), WRITES)
+@pytest.mark.parametrize(("action", "step"), [*WRITES, GRANT])
 def test_write_to_the_wrong_cluster_is_journaled_and_stops_the_run(
     action: Action, step: str
 ) -> None:
@@ -329,7 +330,7 @@ def test_write_to_the_wrong_cluster_is_journaled_and_stops_the_run(
     run_remediation_scenario(scenario)
 
 
-@pytest.mark.parametrize(("action", "step"), WRITES)
+@pytest.mark.parametrize(("action", "step"), [*WRITES, GRANT])
 def test_canceled_write_is_journaled_as_unknown(action: Action, step: str) -> None:
 
     async def scenario(fixture: RemediationFixture) -> None:
@@ -376,17 +377,18 @@ def test_canceled_read_stops_the_run_and_keeps_earlier_results() -> None:
     run_remediation_scenario(scenario)
 
 
-def test_unwritable_journal_prevents_all_writes() -> None:
+@pytest.mark.parametrize("action", [Action.REVOKE, Action.RELEASE, Action.QUARANTINE])
+def test_unwritable_journal_prevents_all_writes(action: Action) -> None:
 
     async def scenario(fixture: RemediationFixture) -> None:
         leaked = fixture.leak()
-        plan = await fixture.plan()
+        plan = await fixture.plan(action=action)
         fixture.journal = FakeJournal(room=0)
         with pytest.raises(JournalError, match="No space left"):
             await fixture.treat(plan)
 
         assert fixture.key_writer.steps == []
-        assert leaked in fixture.leases
+        assert fixture.leases == {leaked}
 
     run_remediation_scenario(scenario)
 

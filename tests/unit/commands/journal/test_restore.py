@@ -247,13 +247,21 @@ def test_denied_write_fails_with_etcds_message(bench: _Bench) -> None:
     assert not restored_keys(restored)
 
 
-def test_denied_lease_grant_journals_nothing(bench: _Bench) -> None:
+def test_unwritable_journal_prevents_the_lease_grant() -> None:
+    bench = _Bench(lines=0)
+
+    with pytest.raises(JournalError):
+        bench.restore(bench.plan(ttl_s=60))
+    assert not bench.cluster.lease_ids
+
+
+def test_denied_lease_grant_is_journaled_as_failed(bench: _Bench) -> None:
     bench.key_writer.refused = {"grant": AccessDeniedError("no")}
     plan = bench.plan(ttl_s=60)
 
     with pytest.raises(AccessDeniedError):
         bench.restore(plan)
-    assert bench.journal.lines == []
+    assert [entry.result for entry in bench.journal.entries()] == [Result.FAILED]
 
 
 def test_stop_request_finishes_the_current_key_and_skips_the_rest(bench: _Bench) -> None:
