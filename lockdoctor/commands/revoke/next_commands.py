@@ -148,7 +148,7 @@ class RevokeSuggestions(Struct, frozen=True):
     def select_prefix(self, prefix: bytes) -> str:
         """Return this command with --prefix, for a prefix that the user named as a lock."""
         flags = {**self._flags_to_repeat(), **_NO_OTHER_TARGETS, "--force": None}
-        return revoke_command(self.user_flags, (), flags, prefixes=[prefix])
+        return revoke_command(self.user_flags.for_other_keys(), (), flags, prefixes=[prefix])
 
     def execute_saved_plan(self, path: Path) -> str:
         flags = {"--from-plan": os.fsencode(path), **self._pick_flags(_EXECUTION_FLAGS)}
@@ -161,16 +161,21 @@ class RevokeSuggestions(Struct, frozen=True):
         """
         Return the commands that show what became of a plan's locks.
 
-        None of them narrows the scope: the OK of a smaller scan would read as an all-clear.
+        None of them narrows the scope: the OK of a smaller scan would read as an all-clear. And
+        this run's --kind and limits reach no key that they were not given for.
         """
         user_flags, flags = self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
+        is_named = self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags)
         if last and all(prefix.startswith(last.prefixes) for prefix in plan.prefixes):
-            limits: dict[str, Any] = {**last.limit_flags, **self.flags.limits()}
+            limits: dict[str, Any] = {**last.limit_flags}
+            if not is_named and all(prefix.startswith(plan.prefixes) for prefix in last.prefixes):
+                limits |= self.flags.limits()
             user_flags = replace(user_flags, limits=format_limit_flags(LimitFlags(**limits)))
             return [scan_command(last.prefixes, user_flags, flags)]
-        is_named = self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags)
-        if self.flags.selects_keys or not is_named:
+        if not is_named:
             return [scan_command(plan.prefixes, user_flags, flags)]
+        if self.flags.selects_keys:
+            return [scan_command(plan.prefixes, user_flags.for_other_keys(), flags)]
         names = dict.fromkeys(
             hold.lock.name for target in plan.targets for hold in target.approved_holds
         )

@@ -86,6 +86,14 @@ class UserFlags(Struct, frozen=True):
             self, limits=tuple(word for pair in pairs if pair[0] not in lost for word in pair)
         )
 
+    def for_other_keys(self) -> UserFlags:
+        """
+        Return the flags for a command that reaches keys that this run was not asked about.
+
+        A --kind or a limit that fits one lock would make leaks of registrations and leaders.
+        """
+        return replace(self, limits=())
+
     def without(self, flag: str) -> UserFlags:
         """Return the flags without `flag` and its value, for a command that does not accept it."""
         arguments = self.lockdoctor  # the flags for lockdoctor commands, as opposed to etcdctl's

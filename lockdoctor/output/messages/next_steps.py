@@ -128,7 +128,8 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
     if report.unknown_groups and not report.recognized_groups:
         yield _unknown_keys_step(report)
     if not report.lock_groups and report.empty_prefixes and b"/" not in report.prefixes:
-        yield Step("Find other locks", rescan_command(report, prefixes=[b"/"]))
+        command = commands.scan_command([b"/"], report.user_flags.for_other_keys())
+        yield Step("Find other locks", command)
 
 
 def _unknown_keys_step(report: Report) -> Step:

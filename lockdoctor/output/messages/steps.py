@@ -385,4 +385,7 @@ def rescan_command(
     if prefixes is None:
         are_from_config = report.prefixes[1:] and not report.user_flags.prefixes
         prefixes = () if are_from_config else report.prefixes
-    return commands.scan_command(prefixes, report.user_flags, flags)
+    user_flags = report.user_flags
+    if user_flags.policy and user_flags.policy.named_locks:
+        user_flags = user_flags.for_other_keys()
+    return commands.scan_command(prefixes, user_flags, flags)
