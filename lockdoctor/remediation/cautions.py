@@ -49,7 +49,7 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     if others := [text for doubt, text in _DOUBT_TEXTS.items() if doubt in hold.doubts]:
         yield f"may be {' or '.join(others)}"
     if target.is_session_shared and target.action is Action.RELEASE:
-        yield "is on a shared session, so only its key is deleted"
+        yield f"is on a shared {name_session([target])}, so only its key is deleted"
     if Doubt.NAME_ONLY in hold.doubts:
         yield "is a lock only by its name, and may be a registration"
     if Doubt.MAY_HAVE_WAITED in hold.doubts:
@@ -108,15 +108,23 @@ def describe_client_impact(target: Target) -> str:
     return "The holder is not told. If it is still working, two processes hold the lock."
 
 
+def name_session(targets: Sequence[Target]) -> str:
+    """Return what the holders call their leases. The client of a one-key lock has no session."""
+    holds = (hold for target in targets for hold in target.approved_holds)
+    return "lease" if all(hold.hold.key == hold.lock.name for hold in holds) else "session"
+
+
 def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
     """Say what revoking these holders' leases does to their sessions; `is_named` names locks."""
     shared = [format_target_name(target) for target in ended if target.is_session_shared]
+    noun = name_session(ended)
     if not shared:
         # After a release, a deadlocked session would go on as if it held both locks.
         if any(target.verdict in DEADLOCK_VERDICTS for target in ended):
             return "Its session ends. If the process reuses that session, every later Lock fails."
-        return "Its session ends. If it needs that session for other locks, use --how release."
-    whose = "The holder's session"
+        return f"Its {noun} ends. If it needs that {noun} for other locks, use --how release."
+    whose = f"The holder's {noun}"
     if is_named:
-        whose = f"{'Each' if shared[1:] else 'The'} session that holds {join_names(shared)}"
-    return f"{whose} is shared. Revoking ends it, and every later Lock on it fails."
+        whose = f"{'Each' if shared[1:] else 'The'} {noun} that holds {join_names(shared)}"
+    call = "write" if noun == "lease" else "Lock"
+    return f"{whose} is shared. Revoking ends it, and every later {call} on it fails."

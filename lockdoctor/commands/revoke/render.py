@@ -46,6 +46,7 @@ from lockdoctor.remediation.cautions import (
     list_ended_sessions,
     list_holders,
     list_warnings,
+    name_session,
 )
 from lockdoctor.remediation.messages import (
     describe_action_result,
@@ -349,14 +350,14 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
 
 def _render_keep_session(targets: Sequence[Target], commands: RevokeSuggestions) -> Parts:
     """Render how to keep a shared session that the plan would end."""
-    if not any(target.is_session_shared for target in list_ended_sessions(targets)):
+    shared = [target for target in list_ended_sessions(targets) if target.is_session_shared]
+    if not shared:
         return
+    purpose = f"To keep the shared {name_session(shared)}"
     if (command := commands.keep_sessions()) is None:
-        yield Text(
-            "To keep the shared session, make a plan with --how release.", style="bold yellow"
-        )
+        yield Text(f"{purpose}, make a plan with --how release.", style="bold yellow")
     else:
-        yield Text("To keep the shared session:", style="bold yellow")
+        yield Text(f"{purpose}:", style="bold yellow")
         yield NoWrapText(f"  {command}")
 
 

@@ -60,6 +60,7 @@ from lockdoctor.remediation.plan.model import (
     DEFAULT_VERDICTS,
     SELECTABLE_VERDICTS,
     ActionResult,
+    Doubt,
     RemediationReport,
     RevokePlan,
     Selection,
@@ -96,6 +97,9 @@ _STATUS_BY_FLAG_VALUE = {
     VerdictKind.BLOCKED_QUEUE.value: BLOCKING,
 }
 """The values of --verdict that select only the suspected leaks with a certain STATUS."""
+
+_MAY_BE_DATA = frozenset({Doubt.NAME_ONLY, Doubt.NOT_A_LOCK})
+"""No message suggests --yes for a key with one of these doubts."""
 
 
 def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selection:
@@ -411,12 +415,28 @@ def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_pref
     text = f"Dry run. {NOTHING_CHANGED}" if run.flags.dry_run else NOTHING_CHANGED
     if plan.offered and all(target.expires_by for target in plan.offered):
         return f"{text} To be asked about a holder that is not kept alive, use a terminal."
+    if plan.offered and build_selection(run.flags).is_named:
+        return f"{text} {_explain_how_to_confirm(plan)}"
     if plan.offered:
         return f"{text} Unconfirmed leaks need a terminal; --yes skips them unless you select them."
     if run.flags.dry_run:
         return text
     prefix = " and --prefix" if has_implied_prefixes else ""
     return f"{text} To execute the plan, run this on a terminal, or add --yes{prefix}."
+
+
+def _explain_how_to_confirm(plan: RevokePlan) -> str:
+    """Say how to free named locks that are only offered."""
+    text = "To confirm, run `revoke` on a terminal"
+    holds = [hold for target in plan.offered for hold in target.approved_holds]
+    is_selectable = all(
+        hold.status in {SUSPECT, BLOCKING} and _MAY_BE_DATA.isdisjoint(hold.doubts)
+        for hold in holds
+    )
+    if plan.targets or not (holds and is_selectable):
+        return f"{text}."
+    statuses = sorted({f"--verdict {hold.status}" for hold in holds})
+    return f"{text}, or add {' '.join(statuses)} --yes."
 
 
 async def _execute_and_verify(
