@@ -19,6 +19,7 @@ from lockdoctor.commands.check.health import (
 from lockdoctor.commands.check.metrics import DURATION_METRICS
 from lockdoctor.commands.check.ranges import Range
 from lockdoctor.commands.check.summary import (
+    build_shown_report,
     cluster_line,
     escape_pipes,
     recent_changes,
@@ -91,7 +92,7 @@ def _detail_lines(check: CheckOutcome) -> Iterator[str]:
             from lockdoctor.remediation.messages import describe_unattended  # noqa: PLC0415  # only with --treat
 
             yield from describe_unattended(check.remediation)
-        yield from _report_lines(check.report)
+        yield from _report_lines(build_shown_report(check))
 
 
 def _report_lines(report: Report) -> Iterator[str]:

@@ -16,7 +16,7 @@ from lockdoctor.commands.check.health import (
     ClusterChecks,
     Health,
 )
-from lockdoctor.commands.check.summary import cluster_line, status_line
+from lockdoctor.commands.check.summary import build_shown_report, cluster_line, status_line
 from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.remediation.messages import describe_unattended
@@ -43,4 +43,5 @@ def _report_parts(result: AnyCheckResult) -> Iterator[RenderableType]:
     if isinstance(result, CheckResult):
         treated = tuple(describe_unattended(result.remediation)) if result.remediation else ()
         yield Text("")
-        yield from scan_parts(replace(result.report, notes=(*treated, *result.report.notes)))
+        report = build_shown_report(result)
+        yield from scan_parts(replace(report, notes=(*treated, *report.notes)))

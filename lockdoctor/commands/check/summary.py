@@ -38,7 +38,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S
-from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.model.verdict import Severity, Verdict, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.remedies import alarm_text
@@ -115,6 +115,43 @@ def finding_summary(finding: Finding, report: Report) -> str:
     from lockdoctor.output.messages.findings import finding_headline  # noqa: PLC0415  # few checks need it
 
     return finding_headline(drop_sampled_count(finding), report).removesuffix(".")
+
+
+def build_shown_report(result: CheckResult) -> Report:
+    """
+    Return the report to print under the status line, which must not contradict it.
+
+    A finding that does not count toward the status becomes a note, without a severity or steps.
+    """
+    report = result.report
+    confirmed = {id(finding.verdict) for finding in result.effective_findings}
+    unconfirmed = [
+        finding for finding in report.located_findings if id(finding.verdict) not in confirmed
+    ]
+    if not unconfirmed:
+        return report
+    demoted = {id(finding.verdict) for finding in unconfirmed}
+
+    def demote(verdicts: Iterable[Verdict]) -> tuple[Verdict, ...]:
+        shown = (
+            replace(verdict, severity=Severity.OK) if id(verdict) in demoted else verdict
+            for verdict in verdicts
+        )
+        return tuple(sorted(shown, key=lambda verdict: -verdict.severity))
+
+    notes = (
+        f"Unconfirmed until the next check: {finding_summary(finding, report)}."
+        for finding in unconfirmed[:MAX_NAMES]
+    )
+    return replace(
+        report,
+        lock_groups=tuple(
+            replace(lock, verdicts=demote(lock.verdicts)) for lock in report.lock_groups
+        ),
+        session_verdicts=demote(report.session_verdicts),
+        group_verdicts=demote(report.group_verdicts),
+        notes=(*notes, *report.notes),
+    )
 
 
 def drop_sampled_count(finding: Finding) -> Finding:

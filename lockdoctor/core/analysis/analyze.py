@@ -33,14 +33,14 @@ from lockdoctor.core.evidence.coverage import CoverageGap, Part
 from lockdoctor.core.inference.lease_origin import decode_lease_origin, group_by_origin
 from lockdoctor.core.inference.sessions import find_previous_count
 from lockdoctor.core.locks.leases import LeaseId, NoSampleReason
-from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind, LockKey
+from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
 from lockdoctor.core.model.prior_runs import PriorFinding
 from lockdoctor.core.model.verdict import Verdict
 from lockdoctor.core.report.blocking_tree import BlockedLock
 from lockdoctor.core.report.cluster_map import Instance, build_cluster_map
 from lockdoctor.core.report.duplicate_candidates import find_repeated_values
 from lockdoctor.core.report.findings import CachedLocks, LockReport, expand_locks, rank_lock
-from lockdoctor.core.report.notes import find_shared_names, find_unapplied_kinds
+from lockdoctor.core.report.notes import CycleNote, find_shared_names, find_unapplied_kinds
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.deadlock_rules import analyze_waits, unify_foreign_holder_verdicts
 from lockdoctor.core.rules.leak_context import add_leak_context, find_locks_that_leak_sessions
@@ -53,6 +53,7 @@ class _LockAnalysis(NamedTuple):
 
     reports: list[LockReport]
     blocking: list[BlockedLock]
+    notes: list[CycleNote]
     group_verdicts: list[Verdict]
     ownerships: tuple[OwnershipPeriod, ...]
     losses: list[PriorFinding]
@@ -78,14 +79,11 @@ def analyze(data: ScanData) -> Report:
 def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) -> _LockAnalysis:
     """Analyze each lock on its own, then apply the rules that span several locks."""
     per_lock = [report for analyzer in analyzers.values() for report in analyzer.analyze_locks()]
-
-    def measure_time_in_role_s(report: LockReport, key: LockKey) -> float:
-        """Return how long a key has been the lock's holder, or a waiter, at least."""
-        hold_ages = analyzers[report.prefix].context_builder.hold_ages
-        return hold_ages.measure_time_in_role_s(key, report.lock)
-
-    with_deadlocks, blocking = analyze_waits(per_lock, measure_time_in_role_s)
-    reports = unify_foreign_holder_verdicts(with_deadlocks)
+    compared_s = min(
+        (prefix.latest.asked_at - prefix.first.answered_at for prefix in data.prefixes), default=0.0
+    )
+    waits = analyze_waits(per_lock, data.policy, window_s=data.window_s, compared_s=compared_s)
+    reports = unify_foreign_holder_verdicts(waits.reports)
     losses = list_recent_losses(reports, data) if data.policy.is_alerting else []
     if losses:
         reports = list(warn_of_repeated_losses(reports, losses, data))
@@ -93,7 +91,8 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
     periods = tuple(track_ownerships(data).values())
     return _LockAnalysis(
         reports=list(add_missing_leaders(reports, data, periods)),
-        blocking=blocking,
+        blocking=waits.blocking,
+        notes=waits.notes,
         group_verdicts=[*pile_ups, *detect_duplicate_registrations(reports, data)],
         ownerships=periods,
         losses=losses,
@@ -155,6 +154,7 @@ def _build_report(
         resolved=tuple(resolver.resolved),
         notes=(
             *describe_reuse(locks.reports, sessions.verdicts, data),
+            *locks.notes,
             *data.policy.warnings,
             *find_unmatched_tables(_list_lock_names(data, locks.reports), data.policy),
             *find_shared_names(locks.reports),

@@ -118,17 +118,6 @@ class HoldAgeCalculator:
         times = self._collect_times(key, lock, held_throughout=True)
         return min_key_age_s(times, self.data.prior_runs)
 
-    def measure_time_in_role_s(self, key: LockKey, lock: Lock) -> float:
-        """
-        Return how long a key has been in its role, at least: as the holder, or in the queue.
-
-        This is 0 if it got there during the run and the watch missed that.
-        """
-        if key is lock.holder and self.find_holder_at_start(lock) is None:
-            began = self._find_beginning(key, lock)
-            return max(0.0, self.prefix.latest.asked_at - began.seen_at) if began else 0.0
-        return self.measure_key_age_s(key, lock)
-
     @cached_property
     def write_rate(self) -> WriteRate:
         """The cluster's write rate between the first snapshot and the last."""

@@ -262,19 +262,19 @@ _ENDING_SENTENCES = {
 }
 
 
-class CycleEdge(Struct, frozen=True):
-    """
-    One session in a deadlock cycle, and the session that it waits for.
+MIN_STOOD_S = 30.0
+"""How long a wait must be unchanged to count. Goroutines that take turns are much faster."""
 
-    The latter is the next session in the cycle, or another session of the same client.
-    """
+
+class CycleEdge(Struct, frozen=True):
+    """One session in a deadlock cycle, and the next: the holder of the lock that it waits for."""
 
     waiter: LeaseId
     waits_for: bytes
     """The lock's name."""
     behind: LeaseId
-    is_holder: bool
-    """False if the other session does not hold the lock yet, but is ahead of the waiter."""
+    is_holder: bool = True
+    """Always true, and kept because it is a field in JSON."""
 
 
 class WaitCycle(Evidence, frozen=True, tag="wait-circle"):
@@ -285,22 +285,13 @@ class WaitCycle(Evidence, frozen=True, tag="wait-circle"):
     sessions: int
     """The total number of deadlocked sessions, which can exceed those in `ring`."""
     stood_s: float
-    """How long it was seen unchanged; 0 if it was seen only once."""
+    """How long it was seen unchanged."""
 
     def sentence(self) -> str:
         text = "The session waits behind its own key"
         if len(self.ring) > 1:
             text = f"{count(self.sessions, 'session')} wait for each other in a cycle"
-        if self.stood_s > 0:
-            text += f", unchanged for {lower_bound(self.stood_s)}."
-        else:
-            text += ". It was seen only once, so it may be transient."
-        if all(wait.is_holder for wait in self.ring):
-            return text
-        return (
-            f"{text} The cycle runs through a queue whose holder is not part of it, so a release"
-            " by that holder does not break it."
-        )
+        return f"{text}, unchanged for {lower_bound(self.stood_s)}."
 
 
 class SameCandidate(Evidence, frozen=True, tag="same-candidate"):

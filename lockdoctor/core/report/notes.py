@@ -31,6 +31,14 @@ class AcceptanceWithoutEffect(Struct, frozen=True):
     """The finding that the expired entry used to accept still exists."""
 
 
+class CycleNote(Struct, frozen=True):
+    """The holders of some locks wait for each other, but that is no deadlock, or not yet."""
+
+    locks: tuple[bytes, ...]
+    is_excused: bool
+    """Each hold is within the limit of its own [[lock]]. Otherwise the cycle has not stood yet."""
+
+
 class UnmatchedTable(Struct, frozen=True):
     """A [[lock]] in lockdoctor.toml that matches no scanned lock, and looks like a mistake."""
 
@@ -156,6 +164,7 @@ def suggest_prefixes(prefix: bytes) -> tuple[bytes, ...]:
 
 Note: TypeAlias = (
     AcceptanceWithoutEffect
+    | CycleNote
     | EmptyPrefix
     | HistoryNotPruned
     | HistoryReplaced

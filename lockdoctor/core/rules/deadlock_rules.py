@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Callable, Collection, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from functools import cached_property
 from typing import NamedTuple
 
@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.queue import (
+    MIN_STOOD_S,
     Blocks,
     CheapestBreak,
     CycleEdge,
@@ -20,25 +21,47 @@ from lockdoctor.core.evidence.queue import (
 )
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import LockId, LockKey
+from lockdoctor.core.locks.locks import Lock, LockId, LockKey
+from lockdoctor.core.locks.policy import Policy, Thresholds, inherit_limits
+from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.report.blocking_tree import BlockedLock
 from lockdoctor.core.report.duplicate_candidates import doubt_repeated_value
 from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.rules.wait_graph import Cycle, WaitEdge, WaitGraph
 
-TimeInRole = Callable[[LockReport, LockKey], float]
-"""Returns how long a key has been in its role as holder or waiter; 0 if it was seen only once."""
+MIN_WINDOW_S = 5.0
+"""The shortest --window that takes the place of MIN_STOOD_S."""
 
-EXPLAINED_BY_DEADLOCK = frozenset({VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE})
-"""
-The verdicts that a deadlock explains, and so replaces. A proven one also replaces leaked-lock.
-"""
+MAX_CYCLE_NOTES = 3
+"""How many excused cycles a report names."""
+
+EXPLAINED_BY_DEADLOCK = frozenset(
+    {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
+)
+"""The verdicts that a deadlock explains, and so replaces."""
+
+
+class WaitAnalysis(NamedTuple):
+    """What the waits between locks add to a run's report."""
+
+    reports: list[LockReport]
+    """The adjusted reports."""
+    blocking: list[BlockedLock]
+    notes: list[CycleNote]
+
+
+def compute_min_stood_s(window_s: float, policy: Policy) -> float:
+    """Return how long a cycle must stand to be a deadlock. No write rests on a short window."""
+    if policy.is_writing or window_s < MIN_WINDOW_S:
+        return MIN_STOOD_S
+    return min(window_s, MIN_STOOD_S)
 
 
 def analyze_waits(
-    reports: Sequence[LockReport], in_place_s: TimeInRole
-) -> tuple[list[LockReport], list[BlockedLock]]:
+    reports: Sequence[LockReport], policy: Policy, *, window_s: float, compared_s: float
+) -> WaitAnalysis:
     """
     Find deadlocks, and locks that are stuck because their holders wait for other locks.
 
@@ -46,17 +69,21 @@ def analyze_waits(
     holder that is itself waiting is less likely to have leaked its lock. A holder that blocks other
     locks is more urgent. A leader that may be waiting for itself is not proven healthy.
 
-    Returns:
-        The adjusted reports, and the blocking tree.
+    Args:
+        compared_s: The time between the run's first and last read of the keys.
     """
     # Only a lock that has a holder has an age.
-    analyzer = _WaitAnalyzer([report for report in reports if report.age is not None], in_place_s)
-    deadlocks: dict[LockId, list[_Deadlock]] = {}
-    for deadlock in analyzer.find_deadlocks():
-        for lock in deadlock.locks:
-            deadlocks.setdefault(lock, []).append(deadlock)
-    tree = analyzer.graph.build_blocking_tree()
-    awaited_locks = analyzer.graph.map_awaited_locks()  # lock -> the one its holder waits for
+    analyzer = _WaitAnalyzer([report for report in reports if report.age is not None], policy)
+    min_stood_s = compute_min_stood_s(window_s, policy)
+    graph = analyzer.build_graph(min_stood_s)
+    deadlocks, notes = analyzer.find_deadlocks(graph)
+    notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports), min_stood_s)
+    # A scan that was cut short, or a write without a window, has not seen whether its waits stand.
+    # Those that outlasted it accuse nobody, but they still protect the locks behind them.
+    if (window_s or policy.is_writing) and compared_s < min_stood_s:
+        graph = analyzer.build_graph(compared_s)
+    tree = graph.build_blocking_tree()
+    awaited_locks = graph.map_awaited_locks()  # lock -> the one its holder waits for
     roots = {row.lock for row in tree if not row.level}  # the locks at the top of the tree
 
     def adjust(report: LockReport) -> LockReport:
@@ -67,48 +94,104 @@ def analyze_waits(
             return report  # the verdict is about a previous holder
         lock_id = report.lock.id
         if lock_id in deadlocks:
-            return _add_deadlocks(report, deadlocks[lock_id])
+            return _add_deadlock(report, deadlocks[lock_id])
         report = doubt_repeated_value(report)
         if lock_id in awaited_locks:
             return _adjust_blocked(report, awaited_locks[lock_id])
         if lock_id in roots:
-            return _adjust_root(report, analyzer.describe_blocked([lock_id]))
+            return _adjust_root(report, _describe_blocked(graph, [lock_id]))
         return report
 
-    return [adjust(report) for report in reports], tree
+    return WaitAnalysis([adjust(report) for report in reports], tree, notes)
+
+
+def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:
+    """Return the families in which this run saw a release."""
+    return {family_of(report.lock.id) for report in reports if report.activity.releases}
+
+
+def _describe_blocked(graph: WaitGraph, locks: Collection[LockId]) -> list[Evidence]:
+    """Return the evidence of what some locks block in total; empty if it was not counted."""
+    blocked = graph.count_blocked(locks)
+    return [Blocks(waiters=blocked.waiters, locks=blocked.locks)] if blocked else []
 
 
 class _Deadlock(NamedTuple):
-    """A deadlock's verdict, and the sessions, locks and keys that it involves."""
+    """A deadlock's verdict, and the keys that its sessions have in its locks."""
 
     verdict: Verdict
-    sessions: frozenset[LeaseId]
-    locks: frozenset[LockId]
     keys: frozenset[bytes]
-    """The keys that its sessions have in those locks."""
 
 
 class _WaitAnalyzer:
-    """Turns the cycles of the wait-for graph into deadlock verdicts."""
+    """Turns the cycles of the wait-for graph into deadlock verdicts and notes."""
 
-    def __init__(self, held: Sequence[LockReport], in_place_s: TimeInRole) -> None:
+    def __init__(self, held: Sequence[LockReport], policy: Policy) -> None:
         self.held = held
+        self.policy = policy
         self.reports = {report.lock.id: report for report in held if report.lock.waiters}
         self.traces = held[0].traces if held else {}  # all reports share one mapping
-        self.in_place_s = in_place_s
-        # The graph uses key counts to choose the session that is cheapest to revoke.
-        self.graph = WaitGraph((report.lock for report in held), self.count_keys)
+        self.waited_s = {
+            waiter.key: waited_s
+            for report in self.reports.values()
+            for waiter, waited_s in zip(report.lock.waiters, report.waited_s, strict=True)
+        }
 
-    def find_deadlocks(self) -> Iterator[_Deadlock]:
-        """Yield every deadlock that will not resolve itself by an expiry."""
-        for cycle in self.graph.find_cycles():
-            if not any(map(self._is_expiring, cycle.edges)):
-                locks = self.graph.find_involved_locks(cycle)
-                keys = (key for lock in locks for key in self.reports[lock].lock.keys)
-                cycle_keys = frozenset(key.key for key in keys if key.lease_id in cycle.sessions)
-                yield _Deadlock(
-                    self._build_verdict(cycle, locks), cycle.sessions, locks, cycle_keys
-                )
+    def build_graph(self, min_stood_s: float) -> WaitGraph:
+        """Build the graph of the waits that have been unchanged for some time."""
+
+        def has_stood(lock: Lock, key: LockKey) -> bool:
+            return self._measure_stood_s(lock, key) >= min_stood_s
+
+        # The graph uses key counts to choose the session that is cheapest to revoke.
+        locks = (report.lock for report in self.reports.values())
+        return WaitGraph(locks, self.count_keys, has_stood)
+
+    def find_deadlocks(self, graph: WaitGraph) -> tuple[dict[LockId, _Deadlock], list[CycleNote]]:
+        """Return each deadlocked lock's deadlock, and a note for each cycle that limits excuse."""
+        deadlocks, excused = {}, []
+        for cycle in self._find_lasting_cycles(graph):
+            locks = graph.find_involved_locks(cycle)
+            # No job ends while it waits for itself.
+            if len(cycle.edges) > 1 and all(map(self._is_within_own_limit, locks)):
+                excused.append(CycleNote(_name_locks(cycle), is_excused=True))
+                continue
+            keys = (key for lock in locks for key in self.reports[lock].lock.keys)
+            cycle_keys = frozenset(key.key for key in keys if key.lease_id in cycle.sessions)
+            verdict = self._build_verdict(cycle, _describe_blocked(graph, locks))
+            deadlocks.update(dict.fromkeys(locks, _Deadlock(verdict, cycle_keys)))
+        return deadlocks, excused[:MAX_CYCLE_NOTES]
+
+    def find_unconfirmed_cycle(
+        self, released_families: Collection[LockId], min_stood_s: float
+    ) -> list[CycleNote]:
+        """Return a note on the first cycle that has not stood yet, among locks never released."""
+        locks = (
+            report.lock
+            for report in self.reports.values()
+            if not (report.record and report.record.released)
+            if not (released_families and family_of(report.lock.id) in released_families)
+        )
+        for cycle in self._find_lasting_cycles(WaitGraph(locks)):
+            if self._measure_cycle_age_s(cycle) < min_stood_s:
+                return [CycleNote(_name_locks(cycle), is_excused=False)]
+        return []
+
+    def _find_lasting_cycles(self, graph: WaitGraph) -> Iterator[Cycle]:
+        """Yield the cycles that will not resolve themselves by an expiry."""
+        cycles = graph.find_cycles()
+        return (cycle for cycle in cycles if not any(map(self._is_expiring, cycle.edges)))
+
+    def _is_within_own_limit(self, lock: LockId) -> bool:
+        """
+        Return whether a [[lock]] table limits a hold, and it is not proven to be over the limit.
+
+        A flag or a [[prefix]] is set for many locks, and says nothing about how long these two run.
+        """
+        report = self.reports[lock]
+        own = inherit_limits(None, self.policy.settings_for(lock.name).lock_rules)
+        limits_s = (Thresholds(**own).configured_limit_s, report.max_hold_s)
+        return all(limit_s is not None and report.held_s < limit_s for limit_s in limits_s)
 
     def count_keys(self, lease: LeaseId) -> int:
         """Count a lease's keys: as etcd reported them, or else among the scanned locks."""
@@ -120,23 +203,15 @@ class _WaitAnalyzer:
         keys = {key.key: key.lease_id for report in self.held for key in report.lock.keys}
         return Counter(keys.values())
 
-    def describe_blocked(self, locks: Collection[LockId]) -> list[Evidence]:
-        """Return the evidence of what some locks block in total; empty if it was not counted."""
-        blocked = self.graph.count_blocked(locks)
-        return [Blocks(waiters=blocked.waiters, locks=blocked.locks)] if blocked else []
-
-    def _build_verdict(self, cycle: Cycle, locks: frozenset[LockId]) -> Verdict:
+    def _build_verdict(self, cycle: Cycle, blocked: Sequence[Evidence]) -> Verdict:
         """Build the verdict on a cycle: a deadlock, or a self-deadlock if it has one session."""
         first = cycle.edges[0].lock
-        # The cycle has existed for as long as its youngest edge; 0 if an edge was seen only once.
-        cycle_age_s = min(map(self._measure_edge_age_s, cycle.edges))
-        # Proof needs a cycle that persisted over time, with every session waiting for a holder.
-        is_proven = cycle_age_s > 0 and cycle.is_between_holders
         edges = tuple(
-            CycleEdge(edge.waiter, edge.lock.name, edge.waits_for, edge.is_waiting_for_holder)
-            for edge in cycle.edges
+            CycleEdge(edge.waiter, edge.lock.name, edge.waits_for) for edge in cycle.edges
         )
-        cycle_evidence = WaitCycle(ring=edges, sessions=len(cycle.sessions), stood_s=cycle_age_s)
+        cycle_evidence = WaitCycle(
+            ring=edges, sessions=len(cycle.sessions), stood_s=self._measure_cycle_age_s(cycle)
+        )
         kind, remedy = VerdictKind.DEADLOCK, Advice.END_NAMED_SESSION
         if len(edges) == 1:
             # The session waits for itself: Go's Mutex waits for every older key under its name, so
@@ -149,7 +224,7 @@ class _WaitAnalyzer:
         return Verdict(
             kind=kind,
             severity=Severity.CRITICAL,
-            confidence=Confidence.PROVEN if is_proven else Confidence.LIKELY,
+            confidence=Confidence.PROVEN,
             lock=first.id,
             key=first.holder.key if first.holder else None,
             # Each session once, in order. `behind` is the session that `waiter` waits for.
@@ -157,11 +232,7 @@ class _WaitAnalyzer:
                 dict.fromkeys(lease for edge in edges for lease in (edge.behind, edge.waiter))
             ),
             reason=cycle_evidence,
-            evidence=(
-                cycle_evidence,
-                self._describe_breaker(cycle.breaker),
-                *self.describe_blocked(locks),
-            ),
+            evidence=(cycle_evidence, self._describe_breaker(cycle.breaker), *blocked),
             remedy=remedy,
         )
 
@@ -169,14 +240,30 @@ class _WaitAnalyzer:
         """Return the evidence of which session to revoke, or that no single one is enough."""
         if breaker is None:
             return NoSingleBreak()
-        return CheapestBreak(
-            breaker, self.count_keys(breaker), self.graph.count_waiters_behind(breaker)
+        return CheapestBreak(breaker, self.count_keys(breaker), self._waiter_counts[breaker])
+
+    @cached_property
+    def _waiter_counts(self) -> Counter[LeaseId]:
+        """For each session, the number of waiters for the locks that it holds."""
+        counts: Counter[LeaseId] = Counter()
+        for report in self.reports.values():
+            counts[report.lock.keys[0].lease_id] += len(report.lock.waiters)
+        return counts
+
+    def _measure_cycle_age_s(self, cycle: Cycle) -> float:
+        """Return how long a cycle has been unchanged, at least: the age of its youngest key."""
+        return min(
+            self._measure_stood_s(edge.lock, key)
+            for edge in cycle.edges
+            for key in edge.lock.keys
+            if key.lease_id in {edge.waiter, edge.waits_for}
         )
 
-    def _measure_edge_age_s(self, edge: WaitEdge) -> float:
-        """Return how long both sessions of an edge have been in their roles, at least."""
-        keys = (key for key in edge.lock.keys if key.lease_id in {edge.waiter, edge.waits_for})
-        return min(self.in_place_s(self.reports[edge.lock.id], key) for key in keys)
+    def _measure_stood_s(self, lock: Lock, key: LockKey) -> float:
+        """Return how long a key has held a lock, or has waited for it, at least."""
+        if key is lock.holder:
+            return self.reports[lock.id].held_s
+        return self.waited_s[key.key]
 
     def _is_expiring(self, edge: WaitEdge) -> bool:
         """Return whether either lease of an edge is gone or expiring, which breaks the cycle."""
@@ -184,24 +271,21 @@ class _WaitAnalyzer:
         return any(trace is not None and (trace.is_gone or is_overdue(trace)) for trace in traces)
 
 
-def _add_deadlocks(report: LockReport, deadlocks: Sequence[_Deadlock]) -> LockReport:
-    """
-    Put the deadlock verdicts first in a report, and drop the verdicts that they explain.
+def _name_locks(cycle: Cycle) -> tuple[bytes, ...]:
+    return tuple(sorted({edge.lock.name for edge in cycle.edges}))
 
-    A holder that is only in front of a cycle, not in it, keeps its own verdicts. A shared lease is
-    explained only if all its keys are part of the deadlock.
+
+def _add_deadlock(report: LockReport, deadlock: _Deadlock) -> LockReport:
     """
-    holder = report.lock.holder
-    explained: frozenset[VerdictKind] = frozenset()
-    for deadlock in deadlocks:
-        if holder is not None and holder.lease_id in deadlock.sessions:
-            explained |= EXPLAINED_BY_DEADLOCK  # suspected-leak and blocked-queue
-            if deadlock.verdict.confidence is Confidence.PROVEN:
-                explained |= {VerdictKind.LEAKED_LOCK}
-            if report.holder_trace and deadlock.keys.issuperset(report.holder_trace.attached_keys):
-                explained |= {VerdictKind.SHARED_LEASE}
+    Put the deadlock's verdict first in a report, and drop the verdicts that it explains.
+
+    A shared lease is explained only if all its keys are part of the deadlock.
+    """
+    explained = EXPLAINED_BY_DEADLOCK
+    if report.holder_trace and deadlock.keys.issuperset(report.holder_trace.attached_keys):
+        explained |= {VerdictKind.SHARED_LEASE}
     others = [verdict for verdict in report.verdicts if verdict.kind not in explained]
-    return replace(report, verdicts=(*(deadlock.verdict for deadlock in deadlocks), *others))
+    return replace(report, verdicts=(deadlock.verdict, *others))
 
 
 def _adjust_root(report: LockReport, blocked_evidence: Sequence[Evidence]) -> LockReport:

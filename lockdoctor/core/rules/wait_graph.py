@@ -1,11 +1,13 @@
 """
 The wait-for graph of sessions: find deadlock cycles, and locks blocked behind other locks.
 
-The nodes are sessions (leases). In Go's recipe, a waiter waits until every key ahead of it in the
-queue is gone, not just the holder's. So a cycle can pass through a session that is only ahead of
-another in a queue. That session will acquire the lock first, and keep it if it is stuck elsewhere.
-Releasing the holder in front of such a cycle does not break it. A holder that waits for no lock is
-never part of a cycle, however many waiters it has.
+The nodes are sessions (leases), and a session is not a thread: one often serves a whole process. At
+any moment, healthy replicas then wait for each other. So a graph contains only the waits that have
+*stood*: the waiter's key and the hold ahead of it were both unchanged for long enough.
+
+A cycle consists of waits for holders. In Go's recipe a waiter also waits for the waiters ahead of
+it, but a cycle through one of those needs a session that waits in two queues at once, which no
+thread does. The standbys of two leaders look like that.
 
 Time and memory are proportional to the number of keys. A queue of n keys has n(n-1)/2 waits, but
 one edge from each key to its predecessor represents them all.
@@ -16,7 +18,7 @@ Source: waitDeletes in etcd's client/v3/concurrency/key.go.
 from __future__ import annotations
 
 from collections import deque
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from itertools import count, pairwise
 from typing import NamedTuple
@@ -24,7 +26,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Kind, Lock, LockId, Recipe
+from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey, Recipe
 from lockdoctor.core.report.blocking_tree import BlockedCount, BlockedLock, BlockingTree
 from lockdoctor.core.report.strong_components import find_strong_components
 
@@ -35,12 +37,7 @@ class WaitEdge(NamedTuple):
     waiter: LeaseId
     lock: Lock
     waits_for: LeaseId
-    """The session that holds the lock, or is ahead of the waiter in its queue."""
-
-    @property
-    def is_waiting_for_holder(self) -> bool:
-        """Whether the session that is waited for holds the lock, as opposed to waiting itself."""
-        return self.lock.holder is not None and self.lock.holder.lease_id == self.waits_for
+    """The session that holds the lock."""
 
 
 class Cycle(Struct, frozen=True, kw_only=True):
@@ -55,11 +52,6 @@ class Cycle(Struct, frozen=True, kw_only=True):
     The session whose revocation breaks every cycle with the least damage; None if no single one
     does.
     """
-
-    @property
-    def is_between_holders(self) -> bool:
-        """Whether each session waits for a holder, not merely for a waiter ahead of it."""
-        return all(edge.is_waiting_for_holder for edge in self.edges)
 
 
 def _trace_cycle(start: LeaseId, reached_by: Mapping[LeaseId, WaitEdge]) -> list[WaitEdge]:
@@ -90,6 +82,9 @@ FIFO_RECIPES = frozenset({Recipe.GO_MUTEX, Recipe.VITESS})
 KeyCounter = Callable[[LeaseId], int]
 """Returns the number of keys attached to a lease, as far as they were read."""
 
+HasStood = Callable[[Lock, LockKey], bool]
+"""Returns whether a key has been a lock's holder, or one of its waiters, for long enough."""
+
 
 def _select_contended(locks: Iterable[Lock]) -> list[Lock]:
     """
@@ -112,27 +107,65 @@ def _select_contended(locks: Iterable[Lock]) -> list[Lock]:
     return sorted(eligible, key=lambda lock: lock.name)
 
 
+class Link(NamedTuple):
+    """
+    A session that others wait for, and that waits itself. Cycles and trees consist of links.
+
+    It lasts while one of its holds and one of its waits do.
+    """
+
+    holds: list[LockKey]
+    """The session's holds that have waiters."""
+    waits: list[tuple[LockKey, LockKey]]
+    """Each key with which it waits, and the holder ahead of that key."""
+
+
+def list_links(locks: Iterable[Lock]) -> list[Link]:
+    """Return the links among some locks, however young they are."""
+    queues = [lock.keys for lock in _select_contended(locks)]
+    links: dict[LeaseId, Link] = {}
+    for queue in queues:
+        if queue[0].has_lease:
+            links.setdefault(queue[0].lease_id, Link([], [])).holds.append(queue[0])
+    for holder, *waiters in queues:
+        for waiter in waiters:
+            if link := links.get(waiter.lease_id):
+                link.waits.append((waiter, holder))
+    return [link for link in links.values() if link.waits]
+
+
 class WaitGraph:
     """
-    Which session waits for which, at one moment.
+    Which session waits for which.
 
     Internally a lock is identified by its index in `_locks`. Position 0 in its queue is the holder.
     """
 
-    def __init__(self, locks: Iterable[Lock], keys_on: KeyCounter | None = None) -> None:
+    def __init__(
+        self,
+        locks: Iterable[Lock],
+        keys_on: KeyCounter | None = None,
+        has_stood: HasStood = lambda _lock, _key: True,
+    ) -> None:
         """
         Build the graph of the locks that have waiters.
 
         Args:
             keys_on: Counts the keys that revoking a lease would delete. By default, only the
                 lease's keys in these queues are counted.
+            has_stood: Selects the holders and waiters that count. Other waits are dropped before
+                any search, or a cycle of busy locks would hide a real one on the same sessions.
         """
-        self._locks = _select_contended(locks)
+        self._locks = [lock for lock in _select_contended(locks) if has_stood(lock, lock.keys[0])]
         # A key without a lease is a node of its own. Real lease IDs have only 64 bits.
         fake_ids = count(2**64)
         # Each lock's queue as lease IDs, holder first, in the same order as `_locks`.
         self._queues = [
-            [key.lease_id if key.has_lease else LeaseId(next(fake_ids)) for key in lock.keys]
+            [
+                key.lease_id if key.has_lease else LeaseId(next(fake_ids))
+                for key in lock.keys
+                if has_stood(lock, key)
+            ]
             for lock in self._locks
         ]
         # For each session, (index of the lock, position in its queue) for all of its keys.
@@ -147,30 +180,16 @@ class WaitGraph:
         # Every cycle needs a session that has more than one queue position.
         if not any(map(self._is_in_several_queues, self._positions)):
             return []
-        # Search two graphs. In the first, a waiter waits only for the holder. In the second, it
-        # waits for every key ahead of it, so each component there contains whole cycles of the
-        # first.
-        holder_cycles = find_strong_components(_link_to_holders(self._queues))
-        by_session = {session: cycle for cycle in holder_cycles for session in cycle}
+        # A revocation moves the queues up, which can close another cycle. So the breaker is chosen
+        # in a second graph, where a waiter waits for every key ahead of it. Each component there
+        # contains whole cycles of the first.
+        components = map(frozenset, find_strong_components(_link_to_predecessors(self._queues)))
+        component_of = {session: component for component in components for session in component}
         cycles = []
-        for component in map(
-            frozenset, find_strong_components(_link_to_predecessors(self._queues))
-        ):
-            # The holder cycles in this component, each once. Lists are not hashable, hence `id`.
-            inner_cycles = {
-                id(cycle): cycle
-                for session in sorted(component)
-                if (cycle := by_session.get(session))
-            }
-            if inner_cycles:
-                # Prefer cycles of holders. The component's other sessions are merely queued
-                # ahead of a session in one of them.
-                cycles += [
-                    self._build_cycle(frozenset(cycle), component)
-                    for cycle in inner_cycles.values()
-                ]
-            else:
-                cycles.append(self._build_cycle(component, component, holders_only=False))
+        for sessions in map(frozenset, find_strong_components(_link_to_holders(self._queues))):
+            edges = self._find_short_cycle(sessions)
+            breaker = self._find_breaker(edges, component_of[edges[0].waiter])
+            cycles.append(Cycle(edges=edges, sessions=sessions, breaker=breaker))
         return sorted(cycles, key=lambda cycle: _list_waits(cycle.edges))
 
     def build_blocking_tree(self) -> list[BlockedLock]:
@@ -196,18 +215,16 @@ class WaitGraph:
 
     def find_involved_locks(self, cycle: Cycle) -> frozenset[LockId]:
         """
-        Return the locks that a deadlock involves.
+        Return the locks that one of a deadlock's sessions holds, and that one of them waits for.
 
-        These are the locks on its edges, plus any that one of its sessions holds and another waits
-        for.
+        If several cycles overlap, these are more than its edges show.
         """
         held = {index for session in cycle.sessions for index in self._find_held_locks(session)}
-        off_cycle = (
+        return frozenset(
             self._locks[index].id
             for index in held
-            if any(key.lease_id in cycle.sessions for key in self._locks[index].waiters)
+            if not cycle.sessions.isdisjoint(self._queues[index][1:])
         )
-        return frozenset([*(edge.lock.id for edge in cycle.edges), *off_cycle])
 
     @cached_property
     def _locks_awaited_by_holders(self) -> dict[int, list[int]]:
@@ -233,76 +250,33 @@ class WaitGraph:
         """Return whether a session has more than one queue position. Every cycle needs one."""
         return len(self._get_positions(lease)) > 1
 
-    def _build_cycle(
-        self,
-        sessions: frozenset[LeaseId],
-        component: frozenset[LeaseId],
-        *,
-        holders_only: bool = True,
-    ) -> Cycle:
-        """
-        Build the Cycle for `sessions`, a subset of the strongly connected `component`.
-
-        Its `breaker` is the session whose revocation breaks every cycle in the whole component.
-
-        Args:
-            holders_only: Follow only waits for a holder, not those for a waiter ahead in the queue.
-        """
-        edges = self._find_short_cycle(sessions, holders_only=holders_only)
-        return Cycle(edges=edges, sessions=sessions, breaker=self._find_breaker(edges, component))
-
-    def _find_short_cycle(
-        self, sessions: frozenset[LeaseId], *, holders_only: bool
-    ) -> tuple[WaitEdge, ...]:
+    def _find_short_cycle(self, sessions: frozenset[LeaseId]) -> tuple[WaitEdge, ...]:
         """
         Return a short cycle among `sessions`, beginning at its lowest lock name.
 
-        Every cycle passes through a session with several queue positions, so the search starts only
-        from those, and from MAX_SEARCH_STARTS of them at most.
+        The search starts from the MAX_SEARCH_STARTS sessions that are in the most queues.
         """
-        candidates = [lease for lease in sessions if self._is_in_several_queues(lease)]
-        starts = sorted(candidates, key=lambda lease: (-len(self._get_positions(lease)), lease))
-        paths = (
-            self._search_cycle(start, sessions, holders_only=holders_only)
-            for start in starts[:MAX_SEARCH_STARTS]
-        )
+        starts = sorted(sessions, key=lambda lease: (-len(self._get_positions(lease)), lease))
+        paths = (self._search_cycle(start, sessions) for start in starts[:MAX_SEARCH_STARTS])
         cycles = (_rotate_to_lowest_name(path) for path in paths if path)
         shortest = min(cycles, key=lambda edges: (len(edges), _list_waits(edges)))
         return tuple(shortest)
 
-    def _search_cycle(
-        self, start: LeaseId, inside: frozenset[LeaseId], *, holders_only: bool
-    ) -> list[WaitEdge] | None:
+    def _search_cycle(self, start: LeaseId, inside: frozenset[LeaseId]) -> list[WaitEdge] | None:
         """Return the shortest cycle from `start` within `inside`, by breadth-first search."""
         reached_by: dict[LeaseId, WaitEdge] = {}  # the edge that first led to each session
-        # For each lock's index, how many keys at the front of its queue were visited. Skipping them
-        # keeps the search linear, although every waiter waits for all keys ahead of it.
-        visited_counts: dict[int, int] = {}
         pending = deque([start])
         while pending:
             session = pending.popleft()
-            for edge in self._list_unvisited_edges(
-                session, visited_counts, holders_only=holders_only
-            ):
-                if edge.waits_for not in inside or edge.waits_for in reached_by:
+            for index, position in self._get_positions(session):
+                holder = self._queues[index][0]
+                if not position or holder not in inside or holder in reached_by:
                     continue
-                reached_by[edge.waits_for] = edge
-                if edge.waits_for == start:
+                reached_by[holder] = WaitEdge(session, self._locks[index], holder)
+                if holder == start:
                     return _trace_cycle(start, reached_by)
-                pending.append(edge.waits_for)
+                pending.append(holder)
         return None
-
-    def _list_unvisited_edges(
-        self, session: LeaseId, visited_counts: dict[int, int], *, holders_only: bool
-    ) -> Iterator[WaitEdge]:
-        """Yield the edges from a session to the unvisited ones ahead, and mark those visited."""
-        for index, position in self._get_positions(session):
-            lock, queue = self._locks[index], self._queues[index]
-            until = min(position, 1) if holders_only else position
-            visited = visited_counts.get(index, 0)
-            for ahead in queue[visited:until]:
-                yield WaitEdge(session, lock, ahead)
-            visited_counts[index] = max(visited, until)
 
     def _find_breaker(
         self, edges: Sequence[WaitEdge], component: frozenset[LeaseId]
@@ -343,11 +317,8 @@ class WaitGraph:
         Those waiters would acquire their locks while the old holder still believes that it has
         them.
         """
-        return self._keys_on(lease), self.count_waiters_behind(lease), lease
-
-    def count_waiters_behind(self, lease: LeaseId) -> int:
-        """Count the waiters for the locks that a session holds."""
-        return sum(len(self._locks[index].waiters) for index in self._find_held_locks(lease))
+        waiters = sum(len(self._queues[index]) - 1 for index in self._find_held_locks(lease))
+        return self._keys_on(lease), waiters, lease
 
 
 def _link_to_predecessors(queues: Iterable[Sequence[LeaseId]]) -> dict[LeaseId, list[LeaseId]]:

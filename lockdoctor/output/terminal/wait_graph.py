@@ -9,7 +9,7 @@ from rich.padding import Padding
 from rich.table import Table
 from rich.text import Text
 
-from lockdoctor.core.evidence.queue import CycleEdge, WaitCycle
+from lockdoctor.core.evidence.queue import WaitCycle
 from lockdoctor.core.formatting import and_more, brief_name, count
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.locks.locks import LockId
@@ -38,10 +38,10 @@ def draw_deadlock(evidence: WaitCycle) -> RenderableType:
         connector = "+--" if is_last else "|"
         if index == 0:
             connector = "+->"
-        grid.add_row(connector, _name_participant(previous, edge))
+        grid.add_row(connector, f"session {hex_id(edge.waiter)}")
         side = " " if is_last else "|"
-        for line in _participant_lines(previous, edge):
-            grid.add_row(side, f"  {line}")
+        grid.add_row(side, f"  holds     {brief_name(previous.waits_for)}")
+        grid.add_row(side, f"  waits for {brief_name(edge.waits_for)}")
     if edge_pairs[MAX_DRAWN_SESSIONS:]:
         grid.add_row("+--", and_more(len(edge_pairs) - MAX_DRAWN_SESSIONS, "more session"))
     return Padding(grid, (0, 0, 0, 2))
@@ -68,20 +68,6 @@ def draw_blocking_tree(report: Report) -> Iterator[RenderableType]:
         yield Padding(Text(_describe_blocked_lock(row), overflow="fold"), (0, 0, 0, indent))
     if rows[MAX_TREE_ROWS:]:
         yield Text(f"  {and_more(len(rows) - MAX_TREE_ROWS, 'more lock')}")
-
-
-def _name_participant(previous: CycleEdge, edge: CycleEdge) -> str:
-    """Name a participant in a deadlock: one session, or two that probably share a client."""
-    if previous.behind == edge.waiter:
-        return f"session {hex_id(edge.waiter)}"
-    return f"sessions {hex_id(previous.behind)} and {hex_id(edge.waiter)}, likely of one client"
-
-
-def _participant_lines(previous: CycleEdge, edge: CycleEdge) -> Iterator[str]:
-    """Yield the lock that a deadlocked session holds or is queued for, and the one it waits for."""
-    role = "holds    " if previous.is_holder else "queued for"
-    yield f"{role} {brief_name(previous.waits_for)}"
-    yield f"waits for {brief_name(edge.waits_for)}"
 
 
 def _split_into_trees(rows: Sequence[BlockedLock]) -> list[list[BlockedLock]]:

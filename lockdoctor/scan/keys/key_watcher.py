@@ -18,7 +18,7 @@ from lockdoctor.core.inference.watch_events import (
 )
 from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import KeySnapshot, LockKey
+from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
 from lockdoctor.core.locks.recipes.plain_keys import MayMatter
 from lockdoctor.errors import ClusterError, WrongClusterError
 
@@ -102,6 +102,11 @@ class KeyWatcher:
     def has_key_on(self, lease_id: LeaseId) -> bool:
         """Return whether a lease has a key under the prefix, after all events so far."""
         return lease_id in self._key_counts
+
+    def has_hold(self, hold: Hold) -> bool:
+        """Return whether a key exists and was not created again, after all events so far."""
+        current = self._keys.get(hold.key)
+        return current is not None and current.hold == hold
 
     def add_checkpoint(self, checkpoint: KeySnapshot) -> None:
         """

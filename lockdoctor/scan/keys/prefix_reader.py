@@ -136,6 +136,10 @@ class PrefixReader:
         written = (event.key for event in self.events if isinstance(event, KeyPut))
         return {key.lease_id for key in (*self.first.keys, *written)}
 
+    def still_has(self, key: LockKey) -> bool:
+        """Return whether a key is under this prefix, and the watch has not seen it go."""
+        return self._watch is not None and self._watch.has_hold(key.hold)
+
     def has_seen_lock(self) -> bool:
         """Return whether a lock or an election has had a key at any time during the run."""
         written = {event.key.key: event.key for event in self.events if isinstance(event, KeyPut)}

@@ -84,7 +84,7 @@ def serve(shell: Shell) -> None:
         "events": "api/v1/events",
         "refused": "nope",
     }
-    with visitor(shell, paths, after_s=30.0):
+    with visitor(shell, paths, after_s=35.0):  # long enough for the deadlock to stand
         shell.run("end", "lockdoctor serve /my-lock/ --no-history --listen 127.0.0.1:0")
 
 

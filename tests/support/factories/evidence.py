@@ -2,8 +2,6 @@
 
 from __future__ import annotations
 
-from msgspec.structs import replace
-
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.core.evidence.holds import (
@@ -206,7 +204,6 @@ EVIDENCE: tuple[Evidence, ...] = (
     SeenInEarlierRuns(4, 10_800.0, NOON - 10_800.0),
     *PROCESS_EVIDENCE,
     WaitCycle(RING, 2, 45.2),
-    WaitCycle((RING[0], replace(RING[1], is_holder=False)), 2, 0.0),
     WaitCycle(RING[:1], 1, 45.2),
     SameCandidate(),
     CheapestBreak(LeaseId(0xA1), 1, 2),

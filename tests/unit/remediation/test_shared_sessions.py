@@ -204,6 +204,7 @@ def test_plan_for_a_deadlock_does_not_suggest_a_release(incident, has_other_key)
     incident.lock("/shop/a", second)
     if has_other_key:
         incident.lock("/shop/c", first)
+    incident.run("scan /shop/")  # --force does not wait for a cycle to stand
 
     plan = unwrapped(incident.run("revoke /shop/a --force --include-outside-keys --dry-run"))
 

@@ -42,12 +42,14 @@ def test_proven_leak_on_first_run_is_critical_without_first_run_note() -> None:
     assert "first run" not in line
 
 
-def test_unconfirmed_finding_on_first_run_is_listed_but_ok() -> None:
+def test_unconfirmed_finding_on_first_run_is_a_note_without_severity_or_steps() -> None:
     doubtful = a_verdict(VerdictKind.ETERNAL_LOCK, confidence=Confidence.POSSIBLE)
     line, *details = render(a_check_result(a_lock_report(None, doubtful), past_runs=0))
 
     assert line.startswith("LOCKDOCTOR OK - ")
-    assert details[0].startswith("WARNING: /my-lock/orders never expires")
+    assert details == [
+        "Note: Unconfirmed until the next check: /my-lock/orders never expires: held 45s+."
+    ]
     assert "1 unconfirmed finding" in line
 
 

@@ -30,7 +30,7 @@ from lockdoctor.core.locks.recipes.values import uuid1_written_at
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, RevisionTime
 from lockdoctor.core.rules.lock_context import DanglingKey, LockContext
 from tests.support.factories.past_holds import a_record
-from tests.support.factories.reports import a_key, a_lock, a_lock_report
+from tests.support.factories.reports import a_key, a_lock
 from tests.support.factories.scans import HOLDER, a_snapshot, scan_data_of
 from tests.support.simulated_lease import LEASE
 
@@ -459,32 +459,17 @@ def test_lock_known_only_from_events_has_an_empty_context() -> None:
     )
 
 
-def test_time_in_queue_position_restarts_when_a_waiter_is_promoted() -> None:
-    data = moved_up()
-    view = view_of(data)
-    report = a_lock_report(view.last_locks[0])
-    still = view_of(scan_data_of([HOLDER, WAITER]))
-    unmoved = a_lock_report(still.last_locks[0])
-    joined = view_of(scan_data_of([HOLDER], [HOLDER, WAITER]))
-    late = a_lock_report(joined.last_locks[0])
+def test_age_of_a_hold_restarts_when_a_waiter_is_promoted() -> None:
+    def measure(data: ScanData) -> tuple[float, ...]:
+        view = view_of(data)
+        report = view.analyze_lock(view.last_locks[0])
+        return report.held_s, *report.waited_s
 
-    assert view.last_locks[0].holder == WAITER
-    assert view.context_builder.hold_ages.measure_time_in_role_s(WAITER, report.lock) == 25.0
-    for key in (HOLDER, WAITER):
-        (own,) = (queued for queued in unmoved.lock.keys if queued == key)
-        assert still.context_builder.hold_ages.measure_time_in_role_s(own, unmoved.lock) == 45.0
-    assert (
-        joined.context_builder.hold_ages.measure_time_in_role_s(late.lock.waiters[0], late.lock)
-        == 0.0
-    )
+    assert measure(moved_up()) == (25.0,)
+    assert measure(scan_data_of([HOLDER, WAITER])) == (45.0, 45.0)
+    assert measure(scan_data_of([HOLDER], [HOLDER, WAITER])) == (45.0, 0.0)
     for events in ((), (KeyPut(seen_at=45.5, key=HOLDER),)):
-        new = view_of(scan_data_of([], [HOLDER], *events))
-        assert (
-            new.context_builder.hold_ages.measure_time_in_role_s(
-                new.last_locks[0].keys[0], new.last_locks[0]
-            )
-            == 0.0
-        )
+        assert measure(scan_data_of([], [HOLDER], *events)) == (0.0,)
 
 
 def test_lock_without_a_holder_is_new_unless_released() -> None:

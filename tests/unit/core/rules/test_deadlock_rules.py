@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Sequence
 
+import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.analyze import analyze
@@ -18,14 +19,15 @@ from lockdoctor.core.evidence.queue import (
 )
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
-from lockdoctor.core.locks.locks import KeySnapshot, Lock, LockKey
-from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.locks.locks import KeySnapshot, Kind, Lock, LockKey
+from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorRuns
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, VerdictKind
 from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.report.report import ClusterInfo, Report
-from lockdoctor.core.rules.deadlock_rules import _add_deadlocks, _Deadlock, analyze_waits
+from lockdoctor.core.rules.deadlock_rules import analyze_waits
 from tests.support.factories.reports import a_lease_sample, a_lock, a_lock_report, a_verdict
 
 RENEWED_TTLS = ((0.1, 58), (22.0, 57), (43.0, 56))
@@ -140,20 +142,62 @@ def test_deadlock_is_reported_once_for_both_locks() -> None:
     assert finding.blocked_waiters == 3
 
 
-def test_deadlock_seen_in_one_key_read_is_likely() -> None:
-    """One read shows that the cycle exists, not that it persists."""
-    first = [a_queue(b"/l/a", 1), a_queue(b"/l/b", 2)]
+@pytest.mark.parametrize(
+    "first",
+    [
+        [a_queue(b"/l/a", 1), a_queue(b"/l/b", 2)],
+        [a_queue(b"/l/a", 1, 2, since=5), a_queue(b"/l/b", 2, 1)],
+    ],
+    ids=["new waits", "acquired again"],
+)
+def test_cycle_that_has_not_stood_is_only_a_note(first: list[list[LockKey]]) -> None:
     report = a_run(*first, last=[a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)])
 
-    (verdict,) = report.findings
-    assert (verdict.kind, verdict.confidence) == (VerdictKind.DEADLOCK, Confidence.LIKELY)
+    assert VerdictKind.DEADLOCK not in {finding.kind for finding in report.findings}
+    assert report.notes == (CycleNote((b"/l/a", b"/l/b"), is_excused=False),)
+    assert report.blocking == ()
 
 
-def test_deadlock_with_a_reacquired_key_is_only_likely() -> None:
-    first = [a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1)]
-    again = [a_queue(b"/l/a", 1, 2, since=50), a_queue(b"/l/b", 2, 1)]
+def a_table(name: bytes, scope: Scope = Scope.NAME, **limits: float) -> Rule:
+    return Rule(name, Limits(**limits), scope=scope)
 
-    assert a_run(*first, last=again).findings[0].confidence is Confidence.LIKELY
+
+JOB_A, JOB_B = a_table(b"/l/a", max_hold_s=46.0), a_table(b"/l/b", max_hold_s=46.0)
+
+
+@pytest.mark.parametrize(
+    ("policy", "is_excused"),
+    [
+        (Policy(rules=(JOB_A, JOB_B)), True),
+        (Policy(rules=(a_table(b"/l/*", Scope.PATTERN, critical_hold_s=46.0),)), True),
+        (Policy(rules=(JOB_A,)), False),
+        (Policy(rules=(JOB_A, a_table(b"/l/b", max_hold_s=45.0))), False),
+        (Policy(rules=(JOB_A,), overrides=Limits(max_hold_s=600.0)), False),
+        (Policy(rules=(JOB_A, a_table(b"/l/", Scope.PREFIX, max_hold_s=600.0))), False),
+    ],
+    ids=["both", "pattern", "one", "at its limit", "flag", "prefix"],
+)
+def test_cycle_is_excused_only_while_each_hold_is_within_its_own_limit(
+    policy: Policy, *, is_excused: bool
+) -> None:
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), policy=policy)
+
+    assert (VerdictKind.DEADLOCK in {finding.kind for finding in report.findings}) != is_excused
+    assert (CycleNote((b"/l/a", b"/l/b"), is_excused=True) in report.notes) == is_excused
+
+
+def test_no_limit_excuses_a_session_that_waits_for_itself() -> None:
+    policy = Policy(rules=(JOB_A, a_table(b"/l/a/b", max_hold_s=600.0)))
+    report = a_run(a_queue(b"/l/a/b", 7, since=5), a_queue(b"/l/a", 7), policy=policy)
+
+    assert report.findings[0].kind is VerdictKind.SELF_DEADLOCK
+
+
+def test_declared_leader_is_no_part_of_a_cycle() -> None:
+    policy = Policy(rules=(Rule(b"/l/a", Limits(kind=Kind.ELECTION), scope=Scope.NAME),))
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), policy=policy)
+
+    assert [finding.kind for finding in report.findings] == [VerdictKind.SUSPECTED_LEAK]
 
 
 def test_cycle_with_an_expiring_session_is_not_a_deadlock() -> None:
@@ -170,14 +214,10 @@ def test_deadlock_replaces_the_leaked_lock_verdict() -> None:
     assert [finding.kind for finding in report.findings] == [VerdictKind.DEADLOCK]
 
 
-def test_leak_ahead_of_a_cycle_is_reported_with_a_likely_deadlock() -> None:
+def test_leaks_with_waiters_in_opposite_orders_are_no_deadlock() -> None:
     report = a_run(a_queue(b"/l/a", 9, 1, 2), a_queue(b"/l/b", 8, 2, 1))
 
-    kinds = [verdict.kind for verdict in _lock(report, b"/l/a").verdicts]
-    assert kinds == [VerdictKind.DEADLOCK, VerdictKind.SUSPECTED_LEAK]
-    deadlock = report.findings[0]
-    assert deadlock.confidence is Confidence.LIKELY
-    assert set(deadlock.leases) == {1, 2}
+    assert [finding.kind for finding in report.findings] == [VerdictKind.SUSPECTED_LEAK] * 2
 
 
 def test_chain_of_waits_is_attributed_to_its_root_lock() -> None:
@@ -269,31 +309,14 @@ def test_one_key_read_proves_a_deadlock_that_a_prior_run_saw() -> None:
     assert cycle.stood_s >= 3600
 
 
-def test_proven_deadlock_replaces_the_leak_despite_a_second_likely_one() -> None:
-    report = a_lock_report(None, a_verdict(), a_verdict(VerdictKind.LONG_TTL))
-    holder = report.lock.holder
-    assert holder is not None
-    proven, likely = (
-        _Deadlock(
-            a_verdict(VerdictKind.DEADLOCK, confidence=confidence),
-            frozenset({holder.lease_id}),
-            frozenset({report.lock.id}),
-            frozenset({holder.key}),
-        )
-        for confidence in (Confidence.PROVEN, Confidence.LIKELY)
-    )
-
-    kinds = [verdict.kind for verdict in _add_deadlocks(report, [proven, likely]).verdicts]
-    assert kinds == [VerdictKind.DEADLOCK, VerdictKind.DEADLOCK, VerdictKind.LONG_TTL]
-
-
 def test_lost_lock_verdict_ignores_what_the_current_holder_blocks() -> None:
     """The verdict is about the previous holder."""
     first, second = a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 3)
     reports = []
     for name, (holder, waiter) in ((b"/l/a", first), (b"/l/b", second)):
         lock = replace(a_lock(name, holder=holder), waiters=(waiter,))
-        reports.append(a_lock_report(lock, a_verdict(VerdictKind.LOST_LOCK, lock=lock)))
+        report = a_lock_report(lock, a_verdict(VerdictKind.LOST_LOCK, lock=lock))
+        reports.append(replace(report, waited_s=(45.0,)))
 
-    analyzed, tree = analyze_waits(reports, lambda *_: 45.0)
+    analyzed, tree, _ = analyze_waits(reports, Policy(), window_s=60.0, compared_s=45.0)
     assert (analyzed, len(tree)) == (reports, 2)

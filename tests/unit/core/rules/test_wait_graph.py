@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.core.locks.locks import Kind, Lock, Recipe
-from lockdoctor.core.rules.wait_graph import Cycle, WaitGraph
+from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
+from lockdoctor.core.rules.wait_graph import Cycle, WaitGraph, list_links
 from tests.support.analysis.graphs import mutually_reachable, reach_from
 from tests.support.effort import examples
 from tests.support.factories.reports import a_key
@@ -49,7 +49,6 @@ def test_two_sessions_with_opposite_lock_order_form_a_cycle() -> None:
 
     assert edges(cycle) == [(2, "a", 1), (1, "b", 2)]
     assert cycle.sessions == {1, 2}
-    assert cycle.is_between_holders
 
 
 def test_three_sessions_form_a_cycle() -> None:
@@ -62,16 +61,28 @@ def test_chain_of_waits_is_not_a_cycle() -> None:
     assert cycles({"a": [9, 1, 2], "b": [1, 2], "c": [2, 3]}) == []
 
 
-def test_cycle_among_waiters_survives_removing_a_holder() -> None:
-    """Sessions 1 and 2 are queued in opposite orders, so releasing 9 or 8 does not help."""
-    queues = {"a": [9, 1, 2], "b": [8, 2, 1]}
-    (cycle,) = cycles(queues)
+def test_standbys_that_queue_in_opposite_orders_form_no_cycle() -> None:
+    """A session that waits in two queues is no thread, so neither wait holds up the other."""
+    assert cycles({"a": [9, 1, 2], "b": [9, 2, 1]}) == []
 
-    assert cycle.sessions == {1, 2}
-    assert not cycle.is_between_holders
-    assert cycle.breaker in {1, 2}
-    assert [c.sessions for c in cycles(_without(queues, 9))] == [{1, 2}]
-    assert cycles(_without(queues, cycle.breaker)) == []
+
+def test_breaker_is_not_one_whose_successor_closes_another_cycle() -> None:
+    (cycle,) = WaitGraph(mutexes({"a": [1, 3, 2], "b": [2, 1, 3]}), int).find_cycles()
+
+    assert (cycle.sessions, cycle.breaker) == ({1, 2}, 2)
+
+
+@pytest.mark.parametrize("young", [1, 3])
+def test_young_hold_or_wait_neither_hides_a_cycle_nor_changes_its_breaker(young: int) -> None:
+    def has_stood(lock: Lock, key: LockKey) -> bool:
+        return not (lock.name.startswith(b"busy") and key.lease_id == young)
+
+    locks = mutexes({"x": [1, 2], "y": [2, 1], "busy-a": [1, 3], "busy-b": [3, 1]})
+    graph = WaitGraph(locks, lambda lease: -lease, has_stood)
+    (cycle,) = graph.find_cycles()
+
+    assert (cycle.sessions, cycle.breaker) == ({1, 2}, 2)
+    assert {lock.name for lock in graph.find_involved_locks(cycle)} == {b"x", b"y"}
 
 
 def test_other_waiters_are_not_part_of_the_cycle() -> None:
@@ -155,22 +166,24 @@ def some_queues(draw: st.DrawFn) -> Queues:
 @given(some_queues())
 @examples(400)
 def test_cycles_and_breakers_match_brute_force(queues: Queues) -> None:
-    waits = {
-        (later, earlier)
-        for leases in queues.values()
-        for earlier, later in itertools.combinations(leases, 2)
-    }
     to_holders = {
         (leases[n], leases[0]) for leases in queues.values() for n in range(1, len(leases))
     }
-    closed, components = mutually_reachable(to_holders), mutually_reachable(waits)
-    loose = [component for component in components if not any(core <= component for core in closed)]
+    closed, components = mutually_reachable(to_holders), _list_tangles(queues)
     actual = cycles(queues)
 
-    assert sorted(map(sorted, (c.sessions for c in actual))) == sorted(map(sorted, closed + loose))
+    assert sorted(map(sorted, (c.sessions for c in actual))) == sorted(map(sorted, closed))
     for cycle in actual:
         _check_edges(cycle, queues)
         _check_breaker(cycle, queues, next(t for t in components if cycle.sessions <= t))
+
+
+@given(some_queues())
+def test_links_are_the_sessions_that_both_hold_and_wait(queues: Queues) -> None:
+    holding = {leases[0] for leases in queues.values()}
+    waiting = {lease for leases in queues.values() for lease in leases[1:]}
+
+    assert {link.holds[0].lease_id for link in list_links(mutexes(queues))} == holding & waiting
 
 
 @given(some_queues())
@@ -269,7 +282,7 @@ def _without(queues: Queues, lease: int | None) -> Queues:
 def _check_edges(cycle: Cycle, queues: Queues) -> None:
     for wait, after in zip(cycle.edges, (*cycle.edges[1:], cycle.edges[0]), strict=True):
         queue = queues[wait.lock.name.decode()]
-        assert queue.index(wait.waits_for) < queue.index(wait.waiter)
+        assert queue.index(wait.waits_for) == 0 < queue.index(wait.waiter)
         assert wait.waits_for == after.waiter
         assert {wait.waits_for, wait.waiter} <= cycle.sessions
 
@@ -289,7 +302,13 @@ def _check_breaker(cycle: Cycle, queues: Queues, component: set[int]) -> None:
 
 
 def _caught(queues: Queues, component: set[int]) -> bool:
-    return any(cycle.sessions & component for cycle in cycles(queues))
+    return any(tangle & component for tangle in _list_tangles(queues))
+
+
+def _list_tangles(queues: Queues) -> list[set[int]]:
+    """Return the sessions that are, or would end up, in a cycle as the queues move."""
+    pairs = (pair for leases in queues.values() for pair in itertools.combinations(leases, 2))
+    return mutually_reachable({(later, earlier) for earlier, later in pairs})
 
 
 def _all_behind_strictly(name: str, behind: dict[str, set[str]]) -> set[str]:

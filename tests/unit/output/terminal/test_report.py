@@ -137,16 +137,14 @@ def test_lock_with_expired_lease_shows_no_lease_or_ttl() -> None:
 def test_long_wait_cycle_is_truncated_to_eight_sessions() -> None:
     cycle = WaitCycle(
         tuple(
-            CycleEdge(LeaseId(n + 1), b"/l/%d" % n, LeaseId(n + 100), is_holder=n > 0)
-            for n in range(12)
+            CycleEdge(LeaseId(n + 1), b"/l/%d" % n, LeaseId((n + 1) % 12 + 1)) for n in range(12)
         ),
         12,
-        0.0,
+        45.0,
     )
     verdict = a_verdict(VerdictKind.DEADLOCK, evidence=(cycle,))
     text = render(a_report(a_lock_report(None, verdict)), 80)
 
     assert text.count("  waits for /l/") == 8
     assert "… and 4 more sessions" in text
-    assert "sessions 64 and 2, likely of one client" in text
-    assert "queued for /l/0" in text
+    assert "holds     /l/0" in text
