@@ -41,7 +41,7 @@ class Ping:
 
     def end(self, status: int, text: str) -> str | None:
         """
-        Send the check's exit status and status line.
+        Send a status, where 0 means success, and the check's status line.
 
         Returns:
             An error message that names only the host, or None on success.

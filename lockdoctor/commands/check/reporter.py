@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import contextlib
+import enum
 import os
 import re
 import shutil
@@ -54,6 +55,14 @@ _FILE_KINDS = {
 
 _LABEL_NAME = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
 """Matches a valid label name. Source: the Prometheus data model."""
+
+
+class _Printing(enum.Enum):
+    """What became of the output for stdout."""
+
+    NOT_DUE = enum.auto()
+    PRINTED = enum.auto()
+    FAILED = enum.auto()
 
 
 class CheckReporter(Struct, frozen=True, kw_only=True):
@@ -124,10 +133,15 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
     def _deliver(self, check: CheckOutcome, *, by_signal: bool) -> int:
         for output_format, path in self.files:
             check = self._write_to_file(output_format, path, check)
-        check, has_printed = self._write_to_stdout(check)
+        check, printing = self._write_to_stdout(check)
         status = ExitStatus.INTERRUPTED if by_signal else check.health.value
-        ping_error = self.ping.end(status, status_line(check)) if self.ping else None
-        if ping_error and has_printed:  # otherwise it alone would make cron send a mail
+        # A warning can stay open for weeks. If it kept the dead man's switch down, nobody would
+        # hear that the checks have stopped. A failed notification has made the check UNKNOWN.
+        is_sent = self.notifier or (self.changes and printing is not _Printing.FAILED)
+        pinged = Health.OK.value if is_sent and status == Health.WARNING.value else status
+        ping_error = self.ping.end(pinged, status_line(check)) if self.ping else None
+        # Without other output, this error alone would make cron send a mail.
+        if ping_error and printing is not _Printing.NOT_DUE:
             print_message(ping_error)
         return status
 
@@ -162,14 +176,15 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
             )
             write_check(check, out, width=width, color=should_use_color(out, os.environ))
 
-    def _write_to_stdout(self, check: CheckOutcome) -> tuple[CheckOutcome, bool]:
-        """Print the result if it is due. Return it with any error added, and whether it was due."""
+    def _write_to_stdout(self, check: CheckOutcome) -> tuple[CheckOutcome, _Printing]:
+        """Print the result if it is due. Return it with any error added, and how that went."""
         try:
             if self.changes and self.job:
                 now = SystemClock().now()
-                return check, self.changes.print_changes(self.job, check, self.cluster, now)
+                has_printed = self.changes.print_changes(self.job, check, self.cluster, now)
+                return check, _Printing.PRINTED if has_printed else _Printing.NOT_DUE
             if self.is_quiet and check.health is Health.OK:
-                return check, False
+                return check, _Printing.NOT_DUE
             write_output("the result", partial(self._write, self.stdout_format, check))
         except BrokenPipeError:  # a reader that quit early is no reason to change the status
             discard_stdout()
@@ -177,7 +192,9 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
             discard_stdout()
             print_message(str(error))
             check = check.with_problem(str(error))
-        return check, True
+        else:
+            return check, _Printing.PRINTED
+        return check, _Printing.FAILED
 
 
 def build_reporter(flags: ReportFlags) -> CheckReporter:

@@ -3,16 +3,26 @@
 from __future__ import annotations
 
 import http.server
+import os
 import socket
 import threading
 import time
 from collections.abc import Iterator
-from contextlib import contextmanager
+from contextlib import contextmanager, redirect_stdout
+from typing import Any
 
 import pytest
 
+from lockdoctor.commands.check.changes import ChangePrinter
+from lockdoctor.commands.check.health import AnyCheckResult
+from lockdoctor.commands.check.notify.destinations import parse_destination
+from lockdoctor.commands.check.notify.sender import Notifier
 from lockdoctor.commands.check.ping import Ping
+from lockdoctor.commands.check.reporter import CheckReporter
 from lockdoctor.etcd.local_server import LOOPBACK, reserve_port
+from tests.support.factories.checks import FAILED, a_check_result, a_leak, a_suspect
+from tests.support.http_sink import http_sink
+from tests.support.scan.cron_jobs import a_job
 
 SECRET = "5ec2e7"  # of a service that does not exist
 
@@ -157,3 +167,44 @@ def test_invalid_url_is_rejected_without_echoing_it(url: str) -> None:
         Ping(url)
 
     assert SECRET not in str(raised.value)
+
+
+WARNING = a_check_result(a_suspect(b"/my-lock/orders", waiters=2))
+
+
+def ping_twice(check: AnyCheckResult, **outputs: Any) -> list[tuple[int, str]]:
+    """Report one result in two checks, and return the exit status and the ping's path of each."""
+    with http_sink() as service:
+        reporter = CheckReporter(stdout_format="nagios", ping=Ping(service.url), **outputs)
+        statuses = [reporter.report(check) for _ in range(2)]
+    return list(zip(statuses, (path for path, _ in service.posts), strict=True))
+
+
+@pytest.mark.parametrize(
+    ("check", "expected"),
+    [(WARNING, (1, "/0")), (a_check_result(a_leak()), (2, "/2")), (FAILED, (3, "/3"))],
+)
+def test_with_changes_only_a_warning_pings_success(check, expected, tmp_path):
+    assert ping_twice(check, changes=ChangePrinter(), job=a_job(tmp_path)) == [expected] * 2
+
+
+def test_warning_pings_its_status_if_nothing_else_tells_of_it():
+    assert ping_twice(WARNING) == [(1, "/1")] * 2
+
+
+def test_warning_pings_success_only_once_it_was_sent(tmp_path):
+    with http_sink() as chat:
+        chat.statuses = [400]
+        destinations = [parse_destination(f"webhook+{chat.url}/")]
+        notifier = Notifier(destinations=destinations, with_unknown=False, deadline=0.0)
+
+        assert ping_twice(WARNING, notifier=notifier, job=a_job(tmp_path)) == [(3, "/3"), (1, "/0")]
+
+
+def test_warning_that_a_closed_pipe_lost_pings_its_status(tmp_path):
+    reader, writer = os.pipe()
+    os.close(reader)
+    with os.fdopen(writer, "w") as closed, redirect_stdout(closed):
+        first, _ = ping_twice(WARNING, changes=ChangePrinter(), job=a_job(tmp_path))
+
+    assert first == (1, "/1")
