@@ -180,13 +180,16 @@ class HoldRecord(Struct, frozen=True, dict=True):
 
     @cached_property
     def usual(self) -> UsualLength | None:
-        """Bounds on the median length of the latest examples; None with too few."""
+        """Bounds on the median length of the latest examples; None if too little was measured."""
         # Only the latest holds are all kept. The older ones are the extremes of their weeks.
         latest = [past for past in self.holds if past.is_example][-KEPT_LATEST:]
         if len(latest) < MIN_EXAMPLES:
             return None
         least_s, greatest_s = zip(*(past.length_bounds_s for past in latest), strict=True)
-        return UsualLength(median(least_s), median(greatest_s))
+        usual = UsualLength(median(least_s), median(greatest_s))
+        # A hold that one check saw for an instant is bounded only by the checks around it. That
+        # says how often cron runs, and nothing about the lock.
+        return usual if usual.at_least_s >= 1 or usual.at_least_s == usual.at_most_s else None
 
     @cached_property
     def reported(self) -> tuple[PastHold, ...]:
