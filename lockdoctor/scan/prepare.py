@@ -34,7 +34,13 @@ from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.history.location import resolve_scan_history
-from lockdoctor.options.cluster import ConnectionFlags, PrefixFlags, select_prefixes
+from lockdoctor.options.cluster import (
+    ConnectionFlags,
+    PrefixFlags,
+    list_configured_prefixes,
+    select_prefixes,
+)
+from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.run import (
     DEFAULT_WINDOW_S,
     LockFlags,
@@ -49,6 +55,7 @@ from lockdoctor.runtime.thread import run_in_thread
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
 _Flags_co = TypeVar("_Flags_co", bound=SetupFlags, covariant=True)
+_LockFlags = TypeVar("_LockFlags", bound=LockFlags)
 _Flags = TypeVar("_Flags", bound=SetupFlags)
 
 
@@ -186,6 +193,22 @@ def prepare_run(
         policy=replace(policy, is_alerting=mode.is_alerting, is_writing=mode is ScanMode.REVOKE),
         settings=resolve_connection_settings(flags, config, os.environ, warn, may_ask=may_ask),
     )
+
+
+def prepare_interactive_run(
+    flags: _LockFlags, mode: ScanMode, config: Config, verb: str
+) -> Run[_LockFlags]:
+    """
+    Prepare a run that shows locks to a person, and choose its keys if nothing selects any.
+
+    Without a prefix here or in the config, a person gets all keys, and a script a usage error.
+    """
+    is_table = getattr(flags, "format", None) == OutputFormat.TABLE
+    is_person = is_table and sys.stdin.isatty() and sys.stdout.isatty()
+    if flags.selects_keys or list_configured_prefixes(config.rules) or not is_person:
+        return prepare_run(flags, mode, config)
+    print_message(f"{verb} all keys, because no prefix was given.")
+    return prepare_run(dataclasses.replace(flags, all_keys=True), mode, config)
 
 
 def build_scan_request(run: Run[LockFlags]) -> ScanRequest:

@@ -1,4 +1,4 @@
-"""`scan` and `list` without a prefix, on a terminal and in a script."""
+"""`scan`, `list` and `watch` without a prefix, on a terminal and in a script."""
 
 from __future__ import annotations
 
@@ -75,3 +75,10 @@ def test_repeated_scan_keeps_the_limits_and_says_if_its_config_is_missing(tmp_pa
     config.write_text('[[lock]]\nname = "/app/orders"\nkind = "election"\n')
     screen("scan", "/app/", "--window=0", "--config", str(config))
     assert "had other settings" in " ".join(screen("revoke", "--dry-run", "--window=0").split())
+
+
+def test_watch_reads_all_keys_on_a_terminal_and_a_script_needs_a_prefix() -> None:
+    shown = on_terminal([*PROGRAM, "watch"], {b"jobs/": b"q"}, environ={"TERM": "xterm"})
+
+    assert all(part in shown for part in ("no prefix was given", "/app/", "jobs/"))
+    assert "No prefix given" in screen("watch", "--json")

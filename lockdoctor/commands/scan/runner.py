@@ -2,35 +2,27 @@
 
 from __future__ import annotations
 
-import dataclasses
 import hashlib
-import sys
 from functools import partial
-from typing import TypeVar
 
 from msgspec.structs import replace
 
-from lockdoctor.config.file import Config
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.safe_writes import HTML, check_output_path
-from lockdoctor.options.cluster import list_configured_prefixes
 from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.run import ListFlags, ScanFlags
 from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status
 from lockdoctor.runtime.signals import FinishingReport
 from lockdoctor.runtime.terminal import (
-    print_message,
     terminal_height,
     terminal_width,
     write_output,
     write_rendered,
 )
 from lockdoctor.scan.bootstrap import execute_scan, write_html
-from lockdoctor.scan.prepare import Run, build_scan_request, load_config, prepare_run
+from lockdoctor.scan.prepare import build_scan_request, load_config, prepare_interactive_run
 from lockdoctor.scan.request import ScanMode
-
-_Flags = TypeVar("_Flags", ListFlags, ScanFlags)
 
 
 def run_scan(flags: ScanFlags) -> ExitStatus:
@@ -39,7 +31,7 @@ def run_scan(flags: ScanFlags) -> ExitStatus:
     config = load_config(flags)
     if flags.html:
         check_output_path(flags.html, HTML)  # fail before the scan if the page cannot be written
-    run = _prepare(flags, ScanMode.SCAN, config, "Scanning")
+    run = prepare_interactive_run(flags, ScanMode.SCAN, config, "Scanning")
     request = replace(
         build_scan_request(run),
         # A process, log or capture can be tied to a single session, so each needs a verdict. etcd's
@@ -60,7 +52,7 @@ def run_scan(flags: ScanFlags) -> ExitStatus:
 def run_list(flags: ListFlags) -> ExitStatus:
     """Print the table of locks or leases, from a single sample of each lease."""
     _check_format(flags)
-    run = _prepare(flags, ScanMode.LIST, load_config(flags), "Listing")
+    run = prepare_interactive_run(flags, ScanMode.LIST, load_config(flags), "Listing")
     request = build_scan_request(run)
     # Keyless leases appear only in the table of leases (--leases), so skip them otherwise.
     request = replace(request, scans_sessions=request.scans_sessions and flags.leases)
@@ -72,19 +64,6 @@ def run_list(flags: ListFlags) -> ExitStatus:
     # A similar prefix means that the given one is empty and probably mistyped.
     is_partial = result.report.interrupted is not None or result.report.similar_prefixes
     return ExitStatus.NOT_EXAMINED if is_partial else ExitStatus.NOTHING_FOUND
-
-
-def _prepare(flags: _Flags, mode: ScanMode, config: Config, verb: str) -> Run[_Flags]:
-    """
-    Prepare the run, and choose its keys if nothing selects any.
-
-    Without a prefix here or in the config, a person gets all keys, and a script a usage error.
-    """
-    is_person = flags.format == OutputFormat.TABLE and sys.stdin.isatty() and sys.stdout.isatty()
-    if flags.selects_keys or list_configured_prefixes(config.rules) or not is_person:
-        return prepare_run(flags, mode, config)
-    print_message(f"{verb} all keys, because no prefix was given.")
-    return prepare_run(dataclasses.replace(flags, all_keys=True), mode, config)
 
 
 def _digest_options(flags: ScanFlags) -> frozenset[str]:

@@ -41,7 +41,7 @@ from lockdoctor.runtime.terminal import (
     should_use_color,
     write_output,
 )
-from lockdoctor.scan.prepare import build_scan_request, load_config, prepare_run
+from lockdoctor.scan.prepare import build_scan_request, load_config, prepare_interactive_run
 from lockdoctor.scan.request import ScanMode
 from lockdoctor.scan.stream import stream_live_states
 
@@ -71,7 +71,7 @@ EXTRA_STOP_SIGNALS = (signal.SIGQUIT, signal.SIGUSR1, signal.SIGUSR2, signal.SIG
 
 def run_watch(flags: WatchCommandFlags) -> ExitStatus:
     """Run `watch` until the user presses q or a signal arrives, and return the exit status."""
-    run = prepare_run(flags, ScanMode.WATCH, load_config(flags))
+    run = prepare_interactive_run(flags, ScanMode.WATCH, load_config(flags), "Watching")
     stop, clock = StopRequest(), SystemClock()
     signals = SignalAwareRunner(stop, also=EXTRA_STOP_SIGNALS)
     states = stream_live_states(run, build_scan_request(run), clock, stop)
