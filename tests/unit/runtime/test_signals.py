@@ -246,3 +246,70 @@ def test_signal_during_exit_gives_a_status_and_no_traceback(moment: str, status:
     done = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
 
     assert (done.returncode, done.stderr) == (status, "")
+
+
+FULL_PIPE = """
+import os, signal, sys, time
+from lockdoctor.cli import main
+from lockdoctor.core.interfaces import StopRequest
+from lockdoctor.runtime import signals
+
+def write():
+    sys.stdout.write("a report")
+    os.write(2, b"writing")
+    sys.stdout.flush()
+
+async def stopped():
+    signal.raise_signal(signal.SIGTERM)
+
+async def write_in_loop():
+    write()
+
+def report_after_signal():
+    signals.SignalAwareRunner(StopRequest()).run(stopped())
+    with signals.FinishingReport():
+        write()
+
+signals.GRACE_S = 0.2
+main._parse = lambda _: lambda: ({}, 130)[1]
+main.run()
+"""
+
+
+@pytest.mark.parametrize(
+    ("command", "awaits_signal"),
+    [
+        pytest.param("write()", True, id="as lint and history write"),
+        pytest.param("report_after_signal()", False, id="a signal before the report"),
+        pytest.param(
+            "signals.SignalAwareRunner(StopRequest()).run(write_in_loop())",
+            True,
+            id="as watch does",
+        ),
+    ],
+)
+def test_one_signal_ends_a_command_whose_output_nobody_reads(command, awaits_signal) -> None:
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    os.write(writer, bytes(1 << 22))  # as much as fits
+    os.set_blocking(writer, True)
+    program = [sys.executable, "-c", FULL_PIPE.format(command)]
+    with subprocess.Popen(program, stdout=writer, stderr=subprocess.PIPE) as running:
+        try:
+            assert running.stderr.read(7) == b"writing"
+            if awaits_signal:
+                running.terminate()
+            assert (running.wait(20), running.stderr.read()) == (130, b"")
+        finally:
+            running.kill()
+            os.close(reader)
+            os.close(writer)
+
+
+def test_slow_report_after_a_signal_is_not_cut_while_its_reader_keeps_up() -> None:
+    command = "(signals.record_signal(signal.SIGTERM), time.sleep(0.5), write())"
+    program = [sys.executable, "-c", FULL_PIPE.format(command)]
+
+    done = subprocess.run(program, capture_output=True, timeout=60, check=False)
+
+    assert (done.returncode, done.stdout) == (130, b"a report")
