@@ -106,8 +106,8 @@ def analyze_waits(
 
 
 def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:
-    """Return the families in which this run saw a release."""
-    return {family_of(report.lock.id) for report in reports if report.activity.releases}
+    """Return the families in which this run saw a hold end."""
+    return {family_of(report.lock.id) for report in reports if report.activity.ends}
 
 
 def _describe_blocked(graph: WaitGraph, locks: Collection[LockId]) -> list[Evidence]:
@@ -169,7 +169,7 @@ class _WaitAnalyzer:
         locks = (
             report.lock
             for report in self.reports.values()
-            if not (report.record and report.record.released)
+            if report.record is None
             if not (released_families and family_of(report.lock.id) in released_families)
         )
         for cycle in self._find_lasting_cycles(WaitGraph(locks)):
@@ -194,9 +194,9 @@ class _WaitAnalyzer:
         return all(limit_s is not None and report.held_s < limit_s for limit_s in limits_s)
 
     def count_keys(self, lease: LeaseId) -> int:
-        """Count a lease's keys: as etcd reported them, or else among the scanned locks."""
+        """Count a lease's keys: as etcd reported them, or among the scanned locks if more."""
         trace = self.traces.get(lease)
-        return len(trace.attached_keys if trace else ()) or self._key_counts[lease]
+        return max(len(trace.attached_keys if trace else ()), self._key_counts[lease])
 
     @cached_property
     def _key_counts(self) -> Counter[LeaseId]:

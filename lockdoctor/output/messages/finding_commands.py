@@ -6,20 +6,24 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
+from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.model.verdict import Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
     add_connection_flags,
+    is_nameable,
     lease_argument,
     prepare_release,
     quote_for_shell,
     release_command,
     revoke_command,
 )
+
+KEYS_PER_SESSION_IN_CYCLE = 2
+"""One that holds a lock, and one that waits for the next."""
 
 MAX_LEASE_COMMANDS = 3
 """The most leases per finding for which a command is suggested."""
@@ -150,12 +154,28 @@ def _suggest_release(finding: Finding, user_flags: UserFlags) -> SuggestedComman
 
 def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
     """Suggest revoking the session that the analysis chose as the cheapest way out."""
-    lines = []
-    for evidence in finding.verdict.evidence:
-        if isinstance(evidence, CheapestBreak):
-            prefixes = _prefix_if_keys_are_hidden(finding.lock, evidence.lease)
-            lines.append(revoke_command(user_flags, [evidence.lease], prefixes=prefixes))
+    breaker, lines = first_evidence([finding.verdict], CheapestBreak), []
+    if (name := find_lock_to_release(finding.verdict)) is not None:
+        lines.append(revoke_command(user_flags, [name], {"--how": "release"}))
+    elif breaker:
+        prefixes = _prefix_if_keys_are_hidden(finding.lock, breaker.lease)
+        lines.append(revoke_command(user_flags, [breaker.lease], prefixes=prefixes))
     return SuggestedCommand("Break the deadlock (asks first)", tuple(lines), is_revoke=True)
+
+
+def find_lock_to_release(verdict: Verdict) -> bytes | None:
+    """
+    Return the lock whose key alone breaks a deadlock, if the cheapest session serves more.
+
+    Revoking that session would end healthy holds or registrations, so `revoke` would refuse.
+    """
+    cycle, breaker = verdict.reason, first_evidence([verdict], CheapestBreak)
+    if not (isinstance(cycle, WaitCycle) and breaker and breaker.keys > KEYS_PER_SESSION_IN_CYCLE):
+        return None
+    if not 1 < len(cycle.ring) == cycle.sessions:  # it waits for itself, or cycles overlap
+        return None
+    name = next(edge.waits_for for edge in cycle.ring if edge.behind == breaker.lease)
+    return name if is_nameable(name) else None
 
 
 def _prefix_if_keys_are_hidden(report: LockReport | None, lease: LeaseId) -> list[bytes]:

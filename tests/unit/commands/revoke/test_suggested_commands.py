@@ -96,6 +96,19 @@ def deadlock(fixture: RemediationFixture) -> None:
         fixture.cluster.put(b"/l/%s/%x" % (name, lease_id), lease_id=lease_id)
 
 
+def deadlock_beside_busy_locks(fixture: RemediationFixture) -> None:
+    deadlock(fixture)
+    cluster = fixture.cluster
+
+    def acquire_again(key: bytes, lease_id: LeaseId) -> None:
+        cluster.delete(key)
+        cluster.put(key, lease_id=lease_id)
+        cluster.at(cluster.now + 0.5, lambda: acquire_again(key, lease_id))
+
+    for lease_id in cluster.lease_ids:
+        acquire_again(b"/l/busy-%x/%x" % (lease_id, lease_id), lease_id)
+
+
 def data_blocks(fixture: RemediationFixture) -> None:
     fixture.cluster.put(b"/l/orders/config", b"{}")
     lock(fixture)
@@ -164,7 +177,9 @@ def data_in(report):
 
 
 @pytest.mark.parametrize("request_", [REQUEST, UNLIMITED], ids=["limited", "unlimited"])
-@pytest.mark.parametrize("world", WORLDS, ids=lambda world: world.__name__)
+@pytest.mark.parametrize(
+    "world", [*WORLDS, deadlock_beside_busy_locks], ids=lambda world: world.__name__
+)
 def test_commands_suggested_by_scan_plan_targets_and_delete_no_data(world, request_):
     async def scenario(fixture):
         world(fixture)
