@@ -7,6 +7,7 @@ import re
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import LintReport
 from lockdoctor.lint.source_files import Source
+from tests.support.lint.go_source import go
 
 LOCKS_HEAD = """package locks
 
@@ -85,8 +86,6 @@ import (
 
 """
 
-CHECK = "if err != nil {\nreturn err\n}"
-
 
 def sources(helper: str, app: str, **others: str) -> list[Source]:
     """Return the module's files. Each keyword adds a package of that name."""
@@ -104,9 +103,8 @@ def lint_module(helper: str, app: str, *, notes: bool = False, **others: str) ->
 def caller(
     body: str, signature: str = "func reserve(ctx context.Context, sku string) error"
 ) -> str:
-    """Return a Go function. In `body`, ` | ` is a line break and CHECK returns any error."""
-    lines = body.replace("CHECK", CHECK).replace(" | ", "\n")
-    return f"{signature} {{\n{lines}\n}}\n"
+    """Return a Go function with this body."""
+    return f"{signature} {{\n{go(body)}}}\n"
 
 
 def summarize(report: LintReport) -> list[str]:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from string import Template
+
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import Finding
 from lockdoctor.lint.source_files import Source
@@ -28,6 +30,12 @@ TAKE = (
 )
 
 SIGNATURE = "func f(ctx context.Context, c *clientv3.Client) error "
+
+
+def go(code: str, **parts: str) -> str:
+    """Return Go code without its indentation and blank lines, and with each `$part` filled in."""
+    lines = map(str.strip, Template(code).substitute(parts).splitlines())
+    return "".join(f"{line}\n" for line in lines if line)
 
 
 def lint(code: str, head: str = HEAD, *, notes: bool = False) -> list[Finding]:

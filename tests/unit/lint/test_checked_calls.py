@@ -9,13 +9,30 @@ from lockdoctor.lint.source_files import Source
 from lockdoctor.lint.tracing.leads import NameMatches
 from lockdoctor.lint.tracing.source_map import map_source_sessions
 from tests.support.lint.go_module import HANDLE, caller, lint_module, summarize
-from tests.support.lint.go_source import HEAD
+from tests.support.lint.go_source import HEAD, go
 
-OPEN = "s, err := concurrency.NewSession(c) | CHECK"
+OPEN = """
+    s, err := concurrency.NewSession(c)
+    if err != nil {
+        return err
+    }
+"""
 MAKE = "m := concurrency.NewMutex(s, x)"
-LOCK = "if err := m.Lock(ctx); err != nil { | return err | }"
-FAIL = "if err := save(ctx); err != nil { | return err | }"
-SKIP = "if g() { | continue | }"
+LOCK = """
+    if err := m.Lock(ctx); err != nil {
+        return err
+    }
+"""
+FAIL = """
+    if err := save(ctx); err != nil {
+        return err
+    }
+"""
+SKIP = """
+    if g() {
+        continue
+    }
+"""
 LEAK = ["app error lock-not-released"]
 
 
@@ -26,7 +43,11 @@ def lint_method(body, rest=""):
 
 
 def test_summary_says_what_is_not_recognized_if_there_is_no_lock_call():
-    summary = format_summary(lint_method("_, err := c.Txn(ctx).Then(put).Commit() | return err"))
+    body = """
+        _, err := c.Txn(ctx).Then(put).Commit()
+        return err
+    """
+    summary = format_summary(lint_method(body))
 
     assert "No lock calls were checked" in summary
     assert "Txn" in summary
@@ -34,14 +55,30 @@ def test_summary_says_what_is_not_recognized_if_there_is_no_lock_call():
 
 @pytest.mark.parametrize(("rest", "checked"), [("", 0), ("func f(k *K) { k.Run(bg) }\n", 1)])
 def test_release_with_the_callers_context_is_checked_only_with_a_caller(rest, checked):
-    report = lint_method(f"{MAKE} | {LOCK} | defer m.Unlock(ctx) | return g()", rest)
+    report = lint_method(
+        """
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err
+        }
+        defer m.Unlock(ctx)
+        return g()
+        """,
+        rest,
+    )
 
     assert len(report.not_followed) == 1 - checked
     assert format_summary(report).endswith(f"Checked {checked} of 1 lock call.")
 
 
 def test_helper_is_checked_only_with_a_caller():
-    app = caller("lk, err := locks.Acquire(ctx, sku) | CHECK | return lk.Release()")
+    app = caller("""
+        lk, err := locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        }
+        return lk.Release()
+    """)
 
     reports = [lint_module(HANDLE, code) for code in ("", app)]
 
@@ -59,15 +96,70 @@ def test_python_lock_in_an_attribute_is_not_followed():
 @pytest.mark.parametrize(("work", "expected"), [(SKIP, LEAK), (FAIL, LEAK), ("g()", [])])
 def test_ignored_session_does_not_hide_a_leak_of_its_lock(work, expected):
     comment = "// lockdoctor: ignore[session-not-closed] lives as long as the process"
-    loop = f"for range tick {{ | {MAKE} | {LOCK} | {work} | m.Unlock(bg) | }}"
+    loop = go(
+        """
+        for range tick {
+            m := concurrency.NewMutex(s, x)
+            if err := m.Lock(ctx); err != nil {
+                return err
+            }
+            $work
+            m.Unlock(bg)
+        }
+        """,
+        work=work,
+    )
 
-    assert summarize(lint_method(f"{comment} | {OPEN} | {loop} | return nil")) == expected
+    body = go(
+        """
+        $comment
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        }
+        $loop
+        return nil
+        """,
+        comment=comment,
+        loop=loop,
+    )
+
+    assert summarize(lint_method(body)) == expected
 
 
-@pytest.mark.parametrize("session", ["", f"{OPEN} | defer s.Close()"])
+@pytest.mark.parametrize(
+    "session",
+    [
+        "",
+        """
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        }
+        defer s.Close()
+        """,
+    ],
+)
 @pytest.mark.parametrize("loop", ["range tick", ""])
 def test_continue_that_skips_unlock_is_named_and_fixed(session, loop):
-    body = f"{session} | {MAKE} | for {loop} {{ | {LOCK} | {SKIP} | m.Unlock(bg) | }} | return nil"
+    body = go(
+        """
+        $session
+        m := concurrency.NewMutex(s, x)
+        for $loop {
+            if err := m.Lock(ctx); err != nil {
+                return err
+            }
+            if g() {
+                continue
+            }
+            m.Unlock(bg)
+        }
+        return nil
+        """,
+        session=session,
+        loop=loop,
+    )
     line = (HEAD + caller(body)).split("\n").index("continue") + 1
 
     (finding,) = lint_method(body).findings
@@ -79,52 +171,191 @@ def test_continue_that_skips_unlock_is_named_and_fixed(session, loop):
 @pytest.mark.parametrize(
     ("work", "expected"),
     [
-        (f"for range items {{ | {SKIP} | }} | m.Unlock(bg)", []),
-        ("for range items { | continue next | } | m.Unlock(bg)", LEAK),
-        ("if g() { | m.Unlock(bg) | continue | } | m.Unlock(bg)", []),
-        ("if g() { | m.Unlock(bg) | }", LEAK),
-        (f"{SKIP} | if g() {{ | return m.Unlock(bg) | }}", []),
+        (
+            """
+            for range items {
+                if g() {
+                    continue
+                }
+            }
+            m.Unlock(bg)
+            """,
+            [],
+        ),
+        (
+            """
+            for range items {
+                continue next
+            }
+            m.Unlock(bg)
+            """,
+            LEAK,
+        ),
+        (
+            """
+            if g() {
+                m.Unlock(bg)
+                continue
+            }
+            m.Unlock(bg)
+            """,
+            [],
+        ),
+        (
+            """
+            if g() {
+                m.Unlock(bg)
+            }
+            """,
+            LEAK,
+        ),
+        (
+            """
+            if g() {
+                continue
+            }
+            if g() {
+                return m.Unlock(bg)
+            }
+            """,
+            [],
+        ),
     ],
     ids=["inner loop", "label", "released", "no else", "held until it stops"],
 )
 def test_mutex_from_before_a_loop_leaks_only_if_an_iteration_skips_its_unlock(work, expected):
-    assert summarize(lint_method(f"{MAKE} | next: | for {{ | {LOCK} | {work} | }}")) == expected
+    body = go(
+        """
+        m := concurrency.NewMutex(s, x)
+        next:
+        for {
+            if err := m.Lock(ctx); err != nil {
+                return err
+            }
+            $work
+        }
+        """,
+        work=work,
+    )
+
+    assert summarize(lint_method(body)) == expected
 
 
 @pytest.mark.parametrize(
     ("rest", "expected"),
     [
-        (f"{FAIL} | return s.Close()", ["app warning session-not-closed"]),
-        (f"{FAIL} | return m.Unlock(bg)", ["app warning lock-error-leaves-session"]),
-        (f"defer s.Close() | {FAIL} | return m.Unlock(bg)", []),
-        ("select { | case <-ctx.Done(): | return nil | default: | } | return s.Close()", []),
+        (
+            """
+            if err := save(ctx); err != nil {
+                return err
+            }
+            return s.Close()
+            """,
+            ["app warning session-not-closed"],
+        ),
+        (
+            """
+            if err := save(ctx); err != nil {
+                return err
+            }
+            return m.Unlock(bg)
+            """,
+            ["app warning lock-error-leaves-session"],
+        ),
+        (
+            """
+            defer s.Close()
+            if err := save(ctx); err != nil {
+                return err
+            }
+            return m.Unlock(bg)
+            """,
+            [],
+        ),
+        (
+            """
+            select {
+            case <-ctx.Done():
+                return nil
+            default:
+            }
+            return s.Close()
+            """,
+            [],
+        ),
         ("return nil", []),
     ],
 )
 def test_early_return_on_a_session_with_the_callers_context_is_a_warning(rest, expected):
     session = OPEN.replace("(c)", "(c, concurrency.WithContext(ctx))")
-    lock = LOCK.replace("return", "s.Close() | return")
+    lock = LOCK.replace("return", "s.Close()\nreturn")
 
-    assert summarize(lint_method(f"{session} | {MAKE} | {lock} | {rest}")) == expected
+    assert summarize(lint_method(f"{session}\n{MAKE}\n{lock}\n{rest}")) == expected
 
 
 @pytest.mark.parametrize(
     ("rest", "expected"),
     [
-        (f"{FAIL} | audit.Record(k)", LEAK),
-        (f"audit.Record(k) | {FAIL}", LEAK),
-        ("if g() { | return jobs.Finish(k) | }", []),
+        (
+            """
+            if err := save(ctx); err != nil {
+                return err
+            }
+            audit.Record(k)
+            """,
+            LEAK,
+        ),
+        (
+            """
+            audit.Record(k)
+            if err := save(ctx); err != nil {
+                return err
+            }
+            """,
+            LEAK,
+        ),
+        (
+            """
+            if g() {
+                return jobs.Finish(k)
+            }
+            """,
+            [],
+        ),
     ],
 )
 def test_call_that_gets_the_receiver_before_unlock_hides_no_leak(rest, expected):
-    body = f"{LOCK.replace('m.', 'k.m.')} | {rest} | return k.m.Unlock(bg)"
+    body = go(
+        """
+        if err := k.m.Lock(ctx); err != nil {
+            return err
+        }
+        $rest
+        return k.m.Unlock(bg)
+        """,
+        rest=rest,
+    )
 
     assert summarize(lint_method(body)) == expected
 
 
 @pytest.mark.parametrize(("condition", "leaks"), [("s != nil", False), ("k != nil", True)])
 def test_close_that_is_deferred_unless_the_session_is_nil_always_runs(condition, leaks):
-    body = f"{OPEN} | if {condition} {{ defer s.Close() }} | {MAKE} | {LOCK} | return g()"
+    body = go(
+        """
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        }
+        if $condition { defer s.Close() }
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err
+        }
+        return g()
+        """,
+        condition=condition,
+    )
 
     assert bool(lint_method(body).findings) is leaks
 
@@ -133,13 +364,32 @@ def test_close_that_is_deferred_unless_the_session_is_nil_always_runs(condition,
     ("lease", "defers"),
     [
         ("l, _ := c.Grant(ctx, 5)", True),
-        ("l, _ := c.Grant(ctx, 5) | c.Put(ctx, key, x, clientv3.WithLease(l.ID))", False),
+        (
+            """
+            l, _ := c.Grant(ctx, 5)
+            c.Put(ctx, key, x, clientv3.WithLease(l.ID))
+            """,
+            False,
+        ),
         ("l := registration()", False),
     ],
 )
 def test_session_on_a_lease_gets_a_deferred_close_if_that_serves_nothing_else(lease, defers):
     session = OPEN.replace("(c)", "(c, concurrency.WithLease(l.ID))")
-    body = f"{lease} | {session} | {MAKE} | {LOCK} | defer m.Unlock(bg) | return g()"
+    body = go(
+        """
+        $lease
+        $session
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err
+        }
+        defer m.Unlock(bg)
+        return g()
+        """,
+        lease=lease,
+        session=session,
+    )
 
     (finding,) = lint_method(body).findings
 
@@ -149,7 +399,19 @@ def test_session_on_a_lease_gets_a_deferred_close_if_that_serves_nothing_else(le
 def test_lock_without_a_variable_is_not_said_to_be_passed_on():
     lock = LOCK.replace("m.Lock", "concurrency.NewMutex(s, x).Lock")
 
-    (gap,) = lint_method(f"{OPEN} | defer s.Close() | {lock} | return g()").not_followed
+    body = go(
+        """
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        }
+        defer s.Close()
+        $lock
+        return g()
+        """,
+        lock=lock,
+    )
+    (gap,) = lint_method(body).not_followed
 
     assert gap.reason == "the release of this lock is not followed"
 
@@ -167,9 +429,36 @@ def test_lock_without_a_variable_is_not_said_to_be_passed_on():
     ],
 )
 def test_pool_may_defer_each_close_unless_its_loop_may_read_a_channel(clause, is_fixed):
-    imports = '"runtime"\n"strings"\n"time"\n"example.com/queue"'
-    worker = f"go func() {{ | {MAKE} | if m.Lock(ctx) == nil {{ | m.Unlock(bg) | }} | }}()"
-    code = caller(f"for {clause} {{ | {OPEN} | defer s.Close() | {worker} | }} | return g()")
+    imports = go("""
+        "runtime"
+        "strings"
+        "time"
+        "example.com/queue"
+    """)
+    worker = """
+        go func() {
+            m := concurrency.NewMutex(s, x)
+            if m.Lock(ctx) == nil {
+                m.Unlock(bg)
+            }
+        }()
+    """
+    body = go(
+        """
+        for $clause {
+            s, err := concurrency.NewSession(c)
+            if err != nil {
+                return err
+            }
+            defer s.Close()
+            $worker
+        }
+        return g()
+        """,
+        clause=clause,
+        worker=worker,
+    )
+    code = caller(body)
     source = Source("a.go", (HEAD.replace('"os"', imports) + code).encode())
 
     rules = [finding.rule.value for finding in lint_sources([source]).findings]
@@ -181,9 +470,29 @@ def test_pool_may_defer_each_close_unless_its_loop_may_read_a_channel(clause, is
     ("result", "has_line"), [("future.Error()", False), ("http.Error(w, err.Error(), 500)", True)]
 )
 def test_release_is_not_put_before_a_returned_error_method_which_may_wait(result, has_line):
-    leak = f"if g() {{ | return {result} | }}"
+    leak = go(
+        """
+        if g() {
+            return $result
+        }
+        """,
+        result=result,
+    )
 
-    (finding,) = lint_method(f"for {{ | {MAKE} | {LOCK} | {leak} | m.Unlock(bg) | }}").findings
+    body = go(
+        """
+        for {
+            m := concurrency.NewMutex(s, x)
+            if err := m.Lock(ctx); err != nil {
+                return err
+            }
+            $leak
+            m.Unlock(bg)
+        }
+        """,
+        leak=leak,
+    )
+    (finding,) = lint_method(body).findings
 
     assert (finding.fix.single_line is not None) is has_line
 
@@ -191,8 +500,32 @@ def test_release_is_not_put_before_a_returned_error_method_which_may_wait(result
 @pytest.mark.parametrize(("rest", "listed"), [("queue <- m", ["named"]), ("m.Unlock(bg)", [])])
 def test_lead_lists_a_call_that_fits_the_name_better_and_was_not_followed(rest, listed):
     make = MAKE.replace("x)", '"/jobs/a")')
-    code = caller(f"{make} | {LOCK} | {rest} | return nil", "func named() error")
-    code += caller(f"{MAKE} | {LOCK} | {FAIL} | return m.Unlock(bg)", "func anyName() error")
+    body = go(
+        """
+        $make
+        if err := m.Lock(ctx); err != nil {
+            return err
+        }
+        $rest
+        return nil
+        """,
+        make=make,
+        rest=rest,
+    )
+    code = caller(body, "func named() error")
+    code += caller(
+        """
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err
+        }
+        if err := save(ctx); err != nil {
+            return err
+        }
+        return m.Unlock(bg)
+        """,
+        "func anyName() error",
+    )
     sites = map_source_sessions([Source("a.go", (HEAD + code).encode())]).callers
 
     lead = NameMatches(sites, "/jobs/a").find_lead(is_leaking=True)

@@ -16,16 +16,31 @@ from tests.support.lint.go_module import (
     caller,
     lint_module,
 )
-from tests.support.lint.go_source import HEAD, lint
+from tests.support.lint.go_source import HEAD, go, lint
 
-OPEN = "s, err := concurrency.NewSession(c) | if err != nil { | return err | } // checked"
-LOCK = (
-    "m := concurrency.NewMutex(s, x) | "
-    "if err := m.Lock(ctx); err != nil { | return err // failed | } // locked"
-)
-LOCKED_FIRST = "m := concurrency.NewMutex(s, x) | if m.Lock(ctx) == nil { | return nil | }"
-ACQUIRE = "lk, err := locks.Acquire(ctx, sku) | if err != nil { | return err | } // locked"
-FAIL = "if err := save(ctx); err != nil { | return err // early | }"
+OPEN = """
+    s, err := concurrency.NewSession(c)
+    if err != nil {
+        return err
+    } // checked
+"""
+LOCK = """
+    m := concurrency.NewMutex(s, x)
+    if err := m.Lock(ctx); err != nil {
+        return err // failed
+    } // locked
+"""
+ACQUIRE = """
+    lk, err := locks.Acquire(ctx, sku)
+    if err != nil {
+        return err
+    } // locked
+"""
+FAIL = """
+    if err := save(ctx); err != nil {
+        return err // early
+    }
+"""
 TIMEOUT_ADVICE = " Give the release its own timeout."
 
 
@@ -53,15 +68,30 @@ def callers_fix(body, helper=HANDLE):
 @pytest.mark.parametrize(
     "check",
     [
-        "if err != nil { | if isFatal(err) { | } | return err | } // checked",
+        """
+        if err != nil {
+            if isFatal(err) {
+            }
+            return err
+        } // checked
+        """,
         "if err != nil { return err } // checked",
         "require.NoError(t, err) // checked",
     ],
 )
 def test_session_that_stays_in_its_function_gets_a_defer_after_the_error_check(check):
-    body = (
-        f"s, err := concurrency.NewSession(c) | {check} | "
-        f"{LOCK} | defer m.Unlock(bg) | return save(ctx)"
+    body = go(
+        """
+        s, err := concurrency.NewSession(c)
+        $check
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err // failed
+        } // locked
+        defer m.Unlock(bg)
+        return save(ctx)
+        """,
+        check=check,
     )
 
     assert fix_of(body) == "Add `defer s.Close()` after line <checked>."
@@ -70,23 +100,112 @@ def test_session_that_stays_in_its_function_gets_a_defer_after_the_error_check(c
 @pytest.mark.parametrize(
     ("rest", "name"),
     [
-        (f"{LOCK} | return nil", "reserve"),
-        (f"{LOCKED_FIRST} | s.Close() | return errBusy", "grab"),
-        (f"{LOCK} | return save(ctx)", "acquireStock"),
-        (f"{LOCK} | go save(ctx) | return nil", "reserve"),
-        (f"{LOCK} | k.m = m | return save(ctx)", "reserve"),
-        (f"{LOCK} | go func() {{ g(); m.Unlock(bg) }}() | return nil", "reserve"),
-        ("k.m = concurrency.NewMutex(s, x) | return g()", "reserve"),
-        (f"k.job = func() error {{ | {LOCK} | return m.Unlock(bg) | }} | return g()", "reserve"),
-        ("c.Put(ctx, key, x, clientv3.WithLease(s.Lease())) | return g()", "reserve"),
         (
-            "e := concurrency.NewElection(s, x) | err = e.Campaign(ctx, x) | CHECK | return g()",
+            """
+            m := concurrency.NewMutex(s, x)
+            if err := m.Lock(ctx); err != nil {
+                return err // failed
+            } // locked
+            return nil
+            """,
+            "reserve",
+        ),
+        (
+            """
+            m := concurrency.NewMutex(s, x)
+            if m.Lock(ctx) == nil {
+                return nil
+            }
+            s.Close()
+            return errBusy
+            """,
+            "grab",
+        ),
+        (
+            """
+            m := concurrency.NewMutex(s, x)
+            if err := m.Lock(ctx); err != nil {
+                return err // failed
+            } // locked
+            return save(ctx)
+            """,
+            "acquireStock",
+        ),
+        (
+            """
+            m := concurrency.NewMutex(s, x)
+            if err := m.Lock(ctx); err != nil {
+                return err // failed
+            } // locked
+            go save(ctx)
+            return nil
+            """,
+            "reserve",
+        ),
+        (
+            """
+            m := concurrency.NewMutex(s, x)
+            if err := m.Lock(ctx); err != nil {
+                return err // failed
+            } // locked
+            k.m = m
+            return save(ctx)
+            """,
+            "reserve",
+        ),
+        (
+            """
+            m := concurrency.NewMutex(s, x)
+            if err := m.Lock(ctx); err != nil {
+                return err // failed
+            } // locked
+            go func() { g(); m.Unlock(bg) }()
+            return nil
+            """,
+            "reserve",
+        ),
+        (
+            """
+            k.m = concurrency.NewMutex(s, x)
+            return g()
+            """,
+            "reserve",
+        ),
+        (
+            """
+            k.job = func() error {
+                m := concurrency.NewMutex(s, x)
+                if err := m.Lock(ctx); err != nil {
+                    return err // failed
+                } // locked
+                return m.Unlock(bg)
+            }
+            return g()
+            """,
+            "reserve",
+        ),
+        (
+            """
+            c.Put(ctx, key, x, clientv3.WithLease(s.Lease()))
+            return g()
+            """,
+            "reserve",
+        ),
+        (
+            """
+            e := concurrency.NewElection(s, x)
+            err = e.Campaign(ctx, x)
+            if err != nil {
+                return err
+            }
+            return g()
+            """,
             "run",
         ),
     ],
 )
 def test_session_that_may_outlive_its_function_never_gets_a_defer(rest, name):
-    code = caller(f"{OPEN} | {rest}", f"func {name}(ctx context.Context) error")
+    code = caller(f"{OPEN}\n{rest}", f"func {name}(ctx context.Context) error")
     (finding,) = lint(code)
 
     assert "`defer" not in format_fix(finding)
@@ -123,7 +242,17 @@ def test_session_that_nothing_closes_is_closed_on_failure_and_on_release(helper,
 
 
 def test_shared_session_is_unlocked_with_a_live_context_and_never_closed():
-    body = f"{LOCK.replace('(s,', '(k.session,')} | {FAIL} | m.Unlock(ctx) // late | return nil"
+    body = """
+        m := concurrency.NewMutex(k.session, x)
+        if err := m.Lock(ctx); err != nil {
+            return err // failed
+        } // locked
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        m.Unlock(ctx) // late
+        return nil
+    """
 
     assert fix_of(body) == (
         "Add `defer m.Unlock(context.WithoutCancel(ctx))` after line <locked>, "
@@ -132,9 +261,18 @@ def test_shared_session_is_unlocked_with_a_live_context_and_never_closed():
 
 
 def test_function_that_parks_closes_before_it_parks():
-    body = f"{OPEN} | {LOCK} | save(ctx) // done | select {{}}".replace(
-        "return err", "log.Fatal(err)"
-    )
+    body = """
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        } // checked
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err // failed
+        } // locked
+        save(ctx) // done
+        select {}
+    """.replace("return err", "log.Fatal(err)")
 
     assert fix_of(body, "func main()").startswith("Add `s.Close()` after line <done>.")
 
@@ -143,78 +281,169 @@ def test_function_that_parks_closes_before_it_parks():
     ("rest", "expected"),
     [
         (
-            f"{FAIL} | lk.Release() // late | return nil",
+            """
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            lk.Release() // late
+            return nil
+            """,
             "Add `defer lk.Release()` after line <locked>, and remove line <late>.",
         ),
         (
-            f"{FAIL} | defer lk.Release() // late | return g()",
+            """
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            defer lk.Release() // late
+            return g()
+            """,
             "Add `defer lk.Release()` after line <locked>, and remove line <late>.",
         ),
         (
-            f"{FAIL} | return lk.Release() // late",
+            """
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            return lk.Release() // late
+            """,
             (
                 "Add `defer lk.Release()` after line <locked>, "
                 "and replace line <late> with `return nil`."
             ),
         ),
         (
-            f"{FAIL} | lk.Release() | return lockAgain(ctx)",
+            """
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            lk.Release()
+            return lockAgain(ctx)
+            """,
             "Add `lk.Release()` before line <early>.",
         ),
         (
-            f"{FAIL} | go finish(func() {{ lk.Release() }}) | return nil",
+            """
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            go finish(func() { lk.Release() })
+            return nil
+            """,
             "Add `lk.Release()` before line <early>.",
         ),
-        (f"{FAIL} | k.held = lk | return nil", "Add `lk.Release()` before line <early>."),
         (
-            "if g() { | return save(ctx) // works | } | lk.Release() | return lockAgain(ctx)",
+            """
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            k.held = lk
+            return nil
+            """,
+            "Add `lk.Release()` before line <early>.",
+        ),
+        (
+            """
+            if g() {
+                return save(ctx) // works
+            }
+            lk.Release()
+            return lockAgain(ctx)
+            """,
             "Release the lock after its last use, on each path to line <works>.",
         ),
         (
-            (
-                "if g() { | lk.Release() | } | if g() { | "
-                "return errBusy // both | } | lk.Release() | return g()"
-            ),
+            """
+            if g() {
+                lk.Release()
+            }
+            if g() {
+                return errBusy // both
+            }
+            lk.Release()
+            return g()
+            """,
             "Release the lock after its last use, on each path to line <both>.",
         ),
         (
-            "if g() { return errBusy } // inline | lk.Release() | return g()",
+            """
+            if g() { return errBusy } // inline
+            lk.Release()
+            return g()
+            """,
             "Release the lock after its last use, on each path to line <inline>.",
         ),
         (
-            (
-                "go save(ctx) | if g() { | return errBusy // early | "
-                "} | wait() | lk.Release() | return nil"
-            ),
+            """
+            go save(ctx)
+            if g() {
+                return errBusy // early
+            }
+            wait()
+            lk.Release()
+            return nil
+            """,
             "Release the lock after its last use, on each path to line <early>.",
         ),
     ],
 )
 def test_handle_is_released_once_and_after_the_work(rest, expected):
-    assert callers_fix(f"{ACQUIRE} | {rest}") == expected
+    assert callers_fix(f"{ACQUIRE}\n{rest}") == expected
 
 
 def test_shared_session_that_a_helper_returns_is_never_closed():
-    helper = (
-        "func Acquire(ctx C, name string) (*concurrency.Session, *concurrency.Mutex, error) {\n"
-        "m := concurrency.NewMutex(shared, name)\nerr := m.Lock(ctx)\nreturn shared, m, err\n}\n"
-    )
-    body = f"{ACQUIRE.replace('lk,', 's, m,')} | {FAIL} | m.Unlock(bg) | return g(s)"
+    helper = go("""
+        func Acquire(ctx C, name string) (*concurrency.Session, *concurrency.Mutex, error) {
+            m := concurrency.NewMutex(shared, name)
+            err := m.Lock(ctx)
+            return shared, m, err
+        }
+    """)
+    body = """
+        s, m, err := locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        } // locked
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        m.Unlock(bg)
+        return g(s)
+    """
 
     assert callers_fix(body, helper).startswith("Add `m.Unlock(")
 
 
 def test_release_in_a_loop_is_not_deferred():
-    body = f"for range skus {{ | {ACQUIRE} | {FAIL} | lk.Release() | }} | return nil"
+    body = """
+        for range skus {
+            lk, err := locks.Acquire(ctx, sku)
+            if err != nil {
+                return err
+            } // locked
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            lk.Release()
+        }
+        return nil
+    """
 
     assert callers_fix(body) == "Add `lk.Release()` before line <early>."
 
 
 def test_release_gets_the_arguments_that_it_declares():
-    body = (
-        "m := locks.New(sku) | if err := m.Lock(ctx); err != nil { | "
-        f"return err | }} | {FAIL} | m.Unlock(bg) | return g()"
-    )
+    body = """
+        m := locks.New(sku)
+        if err := m.Lock(ctx); err != nil {
+            return err
+        }
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        m.Unlock(bg)
+        return g()
+    """
 
     assert (
         callers_fix(body, OBJECT)
@@ -225,16 +454,38 @@ def test_release_gets_the_arguments_that_it_declares():
 @pytest.mark.parametrize(
     "work",
     [
-        "jobs <- sku | return <-done // works",
+        """
+        jobs <- sku
+        return <-done // works
+        """,
         "return k.log.Append(sku) // works",
         "return status.Save(sku) // works",
         "return logger.Info(sku) // works",
-        "http := open() | return http.Error(sku) // works",
-        "defer rollback() | return errBusy // works",
+        """
+        http := open()
+        return http.Error(sku) // works
+        """,
+        """
+        defer rollback()
+        return errBusy // works
+        """,
     ],
 )
 def test_release_does_not_precede_the_work_of_a_return(work):
-    body = f"{ACQUIRE} | if g() {{ | {work} | }} | lk.Release() | return g()"
+    body = go(
+        """
+        lk, err := locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        } // locked
+        if g() {
+            $work
+        }
+        lk.Release()
+        return g()
+        """,
+        work=work,
+    )
 
     assert callers_fix(body) == "Release the lock after its last use, on each path to line <works>."
 
@@ -242,19 +493,64 @@ def test_release_does_not_precede_the_work_of_a_return(work):
 @pytest.mark.parametrize(
     "rest",
     [
-        "if g() { | return ctx.Err() // early | } | lk.Release()",
-        "defer cancel() | if g() { | return errBusy // early | } | lk.Release()",
+        """
+        if g() {
+            return ctx.Err() // early
+        }
+        lk.Release()
+        """,
+        """
+        defer cancel()
+        if g() {
+            return errBusy // early
+        }
+        lk.Release()
+        """,
     ],
 )
 def test_release_precedes_an_inert_call_and_a_defer_that_runs_unlocked_anyway(rest):
-    fix = callers_fix(f"{ACQUIRE} | {rest} | return g()")
+    body = go(
+        """
+        lk, err := locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        } // locked
+        $rest
+        return g()
+        """,
+        rest=rest,
+    )
+    fix = callers_fix(body)
 
     assert fix == "Add `lk.Release()` before line <early>."
 
 
-@pytest.mark.parametrize("wait", ["next <- sku | return nil", "return <-done"])
+@pytest.mark.parametrize(
+    "wait",
+    [
+        """
+        next <- sku
+        return nil
+        """,
+        "return <-done",
+    ],
+)
 def test_release_is_not_deferred_past_a_wait(wait):
-    fix = callers_fix(f"{ACQUIRE} | {FAIL} | lk.Release() | {wait}")
+    body = go(
+        """
+        lk, err := locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        } // locked
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        lk.Release()
+        $wait
+        """,
+        wait=wait,
+    )
+    fix = callers_fix(body)
 
     assert fix == "Add `lk.Release()` before line <early>."
 
@@ -279,12 +575,29 @@ func (l *Locks) TryLock(ctx context.Context, key string) (bool, error) {
 
 func (l *Locks) Unlock(key string) error { return l.held[key].Unlock(context.Background()) }
 """
-LOCK_SKU = "var l locks.Locks | if err := l.Lock(ctx, sku); err != nil { | return err | } // locked"
-TRY_SKU = "var l locks.Locks | ok, err := l.TryLock(ctx, sku) | CHECK"
+LOCK_SKU = """
+    var l locks.Locks
+    if err := l.Lock(ctx, sku); err != nil {
+        return err
+    } // locked
+"""
 
 
 def test_release_of_the_same_key_is_deferred():
-    fix = callers_fix(f"{LOCK_SKU} | {FAIL} | l.Unlock(sku) // late | return nil", KEYED)
+    fix = callers_fix(
+        """
+        var l locks.Locks
+        if err := l.Lock(ctx, sku); err != nil {
+            return err
+        } // locked
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        l.Unlock(sku) // late
+        return nil
+        """,
+        KEYED,
+    )
 
     assert fix == "Add `defer l.Unlock(sku)` after line <locked>, and remove line <late>."
 
@@ -292,15 +605,73 @@ def test_release_of_the_same_key_is_deferred():
 @pytest.mark.parametrize(
     "body",
     [
-        f"{LOCK_SKU} | {FAIL} | defer l.Unlock(order) | {FAIL} | l.Unlock(sku)",
-        f"{LOCK_SKU} | for _, sku := range parts {{ | {FAIL} | }} | l.Unlock(sku) | g()",
-        f"{TRY_SKU} | if ok {{ | {FAIL} | l.Unlock(sku) | }}",
-        f"{TRY_SKU} | count() | if !ok {{ | return nil | }} | {FAIL} | l.Unlock(sku)",
+        """
+        var l locks.Locks
+        if err := l.Lock(ctx, sku); err != nil {
+            return err
+        } // locked
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        defer l.Unlock(order)
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        l.Unlock(sku)
+        """,
+        """
+        var l locks.Locks
+        if err := l.Lock(ctx, sku); err != nil {
+            return err
+        } // locked
+        for _, sku := range parts {
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+        }
+        l.Unlock(sku)
+        g()
+        """,
+        """
+        var l locks.Locks
+        ok, err := l.TryLock(ctx, sku)
+        if err != nil {
+            return err
+        }
+        if ok {
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            l.Unlock(sku)
+        }
+        """,
+        """
+        var l locks.Locks
+        ok, err := l.TryLock(ctx, sku)
+        if err != nil {
+            return err
+        }
+        count()
+        if !ok {
+            return nil
+        }
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        l.Unlock(sku)
+        """,
     ],
     ids=["other key", "hidden key", "if ok", "late test"],
 )
 def test_fix_never_touches_another_key_or_a_lock_that_was_not_acquired(body):
-    fix = callers_fix(f"{body} | return nil", KEYED)
+    code = go(
+        """
+        $body
+        return nil
+        """,
+        body=body,
+    )
+    fix = callers_fix(code, KEYED)
 
     assert "remove" not in fix
     assert "`defer" not in fix
@@ -308,21 +679,50 @@ def test_fix_never_touches_another_key_or_a_lock_that_was_not_acquired(body):
 
 
 def test_release_is_deferred_after_both_results_are_tested():
-    body = f"{TRY_SKU} | if !ok {{ | return nil | }} // locked | {FAIL} | return l.Unlock(sku)"
+    body = """
+        var l locks.Locks
+        ok, err := l.TryLock(ctx, sku)
+        if err != nil {
+            return err
+        }
+        if !ok {
+            return nil
+        } // locked
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        return l.Unlock(sku)
+    """
 
     assert callers_fix(body, KEYED).startswith("Add `defer l.Unlock(sku)` after line <locked>")
 
 
 def test_release_of_a_handle_that_may_be_nil_is_not_deferred():
-    body = f"{ACQUIRE} | if lk != nil {{ | {FAIL} | lk.Release() | }} | return nil"
+    body = """
+        lk, err := locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        } // locked
+        if lk != nil {
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            lk.Release()
+        }
+        return nil
+    """
 
     assert "`defer" not in callers_fix(body)
 
 
 def test_fix_leaves_no_variable_unused():
-    rest = "live := context.WithoutCancel(ctx) | m.Unlock(live) | return nil"
+    rest = """
+        live := context.WithoutCancel(ctx)
+        m.Unlock(live)
+        return nil
+    """
 
-    assert fix_of(f"{LOCK.replace('(s,', '(k.session,')} | {FAIL} | {rest}") == (
+    assert fix_of(f"{LOCK.replace('(s,', '(k.session,')}\n{FAIL}\n{rest}") == (
         "Add `m.Unlock(context.WithoutCancel(ctx))` before line <early>."
     )
 
@@ -330,38 +730,117 @@ def test_fix_leaves_no_variable_unused():
 @pytest.mark.parametrize(
     "rest",
     [
-        "_, err = c.Put(ctx, key, x, clientv3.WithLease(s.Lease())) | return err",
-        "e := concurrency.NewElection(s, x) | return e.Campaign(ctx, x)",
-        "k.job = func() error { return withLock(s) } | return nil",
+        """
+        _, err = c.Put(ctx, key, x, clientv3.WithLease(s.Lease()))
+        return err
+        """,
+        """
+        e := concurrency.NewElection(s, x)
+        return e.Campaign(ctx, x)
+        """,
+        """
+        k.job = func() error { return withLock(s) }
+        return nil
+        """,
     ],
 )
 def test_released_lock_does_not_show_that_its_session_ends_too(rest):
-    assert "`defer" not in fix_of(f"{OPEN} | {LOCK} | defer m.Unlock(bg) | {rest}")
+    body = go(
+        """
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        } // checked
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err // failed
+        } // locked
+        defer m.Unlock(bg)
+        $rest
+        """,
+        rest=rest,
+    )
+
+    assert "`defer" not in fix_of(body)
 
 
 def test_session_is_closed_in_the_goroutine_that_unlocks():
-    fix = fix_of(f"{OPEN} | {LOCK} | go func() {{ g(); m.Unlock(bg) }}() | return nil")
+    fix = fix_of("""
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        } // checked
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err // failed
+        } // locked
+        go func() { g(); m.Unlock(bg) }()
+        return nil
+    """)
 
     assert "in its goroutine after Unlock" in fix
 
 
 def test_lock_is_not_released_while_a_pool_works():
-    body = f"{ACQUIRE} | _ = pool.Submit(job) | {FAIL} | pool.Wait() | return lk.Release()"
+    body = """
+        lk, err := locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        } // locked
+        _ = pool.Submit(job)
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        pool.Wait()
+        return lk.Release()
+    """
 
     assert callers_fix(body) == "Release the lock after its last use, on each path to line <early>."
 
 
 @pytest.mark.parametrize(
-    "rest", ["select {}", "log.Fatal(errBusy)", "for job := range jobs { | log.Print(job) | }"]
+    "rest",
+    [
+        "select {}",
+        "log.Fatal(errBusy)",
+        """
+        for job := range jobs {
+            log.Print(job)
+        }
+        """,
+    ],
 )
 def test_release_is_not_deferred_in_a_function_that_may_not_return_after_it(rest):
-    fix = callers_fix(f"{ACQUIRE} | {FAIL} | lk.Release() | {rest}")
+    body = go(
+        """
+        lk, err := locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        } // locked
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        lk.Release()
+        $rest
+        """,
+        rest=rest,
+    )
+    fix = callers_fix(body)
 
     assert fix == "Add `lk.Release()` before line <early>."
 
 
 def test_release_whose_result_is_no_error_is_not_replaced_with_nil():
-    body = f"{LOCK_SKU} | if g() {{ | return false // early | }} | return l.Unlock(sku)"
+    body = """
+        var l locks.Locks
+        if err := l.Lock(ctx, sku); err != nil {
+            return err
+        } // locked
+        if g() {
+            return false // early
+        }
+        return l.Unlock(sku)
+    """
     app = caller(body.replace("return err", "return false"), "func f(ctx C, sku string) bool")
     (finding,) = lint_module(
         KEYED.replace("key string) error { r", "key string) bool { r"), app
@@ -373,16 +852,103 @@ def test_release_whose_result_is_no_error_is_not_replaced_with_nil():
 @pytest.mark.parametrize(
     ("helper", "body", "has_line"),
     [
-        (KEYED, f"{TRY_SKU} | {FAIL} | if ok {{ | l.Unlock(sku) | }}", False),
-        (KEYED, f"{TRY_SKU} | if !ok {{ | count() | }} | {FAIL} | l.Unlock(sku)", False),
-        (KEYED, f"{TRY_SKU} | if ok {{ | {FAIL} | l.Unlock(sku) | }}", True),
-        (HANDLE, f"{ACQUIRE} | {FAIL} | if lk != nil {{ | lk.Release() | }}", False),
-        (HANDLE, f"{ACQUIRE} | if lk != nil {{ | {FAIL} | lk.Release() | }}", True),
+        (
+            KEYED,
+            """
+            var l locks.Locks
+            ok, err := l.TryLock(ctx, sku)
+            if err != nil {
+                return err
+            }
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            if ok {
+                l.Unlock(sku)
+            }
+            """,
+            False,
+        ),
+        (
+            KEYED,
+            """
+            var l locks.Locks
+            ok, err := l.TryLock(ctx, sku)
+            if err != nil {
+                return err
+            }
+            if !ok {
+                count()
+            }
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            l.Unlock(sku)
+            """,
+            False,
+        ),
+        (
+            KEYED,
+            """
+            var l locks.Locks
+            ok, err := l.TryLock(ctx, sku)
+            if err != nil {
+                return err
+            }
+            if ok {
+                if err := save(ctx); err != nil {
+                    return err // early
+                }
+                l.Unlock(sku)
+            }
+            """,
+            True,
+        ),
+        (
+            HANDLE,
+            """
+            lk, err := locks.Acquire(ctx, sku)
+            if err != nil {
+                return err
+            } // locked
+            if err := save(ctx); err != nil {
+                return err // early
+            }
+            if lk != nil {
+                lk.Release()
+            }
+            """,
+            False,
+        ),
+        (
+            HANDLE,
+            """
+            lk, err := locks.Acquire(ctx, sku)
+            if err != nil {
+                return err
+            } // locked
+            if lk != nil {
+                if err := save(ctx); err != nil {
+                    return err // early
+                }
+                lk.Release()
+            }
+            """,
+            True,
+        ),
     ],
     ids=["tested later", "only counted", "tested", "nil later", "not nil"],
 )
 def test_release_precedes_a_return_only_if_the_lock_is_held_there(helper, body, has_line):
-    assert callers_fix(f"{body} | return nil", helper).startswith("Add `") is has_line
+    code = go(
+        """
+        $body
+        return nil
+        """,
+        body=body,
+    )
+
+    assert callers_fix(code, helper).startswith("Add `") is has_line
 
 
 @pytest.mark.parametrize(
@@ -393,14 +959,35 @@ def test_release_precedes_a_return_only_if_the_lock_is_held_there(helper, body, 
     ],
 )
 def test_release_gets_the_arguments_of_a_field_or_of_a_standard_interface(result, value, release):
-    helper = (
-        "type Held struct{ Unlock func(context.Context) error }\n"
-        "type guard struct{ m *concurrency.Mutex }\n"
-        f"func Acquire(ctx context.Context, name string) ({result}, error) {{\n"
-        f"m := concurrency.NewMutex(shared, name)\nerr := m.Lock(ctx)\nreturn {value}, err\n}}\n"
+    helper = go(
+        """
+        type Held struct{ Unlock func(context.Context) error }
+        type guard struct{ m *concurrency.Mutex }
+        func Acquire(ctx context.Context, name string) ($result, error) {
+            m := concurrency.NewMutex(shared, name)
+            err := m.Lock(ctx)
+            return $value, err
+        }
+        """,
+        result=result,
+        value=value,
     )
 
-    fix = callers_fix(f"{ACQUIRE} | {FAIL} | {release} | return g()", helper)
+    body = go(
+        """
+        lk, err := locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        } // locked
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        $release
+        return g()
+        """,
+        release=release,
+    )
+    fix = callers_fix(body, helper)
 
     assert fix == f"Add `{release}` before line <early>."
 
@@ -409,13 +996,23 @@ def test_release_gets_the_arguments_of_a_field_or_of_a_standard_interface(result
     ("parameters", "key", "has_line"),
     [
         ("key ...string", "sku", False),
-        ("key string", "join(a, | sku)", False),
+        ("key string", "join(a,\nsku)", False),
         ("key string, more ...Option", "sku", True),
     ],
 )
 def test_release_is_only_described_if_its_key_cannot_be_printed(parameters, key, has_line):
     helper = KEYED.replace("Unlock(key string)", f"Unlock({parameters})")
-    body = f"{LOCK_SKU.replace('sku', key)} | {FAIL} | l.Unlock(sku) | return g()"
+    body = go(
+        """
+        $lock_sku
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        l.Unlock(sku)
+        return g()
+        """,
+        lock_sku=LOCK_SKU.replace("sku", key),
+    )
 
     assert callers_fix(body, helper).startswith("Add `") is has_line
 
@@ -423,15 +1020,49 @@ def test_release_is_only_described_if_its_key_cannot_be_printed(parameters, key,
 @pytest.mark.parametrize(
     ("body", "expected"),
     [
-        (f"{OPEN} | {LOCK} | c.Put(ctx, key, x, clientv3.WithLease(s.Lease()))", "Add `m.Unlock("),
-        (f"if g() {{ | {OPEN} | {LOCK} | }}", "Release the lock after its last use"),
+        (
+            """
+            s, err := concurrency.NewSession(c)
+            if err != nil {
+                return err
+            } // checked
+            m := concurrency.NewMutex(s, x)
+            if err := m.Lock(ctx); err != nil {
+                return err // failed
+            } // locked
+            c.Put(ctx, key, x, clientv3.WithLease(s.Lease()))
+            """,
+            "Add `m.Unlock(",
+        ),
+        (
+            """
+            if g() {
+                s, err := concurrency.NewSession(c)
+                if err != nil {
+                    return err
+                } // checked
+                m := concurrency.NewMutex(s, x)
+                if err := m.Lock(ctx); err != nil {
+                    return err // failed
+                } // locked
+            }
+            """,
+            "Release the lock after its last use",
+        ),
     ],
     ids=["registration", "out of scope"],
 )
 def test_function_that_parks_closes_only_a_session_in_scope_that_serves_nothing_else(
     body, expected
 ):
-    body = f"{body} | select {{}}".replace("return err", "log.Fatal(err)")
+    code = go(
+        """
+        $body
+        select {}
+        """,
+        body=body,
+    )
+    body = code.replace("return err", "log.Fatal(err)")
 
     assert fix_of(body, "func main()").startswith(expected)
 
@@ -440,18 +1071,48 @@ def test_function_that_parks_closes_only_a_session_in_scope_that_serves_nothing_
     ("path", "has_line"), [("google.golang.org/grpc/status", True), ("shop/status", False)]
 )
 def test_release_precedes_a_call_only_into_a_known_library(path, has_line):
-    rest = "if g() { | return status.Error(code, x) | } | m.Unlock(bg) | return g()"
+    rest = """
+        if g() {
+            return status.Error(code, x)
+        }
+        m.Unlock(bg)
+        return g()
+    """
 
-    (finding,) = lint(caller(f"{LOCK} | {rest}"), HEAD.replace('"os"', f'"{path}"'))
+    (finding,) = lint(caller(f"{LOCK}\n{rest}"), HEAD.replace('"os"', f'"{path}"'))
 
     assert format_fix(finding).startswith("Add `") is has_line
 
 
 @pytest.mark.parametrize("orphan", ["s.Orphan()", "keep(s)"])
 def test_session_that_is_orphaned_to_keep_its_lock_is_closed_on_the_error_paths(orphan):
-    keep = "} | func keep(s *concurrency.Session) { | s.Orphan()"
+    keep = """
+        }
+        func keep(s *concurrency.Session) {
+            s.Orphan()
+    """
 
-    fix = fix_of(f"{OPEN} | {LOCK} | {FAIL} | {orphan} | return nil | {keep}")
+    body = go(
+        """
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        } // checked
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err // failed
+        } // locked
+        if err := save(ctx); err != nil {
+            return err // early
+        }
+        $orphan
+        return nil
+        $keep
+        """,
+        orphan=orphan,
+        keep=keep,
+    )
+    fix = fix_of(body)
 
     assert fix.startswith("Add `s.Close()` before lines <failed> and <early>. Do not defer")
 
@@ -461,7 +1122,16 @@ def test_session_that_is_orphaned_to_keep_its_lock_is_closed_on_the_error_paths(
     [("1.19", "Background()"), ("1.20.3", "Background()"), ("1.21", "WithoutCancel(r.Context())")],
 )
 def test_canceled_release_gets_a_context_that_its_go_release_has(go, context):
-    code = caller(f"{LOCK} | return m.Unlock(r.Context())", "func f(r *http.Request) error")
+    code = caller(
+        """
+        m := concurrency.NewMutex(s, x)
+        if err := m.Lock(ctx); err != nil {
+            return err // failed
+        } // locked
+        return m.Unlock(r.Context())
+        """,
+        "func f(r *http.Request) error",
+    )
     go_mod = Source("go.mod", f"module shop\n\ngo {go}\n".encode(), is_reported=False)
 
     (finding,) = lint_sources([go_mod, Source("a.go", (HEAD + code).encode())]).findings
@@ -480,8 +1150,33 @@ def test_canceled_release_gets_a_context_that_its_go_release_has(go, context):
     ],
 )
 def test_pool_may_have_a_session_for_each_worker_and_is_never_told_to_share(loop, close, leaks):
-    worker = f"go func() {{ | {LOCK} | defer m.Unlock(bg) | g() | }}()"
-    body = f"for {loop} {{ | {OPEN} | {close} | {worker} | }} | wg.Wait() | return nil"
+    worker = """
+        go func() {
+            m := concurrency.NewMutex(s, x)
+            if err := m.Lock(ctx); err != nil {
+                return err // failed
+            } // locked
+            defer m.Unlock(bg)
+            g()
+        }()
+    """
+    body = go(
+        """
+        for $loop {
+            s, err := concurrency.NewSession(c)
+            if err != nil {
+                return err
+            } // checked
+            $close
+            $worker
+        }
+        wg.Wait()
+        return nil
+        """,
+        loop=loop,
+        close=close,
+        worker=worker,
+    )
 
     fixes = map(format_fix, lint(caller(body, "func run(n int, jobs <-chan Job) error")))
 

@@ -11,7 +11,6 @@ from tests.support.commands.scan import run_in_process
 from tests.support.lint.go_module import (
     HANDLE,
     OBJECT,
-    OPEN_AND_LOCK,
     UNLOCK_FUNCTION,
     caller,
     line_of,
@@ -19,11 +18,20 @@ from tests.support.lint.go_module import (
     sources,
     summarize,
 )
-from tests.support.lint.go_source import lint
+from tests.support.lint.go_source import go, lint
 
 LEAK = ["app error lock-not-released"]
-FAIL = "if err := save(ctx); err != nil { | return err // leaks | }"
-ACQUIRE = 'lk, err := locks.Acquire(ctx, "stock/"+sku) | CHECK'
+FAIL = """
+    if err := save(ctx); err != nil {
+        return err // leaks
+    }
+"""
+ACQUIRE = """
+    lk, err := locks.Acquire(ctx, "stock/"+sku)
+    if err != nil {
+        return err
+    }
+"""
 
 BY_ID = """type Table struct{ held map[string]*concurrency.Mutex }
 
@@ -61,32 +69,69 @@ SHAPES = {
     "unlock function": (
         UNLOCK_FUNCTION,
         "",
-        "unlock, err := locks.Hold(ctx, sku) | CHECK",
+        """
+        unlock, err := locks.Hold(ctx, sku)
+        if err != nil {
+            return err
+        }
+        """,
         "unlock()",
     ),
-    "object": (OBJECT, "", "m := locks.New(sku) | err := m.Lock(ctx) | CHECK", "m.Unlock(bg)"),
+    "object": (
+        OBJECT,
+        "",
+        """
+        m := locks.New(sku)
+        err := m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        """,
+        "m.Unlock(bg)",
+    ),
     "object that reports a bool": (
         OBJECT,
         "",
-        "m := locks.New(sku) | if !m.TryLock(ctx) { | return nil | }",
+        """
+        m := locks.New(sku)
+        if !m.TryLock(ctx) {
+            return nil
+        }
+        """,
         "m.Unlock(bg)",
     ),
     "object in a field": (
         OBJECT,
         "type shop struct{ mu *locks.Mutex }\nvar s shop\n",
-        "err := s.mu.Lock(ctx) | CHECK",
+        """
+        err := s.mu.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        """,
         "s.mu.Unlock(bg)",
     ),
     "embedded object": (
         OBJECT,
         "type shop struct{ *locks.Mutex }\nvar s shop\n",
-        "err := s.Lock(ctx) | CHECK",
+        """
+        err := s.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        """,
         "s.Unlock(bg)",
     ),
     "object in a map": (
         OBJECT,
         "var all map[string]*locks.Mutex\n",
-        "m := all[sku] | err := m.Lock(ctx) | CHECK",
+        """
+        m := all[sku]
+        err := m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        """,
         "m.Unlock(bg)",
     ),
     "embedded Mutex of etcd's": (
@@ -95,24 +140,39 @@ SHAPES = {
             "func New(name string) L { return L{concurrency.NewMutex(shared, name)} }\n"
         ),
         "",
-        "m := locks.New(sku) | err := m.Lock(ctx) | CHECK",
+        """
+        m := locks.New(sku)
+        err := m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        """,
         "m.Unlock(bg)",
     ),
     "unlocked Mutex of etcd's": (
         "func New(name string) *concurrency.Mutex { return concurrency.NewMutex(shared, name) }\n",
         "",
-        "m := locks.New(sku) | err := m.Lock(ctx) | CHECK",
+        """
+        m := locks.New(sku)
+        err := m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        """,
         "m.Unlock(bg)",
     ),
     "Locker in a field": (
-        (
-            "type L struct{ inner sync.Locker }\n"
-            "func New(name string) *L { return &L{inner: concurrency.NewLocker(shared, name)} }\n"
-            "func (l *L) Lock(ctx C) { l.inner.Lock() }\n"
-            "func (l *L) Unlock() { l.inner.Unlock() }\n"
-        ),
+        go("""
+            type L struct{ inner sync.Locker }
+            func New(name string) *L { return &L{inner: concurrency.NewLocker(shared, name)} }
+            func (l *L) Lock(ctx C) { l.inner.Lock() }
+            func (l *L) Unlock() { l.inner.Unlock() }
+        """),
         "",
-        "m := locks.New(sku) | m.Lock(ctx)",
+        """
+        m := locks.New(sku)
+        m.Lock(ctx)
+        """,
         "m.Unlock()",
     ),
     "acquired in a retry callback": (
@@ -121,59 +181,134 @@ SHAPES = {
         ACQUIRE,
         "lk.Release()",
     ),
-    "by ID": (BY_ID, "", "err := locks.All.Lock(ctx, sku) | CHECK", "locks.All.Unlock(sku)"),
+    "by ID": (
+        BY_ID,
+        "",
+        """
+        err := locks.All.Lock(ctx, sku)
+        if err != nil {
+            return err
+        }
+        """,
+        "locks.All.Unlock(sku)",
+    ),
     "package functions": (
         BY_ID,
         "",
-        "err := locks.LockOrder(ctx, sku) | CHECK",
+        """
+        err := locks.LockOrder(ctx, sku)
+        if err != nil {
+            return err
+        }
+        """,
         "locks.UnlockOrder(sku)",
     ),
     "interface": (
         HANDLE + INTERFACES,
         "var locker locks.Locker\n",
-        "lk, err := locker.Obtain(ctx, sku) | CHECK",
+        """
+        lk, err := locker.Obtain(ctx, sku)
+        if err != nil {
+            return err
+        }
+        """,
         "lk.Release()",
     ),
     "the caller's own interface": (
         OBJECT,
-        (
-            "type guard interface {\nLock(context.Context) error\n"
-            "Unlock(context.Context) error\n}\n"
-            "var g guard\n"
-        ),
-        "err := g.Lock(ctx) | CHECK",
+        go("""
+            type guard interface {
+                Lock(context.Context) error
+                Unlock(context.Context) error
+            }
+            var g guard
+        """),
+        """
+        err := g.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        """,
         "g.Unlock(bg)",
     ),
     "wrapper in the calling package": (
         HANDLE,
-        (
-            "func take(ctx context.Context, id string) (*locks.Held, error) {\n"
-            'return locks.Acquire(ctx, "a/"+id)\n}\n'
-        ),
-        "lk, err := take(ctx, sku) | CHECK",
+        go("""
+            func take(ctx context.Context, id string) (*locks.Held, error) {
+                return locks.Acquire(ctx, "a/"+id)
+            }
+        """),
+        """
+        lk, err := take(ctx, sku)
+        if err != nil {
+            return err
+        }
+        """,
         "lk.Release()",
     ),
     "nil function on failure": (
-        UNLOCK_FUNCTION + "func Try(name string) func() {\nf, err := Hold(bg, name)\n"
-        "if err != nil {\nreturn nil\n}\nreturn f\n}\n",
+        UNLOCK_FUNCTION
+        + go("""
+            func Try(name string) func() {
+                f, err := Hold(bg, name)
+                if err != nil {
+                    return nil
+                }
+                return f
+            }
+        """),
         "",
-        "unlock := locks.Try(sku) | if unlock == nil { | return errBusy | }",
+        """
+        unlock := locks.Try(sku)
+        if unlock == nil {
+            return errBusy
+        }
+        """,
         "unlock()",
     ),
     "method value": (
-        HANDLE + "func Guard(name string) (func() error, error) {\nh, err := Acquire(bg, name)\n"
-        "if err != nil {\nreturn nil, err\n}\nreturn h.Release, nil\n}\n",
+        HANDLE
+        + go("""
+            func Guard(name string) (func() error, error) {
+                h, err := Acquire(bg, name)
+                if err != nil {
+                    return nil, err
+                }
+                return h.Release, nil
+            }
+        """),
         "",
-        "done, err := locks.Guard(sku) | CHECK",
+        """
+        done, err := locks.Guard(sku)
+        if err != nil {
+            return err
+        }
+        """,
         "done()",
     ),
     "a Mutex of etcd's": (
-        (
-            f"func Take(ctx context.Context, name string) (*concurrency.Mutex, error) {{\n"
-            f"{OPEN_AND_LOCK}keep(s)\nreturn m, nil\n}}\n"
-        ),
+        go("""
+            func Take(ctx context.Context, name string) (*concurrency.Mutex, error) {
+                s, err := concurrency.NewSession(client)
+                if err != nil {
+                    return nil, err
+                }
+                m := concurrency.NewMutex(s, name)
+                if err := m.Lock(ctx); err != nil {
+                    s.Close()
+                    return nil, err
+                }
+                keep(s)
+                return m, nil
+            }
+        """),
         "",
-        "m, err := locks.Take(ctx, sku) | CHECK",
+        """
+        m, err := locks.Take(ctx, sku)
+        if err != nil {
+            return err
+        }
+        """,
         "m.Unlock(bg)",
     ),
 }
@@ -183,8 +318,32 @@ SHAPES = {
 def test_early_return_is_an_error_at_the_caller_unless_the_release_is_deferred(
     helper, extra, acquire, release
 ):
-    app = extra + caller(f"{acquire} | {FAIL} | {release} | return nil")
-    fixed = extra + caller(f"{acquire} | defer {release} | {FAIL} | return nil")
+    body = go(
+        """
+        $acquire
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        $release
+        return nil
+        """,
+        acquire=acquire,
+        release=release,
+    )
+    app = extra + caller(body)
+    code = go(
+        """
+        $acquire
+        defer $release
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return nil
+        """,
+        acquire=acquire,
+        release=release,
+    )
+    fixed = extra + caller(code)
 
     report = lint_module(helper, app)
 
@@ -198,56 +357,148 @@ def test_early_return_is_an_error_at_the_caller_unless_the_release_is_deferred(
 
 
 CLEAN = {
-    "released on each path": "if g() { | lk.Release() | return errBusy | } | return lk.Release()",
-    "deferred with an argument": f"defer func(l *locks.Held) {{ l.Release() }}(lk) | {FAIL}",
-    "deferred under a flag": (
-        f"var given bool | defer func() {{ if !given {{ lk.Release() }} }}() | {FAIL} | "
-        "given = true | ch <- lk | return nil"
-    ),
-    "deferred under an unknown condition": (
-        f"defer func() {{ if g() {{ lk.Release() }} }}() | {FAIL} | return lk.Release()"
-    ),
-    "in a map that a deferred call empties": (
-        "held := map[string]*locks.Held{} | "
-        "defer func() { for _, l := range held { l.Release() } }() | "
-        f"held[sku] = lk | {FAIL} | return nil"
-    ),
-    "a method value": f"cleanup.Add(lk.Release) | {FAIL} | return nil",
+    "released on each path": """
+        if g() {
+            lk.Release()
+            return errBusy
+        }
+        return lk.Release()
+    """,
+    "deferred with an argument": """
+        defer func(l *locks.Held) { l.Release() }(lk)
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+    """,
+    "deferred under a flag": """
+        var given bool
+        defer func() { if !given { lk.Release() } }()
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        given = true
+        ch <- lk
+        return nil
+    """,
+    "deferred under an unknown condition": """
+        defer func() { if g() { lk.Release() } }()
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return lk.Release()
+    """,
+    "in a map that a deferred call empties": """
+        held := map[string]*locks.Held{}
+        defer func() { for _, l := range held { l.Release() } }()
+        held[sku] = lk
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return nil
+    """,
+    "a method value": """
+        cleanup.Add(lk.Release)
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return nil
+    """,
     "a retry callback": "return retry(func() error { return lk.Release() })",
-    "a goroutine": f"go func() {{ defer lk.Release(); g() }}() | {FAIL} | return nil",
-    "a function that releases it": (
-        f"defer drop(lk) | {FAIL} | return nil | }} | func drop(l *locks.Held) {{ | l.Release()"
-    ),
-    "stored": "s.held = lk | return nil",
-    "lost": (
-        "select { | case <-lk.Lost(): | return errLost | case <-done: | } | return lk.Release()"
-    ),
-    "the process exits": "if g() { | log.Fatal(1) | } | return lk.Release()",
+    "a goroutine": """
+        go func() { defer lk.Release(); g() }()
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return nil
+    """,
+    "a function that releases it": """
+            defer drop(lk)
+            if err := save(ctx); err != nil {
+                return err // leaks
+            }
+            return nil
+        }
+        func drop(l *locks.Held) {
+            l.Release()
+    """,
+    "stored": """
+        s.held = lk
+        return nil
+    """,
+    "lost": """
+        select {
+        case <-lk.Lost():
+            return errLost
+        case <-done:
+        }
+        return lk.Release()
+    """,
+    "the process exits": """
+        if g() {
+            log.Fatal(1)
+        }
+        return lk.Release()
+    """,
 }
 
 
 @pytest.mark.parametrize("body", CLEAN.values(), ids=CLEAN)
 def test_released_or_handed_on_handle_is_not_reported(body):
-    assert summarize(lint_module(HANDLE, caller(f"{ACQUIRE} | {body}"))) == []
+    assert summarize(lint_module(HANDLE, caller(f"{ACQUIRE}\n{body}"))) == []
 
 
 LEAKING = {
-    "before a goroutine gets it": (
-        f"{FAIL} | go func() {{ defer lk.Release(); g() }}() | return nil"
-    ),
-    "before the defer": f"{FAIL} | defer lk.Release() | return nil",
-    "before it is stored": f"{FAIL} | s.held = lk | return nil",
-    "on success": "if g() { | lk.Release() | return errBusy | } | return nil",
-    "after another method": f"log.Print(lk.Key()) | {FAIL} | return lk.Release()",
-    "after a function reads it": (
-        f"show(lk) | {FAIL} | return lk.Release() | }} | func show(l *locks.Held) {{ | g(l.Key())"
-    ),
+    "before a goroutine gets it": """
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        go func() { defer lk.Release(); g() }()
+        return nil
+    """,
+    "before the defer": """
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        defer lk.Release()
+        return nil
+    """,
+    "before it is stored": """
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        s.held = lk
+        return nil
+    """,
+    "on success": """
+        if g() {
+            lk.Release()
+            return errBusy
+        }
+        return nil
+    """,
+    "after another method": """
+        log.Print(lk.Key())
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return lk.Release()
+    """,
+    "after a function reads it": """
+            show(lk)
+            if err := save(ctx); err != nil {
+                return err // leaks
+            }
+            return lk.Release()
+        }
+        func show(l *locks.Held) {
+            g(l.Key())
+    """,
 }
 
 
 @pytest.mark.parametrize("body", LEAKING.values(), ids=LEAKING)
 def test_path_that_skips_the_release_is_reported(body):
-    assert summarize(lint_module(HANDLE, caller(f"{ACQUIRE} | {body}"))) == LEAK
+    assert summarize(lint_module(HANDLE, caller(f"{ACQUIRE}\n{body}"))) == LEAK
 
 
 @pytest.mark.parametrize(
@@ -265,7 +516,17 @@ def test_path_that_skips_the_release_is_reported(body):
 def test_lock_that_no_path_releases_is_reported_only_if_it_cannot_be_for_life(
     signature, name, expected
 ):
-    app = caller(f"_, err := locks.Acquire(ctx, {name}) | CHECK | return save(ctx)", signature)
+    body = go(
+        """
+        _, err := locks.Acquire(ctx, $name)
+        if err != nil {
+            return err
+        }
+        return save(ctx)
+        """,
+        name=name,
+    )
+    app = caller(body, signature)
 
     report = lint_module(HANDLE, app)
 
@@ -276,8 +537,27 @@ def test_lock_that_no_path_releases_is_reported_only_if_it_cannot_be_for_life(
 @pytest.mark.parametrize(
     ("loop", "body", "cause"),
     [
-        ("range skus", "if g() { | continue | } | lk.Release()", "next-turn"),
-        ("range skus", "if g() { | lk.Release() | continue | } | lk.Release()", None),
+        (
+            "range skus",
+            """
+            if g() {
+                continue
+            }
+            lk.Release()
+            """,
+            "next-turn",
+        ),
+        (
+            "range skus",
+            """
+            if g() {
+                lk.Release()
+                continue
+            }
+            lk.Release()
+            """,
+            None,
+        ),
         ("", "defer lk.Release()", "deferred-in-loop"),
         ("range skus", "defer lk.Release()", None),
     ],
@@ -285,7 +565,21 @@ def test_lock_that_no_path_releases_is_reported_only_if_it_cannot_be_for_life(
 def test_lock_that_outlives_its_iteration_is_reported_unless_the_loop_collects_locks(
     loop, body, cause
 ):
-    report = lint_module(HANDLE, caller(f"for {loop} {{ | {ACQUIRE} | {body} | }} | return nil"))
+    code = go(
+        """
+        for $loop {
+            lk, err := locks.Acquire(ctx, "stock/"+sku)
+            if err != nil {
+                return err
+            }
+            $body
+        }
+        return nil
+        """,
+        loop=loop,
+        body=body,
+    )
+    report = lint_module(HANDLE, caller(code))
 
     assert [finding.cause.value for finding in report.findings] == [cause] * bool(cause)
 
@@ -293,25 +587,83 @@ def test_lock_that_outlives_its_iteration_is_reported_unless_the_loop_collects_l
 @pytest.mark.parametrize(
     "app",
     [
-        "var mu sync.Mutex\n" + caller(f"mu.Lock() | {FAIL} | mu.Unlock() | return nil"),
-        caller(f"m := redis.New(sku) | m.Lock(ctx) | {FAIL} | return m.Unlock(ctx)"),
-        "type file interface {\nLock(context.Context) error\n"
-        "Unlock(context.Context) error\nSync()\n}\n"
-        "var m file\n" + caller(f"m.Lock(ctx) | {FAIL} | return m.Unlock(ctx)"),
+        "var mu sync.Mutex\n"
+        + caller("""
+            mu.Lock()
+            if err := save(ctx); err != nil {
+                return err // leaks
+            }
+            mu.Unlock()
+            return nil
+        """),
+        caller("""
+            m := redis.New(sku)
+            m.Lock(ctx)
+            if err := save(ctx); err != nil {
+                return err // leaks
+            }
+            return m.Unlock(ctx)
+        """),
+        go("""
+            type file interface {
+                Lock(context.Context) error
+                Unlock(context.Context) error
+                Sync()
+            }
+            var m file
+        """)
+        + caller("""
+            m.Lock(ctx)
+            if err := save(ctx); err != nil {
+                return err // leaks
+            }
+            return m.Unlock(ctx)
+        """),
         caller(
-            "m := locks.New(sku) | if g() { | m := other.New() | "
-            f"m.Lock(ctx) | {FAIL} | m.Unlock(ctx) | }}"
+            """
+            m := locks.New(sku)
+            if g() {
+                m := other.New()
+                m.Lock(ctx)
+                if err := save(ctx); err != nil {
+                    return err // leaks
+                }
+                m.Unlock(ctx)
+            }
+            """
         ),
         "func LockStock() *locks.Mutex { return locks.New(name) }\n"
-        + caller(f"m := LockStock() | {FAIL} | m.Lock(ctx) | return m.Unlock(bg)"),
+        + caller("""
+            m := LockStock()
+            if err := save(ctx); err != nil {
+                return err // leaks
+            }
+            m.Lock(ctx)
+            return m.Unlock(bg)
+        """),
         "type shop struct{ mu *locks.Mutex }\n"
         + caller(
-            "s.mu.Lock(ctx) | if s.stopped { | s.mu.Unlock(bg) | return | } | s.leads = true",
+            """
+            s.mu.Lock(ctx)
+            if s.stopped {
+                s.mu.Unlock(bg)
+                return
+            }
+            s.leads = true
+            """,
             "func (s *shop) start(ctx context.Context)",
         ),
         "type shop struct{ mu *locks.Mutex }\nfunc (s *shop) reset() { s.mu.Unlock(bg) }\n"
         + caller(
-            "for { | s.mu.Lock(ctx) | if g() { | return | } | s.reset() | }",
+            """
+            for {
+                s.mu.Lock(ctx)
+                if g() {
+                    return
+                }
+                s.reset()
+            }
+            """,
             "func (s *shop) lead(ctx context.Context)",
         ),
     ],
@@ -324,44 +676,108 @@ def test_look_alikes_are_not_reported(app):
 @pytest.mark.parametrize(
     "check",
     [
-        "if failed(w, err) { | return nil | }",
-        "switch code(err) { | case ok: | default: | return nil | }",
+        """
+        if failed(w, err) {
+            return nil
+        }
+        """,
+        """
+        switch code(err) {
+        case ok:
+        default:
+            return nil
+        }
+        """,
     ],
 )
 @pytest.mark.parametrize(("rest", "expected"), [("", []), (FAIL, LEAK)])
 def test_error_that_a_function_checks_is_not_taken_for_a_leak(check, rest, expected):
-    app = caller(f"lk, err := locks.Acquire(ctx, sku) | {check} | {rest} | return lk.Release()")
+    body = go(
+        """
+        lk, err := locks.Acquire(ctx, sku)
+        $check
+        $rest
+        return lk.Release()
+        """,
+        check=check,
+        rest=rest,
+    )
+    app = caller(body)
 
     assert summarize(lint_module(HANDLE, app)) == expected
 
 
 @pytest.mark.parametrize(("second", "expected"), [("o.Exclusive()", []), ("o.Quiet()", LEAK)])
 def test_optional_lock_must_be_released_under_the_same_condition(second, expected):
-    body = f"var lk *locks.Held | if o.Exclusive() {{ | {ACQUIRE.replace(':=', '=')} | }}"
-    app = caller(f"{body} | if {second} {{ | lk.Release() | }} | return nil")
+    body = """
+        var lk *locks.Held
+        if o.Exclusive() {
+            lk, err = locks.Acquire(ctx, "stock/"+sku)
+            if err != nil {
+                return err
+            }
+        }
+    """
+    code = go(
+        """
+        $body
+        if $second {
+            lk.Release()
+        }
+        return nil
+        """,
+        body=body,
+        second=second,
+    )
+    app = caller(code)
 
     assert summarize(lint_module(HANDLE, app)) == expected
 
 
 def test_helper_that_releases_only_on_its_last_error_path_is_still_a_helper():
-    undo = (
-        "m.inner.Lock(ctx)\nerr := g()\nif err == nil {\n"
-        "return nil\n}\nm.inner.Unlock(bg)\nreturn err"
-    )
+    undo = go("""
+        m.inner.Lock(ctx)
+        err := g()
+        if err == nil {
+            return nil
+        }
+        m.inner.Unlock(bg)
+        return err
+    """)
     helper = OBJECT.replace("return m.inner.Lock(ctx)", f"\nerr = {undo}\n")
-    app = caller(f"m := locks.New(sku) | err := m.Lock(ctx) | CHECK | {FAIL} | return m.Unlock(bg)")
+    app = caller("""
+        m := locks.New(sku)
+        err := m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return m.Unlock(bg)
+    """)
 
     assert summarize(lint_module(helper, app)) == LEAK
 
 
 def test_result_that_may_mean_failure_is_not_taken_for_a_leak():
-    helper = HANDLE + (
-        "func Poll(name string) (*Held, State) {\nh, err := Acquire(bg, name)\n"
-        "if err != nil {\nreturn nil, Busy\n}\nreturn h, Won\n}\n"
-    )
+    helper = HANDLE + go("""
+        func Poll(name string) (*Held, State) {
+            h, err := Acquire(bg, name)
+            if err != nil {
+                return nil, Busy
+            }
+            return h, Won
+        }
+    """)
     app = caller(
-        "lk, state := locks.Poll(sku) | if state != locks.Won { | "
-        "return errBusy | } | return lk.Release()"
+        """
+        lk, state := locks.Poll(sku)
+        if state != locks.Won {
+            return errBusy
+        }
+        return lk.Release()
+        """
     )
 
     assert summarize(lint_module(helper, app)) == []
@@ -373,10 +789,18 @@ def test_closing_the_session_releases_a_wrapper_unless_it_writes_keys_of_its_own
         "{ return m.inner.Lock(ctx) }", f"{{\n{write}\nreturn m.inner.Lock(ctx)\n}}"
     )
     helper += "func (m *Mutex) Close() { shared.Close() }\n"
-    body = (
-        "m := locks.New(sku) | defer m.Close() | "
-        f"err := m.Lock(ctx) | CHECK | {FAIL} | return m.Unlock(bg)"
-    )
+    body = """
+        m := locks.New(sku)
+        defer m.Close()
+        err := m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return m.Unlock(bg)
+    """
 
     assert summarize(lint_module(helper, caller(body))) == expected
 
@@ -390,7 +814,17 @@ def test_leak_of_a_lock_that_a_timer_releases_is_only_a_warning():
         ),
     )
 
-    report = lint_module(helper, caller(f"{ACQUIRE} | {FAIL} | return lk.Release()"))
+    body = """
+        lk, err := locks.Acquire(ctx, "stock/"+sku)
+        if err != nil {
+            return err
+        }
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return lk.Release()
+    """
+    report = lint_module(helper, caller(body))
 
     assert summarize(report) == ["app warning lock-not-released"]
 
@@ -399,9 +833,17 @@ def test_leak_of_a_lock_that_a_timer_releases_is_only_a_warning():
     ("cleanup", "expected"), [("m.Unlock(bg)", []), ("g(m.Key())", ["lock-not-released"])]
 )
 def test_mutex_passed_to_a_deferred_literal_is_released_there(cleanup, expected):
-    body = (
-        "mu := concurrency.NewMutex(k.s, x) | err := mu.Lock(ctx) | CHECK | "
-        f"defer func(m *concurrency.Mutex) {{ {cleanup} }}(mu) | return g()"
+    body = go(
+        """
+        mu := concurrency.NewMutex(k.s, x)
+        err := mu.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        defer func(m *concurrency.Mutex) { $cleanup }(mu)
+        return g()
+        """,
+        cleanup=cleanup,
     )
 
     assert [finding.rule.value for finding in lint(caller(body))] == expected
@@ -413,12 +855,36 @@ def test_early_return_is_an_error_with_a_package_session_or_a_mutex_in_a_field(
     mutex, release, expected
 ):
     declared = "var session *concurrency.Session\nvar k struct{ mutex *concurrency.Mutex }\n"
-    body = f"{mutex} | err := m.Lock(ctx) | CHECK | {release} | {FAIL} | return m.Unlock(bg)"
+    body = go(
+        """
+        $mutex
+        err := m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        $release
+        if err := save(ctx); err != nil {
+            return err // leaks
+        }
+        return m.Unlock(bg)
+        """,
+        mutex=mutex,
+        release=release,
+    )
 
     assert [finding.severity.value for finding in lint(declared + caller(body))] == expected
 
 
-LEAKING_APP = caller(f"{ACQUIRE} | {FAIL} | return lk.Release()")
+LEAKING_APP = caller("""
+    lk, err := locks.Acquire(ctx, "stock/"+sku)
+    if err != nil {
+        return err
+    }
+    if err := save(ctx); err != nil {
+        return err // leaks
+    }
+    return lk.Release()
+""")
 
 
 def test_imports_are_matched_by_suffix_without_a_go_mod():
@@ -447,7 +913,14 @@ def test_callers_outside_the_linted_path_are_not_reported(tmp_path):
 
 
 def test_lock_that_is_not_followed_is_counted_and_listed_by_notes(tmp_path):
-    app = caller(f"{ACQUIRE} | queue <- lk | return nil")
+    app = caller("""
+        lk, err := locks.Acquire(ctx, "stock/"+sku)
+        if err != nil {
+            return err
+        }
+        queue <- lk
+        return nil
+    """)
     write_module(tmp_path, app)
     place = f"app.go:{line_of('Acquire', app)}: Not followed"
 
@@ -462,12 +935,22 @@ def test_lock_that_is_not_followed_is_counted_and_listed_by_notes(tmp_path):
 
 @pytest.mark.parametrize(("other", "has_others"), [("Redis", True), ("FakeLocker", False)])
 def test_caller_is_the_only_site_and_names_its_release_and_its_back_ends(other, has_others):
-    backend = (
-        f"package redis\ntype {other} struct{{}}\n"
-        f"func ({other}) Obtain(c C, n string) (L, error) {{}}\n"
+    backend = go(
+        """
+        package redis
+        type $other struct{}
+        func ($other) Obtain(c C, n string) (L, error) {}
+        """,
+        other=other,
     )
     app = "var locker locks.Locker\n" + caller(
-        "lk, err := locker.Obtain(ctx, sku) | CHECK | return lk.Release()"
+        """
+        lk, err := locker.Obtain(ctx, sku)
+        if err != nil {
+            return err
+        }
+        return lk.Release()
+        """
     )
 
     (site,) = map_source_sessions(sources(HANDLE + INTERFACES, app, redis=backend)).callers
@@ -495,9 +978,22 @@ func (g *Guard) Stop()        { g.timer.Stop() }
 def test_owner_of_an_exposed_mutex_releases_it_by_closing_its_session(
     field, lock, method, expected
 ):
-    body = (
-        f"g := locks.New(sku) | defer g.{method}() | err := {lock}.Lock(ctx) | CHECK | "
-        f"err = save(ctx) | CHECK | return {lock}.Unlock(bg)"
+    body = go(
+        """
+        g := locks.New(sku)
+        defer g.$method()
+        err := $lock.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        err = save(ctx)
+        if err != nil {
+            return err
+        }
+        return $lock.Unlock(bg)
+        """,
+        method=method,
+        lock=lock,
     )
 
     assert summarize(lint_module(EXPOSED.replace("FIELD", field), caller(body))) == expected
@@ -507,9 +1003,19 @@ def test_owner_of_an_exposed_mutex_releases_it_by_closing_its_session(
 def test_generic_helper_is_followed(types):
     helper = HANDLE.replace("Held", "Held[K, V]").replace("[K, V] struct", "[K, V any] struct")
     helper = helper.replace("func Acquire(", "func Acquire[K, V any](")
-    body = (
-        f"lk, err := locks.Acquire{types}(ctx, sku) | CHECK | "
-        "err = save(ctx) | CHECK | return lk.Release()"
+    body = go(
+        """
+        lk, err := locks.Acquire$types(ctx, sku)
+        if err != nil {
+            return err
+        }
+        err = save(ctx)
+        if err != nil {
+            return err
+        }
+        return lk.Release()
+        """,
+        types=types,
     )
     report = lint_module(helper, caller(body))
 
@@ -521,10 +1027,20 @@ def test_generic_helper_is_followed(types):
     ("closure", "expected"), [("lk.Release()", []), ("log.Print(lk.Key())", LEAK)]
 )
 def test_closure_that_precedes_the_acquisition_can_release(closure, expected):
-    body = (
-        f"var lk *locks.Held | fail := func() error {{ {closure}; return errBusy }} | "
-        "lk, err = locks.Acquire(ctx, sku) | CHECK | if g() { | return fail() | } | "
-        "return lk.Release()"
+    body = go(
+        """
+        var lk *locks.Held
+        fail := func() error { $closure; return errBusy }
+        lk, err = locks.Acquire(ctx, sku)
+        if err != nil {
+            return err
+        }
+        if g() {
+            return fail()
+        }
+        return lk.Release()
+        """,
+        closure=closure,
     )
 
     assert summarize(lint_module(HANDLE, caller(body))) == expected
@@ -535,9 +1051,16 @@ def test_closure_that_precedes_the_acquisition_can_release(closure, expected):
     [("ok == false", []), ("ok != true", []), ("ok == true", LEAK), ("ok != false", LEAK)],
 )
 def test_result_that_is_compared_with_a_boolean_tells_failure(test, expected):
-    body = (
-        f"m := locks.New(sku) | ok := m.TryLock(ctx) | if g() && {test} {{ | return errBusy | }} | "
-        "return m.Unlock(bg)"
+    body = go(
+        """
+        m := locks.New(sku)
+        ok := m.TryLock(ctx)
+        if g() && $test {
+            return errBusy
+        }
+        return m.Unlock(bg)
+        """,
+        test=test,
     )
 
     assert summarize(lint_module(OBJECT, caller(body))) == expected
@@ -545,10 +1068,20 @@ def test_result_that_is_compared_with_a_boolean_tells_failure(test, expected):
 
 @pytest.mark.parametrize(("operation", "count"), [("OpDelete", 0), ("OpGet", 1)])
 def test_transaction_that_deletes_the_key_can_release(operation, count):
-    body = (
-        "m := concurrency.NewMutex(k.session, sku) | err := m.Lock(ctx) | CHECK | "
-        f"_, err = c.Txn(ctx).Then(clientv3.{operation}(m.Key())).Commit() | "
-        "if err != nil { | m.Unlock(bg) | } | return err"
+    body = go(
+        """
+        m := concurrency.NewMutex(k.session, sku)
+        err := m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        _, err = c.Txn(ctx).Then(clientv3.$operation(m.Key())).Commit()
+        if err != nil {
+            m.Unlock(bg)
+        }
+        return err
+        """,
+        operation=operation,
     )
 
     assert len(lint(caller(body))) == count
@@ -557,17 +1090,31 @@ def test_transaction_that_deletes_the_key_can_release(operation, count):
 @pytest.mark.parametrize(("release", "expected"), [("defer lk.Unlock()", []), ("", LEAK)])
 def test_handler_releases_a_handle_of_the_type_sync_locker(release, expected):
     helper = HANDLE.replace("(*Held, error)", "(sync.Locker, error)").replace("Release", "Unlock")
-    app = caller(f"{ACQUIRE} | {release} | return g(lk == nil)", "func f(r *http.Request) error")
+    body = go(
+        """
+        lk, err := locks.Acquire(ctx, "stock/"+sku)
+        if err != nil {
+            return err
+        }
+        $release
+        return g(lk == nil)
+        """,
+        release=release,
+    )
+    app = caller(body, "func f(r *http.Request) error")
 
     assert summarize(lint_module(helper, app)) == expected
 
 
 def test_variable_of_unknown_type_that_is_assigned_from_itself_is_not_followed():
-    helper = HANDLE + (
-        "func (h *Held) Next() *Held { return h }\n"
-        "func last(ctx context.Context) {\n"
-        "var l other.Node\nl = l.Next()\nl.Lock(ctx)\n}\n"
-    )
+    helper = HANDLE + go("""
+        func (h *Held) Next() *Held { return h }
+        func last(ctx context.Context) {
+            var l other.Node
+            l = l.Next()
+            l.Lock(ctx)
+        }
+    """)
 
     report = lint_module(helper, LEAKING_APP)
 

@@ -9,9 +9,12 @@ from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.source_files import Source
 from tests.support.lint.examples import examples
 from tests.support.lint.go_module import HANDLE, LOCKS_HEAD, caller
+from tests.support.lint.go_source import go
 from tests.support.lint.renaming import MISLEADING_NAMES, rename_variables, restore_names
 
-PROGRAMS = {path.stem: path.read_text() for path in Path(__file__).parent.glob("forms/*.go")}
+PROGRAMS = {
+    path.stem: path.read_text() for path in Path(__file__).parent.glob("ownership_patterns/*.go")
+}
 PROGRAMS |= {example.name: example.source for example in examples()}
 
 
@@ -38,14 +41,45 @@ def test_random_renaming_changes_no_finding_and_no_fix(name):
 @pytest.mark.parametrize(
     "leak",
     [
-        "select { | case <-time.After(x): | return errSlow | default: | }",
-        "if g() { | return x.Save() | }",
-        "x.Keep(lk) | if g() { | return nil | }",
-        "if g() { | x() | return nil | }",
+        """
+        select {
+        case <-time.After(x):
+            return errSlow
+        default:
+        }
+        """,
+        """
+        if g() {
+            return x.Save()
+        }
+        """,
+        """
+        x.Keep(lk)
+        if g() {
+            return nil
+        }
+        """,
+        """
+        if g() {
+            x()
+            return nil
+        }
+        """,
     ],
 )
 def test_no_name_of_a_variable_hides_a_leak_or_changes_its_fix(leak):
-    body = f"lk, err := Acquire(bg, key) | CHECK | {leak} | lk.Release() | return g()"
+    body = go(
+        """
+        lk, err := Acquire(bg, key)
+        if err != nil {
+            return err
+        }
+        $leak
+        lk.Release()
+        return g()
+        """,
+        leak=leak,
+    )
     source = (LOCKS_HEAD + HANDLE + caller(body, "func run(x T) error")).encode()
     expected = describe(source, {})
 

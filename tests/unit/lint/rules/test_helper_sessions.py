@@ -11,10 +11,17 @@ from tests.support.lint.go_module import (
     lint_module,
     summarize,
 )
-from tests.support.lint.go_source import lint
+from tests.support.lint.go_source import go, lint
 
 NEVER_CLOSED = HANDLE.replace("\tdefer h.session.Close()\n", "")
-USER = caller("lk, err := locks.Acquire(ctx, sku) | CHECK | defer lk.Release() | return save(ctx)")
+USER = caller("""
+    lk, err := locks.Acquire(ctx, sku)
+    if err != nil {
+        return err
+    }
+    defer lk.Release()
+    return save(ctx)
+""")
 NOT_CLOSED = ["locks error session-not-closed"]
 
 
@@ -56,9 +63,32 @@ def test_leak_on_failure_does_not_hide_the_release_that_never_closes():
 @pytest.mark.parametrize(
     ("release", "expected"),
     [
-        ("if err := UNLOCK; err != nil {\nreturn err\n}\nreturn h.session.Close()", NOT_CLOSED),
-        ("err := UNLOCK\nh.session.Close()\nreturn err", []),
-        ("if h.ownsSession {\ndefer h.session.Close()\n}\nreturn UNLOCK", []),
+        (
+            go("""
+                if err := UNLOCK; err != nil {
+                    return err
+                }
+                return h.session.Close()
+            """),
+            NOT_CLOSED,
+        ),
+        (
+            go("""
+                err := UNLOCK
+                h.session.Close()
+                return err
+            """),
+            [],
+        ),
+        (
+            go("""
+                if h.ownsSession {
+                    defer h.session.Close()
+                }
+                return UNLOCK
+            """),
+            [],
+        ),
         ("return h.session.Close()", []),
     ],
 )
@@ -112,15 +142,52 @@ CLOSES_ON_FAILURE = OWN_SESSION.replace(
     [
         (
             OWN_SESSION,
-            "err = m.Lock(ctx) | CHECK | defer m.Unlock(ctx)",
+            """
+            err = m.Lock(ctx)
+            if err != nil {
+                return err
+            }
+            defer m.Unlock(ctx)
+            """,
             ["app error lock-error-leaves-session"],
         ),
-        (OWN_SESSION, "defer m.Unlock(ctx) | err = m.Lock(ctx) | CHECK", []),
-        (CLOSES_ON_FAILURE, "err = m.Lock(ctx) | CHECK | defer m.Unlock(ctx)", []),
+        (
+            OWN_SESSION,
+            """
+            defer m.Unlock(ctx)
+            err = m.Lock(ctx)
+            if err != nil {
+                return err
+            }
+            """,
+            [],
+        ),
+        (
+            CLOSES_ON_FAILURE,
+            """
+            err = m.Lock(ctx)
+            if err != nil {
+                return err
+            }
+            defer m.Unlock(ctx)
+            """,
+            [],
+        ),
     ],
 )
 def test_failed_lock_must_not_drop_the_session_of_a_new_object(helper, body, expected):
-    app = caller(f"m, err := locks.New(sku) | CHECK | {body} | return nil")
+    code = go(
+        """
+        m, err := locks.New(sku)
+        if err != nil {
+            return err
+        }
+        $body
+        return nil
+        """,
+        body=body,
+    )
+    app = caller(code)
 
     assert summarize(lint_module(helper, app)) == expected
 
@@ -131,7 +198,16 @@ def test_failed_lock_must_not_drop_the_session_of_a_new_object(helper, body, exp
     [
         ("defer s.Close()", ["locks error session-ends-early"]),
         ("defer func() { _ = s.Close() }()", ["locks error session-ends-early"]),
-        ("defer func() {\nif err != nil {\ns.Close()\n}\n}()", []),
+        (
+            go("""
+                defer func() {
+                    if err != nil {
+                        s.Close()
+                    }
+                }()
+            """),
+            [],
+        ),
     ],
 )
 def test_deferred_close_is_an_error_if_the_lock_is_handed_out(helper, deferred, expected):
@@ -141,11 +217,20 @@ def test_deferred_close_is_an_error_if_the_lock_is_handed_out(helper, deferred, 
 
 
 def test_deferred_close_is_fine_if_the_lock_is_only_lent():
-    body = (
-        "s, err := concurrency.NewSession(c) | CHECK | "
-        "defer s.Close() | m := concurrency.NewMutex(s, x) | "
-        "err = m.Lock(ctx) | CHECK | k.m = m | return run(m, func() { m.Unlock(bg) })"
-    )
+    body = """
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        }
+        defer s.Close()
+        m := concurrency.NewMutex(s, x)
+        err = m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        k.m = m
+        return run(m, func() { m.Unlock(bg) })
+    """
 
     assert lint(caller(body)) == []
 
@@ -173,10 +258,14 @@ func (k *shop) reserve(ctx context.Context) error {
 """
 DEADLINE = "ctx, cancel := context.WithTimeout(ctx, d)\ndefer cancel()"
 SHARED = "m := concurrency.NewMutex(k.session, x)"
-OWN = (
-    "s, err := concurrency.NewSession(c)\nif err != nil {\n"
-    "return err\n}\ndefer s.Close()\nm := concurrency.NewMutex(s, x)"
-)
+OWN = go("""
+    s, err := concurrency.NewSession(c)
+    if err != nil {
+        return err
+    }
+    defer s.Close()
+    m := concurrency.NewMutex(s, x)
+""")
 OWN_CLIENT = "c, err := clientv3.New(clientv3.Config{Context: ctx})\n" + OWN
 
 
@@ -212,18 +301,24 @@ DETACHING = OBJECT.replace("m.inner.Unlock(ctx)", "m.inner.Unlock(context.Withou
         (OBJECT, "defer m.Unlock(ctx)", True),
         (
             OBJECT,
-            (
-                "defer func() { | c, stop := context.WithTimeout(ctx, d) | "
-                "defer stop() | m.Unlock(c) | }()"
-            ),
+            """
+            defer func() {
+                c, stop := context.WithTimeout(ctx, d)
+                defer stop()
+                m.Unlock(c)
+            }()
+            """,
             True,
         ),
         (
             OBJECT,
-            (
-                "defer func() { | c, stop := context.WithTimeout(bg, d) | "
-                "defer stop() | m.Unlock(c) | }()"
-            ),
+            """
+            defer func() {
+                c, stop := context.WithTimeout(bg, d)
+                defer stop()
+                m.Unlock(c)
+            }()
+            """,
             False,
         ),
         (DETACHING, "defer m.Unlock(ctx)", False),
@@ -232,34 +327,58 @@ DETACHING = OBJECT.replace("m.inner.Unlock(ctx)", "m.inner.Unlock(context.Withou
 def test_helper_must_not_be_released_with_a_request_context_that_reaches_etcd(
     helper, release, is_reported
 ):
-    app = caller(f"m := locks.New(x) | err := m.Lock(ctx) | CHECK | {release} | return g()", RPC)
+    body = go(
+        """
+        m := locks.New(x)
+        err := m.Lock(ctx)
+        if err != nil {
+            return err
+        }
+        $release
+        return g()
+        """,
+        release=release,
+    )
+    app = caller(body, RPC)
 
     assert summarize(lint_module(helper, app)) == ["app warning canceled-release"] * is_reported
 
 
 @pytest.mark.parametrize(
-    ("on_failure", "expected"),
-    [
-        ("", [Cause.UNTIL_CONTEXT]),
-        ("s.Close()", []),
-        ("e.cancel()", []),
-    ],
+    ("on_failure", "expected"), [("", [Cause.UNTIL_CONTEXT]), ("s.Close()", []), ("e.cancel()", [])]
 )
 def test_context_in_a_field_does_not_end_the_session_of_a_failed_campaign(on_failure, expected):
-    body = (
-        "s, err := concurrency.NewSession(c, concurrency.WithContext(e.ctx)) | CHECK | "
-        "el := concurrency.NewElection(s, x) | "
-        f"if err := el.Campaign(e.ctx, x); err != nil {{ | {on_failure} | "
-        "return err | } | <-e.ctx.Done() | return nil"
+    body = go(
+        """
+        s, err := concurrency.NewSession(c, concurrency.WithContext(e.ctx))
+        if err != nil {
+            return err
+        }
+        el := concurrency.NewElection(s, x)
+        if err := el.Campaign(e.ctx, x); err != nil {
+            $on_failure
+            return err
+        }
+        <-e.ctx.Done()
+        return nil
+        """,
+        on_failure=on_failure,
     )
 
     assert causes(caller(body, "func (e *elector) run() error")) == expected
 
 
-RENEW = (
-    "l, err := c.Grant(ctx, 5) | CHECK | ch, err := c.KeepAlive(CONTEXT, l.ID) | "
-    "CHECK | go func() { for range ch {} }()"
-)
+RENEW = """
+    l, err := c.Grant(ctx, 5)
+    if err != nil {
+        return err
+    }
+    ch, err := c.KeepAlive(CONTEXT, l.ID)
+    if err != nil {
+        return err
+    }
+    go func() { for range ch {} }()
+"""
 
 
 @pytest.mark.parametrize("context", ["context.Background()", "k.ctx"])
@@ -267,18 +386,57 @@ RENEW = (
     ("end", "user", "is_reported"),
     [
         ("", "func serve(w http.ResponseWriter, r *http.Request) { announce(ctx) }", True),
-        ("", "func loop() {\nfor range ticker.C {\nannounce(ctx)\n}\n}", True),
+        (
+            "",
+            go("""
+                func loop() {
+                    for range ticker.C {
+                        announce(ctx)
+                    }
+                }
+            """),
+            True,
+        ),
         ("c.Delete(ctx, key)", "", True),
         ("defer c.Revoke(bg, l.ID)", "func serve(r *http.Request) { announce(ctx) }", False),
         ("", "func main() { announce(ctx) }", False),
-        ("", "func loop() {\nfor {\nannounce(ctx)\n<-lost\n}\n}", False),
-        ("", "func all() {\nfor range names {\nannounce(ctx)\n}\n}", False),
+        (
+            "",
+            go("""
+                func loop() {
+                    for {
+                        announce(ctx)
+                        <-lost
+                    }
+                }
+            """),
+            False,
+        ),
+        (
+            "",
+            go("""
+                func all() {
+                    for range names {
+                        announce(ctx)
+                    }
+                }
+            """),
+            False,
+        ),
     ],
 )
 def test_keepalive_that_is_never_stopped_is_reported_if_it_starts_on_each_call(
     context, end, user, is_reported
 ):
-    body = f"{RENEW.replace('CONTEXT', context)} | {end} | return nil"
+    body = go(
+        """
+        $renew
+        $end
+        return nil
+        """,
+        renew=RENEW.replace("CONTEXT", context),
+        end=end,
+    )
 
     assert (
         causes(caller(body, "func announce(ctx context.Context) error") + user)
@@ -296,14 +454,48 @@ def test_keepalive_that_is_never_stopped_is_reported_if_it_starts_on_each_call(
         "k.leases[name] = &entry{id: l.ID}",
     ],
 )
-@pytest.mark.parametrize("loop", ["BODY", "for _, name := range names { | BODY | }"])
+@pytest.mark.parametrize(
+    "loop",
+    [
+        "BODY",
+        """
+        for _, name := range names {
+            BODY
+        }
+        """,
+    ],
+)
 @pytest.mark.parametrize(
     "signature", ["func (k *K) f(r *http.Request) error", "func (k *K) f() error"]
 )
 def test_one_lease_for_each_name_in_a_map_is_not_reported(store, loop, signature):
-    body = f"if !k.has(name) {{ | {RENEW.replace('CONTEXT', 'context.TODO()')} | {store} | }}"
+    body = go(
+        """
+        if !k.has(name) {
+            l, err := c.Grant(ctx, 5)
+            if err != nil {
+                return err
+            }
+            ch, err := c.KeepAlive(context.TODO(), l.ID)
+            if err != nil {
+                return err
+            }
+            go func() { for range ch {} }()
+            $store
+        }
+        """,
+        store=store,
+    )
 
-    assert causes(caller(f"{loop.replace('BODY', body)} | return g()", signature)) == []
+    code = go(
+        """
+        $loop
+        return g()
+        """,
+        loop=loop.replace("BODY", body),
+    )
+
+    assert causes(caller(code, signature)) == []
 
 
 @pytest.mark.parametrize(
@@ -313,15 +505,38 @@ def test_one_lease_for_each_name_in_a_map_is_not_reported(store, loop, signature
     "rest",
     [
         "LOCK",
-        "go func() { | LOCK | }()",
-        "work(s) | } | func work(s *concurrency.Session) { | LOCK",
+        """
+        go func() {
+            LOCK
+        }()
+        """,
+        """
+            work(s)
+        }
+        func work(s *concurrency.Session) {
+            LOCK
+        """,
     ],
 )
 def test_session_that_a_goroutine_watches_gets_no_note(watch, is_noted, rest):
-    lock = "m := concurrency.NewMutex(s, x) | if m.Lock(ctx) == nil { | m.Unlock(bg) | }"
-    body = (
-        "s, err := concurrency.NewSession(c) | CHECK | "
-        f"defer s.Close() | {watch} | {rest.replace('LOCK', lock)}"
+    lock = """
+        m := concurrency.NewMutex(s, x)
+        if m.Lock(ctx) == nil {
+            m.Unlock(bg)
+        }
+    """
+    body = go(
+        """
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        }
+        defer s.Close()
+        $watch
+        $rest
+        """,
+        watch=watch,
+        rest=rest.replace("LOCK", lock),
     )
 
     rules = [finding.rule.value for finding in lint(caller(body), notes=True)]
@@ -331,40 +546,107 @@ def test_session_that_a_goroutine_watches_gets_no_note(watch, is_noted, rest):
 
 CACHES = {
     "lease": (
-        f"{RENEW.replace('CONTEXT', 'context.TODO()')} | v := l.ID",
+        """
+        l, err := c.Grant(ctx, 5)
+        if err != nil {
+            return err
+        }
+        ch, err := c.KeepAlive(context.TODO(), l.ID)
+        if err != nil {
+            return err
+        }
+        go func() { for range ch {} }()
+        v := l.ID
+        """,
         "c.Put(ctx, key, x, clientv3.WithLease(v))",
     ),
-    "session": ("v, err := concurrency.NewSession(c) | CHECK", "log.Print(v.Lease())"),
+    "session": (
+        """
+        v, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        }
+        """,
+        "log.Print(v.Lease())",
+    ),
 }
 
 
 @pytest.mark.parametrize(("make", "use"), CACHES.values(), ids=CACHES)
 @pytest.mark.parametrize("is_cached", [True, False])
 def test_caller_need_not_end_what_a_helper_caches_by_name(make, use, is_cached):
-    lookup = "if old, ok := all[name]; ok { | return old, nil | }" if is_cached else ""
+    lookup = (
+        """
+        if old, ok := all[name]; ok {
+            return old, nil
+        }
+        """
+        if is_cached
+        else ""
+    )
     store = "all[name] = v" if is_cached else ""
-    getter = caller(
-        f"{lookup} | {make} | {store} | return v, nil", "func get(name string) (T, error)"
+    body = go(
+        """
+        $lookup
+        $make
+        $store
+        return v, nil
+        """,
+        lookup=lookup,
+        make=make,
+        store=store,
     )
-    handler = caller(
-        f"v, err := get(x) | CHECK | {use} | return nil", "func h(r *http.Request) error"
+    getter = caller(body, "func get(name string) (T, error)")
+    code = go(
+        """
+        v, err := get(x)
+        if err != nil {
+            return err
+        }
+        $use
+        return nil
+        """,
+        use=use,
     )
+    handler = caller(code, "func h(r *http.Request) error")
 
     assert bool(lint(getter + handler)) is not is_cached
 
 
 @pytest.mark.parametrize(("end", "severity"), [("nil", "warning"), ("s.Close()", "error")])
 def test_session_that_only_keeps_keys_alive_is_a_warning_unless_a_path_closes_it(end, severity):
-    put = "_, err = c.Put(ctx, key, x, clientv3.WithLease(s.Lease())) | CHECK"
-    body = f"s, err := concurrency.NewSession(c) | CHECK | {put} | return {end}"
+    put = """
+        _, err = c.Put(ctx, key, x, clientv3.WithLease(s.Lease()))
+        if err != nil {
+            return err
+        }
+    """
+    body = go(
+        """
+        s, err := concurrency.NewSession(c)
+        if err != nil {
+            return err
+        }
+        $put
+        return $end
+        """,
+        put=put,
+        end=end,
+    )
 
     assert [finding.severity.value for finding in lint(caller(body))] == [severity]
 
 
 def test_context_that_a_literal_derives_from_its_own_argument_is_traced_once():
-    body = (
-        "go func(parent context.Context) { | ctx, cancel = context.WithCancel(parent) | "
-        "m := locks.New(sku) | if m.Lock(ctx) == nil { | m.Unlock(ctx) | } | }(ctx) | return nil"
-    )
+    body = """
+        go func(parent context.Context) {
+            ctx, cancel = context.WithCancel(parent)
+            m := locks.New(sku)
+            if m.Lock(ctx) == nil {
+                m.Unlock(ctx)
+            }
+        }(ctx)
+        return nil
+    """
 
     assert summarize(lint_module(OBJECT, caller(body))) == []

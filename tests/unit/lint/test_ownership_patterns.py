@@ -14,7 +14,7 @@ from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.source_files import Source
 from tests.support.go_programs import SOURCES
 
-FORMS = Path(__file__).with_name("forms")
+FORMS = Path(__file__).with_name("ownership_patterns")
 HELPERS = FORMS / "helpers.go"
 FILES = sorted(path for path in FORMS.glob("*.go") if path != HELPERS)
 

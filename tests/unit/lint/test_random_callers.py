@@ -18,27 +18,60 @@ from tests.support.lint.go_module import (
     lint_module,
     sources,
 )
+from tests.support.lint.go_source import go
 
+CHECK = """
+    if err != nil {
+        return err
+    }
+"""
 SHAPES = [
-    (HANDLE, "lk, err := locks.Acquire(ctx, x) | CHECK", "lk.Release()"),
-    (UNLOCK_FUNCTION, "unlock, err := locks.Hold(ctx, x) | CHECK", "unlock()"),
+    (HANDLE, f"lk, err := locks.Acquire(ctx, x){CHECK}", "lk.Release()"),
+    (UNLOCK_FUNCTION, f"unlock, err := locks.Hold(ctx, x){CHECK}", "unlock()"),
     (
         OBJECT,
-        "m := locks.New(x) | err := m.Lock(ctx) | CHECK",
+        f"m := locks.New(x)\nerr := m.Lock(ctx){CHECK}",
         "m.Unlock(context.WithoutCancel(ctx))",
     ),
 ]
 BLOCKS = [
     "work()",
-    "if g() { | return errBusy | }",
-    "if g() { | return nil | }",
-    "if g() { | return work() | }",
-    "if g() { | RELEASE | return errBusy | }",
+    """
+    if g() {
+        return errBusy
+    }
+    """,
+    """
+    if g() {
+        return nil
+    }
+    """,
+    """
+    if g() {
+        return work()
+    }
+    """,
+    """
+    if g() {
+        $release
+        return errBusy
+    }
+    """,
 ]
 ENDINGS = [
-    "RELEASE | return nil",
-    "defer RELEASE | return work()",
-    "RELEASE | other() | return nil",
+    """
+    $release
+    return nil
+    """,
+    """
+    defer $release
+    return work()
+    """,
+    """
+    $release
+    other()
+    return nil
+    """,
 ]
 
 
@@ -75,8 +108,8 @@ def test_leak_is_reported_exactly_if_a_path_has_one_and_a_pasted_fix_is_correct(
     shape, blocks, ending
 ):
     helper, acquire, release = shape
-    body = " | ".join([*blocks, ending]).replace("RELEASE", release).split(" | ")
-    app = caller(" | ".join([acquire, *body]))
+    body = go("\n".join([*blocks, ending]), release=release).splitlines()
+    app = caller("\n".join([acquire, *body]))
 
     findings = lint_module(helper, app).findings
 
@@ -99,7 +132,7 @@ def test_leak_is_reported_exactly_if_a_path_has_one_and_a_pasted_fix_is_correct(
 @given(st.sampled_from(SHAPES), st.data())
 def test_damaged_source_never_raises(shape, data):
     helper, acquire, release = shape
-    body = f"{acquire} | if g() {{ | return errBusy | }} | {release} | return nil"
+    body = go(acquire + BLOCKS[1] + ENDINGS[0], release=release)
     files = sources(helper, caller(body))
     index = data.draw(st.integers(1, 2))
     words = re.split(rb"(\W)", files[index].text)

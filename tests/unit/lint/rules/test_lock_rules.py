@@ -1,11 +1,9 @@
-"""Lock, lease, context and Python lint rules, their near misses, and ignore comments."""
+"""The lint rules for Go's locks, their contexts and their leases, and the near misses."""
 
 from __future__ import annotations
 
 import pytest
 
-from lockdoctor.lint.engine import lint_sources
-from lockdoctor.lint.source_files import Source
 from tests.support.lint.go_source import HEAD, OPEN, SIGNATURE, lint
 
 LOCKED = (
@@ -185,92 +183,3 @@ def test_nested_lock_names_are_reported(names: tuple[str, str], expected: list[s
 
     assert [finding.source.split(", ")[1].rstrip(") }") for finding in findings] == expected
     assert all(finding.rule.value == "nested-lock-names" for finding in findings)
-
-
-@pytest.mark.parametrize(
-    ("comment", "expected"),
-    [
-        ("// lockdoctor: ignore[session-not-closed] as long as the process", []),
-        ("// lockdoctor:ignore[repeated-session, session-not-closed] why", []),
-        ("// lockdoctor: ignore[session-not-closed]", ["no-reason", "returns"]),
-        ("// lockdoctor: ignore[sesion-not-closed] why", ["returns", "unknown-rule"]),
-        ("// lockdoctor: ignore why", ["returns", "unknown-rule"]),
-        ("// lockdoctor: ignore[lock-not-released] why", ["returns", "unused"]),
-    ],
-)
-def test_ignore_comment_needs_rule_reason_and_finding(comment: str, expected: list[str]) -> None:
-    body = OPEN + "\treturn nil\n}\n"
-    above = f"{SIGNATURE}{{\n\t{comment}\n{body}"
-    behind = f"{SIGNATURE}{{\n{body}".replace("(c)", f"(c) {comment}", 1)
-    for code in (above, behind):
-        report = lint_sources([Source("app/a.go", (HEAD + code).encode())])
-        assert sorted(finding.cause.value for finding in report.findings) == expected
-        reason = comment.rpartition("] ")[2]
-        assert [finding.reason for finding in report.ignored] == [reason] * (not expected)
-
-
-PYTHON = "import etcd3\n\ndef f(client):\n    lock = client.lock('orders')\n"
-
-
-@pytest.mark.parametrize(
-    ("body", "expected"),
-    [
-        ("    lock.acquire()\n    g()\n", ["ignored-lock-error", "lock-not-released"]),
-        (
-            "    if not lock.acquire():\n        return\n    g()\n    lock.release()\n",
-            ["lock-not-released"],
-        ),
-        (
-            (
-                "    if not lock.acquire():\n        return\n    try:\n        g()\n"
-                "    finally:\n        lock.release()\n"
-            ),
-            [],
-        ),
-        (
-            "    if lock.acquire():\n        if g():\n            return\n        lock.release()\n",
-            ["lock-not-released"],
-        ),
-        ("    try:\n        if lock.acquire(): return g()\n    finally: lock.release()\n", []),
-        ("    ok = lock.acquire()\n    return lock\n", []),
-        ("    ok = lock.acquire()\n    g(lock)\n", []),
-        ("    with lock:\n        g()\n", []),
-        ("    with client.lock('x'):\n        g()\n", ["ignored-lock-error"]),
-        ("    with client.lock('x') as held:\n        assert held.is_acquired()\n", []),
-    ],
-)
-def test_python_acquire_without_release_or_check_is_reported(
-    body: str, expected: list[str]
-) -> None:
-    report = lint_sources([Source("a.py", (PYTHON + body).encode())])
-
-    assert sorted(finding.rule.value for finding in report.findings) == expected
-
-
-@pytest.mark.parametrize(
-    ("imports", "makes", "expected"),
-    [
-        ("import etcd3", "etcd3.Lock", ["lock-not-released"]),
-        ("from etcd3gw.lock import Lock", "Lock", ["lock-not-released"]),
-        ("from etcd3 import Lock as Mutex", "Mutex", ["lock-not-released"]),
-        ("import etcd3\nfrom threading import Lock", "Lock", []),
-    ],
-)
-def test_python_lock_constructor_is_recognized_by_import(
-    imports: str, makes: str, expected: list[str]
-) -> None:
-    code = f"{imports}\n\ndef f(c):\n    lock = {makes}('a')\n    if lock.acquire():\n        g()\n"
-    report = lint_sources([Source("a.py", code.encode())])
-
-    assert [finding.rule.value for finding in report.findings] == expected
-
-
-def test_syntax_error_is_reported_and_rest_of_file_is_linted() -> None:
-    go = f"{HEAD}func f() {{\n\tx = 1 2\n}}\n\n{SIGNATURE}{{\n{OPEN}\treturn nil\n}}\n"
-    report = lint_sources([Source("a.go", go.encode()), Source("a.py", b"import etcd3\nx = = 1\n")])
-
-    assert [(place.file, place.line) for place in report.syntax_errors] == [
-        ("a.py", 2),
-        ("a.go", 14),
-    ]
-    assert len(report.findings) == 1

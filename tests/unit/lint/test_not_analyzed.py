@@ -1,4 +1,4 @@
-"""Source that is too large or too complex is counted as not analyzed, never as clean."""
+"""Source that is too large, too complex or invalid is counted as such, never as clean."""
 
 import json
 
@@ -8,7 +8,7 @@ from lockdoctor.files.inputs import SOURCE
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.source_files import Source
 from tests.support.commands.scan import run_in_process
-from tests.support.lint.go_source import HEAD, function
+from tests.support.lint.go_source import HEAD, OPEN, SIGNATURE, function
 
 LEAK = HEAD + function("return g()")
 
@@ -75,3 +75,14 @@ def test_windows_encodings_work_for_source_and_baseline(encoding, tmp_path):
     second = run_in_process(["lint", str(tmp_path), "--baseline", str(tmp_path / "baseline")])
 
     assert (first["status"], second["status"]) == (1, 0)
+
+
+def test_syntax_error_is_reported_and_rest_of_file_is_linted() -> None:
+    go = f"{HEAD}func f() {{\n\tx = 1 2\n}}\n\n{SIGNATURE}{{\n{OPEN}\treturn nil\n}}\n"
+    report = lint_sources([Source("a.go", go.encode()), Source("a.py", b"import etcd3\nx = = 1\n")])
+
+    assert [(place.file, place.line) for place in report.syntax_errors] == [
+        ("a.py", 2),
+        ("a.go", 14),
+    ]
+    assert len(report.findings) == 1
