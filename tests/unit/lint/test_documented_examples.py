@@ -22,6 +22,7 @@ from tests.support.paths import ROOT
 
 EXAMPLES = examples()
 FUNCTIONS = [example for example in EXAMPLES if example.code.startswith("func ")]
+FIXES = [example for example in FUNCTIONS if not example.is_bad]
 
 
 def test_docs_have_a_section_per_rule_in_order() -> None:
@@ -40,11 +41,17 @@ def test_only_bad_example_triggers_its_rule(example: Example) -> None:
     assert (rules & {example.rule} if is_optional else rules) == expected
 
 
+@pytest.mark.parametrize("example", FIXES, ids=lambda example: str(example.name))
+def test_fix_of_a_rule_leaves_only_the_note_that_the_docs_mention(example: Example) -> None:
+    """Watching the session takes more lines than most fixes, so only its own rule shows it."""
+    report = lint_sources([Source("a.go", example.source.encode())], notes=True)
+
+    assert {finding.rule for finding in report.findings} <= {Rule.LOST_LOCK_NOT_WATCHED}
+    assert not report.syntax_errors
+
+
 def list_fixed_examples() -> Iterator[Any]:
-    """Yield each fix in the docs as a source file: Go functions, and every Python snippet."""
-    for example in FUNCTIONS:
-        if not example.is_bad:
-            yield pytest.param(Source("a.go", example.source.encode()), id=example.name)
+    """Yield the docs' code as source files: every Python snippet, and Go outside the rules."""
     for page in sorted((ROOT / "docs").glob("*.md")):
         for number, (language, code) in enumerate(FENCED.findall(page.read_text())):
             name = f"{page.stem}/{number}"
@@ -75,7 +82,7 @@ def test_only_bad_examples_leak_on_real_etcd(etcd: EtcdServer) -> None:
             raise
         pytest.skip(str(error))
     # Good examples that leaked in every run, and bad ones that leaked in none.
-    leaking = {example.name for example in FUNCTIONS if not example.is_bad}
+    leaking = {example.name for example in FIXES}
     clean = {example.name for example in FUNCTIONS if example.is_bad}
     for patience in (1, 2, 4):  # a busy machine can stop an example for seconds
         done = subprocess.run(
