@@ -55,6 +55,7 @@ PLAN = InputKind("plan", 256 * MIB)
 GUARD_BASELINE = InputKind("guard baseline", 64 * MIB)
 LINT_BASELINE = InputKind("lint baseline", 256 * MIB)
 SOURCE = InputKind("source file", 16 * MIB, errors="replace")
+SEARCHED = InputKind("file in a text search", 1 * MIB)
 GOROUTINE_DUMP = InputKind(
     "goroutine dump", 64 * MIB, allows_gzip=True, allows_stdin=True, errors="replace"
 )

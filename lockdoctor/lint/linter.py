@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterator
+from collections.abc import Callable, Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
+from lockdoctor.core.formatting import count, safe
 from lockdoctor.errors import ConfigError, format_install_hint
 from lockdoctor.lint.source_files import read_sources
 
@@ -40,6 +41,33 @@ def map_sessions(path: Path) -> SessionMap:
     with _require_extra():
         from lockdoctor.lint.tracing.source_map import map_source_sessions  # noqa: PLC0415  # an extra
     return map_source_sessions(read_sources([path]))
+
+
+def map_any_source(path: Path, warn: Callable[[str], None]) -> SessionMap | None:
+    """
+    Analyze the Go and Python files of a source in any language; None if there is nothing to do.
+
+    Args:
+        warn: Called with each reason why the analysis is missing or incomplete.
+
+    Raises:
+        ConfigError: The path itself cannot be read.
+    """
+    sources = list(read_sources([path], is_strict=False))
+    if not any(source.is_reported for source in sources):
+        return None
+    try:
+        from lockdoctor.lint.tracing.source_map import map_source_sessions  # noqa: PLC0415  # an extra
+    except ImportError:
+        warn(
+            "--source only searches the text: analyzing Go and Python needs the `lint` extra."
+            f" {format_install_hint('lint')}"
+        )
+        return None
+    if skipped := [source for source in sources if source.is_reported and source.skip_reason]:
+        first = f"{safe(skipped[0].path)}: {skipped[0].skip_reason}"
+        warn(f"Could not analyze {count(len(skipped), 'file')} of --source ({first}).")
+    return map_source_sessions(sources)
 
 
 @contextmanager

@@ -5,12 +5,11 @@ from __future__ import annotations
 import os
 import re
 from collections.abc import Collection, Iterator
-from contextlib import suppress
 from pathlib import Path
 
 from msgspec import Struct
 
-from lockdoctor.errors import ConfigError, InputTooLargeError
+from lockdoctor.errors import ConfigError, InputError, InputTooLargeError
 from lockdoctor.files.inputs import SOURCE, read_text
 
 SKIPPED_DIRECTORIES = frozenset({"vendor", "testdata", "node_modules", "third_party"})
@@ -35,13 +34,17 @@ class Source(Struct, frozen=True):
     """Why the file was not read, or None if it was."""
 
 
-def read_sources(paths: Collection[Path]) -> Iterator[Source]:
+def read_sources(paths: Collection[Path], *, is_strict: bool = True) -> Iterator[Source]:
     """
     Yield the named files, and the Go and Python files under the named directories.
 
     Directories of third-party code are skipped. Tests, generated files, the siblings of a named
     file and the rest of a Go module, with its go.mod, are yielded as context only (`is_reported`
     is False), unless they are named themselves.
+
+    Args:
+        is_strict: If not, the paths may be in any language, and what cannot be read under them is
+            skipped.
 
     Raises:
         ConfigError: A path does not exist or cannot be read, or there are no source files.
@@ -52,24 +55,25 @@ def read_sources(paths: Collection[Path]) -> Iterator[Source]:
         if Path(path).exists() and not Path(path).is_file():
             raise ConfigError(f"{path} is not a regular file. Pass a source file or a directory.")
         source = read_text(path, SOURCE).encode()
-        if not path.endswith(_SUFFIXES):
+        if path.endswith(_SUFFIXES):
+            yield Source(path, source)
+        elif is_strict:
             raise ConfigError(
                 f"{path} is not a Go or Python file. Pass a .go or .py file, or a directory."
             )
-        yield Source(path, source)
     seen, source_count = set(named), len(named)
-    for path in (
-        path for directory in directories for path in _walk_sources(os.path.normpath(directory))
-    ):
+    tops = map(os.path.normpath, directories)
+    for path in (path for top in tops for path in _walk_sources(top, is_strict=is_strict)):
         if path not in seen:
             seen.add(path)
             is_code = path.endswith(_SUFFIXES)
             source_count += is_code
-            yield _read_source(path, is_judged=is_code and not _TEST_FILE.search(path))
-    yield from _read_siblings(named, seen)
+            is_judged = is_code and not _TEST_FILE.search(path)
+            yield _read_source(path, is_judged=is_judged, is_strict=is_strict)
+    yield from _read_siblings([path for path in named if path.endswith(_SUFFIXES)], seen)
     if any(path.endswith(".go") for path in seen):
         yield from _read_rest_of_modules(paths, seen)
-    if not source_count:
+    if is_strict and not source_count:
         where = ", ".join(map(str, paths))
         raise ConfigError(
             f"No Go or Python files in {where}. lint reads no other language. Check the path."
@@ -94,34 +98,35 @@ def _read_rest_of_modules(paths: Collection[Path], seen: set[str]) -> Iterator[S
     }
     known = set(map(os.path.abspath, seen)) if roots - starts else set()
     is_absolute = any(path.is_absolute() for path in paths)
-    for root in sorted(roots - starts):
+    for root in sorted(root for root in roots - starts if os.access(root, os.R_OK)):
         top = str(root) if is_absolute else os.path.relpath(root)
-        for path in _walk_sources(top, skips_unreadable=True):
+        for path in _walk_sources(top, is_strict=False):
             absolute = os.path.abspath(path)  # noqa: PTH100
             if absolute not in known and not path.endswith((".py", "_test.go")):
                 known.add(absolute)
-                with suppress(ConfigError):  # the user did not ask for this file
-                    yield _read_source(path, is_judged=False)
+                # The user did not ask for this file.
+                yield _read_source(path, is_judged=False, is_strict=False)
 
 
-def _read_source(path: str, *, is_judged: bool) -> Source:
+def _read_source(path: str, *, is_judged: bool, is_strict: bool = True) -> Source:
     """Read a file that the user did not name. An oversized one is skipped instead of failing."""
     try:
         text = read_text(path, SOURCE).encode()
-    except InputTooLargeError as error:
+    except InputError as error:
+        if is_strict and not isinstance(error, InputTooLargeError):
+            raise
         return Source(path, b"", is_judged, skip_reason=error.reason)
     is_generated = b"DO NOT EDIT" in text[:4096] and _GENERATED.search(text, 0, 4096)
     return Source(path, text, is_judged and not is_generated)
 
 
-def _walk_sources(top: str, *, skips_unreadable: bool = False) -> Iterator[str]:
+def _walk_sources(top: str, *, is_strict: bool) -> Iterator[str]:
     """Yield the paths of the source files under a directory, without following symlinks."""
-    if skips_unreadable and not os.access(top, os.R_OK | os.X_OK):
-        return
     sources, subdirectories = _list_directory(top)
     yield from sources
     for subdirectory in subdirectories:
-        yield from _walk_sources(subdirectory, skips_unreadable=skips_unreadable)
+        if is_strict or os.access(subdirectory, os.R_OK | os.X_OK):
+            yield from _walk_sources(subdirectory, is_strict=is_strict)
 
 
 def _list_directory(directory: str) -> tuple[list[str], list[str]]:

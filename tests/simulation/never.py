@@ -27,6 +27,7 @@ NEVER: dict[Sentence, str] = {
     processes.KeptAliveBy: _PROCESSES,
     leads.CodeLead: _PROCESSES,
     leads.CodeCallers: _PROCESSES,
+    leads.CodeMentions: _PROCESSES,
     leads.SharedSession: _PROCESSES,
     processes.KeptAliveFrom: _ADDRESSES,
     processes.WrittenFrom: _ADDRESSES,

@@ -1,8 +1,11 @@
-"""Leads from source code alone: the calls that can acquire a lock of a given name."""
+"""Leads from source code alone: the calls that can acquire a lock, or the lines that name it."""
 
 from __future__ import annotations
 
 import enum
+from itertools import groupby
+
+from msgspec import Struct
 
 from lockdoctor.core.evidence.code import CodePlace, FormatPath, list_places
 from lockdoctor.core.evidence.fact import Evidence
@@ -84,11 +87,6 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
 
     def describe(self, format_path: FormatPath = safe) -> str:
         """List the calls, and say how little it means that lint finds no leak."""
-        if not self.callers:
-            return (
-                "lint finds no call that acquires a lock of this name. It follows"
-                " concurrency.Mutex, through the helpers that are under --source."
-            )
         certain_verb = "acquires" if self.caller_count == 1 else "acquire"
         verb = certain_verb if self.is_certain else "may acquire"
         places = list_places(self.callers, self.caller_count, format_path)
@@ -107,6 +105,49 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
 
     def sentence(self) -> str:
         return f"No line is named: {self.describe()}"
+
+
+class Mention(Struct, frozen=True):
+    """A line that contains a lock's name, or a beginning of it."""
+
+    file: str
+    line: int
+    beginning: str = ""
+    """The part of the name that the line has; empty if it has all of it."""
+
+
+class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
+    """The result of a text search for a lock's name, when no analyzer has a call that fits."""
+
+    places: tuple[Mention, ...] = ()
+    searched_files: int = 0
+    skipped_files: int = 0
+    """How many were unreadable, binary or too large."""
+    is_cut_short: bool = False
+    """The search ran out of time."""
+
+    def describe(self, format_path: FormatPath = safe) -> str:
+        """List the lines, or else say how much was searched."""
+        if not self.places:
+            return f"found no mention of this name. {self._describe_coverage()}"
+        clauses = []
+        for beginning, same in groupby(self.places, key=lambda place: place.beginning):
+            lines = [f"{format_path(place.file)}:{place.line}" for place in same]
+            what = f'the beginning of this name, "{safe(beginning)}"' if beginning else "this name"
+            clauses.append(f"{', '.join(lines)} {'mention' if lines[1:] else 'mentions'} {what}")
+        return f"{'; '.join(clauses)}."
+
+    def _describe_coverage(self) -> str:
+        text = f"Searched {count(self.searched_files, 'file')}"
+        if self.skipped_files:
+            text += f"; skipped {self.skipped_files:,} (binary, too large or unreadable)"
+        if self.is_cut_short:
+            return f"{text}, then ran out of time. Give --source a smaller directory."
+        return f"{text}."
+
+    def sentence(self) -> str:
+        coverage = f" {self._describe_coverage()}" if self.places else ""
+        return f"Text search: {self.describe()}{coverage}"
 
 
 class SharedSession(Evidence, frozen=True, tag="shared-session"):

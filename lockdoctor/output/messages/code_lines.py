@@ -13,7 +13,7 @@ from lockdoctor.core.evidence.code import (
     LeakingCode,
     StillRunning,
 )
-from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
+from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, CodeMentions, Fit, SharedSession
 from lockdoctor.core.evidence.processes import (
     MAX_CALL_LENGTH,
     OpenerEnded,
@@ -36,7 +36,7 @@ from lockdoctor.output.messages.clients import (
 
 CODE, FIX = "Code", "Fix"
 
-_Lead = CodeLead | CodeCallers
+_Lead = CodeLead | CodeCallers | CodeMentions
 Fixable = LeakingCode | CodeLead
 _CodeAnswer = LeakingCode | StillRunning | CodeUndecided | _Lead
 
@@ -111,7 +111,7 @@ def _doubt(finding: Finding, answer: _CodeAnswer) -> str:
     """Return a sentence, with a leading space, on why the process did not confirm a lead."""
     undecided = first_evidence([finding.verdict], CodeUndecided)
     is_shared = first_evidence([finding.verdict], SharedSession) is not None
-    if not isinstance(answer, _Lead) or undecided is None or is_shared:
+    if not isinstance(answer, CodeLead | CodeCallers) or undecided is None or is_shared:
         return ""
     if undecided.why is CodeDoubt.SEVERAL_CALLS:
         return " The function has returned; GODEBUG=tracebackancestors=1 would show which it was."

@@ -15,7 +15,14 @@ from lockdoctor.core.evidence.code import (
     StillRunning,
 )
 from lockdoctor.core.evidence.fact import Evidence
-from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
+from lockdoctor.core.evidence.leads import (
+    CodeCallers,
+    CodeLead,
+    CodeMentions,
+    Fit,
+    Mention,
+    SharedSession,
+)
 from lockdoctor.core.evidence.process_data import (
     CallSite,
     CounterChanges,
@@ -123,9 +130,19 @@ PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     code_lead(releasing_count=1),
     code_lead(fit=Fit.POSSIBLE_NAME, helper=_HELPER, may_be_for_life=True),
     code_lead(fit=Fit.SESSION, problem="can leave it open", candidates=_HELPER, candidate_count=3),
-    CodeCallers(),
     CodeCallers(callers=_HELPER, caller_count=1, is_certain=True),
     CodeCallers(callers=_HELPER, caller_count=2, handed_on=_HELPER),
+    CodeMentions(places=(Mention("src/Settlement.java", 14),), searched_files=1),
+    CodeMentions(
+        places=(
+            Mention("a.js", 3, "/stock/"),
+            Mention("b.js", 9, "/stock/"),
+            Mention("a.test.js", 5),
+        ),
+        searched_files=1200,
+        skipped_files=3,
+    ),
+    CodeMentions(searched_files=90_000, is_cut_short=True),
     SharedSession("a/orders.go", 30, "reserve"),
     live_sessions(before=5_700, watched_s=45.2, waiting=11, kept=5_801),
     live_sessions(sessions=40, kept=30),

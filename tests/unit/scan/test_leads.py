@@ -137,7 +137,7 @@ def test_leak_under_another_name_is_no_lead():
     "lock", [{"name": b"/other/7"}, {"recipe": Recipe.PYTHON_ETCD3}], ids=["name", "library"]
 )
 def test_lock_of_another_program_fits_no_call(lock):
-    assert fact(scan(RESERVE + ANY, **lock), CodeCallers) == CodeCallers()
+    assert fact(scan(RESERVE + ANY, **lock), CodeCallers | CodeLead) is None
 
 
 def test_call_that_spells_out_less_of_the_name_only_may_acquire_it():

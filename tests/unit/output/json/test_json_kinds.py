@@ -28,6 +28,7 @@ EVIDENCE = {
     "lease-reused",
     "code-lead",
     "code-callers",
+    "code-mentions",
     "shared-session",
     "waiters-expired",
     "reported-before",

@@ -1,0 +1,195 @@
+"""The text search for a lock's name: which lines it gives, in what order, and what it skips."""
+
+import itertools
+import os
+import time
+
+import pytest
+from hypothesis import given, settings
+from hypothesis import strategies as st
+
+from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.files.inputs import SEARCHED
+from lockdoctor.lint.text_search import MAX_SEARCH_S, find_mentions
+
+PAYOUTS = LockId(b"/locks/payouts", Recipe.GO_MUTEX)
+STOCK = LockId(b"/shop/stock/sku42", Recipe.GO_MUTEX)
+ACQUIRES = 'client.lock("/locks/payouts");\n'
+
+
+def write(root, files):
+    for name, text in files.items():
+        (root / name).parent.mkdir(parents=True, exist_ok=True)
+        (root / name).write_text(text)
+
+
+def search(root, files, lock=PAYOUTS):
+    """Return each place as its file, its line and the beginning that it has."""
+    write(root, files)
+    places = find_mentions(root, [lock])[lock].places
+    return [(os.path.relpath(at.file, root), at.line, at.beginning) for at in places]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        'ByteSequence.from("/locks/payouts", UTF_8)',
+        "await client.lock('/locks/payouts').acquire()",
+        "const name = `/locks/payouts`",
+        'take(b"a", b"/locks/payouts")',
+        "  lock-name: /locks/payouts",
+        "lock.name=/locks/payouts\r",
+        "etcdctl lock /locks/payouts ./pay.sh",
+    ],
+)
+def test_name_is_found_in_a_string_of_any_language(line, tmp_path):
+    assert search(tmp_path, {"a": f"first\n{line}\n"}) == [("a", 2, "")]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        'lock("/locks/payouts-eu")',
+        'lock("/locks/payouts/eu")',
+        'lock("/locks/pay")',
+        'lock("/old/locks/payouts")',
+        "# see https://wiki/locks/payouts",
+        'join("/", name)',
+        'table("payouts")',
+    ],
+)
+def test_other_name_is_no_mention(line, tmp_path):
+    assert search(tmp_path, {"a": line}) == []
+
+
+@pytest.mark.parametrize(
+    ("line", "beginning"),
+    [
+        ('"/shop/stock/" + sku', "/shop/stock/"),
+        ('f"/shop/stock/{sku}"', "/shop/stock/"),
+        ("`/shop/stock/${sku}`", "/shop/stock/"),
+        ('String.format("/shop/stock/sku%d", id)', "/shop/stock/sku"),
+        ('path.join("/shop/stock", sku)', "/shop/stock"),
+    ],
+)
+def test_longest_constant_beginning_stands_in_for_the_name(line, beginning, tmp_path):
+    files = {"a": 'ROOT = "/shop/"', "b": line}
+
+    assert search(tmp_path, files, STOCK) == [("b", 1, beginning)]
+
+
+@pytest.mark.parametrize(
+    ("recipe", "lines"),
+    [(Recipe.PYTHON_ETCD3, [2, 1]), (Recipe.SINGLE_KEY, [2, 1]), (Recipe.GO_MUTEX, [])],
+)
+def test_name_is_found_without_the_prefix_that_its_client_adds(recipe, lines, tmp_path):
+    files = {"a.py": 'rows = table("payouts")\nlock = client.lock("payouts")\n'}
+
+    places = search(tmp_path, files, PAYOUTS._replace(recipe=recipe))
+
+    assert places == [("a.py", line, "") for line in lines]
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        "a/test/Pay.java",
+        "a/PayTest.java",
+        "a/pay.spec.ts",
+        "a/test_pay.py",
+        "node_modules/x/a.js",
+        "a/vendor/x/a.go",
+        "README.md",
+        "lockdoctor.toml",
+    ],
+)
+def test_tests_vendored_code_and_documents_come_last(other, tmp_path):
+    places = search(tmp_path, {other: ACQUIRES, "z/latest.js": ACQUIRES})
+
+    assert [file for file, _, _ in places] == ["z/latest.js", other]
+
+
+def test_whole_name_in_a_test_does_not_hide_the_programs_beginning(tmp_path):
+    files = {"a_test.go": '"/shop/stock/sku42"', "stock.go": '"/shop/stock/" + sku'}
+
+    assert search(tmp_path, files, STOCK) == [("stock.go", 1, "/shop/stock/"), ("a_test.go", 1, "")]
+
+
+def test_at_most_three_places_are_given_and_a_string_precedes_a_comment(tmp_path):
+    files = {"a": "// the lock /locks/payouts\n" * 3, "b": ACQUIRES}
+
+    assert search(tmp_path, files) == [("b", 1, ""), ("a", 1, ""), ("a", 2, "")]
+
+
+def test_binary_huge_and_special_files_are_skipped_and_counted(tmp_path):
+    huge = ACQUIRES.ljust(SEARCHED.max_bytes + 1)
+    write(tmp_path, {"a.class": f"\0{ACQUIRES}", "b.json": huge, "c": huge[:-1], ".git/d": huge})
+    os.mkfifo(tmp_path / "pipe")
+    (tmp_path / "circle").symlink_to(tmp_path)
+    (tmp_path / "itself").symlink_to("itself")
+
+    found = find_mentions(tmp_path, [PAYOUTS])[PAYOUTS]
+
+    assert (found.searched_files, found.skipped_files) == (1, 5)
+    assert [place.file for place in found.places] == [str(tmp_path / "c")]
+
+
+@pytest.mark.skipif(os.geteuid() == 0, reason="root can read everything")
+def test_unreadable_files_and_directories_are_skipped_and_counted(tmp_path):
+    write(tmp_path, {"a": ACQUIRES, "b": ACQUIRES})
+    (tmp_path / "a").chmod(0)
+    (tmp_path / "closed").mkdir(0)
+
+    found = find_mentions(tmp_path, [PAYOUTS])[PAYOUTS]
+
+    assert (len(found.places), found.searched_files, found.skipped_files) == (1, 1, 2)
+
+
+def test_search_that_runs_out_of_time_has_read_the_program_first_and_says_so(tmp_path):
+    write(tmp_path, {"node_modules/a.js": ACQUIRES, "src/deep/a.js": ACQUIRES})
+    ticks = itertools.count(0, MAX_SEARCH_S)
+
+    found = find_mentions(tmp_path, [PAYOUTS], lambda: next(ticks))[PAYOUTS]
+
+    assert [place.file for place in found.places] == [str(tmp_path / "src/deep/a.js")]
+    assert found.is_cut_short
+    assert not find_mentions(tmp_path, [PAYOUTS])[PAYOUTS].is_cut_short
+
+
+PIECES = st.sampled_from([b"/locks/", b"abc", b"abd", b"/", b"7", b'"', b" ", b"\n", b"{", b"\xff"])
+TEXTS = st.lists(PIECES, max_size=5).map(b"".join)
+
+
+@settings(max_examples=100, derandomize=True)
+@given(st.lists(TEXTS, min_size=1, max_size=6), TEXTS, st.sampled_from([0, 20]))
+def test_each_place_has_what_it_claims_whatever_other_names_are_searched(
+    tmp_path_factory, strings, name, other_count
+):
+    file, lock = tmp_path_factory.mktemp("source") / "a", LockId(name, Recipe.GO_MUTEX)
+    file.write_bytes(b"\n".join(b'"' + text + b'"' for text in strings))
+    others = [LockId(b"/%c-other" % (65 + n), Recipe.GO_MUTEX) for n in range(other_count)]
+
+    found = find_mentions(file, [lock])[lock]
+
+    assert find_mentions(file, [lock, *others])[lock] == found
+    lines = file.read_bytes().decode(errors="replace").split("\n")
+    for place in found.places:
+        assert name.decode(errors="replace").startswith(place.beginning)
+        assert (place.beginning or name.decode(errors="replace")) in lines[place.line - 1]
+    if name in strings and name and set(name).isdisjoint(b'"\n{'):
+        assert [place.beginning for place in found.places][:1] == [""]
+
+
+@pytest.mark.benchmark
+def test_20_000_files_are_searched_within_5s(tmp_path):
+    method = '    void run(Order order) {\n        log.info("paid {}", order.id());\n    }\n\n'
+    write(tmp_path, {f"p{n}/C0.java": method * 60 for n in range(200)} | {"Pay.java": ACQUIRES})
+    for directory, n in itertools.product(list(tmp_path.glob("p*")), range(1, 100)):
+        os.link(directory / "C0.java", directory / f"C{n}.java")  # much faster than writing
+    others = [LockId(b"/locks/stock/%d" % n, Recipe.GO_MUTEX) for n in range(1000)]
+
+    began = time.process_time()
+    found = find_mentions(tmp_path, [PAYOUTS, *others])[PAYOUTS]
+
+    assert time.process_time() - began < 5
+    assert (found.searched_files, len(found.places)) == (20_001, 1)

@@ -1,0 +1,124 @@
+"""`--source` in any language: the text is searched where no analyzer has a call that fits."""
+
+import os
+import sys
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.leads import CodeCallers, CodeMentions, Mention, SharedSession
+from lockdoctor.core.locks.locks import Recipe
+from lockdoctor.errors import ConfigError
+from lockdoctor.scan.lint_evidence import load_source
+from tests.support.factories.report_examples import a_healthy_lock, a_leak
+from tests.support.factories.reports import a_report
+from tests.support.lint.go_source import HEAD
+from tests.support.output.screen import code_lines
+
+LOCK = a_leak(b"/locks/payouts")
+JAVA = 'class Settlement {\n  String name = "/locks/payouts"; // secret\n}\n'
+PYTHON = 'import etcd3\n\nself.lock = client.lock("payouts")\n'
+GO = (
+    HEAD
+    + """func pay(ctx context.Context, s *concurrency.Session) error {
+	m := concurrency.NewMutex(s, "/locks/payouts")
+	return work(m.Lock(ctx))
+}
+"""
+)
+
+
+@pytest.fixture(autouse=True)
+def in_checkout(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+
+
+def scan(root, files, lock=LOCK, path="."):
+    """Return the report with the source added, and the warnings."""
+    for name, text in files.items():
+        (root / name).write_text(text)
+    warnings = []
+    return load_source(root / path, warnings.append)(a_report(lock)), warnings
+
+
+def added(report):
+    return [
+        type(fact) for fact in report.all_locks[0].verdict.evidence[len(LOCK.verdict.evidence) :]
+    ]
+
+
+@pytest.mark.parametrize("path", [".", "Settlement.java"])
+def test_java_gets_a_line_without_its_text_and_no_other_verdict(path, tmp_path):
+    report, warnings = scan(tmp_path, {"Settlement.java": JAVA}, path=path)
+
+    assert [line.text for line in code_lines(report)] == ["Settlement.java:2 mentions this name."]
+    verdict = report.all_locks[0].verdict
+    assert (replace(verdict, evidence=verdict.evidence[:-1]), warnings) == (LOCK.verdict, [])
+
+
+def test_python_without_a_lint_finding_gets_its_line(tmp_path):
+    lock = replace(LOCK, lock=replace(LOCK.lock, recipe=Recipe.PYTHON_ETCD3))
+
+    report, _ = scan(tmp_path, {"pay.py": PYTHON}, lock)
+
+    assert report.all_locks[0].verdict.evidence[-1].places == (
+        Mention(str(tmp_path / "pay.py"), 3),
+    )
+
+
+@pytest.mark.parametrize(
+    ("name", "kinds"), [("payouts", [CodeCallers, SharedSession]), ("other", [CodeMentions])]
+)
+def test_text_is_searched_only_if_no_call_fits(name, kinds, tmp_path):
+    files = {"pay.go": GO.replace("payouts", name), "Settlement.java": JAVA}
+
+    assert added(scan(tmp_path, files)[0]) == kinds
+
+
+def test_healthy_lock_is_not_searched_for(tmp_path):
+    lock = a_healthy_lock()
+
+    report, _ = scan(tmp_path, {"a.js": repr(lock.lock.name)}, lock)
+
+    assert report.all_locks == (lock,)
+
+
+def test_search_without_a_result_counts_its_files(tmp_path):
+    report, _ = scan(tmp_path, {"a.js": "", "a.jar": "\0"})
+
+    assert report.all_locks[0].verdict.evidence[-1] == CodeMentions(
+        searched_files=1, skipped_files=1
+    )
+
+
+@pytest.mark.parametrize(
+    ("files", "warning_count"), [({"pay.go": GO}, 1), ({"Settlement.java": JAVA}, 0)]
+)
+def test_search_needs_no_extra_and_names_it_only_where_it_would_help(
+    files, warning_count, tmp_path, monkeypatch
+):
+    monkeypatch.setitem(sys.modules, "lockdoctor.lint.tracing.source_map", None)
+
+    report, warnings = scan(tmp_path, files)
+
+    assert len(report.all_locks[0].verdict.evidence[-1].places) == 1
+    assert ["[lint]" in warning for warning in warnings] == [True] * warning_count
+
+
+@pytest.mark.skipif(os.geteuid() == 0, reason="root can read everything")
+def test_unreadable_part_of_the_source_does_not_stop_the_scan(tmp_path):
+    (tmp_path / "closed").mkdir(0)
+    (tmp_path / "closed.py").touch(0)
+
+    report, (warning,) = scan(tmp_path, {"Settlement.java": JAVA})
+
+    assert report.all_locks[0].verdict.evidence[-1].skipped_files == 2
+    assert "closed.py" in warning
+
+
+@pytest.mark.parametrize("path", ["missing", "pipe"])
+def test_path_that_is_no_source_is_refused_before_the_scan(path, tmp_path):
+    os.mkfifo(tmp_path / "pipe")
+
+    with pytest.raises(ConfigError, match=path):
+        load_source(tmp_path / path, print)
