@@ -6,6 +6,7 @@ from collections.abc import Iterable
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.prior_runs import PriorRuns
@@ -142,3 +143,13 @@ def test_lease_no_longer_seen_keyless_resets_keyless_since(path: HistoryLocation
 
     stored(path, a_run(NOON + 300, listed=listed(1)))
     assert load_prior_runs_at(path, NOON + 360, lease_ids=(1,)).keyless_since == {}
+
+
+def test_sessions_of_an_earlier_version_are_no_count_of_keyless_leases(history_place):
+    listed = ListedLeases(lease_ids=(), sessions=())
+    stored(history_place, a_run(sessions=3, listed=listed))
+    stored(
+        history_place, a_run(NOON + 60, sessions=9, listed=replace(listed, counted_at=NOON + 61))
+    )
+
+    assert load_prior_runs_at(history_place, NOON + 120).keyless_counts == ((NOON + 61, 9),)

@@ -1,12 +1,10 @@
-"""What one run hands on to the next besides its findings: pending findings and counts."""
+"""What one run hands on to the next besides its findings."""
 
 from __future__ import annotations
 
 import pytest
-from msgspec.structs import replace
 
 from lockdoctor.core.model.prior_runs import PriorFinding
-from lockdoctor.core.model.run_record import ListedLeases
 from lockdoctor.core.model.verdict import VerdictKind
 from tests.support.factories.history import HOLD, ORDERS, a_run, load_prior_runs_at, stored
 from tests.support.factories.reports import NOON
@@ -33,13 +31,3 @@ def test_loss_is_loaded_for_an_hour(history_place, age_s, losses):
     stored(history_place, a_run(pending=(LOSS,)))
 
     assert len(load_prior_runs_at(history_place, NOON + age_s).losses) == losses
-
-
-def test_sessions_of_an_earlier_version_are_no_count_of_keyless_leases(history_place):
-    listed = ListedLeases(lease_ids=(), sessions=())
-    stored(history_place, a_run(sessions=3, listed=listed))
-    stored(
-        history_place, a_run(NOON + 60, sessions=9, listed=replace(listed, counted_at=NOON + 61))
-    )
-
-    assert load_prior_runs_at(history_place, NOON + 120).keyless_counts == ((NOON + 61, 9),)

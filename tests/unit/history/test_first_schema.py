@@ -1,4 +1,4 @@
-"""A schema 1 history written by an earlier version. See fixtures/README.md for its origin."""
+"""A schema 1 history written by an earlier version. See tests/support/data/history/README.md."""
 
 from __future__ import annotations
 
