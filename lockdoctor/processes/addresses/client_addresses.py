@@ -65,6 +65,8 @@ class PacketCapture:
             return "some clients use etcd's HTTP gateway, and cannot be traced this way"
         if self._keepalives:
             return None
+        if (link_type := self._finder.unknown_link_type) is not None:
+            return f"link type {link_type} is not supported. Capture with `tcpdump -i any`"
         if self._finder.tls_ports:
             ports = ", ".join(map(str, sorted(self._finder.tls_ports)[:3]))
             return f"the connections to port {ports} use TLS. Try --local, --pprof or --etcd-log"

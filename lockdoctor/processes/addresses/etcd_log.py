@@ -33,6 +33,8 @@ Source: NewLoggableTxnRequest in etcd's etcdserverpb/raft_internal_stringer.go.
 
 _ETCD_LINE = re.compile(r"etcdserver|etcdmain|\bembed[/:]|\bmvcc[/:]|v3rpc|\braft[/:]")
 _DEBUG_LEVEL = re.compile(r"\bdebug\b| D \| ", re.IGNORECASE)
+_INDENTED_FIELD = re.compile(r'\s+"(?:msg|MESSAGE|log|textPayload)" ?: ')
+"""The message of a log record that was printed over several lines, as by `jq .`."""
 
 
 class EtcdLog:
@@ -41,7 +43,7 @@ class EtcdLog:
     def __init__(self) -> None:
         self._writes: Counter[tuple[int, str]] = Counter()
         """The number of logged writes, by lease ID and client address."""
-        self._has_lines = self._is_etcd_log = self._logs_requests = False
+        self._has_lines = self._is_etcd_log = self._logs_requests = self._is_indented = False
 
     def add(self, lines: Iterable[str]) -> None:
         """Parse log lines, and count the requests that wrote a key with a lease."""
@@ -51,6 +53,7 @@ class EtcdLog:
             remote = content and _REMOTE.search(line, 0, content.start())
             if not (content and remote):
                 self._is_etcd_log = self._is_etcd_log or bool(_ETCD_LINE.search(line))
+                self._is_indented = self._is_indented or bool(_INDENTED_FIELD.match(line))
                 continue
             # Slow requests are logged at every level, so they do not show that debug is on.
             self._is_etcd_log = True
@@ -69,6 +72,8 @@ class EtcdLog:
         """Return why no client was found and what to do about it, or None if one was."""
         if self._writes:
             return None
+        if self._is_indented:
+            return "indented JSON is not supported. Pipe it through `jq -c .`"
         if self._logs_requests:
             return (
                 "none of the logged requests wrote a key with a lease. Use the log of the member"

@@ -10,12 +10,10 @@ from typing import NamedTuple, TypeAlias
 
 from lockdoctor.processes.addresses.pcap import Packet
 
-_LINK_OFFSETS = {
+_LINK_OFFSETS: dict[int, tuple[int | None, int]] = {
     0: (None, 4),  # loopback of BSD and macOS
     1: (12, 14),  # Ethernet
-    12: (None, 0),  # 12, 14 and 101 all mean raw IP
-    14: (None, 0),
-    101: (None, 0),
+    **dict.fromkeys((12, 14, 101, 228, 229), (None, 0)),  # raw IP
     108: (None, 4),
     113: (14, 16),  # `-i any` of older tcpdumps
     276: (0, 20),  # `-i any`
@@ -33,7 +31,7 @@ _TLS = re.compile(rb"[\x14-\x17]\x03[\x00-\x04]")
 """The start of a TLS record."""
 
 _DATA_FRAME = re.compile(
-    rb"(?=\x00(..)\x00\x00[\x00-\x7f]...\x00\x00\x00\x00[\x02-\x0b]\x08)", re.DOTALL
+    rb"(?=\x00(..)\x00\x00([\x00-\x7f]...)\x00\x00\x00\x00[\x02-\x0b]\x08)", re.DOTALL
 )
 """
 An HTTP/2 DATA frame with a gRPC message whose first field is a varint.
@@ -43,6 +41,9 @@ keepalive, but they end their stream, while a keepalive stream stays open.
 
 Source: RFC 9113, section 6.1; LeaseKeepAliveRequest in etcd's rpc.proto.
 """
+
+_END_OF_STREAM = b"\0\0\0\0\x01"
+"""An empty DATA frame with END_STREAM, up to its stream ID."""
 
 _GATEWAY_REQUEST = re.compile(rb"POST /v3\w*/(lease/keepalive)?")
 _GATEWAY_LEASE = re.compile(rb'"ID"\s*:\s*"?(-?\d{1,19})')
@@ -91,6 +92,8 @@ class KeepAliveFinder:
         """The number of packets that the capture truncated."""
         self.tls_ports: set[int] = set()
         """The destination ports of TLS traffic, which cannot be searched."""
+        self.unknown_link_type: int | None = None
+        """A link type in the capture whose packets cannot be decoded."""
         self.gateway_leases: set[int] = set()
         """The leases renewed through the HTTP gateway. etcd itself sends their gRPC keepalives."""
         self._gateway_streams: set[Connection] = set()
@@ -99,6 +102,9 @@ class KeepAliveFinder:
 
     def find(self, packet: Packet) -> Iterator[KeepAlive]:
         """Yield the keepalives that end in this packet."""
+        if packet.link_type not in _LINK_OFFSETS:
+            self.unknown_link_type = packet.link_type
+            return
         segment = parse_segment(packet)
         if segment is None:
             return
@@ -153,10 +159,7 @@ def _format_address(host: bytes, port: int) -> str:
 
 def parse_segment(packet: Packet) -> Segment | None:
     """Return the TCP segment in a packet, or None if it is not TCP or has no payload."""
-    data, (type_offset, ip_offset) = (
-        packet.data,
-        _LINK_OFFSETS.get(packet.link_type, (None, len(packet.data))),
-    )
+    data, (type_offset, ip_offset) = packet.data, _LINK_OFFSETS[packet.link_type]
     while type_offset is not None and data[type_offset : type_offset + 2] in _VLAN_TYPES:
         type_offset, ip_offset = ip_offset + 2, ip_offset + 4
     ip = data[ip_offset:]
@@ -191,6 +194,10 @@ def _find_lease_ids(data: bytes) -> Iterator[tuple[int, int]]:
     for frame in _DATA_FRAME.finditer(data):
         offset = frame.start() + _FRAME_HEADER
         end = offset + int.from_bytes(frame[1], "big")
+        # Some clients end a unary request with a frame of its own. An end in a later packet shows
+        # nothing: python-etcd3 and KeepAliveOnce end each keepalive's stream that way.
+        if data.find(_END_OF_STREAM + frame[2], end) >= 0:
+            continue
         while offset + _MESSAGE_HEADER < end <= len(data):
             message_start = offset + _MESSAGE_HEADER
             offset = message_start + int.from_bytes(data[offset + 1 : message_start], "big")

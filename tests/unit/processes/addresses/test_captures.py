@@ -94,11 +94,32 @@ def loopback(packet: Packet) -> Packet:
 def test_vlan_loopback_raw_ip_and_ipv6_are_decoded() -> None:
     assert keepalives_in(list(map(vlan, SENT))) == CLIENTS
     assert keepalives_in(list(map(loopback, SENT))) == CLIENTS
-    assert keepalives_in([p._replace(link_type=101, data=p.data[14:]) for p in SENT]) == CLIENTS
-    assert keepalives_in([p._replace(link_type=147) for p in SENT]) == set()
+    for raw in (101, 228):
+        assert keepalives_in([p._replace(link_type=raw, data=p.data[14:]) for p in SENT]) == CLIENTS
     assert keepalives_in(list(map(ipv6, SENT))) == {
         (lease, f"[::7]:{address.rpartition(':')[2]}") for lease, address in CLIENTS
     }
+
+
+def test_unknown_link_type_is_reported_as_unsupported(monkeypatch) -> None:
+    unknown = [packet._replace(link_type=147) for packet in SENT]
+    monkeypatch.setattr(captures, "read_packets", lambda _: unknown)
+    capture = PacketCapture()
+
+    assert read(capture, b"") == []
+    assert "link type 147 is not supported" in (capture.describe_problem() or "")
+
+
+@pytest.mark.parametrize(("ended_stream", "is_keepalive"), [(3, False), (5, True)])
+def test_request_whose_stream_ends_with_an_empty_frame_is_no_keepalive(ended_stream, is_keepalive):
+    headers = bytes([0x45, *bytes(8), 6, *bytes(10)]) + struct.pack(">2H8xB7x", 50000, 2379, 5 << 4)
+    request = bytes.fromhex("000007 00 00 00000003  00 00000002 082a")
+    window_update = bytes.fromhex("000004 08 00 00000003 00000005")
+    end = bytes.fromhex("000000 00 01") + struct.pack(">I", ended_stream)
+
+    found = keepalives_in([Packet(0.0, 101, headers + request + window_update + end)])
+
+    assert [lease for lease, _ in found] == [42] * is_keepalive
 
 
 def in_two(packet: Packet, at: int) -> Iterator[Packet]:

@@ -92,6 +92,8 @@ def test_lease_writers_are_found_in_every_log_format(form, tmp_path):
         ),
         (LOG.partition("\n")[0].replace("debug", "warn").encode(), "--log-level debug"),
         (LOG.partition("\n")[0].encode(), "none of the logged requests wrote a key"),
+        (json.dumps(json.loads(LOG.partition("\n")[0]), indent=2).encode(), "jq -c"),
+        (json.dumps({"MESSAGE": "etcdserver: ready"}, indent="\t").encode(), "jq -c"),
         (gzip.compress(LOG.encode())[:40], "gzip data is truncated"),
     ],
     ids=lambda value: value if isinstance(value, str) else "",
