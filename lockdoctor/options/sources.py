@@ -105,18 +105,19 @@ This names the calls that can acquire a lock of that name and not release it.
 etcd does not record which client holds a lease. Try these in order:
 
 \b
-1. On the client's host or node, as root (Go clients, Linux):
-     sudo -EH "$(command -v lockdoctor)" scan /my-lock/ --local --window 0
+1. On the client's host or node, as root (any language, Linux):
+     sudo -EH "$(command -v lockdoctor)" scan /my-lock/ --local
    This reads the memory of the processes that are connected to etcd, also
-   through a proxy. It never stops or changes them. Use --pid for just one.
+   through a proxy. It never stops or changes them. Use --pid for just one,
+   or for one that connects anew for each keepalive.
 
 \b
-2. From anywhere, if the service imports net/http/pprof:
+2. From anywhere, if a Go service imports net/http/pprof:
      lockdoctor scan /my-lock/ --pprof orders=http://orders:6060
    Or use --pprof-file with a saved dump (goroutine?debug=2, or a log).
 
 \b
-3. For a client in any language, find its address. Without TLS:
+3. If you do not know its host, find its address. Without TLS:
      ssh etcd-1 tcpdump -i any -U -w - 'tcp dst port 2379' |
        lockdoctor scan /my-lock/ --pcap -
    With TLS, use --etcd-log with a log written at --log-level debug.

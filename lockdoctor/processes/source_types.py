@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
 from typing import Protocol, runtime_checkable
 
 from msgspec import Struct, field
@@ -33,6 +33,18 @@ class ProcessSnapshot(Struct, frozen=True, kw_only=True):
     """The goroutines that created sessions, across all dumps of this process in the run."""
 
 
+class AwaitedReplies(Struct, frozen=True, kw_only=True):
+    """The keepalive replies that would show who is behind some leases."""
+
+    cluster_id: int
+    min_revision: int
+    """A revision that etcd had reached before the search. A reply with a lower one is old."""
+    ttls: Mapping[LeaseId, int]
+    """The granted TTL of each lease."""
+    period_s: float
+    """The time within which each of them should get a keepalive."""
+
+
 class ProcessData(Struct, frozen=True, kw_only=True):
     """What one or more ProcessSources returned, at the start or the end of a scan."""
 
@@ -44,6 +56,12 @@ class ProcessData(Struct, frozen=True, kw_only=True):
     clients: tuple[LeaseClient, ...] = ()
     """The addresses that use each lease, from --pcap and --etcd-log."""
     coverage_gaps: tuple[CoverageGap, ...] = ()
+    watch_replies: Callable[[AwaitedReplies], Awaitable[ProcessData]] | None = None
+    """
+    Continues a LeaseSearch in a way that works for any language, but waits for a keepalive.
+
+    Its result replaces this data. None if there is no process to watch.
+    """
 
     @classmethod
     def merge(cls, sources: Iterable[ProcessData]) -> ProcessData:

@@ -96,11 +96,13 @@ def list_found_holders(report: Report) -> Iterator[tuple[LeaseId, SeenHolder]]:
     held = (lock for lock in report.lock_groups if not lock.is_released)
     for key in filter(None, (lock.holder for lock in expand_locks(held))):
         if client := next((client for client in clients if key.lease_id in client.leases), None):
+            # A process that only received the replies may be a proxy, whose exit proves nothing.
+            owner = client.local if client.local and key.lease_id in client.local.leases else None
             holder = SeenHolder(
                 hold=key.hold,
                 process=client.name,
                 host=socket.gethostname() if client.local else "",
                 seen_at=report.ended_at,
-                process_id=client.local.process_id if client.local else None,
+                process_id=owner.process_id if owner else None,
             )
             yield key.lease_id, holder

@@ -240,6 +240,15 @@ class ProcessId(NamedTuple):
     """When it started, in clock ticks since the boot."""
 
 
+class SeenReplies(Struct, frozen=True, kw_only=True):
+    """The leases for which a process's memory had one of etcd's keepalive replies."""
+
+    new: frozenset[LeaseId] = frozenset()
+    """A reply arrived during the search. The process renews them, or is a proxy for who does."""
+    unproven: frozenset[LeaseId] = frozenset()
+    """The reply may be old, as in a forked child, or meant for a client of the process."""
+
+
 class LocalProcess(Struct, frozen=True, kw_only=True):
     """A process on this host that --pid named or --local found."""
 
@@ -260,11 +269,18 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     abandoned_leases: frozenset[LeaseId] = frozenset()
     """Those of `leases` whose keepalive channel the client closed when etcd lost its leader."""
     is_proxy: bool = False
-    """It is etcd's gRPC proxy, which keeps `leases` alive for its clients and holds no lock."""
+    """It is a known proxy, and holds no lock. etcd's own keeps `leases` alive for its clients."""
     is_candidate: bool = False
-    """It is connected to etcd but is not a Go program, so its leases are unknown."""
+    """It is connected to etcd but is not a Go program, and none of its leases is known."""
+    replies: SeenReplies | None = None
+    """None if the run did not watch it for keepalive replies. They only ever name a holder."""
     process_id: ProcessId | None = None
     """None if a later run could not tell whether it has exited."""
+
+    @property
+    def reply_leases(self) -> frozenset[LeaseId]:
+        """The leases whose keepalive replies it was seen to receive."""
+        return self.replies.new if self.replies else frozenset()
 
     @property
     def name(self) -> str:

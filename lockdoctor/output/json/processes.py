@@ -39,6 +39,7 @@ def local_process_json(process: LocalProcess) -> Json:
             padded_hex_id(lease_id) for lease_id in sorted(process.abandoned_leases)
         ],
         "leases": [padded_hex_id(lease_id) for lease_id in sorted(process.leases)],
+        "reply_leases": [padded_hex_id(lease_id) for lease_id in sorted(process.reply_leases)],
     }
 
 

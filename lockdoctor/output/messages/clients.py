@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from typing import NamedTuple, TypeVar
 
 from lockdoctor.core.evidence.fact import Evidence
@@ -34,6 +34,11 @@ class Client(NamedTuple):
     local: LocalProcess | None
     dump: ProcessReport | None
     leases: frozenset[LeaseId]
+    """Those that it keeps alive, or whose keepalive replies it receives."""
+
+    def only_receives(self, leases: Iterable[LeaseId]) -> bool:
+        """Return whether only keepalive replies link it to any of these leases."""
+        return self.local is not None and not self.local.reply_leases.isdisjoint(leases)
 
     @property
     def program(self) -> str:
@@ -56,7 +61,7 @@ def merge_clients(report: Report) -> Iterator[Client]:
         dump = next((dump for dump in dumps if dump.counts.argument_values & local.leases), None)
         if dump:
             dumps.remove(dump)
-        yield Client(local, dump, local.leases)
+        yield Client(local, dump, local.leases | local.reply_leases)
     for dump in dumps:
         yield Client(None, dump, dump.counts.argument_values)
 

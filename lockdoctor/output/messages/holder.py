@@ -7,7 +7,7 @@ import math
 from collections.abc import Collection, Iterator
 
 from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
-from lockdoctor.core.evidence.process_data import ProcessReport
+from lockdoctor.core.evidence.process_data import LocalProcess, ProcessReport
 from lockdoctor.core.evidence.processes import (
     KeptAliveFrom,
     ProcessSessions,
@@ -43,7 +43,8 @@ MIN_KEYLESS_LEASES = 3
 """How many keyless leases get a process named. One or two are normal."""
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
-_NOT_FOUND_HINT = "Only Go programs on this host can be searched."
+_ELSEWHERE_HINT = "It may be on another host; see `lockdoctor help processes`."
+_NO_WAIT_HINT = "Without waiting for a keepalive, only Go's sessions can be found."
 _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 
@@ -58,7 +59,7 @@ def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
     if key is None or lock.is_released or verdict.kind is VerdictKind.LOST_LOCK:
         return []
     if clients := [client for client in merge_clients(report) if key.lease_id in client.leases]:
-        return [HolderLine(HOLDER, _describe_client(client)) for client in clients[:MAX_LISTED]]
+        return [_name_holder(client, key.lease_id) for client in clients[:MAX_LISTED]]
     if has_exited(lock):
         # Only holders are stored with a name, and this one may have been a waiter then.
         seen = report.seen_holders.get(key.lease_id)
@@ -71,6 +72,12 @@ def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
     if not lines and (claimed := read_holder_name(lock.lock)):
         lines.append(HolderLine(HOLDER, f"{shorten_name(claimed)} (from the key's value)"))
     return lines or list(_not_found_lines(report, [key.lease_id] if key.has_lease else []))
+
+
+def _name_holder(client: Client, lease_id: LeaseId) -> HolderLine:
+    # A proxy receives the replies too, so the line claims no more than was seen.
+    proof = ", which receives its keepalive replies" if client.only_receives([lease_id]) else ""
+    return HolderLine(HOLDER, _describe_client(client) + proof)
 
 
 def has_searched(report: Report) -> bool:
@@ -161,10 +168,16 @@ def keeper_lines(report: Report, leases: Collection[LeaseId], *, is_leak: bool) 
             needed = min(needed, len(leases)) if client.local else 1
         if kept < needed or client.leases.isdisjoint(leases):
             continue
-        may_hide = client.local is None and kept < len(counted)
+        only_receives = client.only_receives(counted)
+        may_hide = (client.local is None or only_receives) and kept < len(counted)
         amount = f"at least {count(kept, noun)}" if may_hide else count(kept, noun)
-        text = f"{_describe_client(client)} keeps {amount} alive."
-        if may_hide and kept < MIN_KEYLESS_LEASES <= len(counted):
+        action = (
+            f"receives the keepalive replies of {amount}"
+            if only_receives
+            else f"keeps {amount} alive"
+        )
+        text = f"{_describe_client(client)} {action}."
+        if client.local is None and kept < MIN_KEYLESS_LEASES <= len(counted):
             text += f" {_DUMP_CAVEAT}"
         lines.append(HolderLine(HOLDER, text + _describe_goroutines(client.dump)))
     if more := len(lines[MAX_LISTED:]):
@@ -240,30 +253,65 @@ def _ss_command(address: str) -> str | None:
     return f"sudo ss -tnp src {source}"
 
 
+def list_unproven(report: Report, leases: Collection[LeaseId]) -> list[Client]:
+    """Return the processes that had a keepalive reply for these leases, but maybe an old one."""
+    return [
+        client
+        for client in merge_clients(report)
+        if client.local and client.local.replies
+        if not client.local.replies.unproven.isdisjoint(leases)
+    ]
+
+
+def has_watched_replies(report: Report) -> bool:
+    """Return whether this run waited for a keepalive, which finds holders in any language."""
+    return any(process.replies is not None for process in report.local_processes or ())
+
+
 def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[HolderLine]:
     """Say where a search for the process behind some leases failed, and list the candidates."""
     if not (leases and has_searched(report)):
         return
     clients = list(merge_clients(report))
-    candidates = [client for client in clients if client.local and client.local.is_candidate]
+    if has_watched_replies(report):
+        candidates = list_unproven(report, leases)
+        hint = "" if candidates or describe_source_gaps(report) else _ELSEWHERE_HINT
+        why = "has had a keepalive reply, but no new one was seen"
+        # The others are etcd's members, and those that could not be read.
+        clients = [client for client in clients if client.dump or _was_watched(client.local)]
+    else:
+        candidates = [client for client in clients if client.local and client.local.is_candidate]
+        hint, why = _NO_WAIT_HINT, "connected to etcd"
     searched = [client for client in clients if client not in candidates]
-    proxies = (local for local in report.local_processes or () if local.is_proxy)
-    if proxy := next((proxy for proxy in proxies if proxy.leases.intersection(leases)), None):
+    if proxy := _find_proxy(report, leases):
+        name = "etcd's gRPC proxy" if proxy.leases else shorten_name(proxy.program)
         yield HolderLine(
             HOLDER,
-            f"a client of etcd's gRPC proxy (pid {proxy.pid}), which only passes its keepalives on."
+            f"a client of {name} (pid {proxy.pid}), which only passes its keepalives on."
             " Use --local on the hosts of the proxy's clients.",
         )
     elif searched:
-        where = searched[0].name if len(searched) == 1 else f"{len(searched):,} Go processes"
-        has_dump = any(client.local is None for client in searched)
-        hint = _DUMP_CAVEAT if has_dump else _NOT_FOUND_HINT
-        yield HolderLine(HOLDER, f"not found in {where}. {hint}")
-    elif candidates:
-        yield HolderLine(HOLDER, f"not found. {_NOT_FOUND_HINT}")
+        where = searched[0].name if len(searched) == 1 else f"{len(searched):,} processes"
+        hint = _DUMP_CAVEAT if any(client.local is None for client in searched) else hint
+        yield HolderLine(HOLDER, f"not found in {where}. {hint}".rstrip())
+    elif candidates or has_watched_replies(report):
+        yield HolderLine(HOLDER, f"not found. {hint}".rstrip())
     elif not describe_source_gaps(report):
         yield HolderLine(HOLDER, "no process on this host is connected to the cluster.")
     if candidates:
         names = ", ".join(map(_describe_client, candidates[:MAX_LISTED]))
         more = f" and {len(candidates) - MAX_LISTED:,} more" if candidates[MAX_LISTED:] else ""
-        yield HolderLine(CANDIDATES, f"{names}{more}: connected to etcd, but cannot be searched.")
+        yield HolderLine(CANDIDATES, f"{names}{more}: {why}.")
+
+
+def _was_watched(process: LocalProcess | None) -> bool:
+    return process is not None and process.replies is not None
+
+
+def _find_proxy(report: Report, leases: Collection[LeaseId]) -> LocalProcess | None:
+    """Return a known proxy that the keepalives of any of these leases pass through."""
+    proxies = (process for process in report.local_processes or () if process.is_proxy)
+    return next(
+        (proxy for proxy in proxies if (proxy.leases | proxy.reply_leases).intersection(leases)),
+        None,
+    )

@@ -40,7 +40,7 @@ from lockdoctor.output.messages.findings import (
     finding_status,
     underlying_leak,
 )
-from lockdoctor.output.messages.holder import is_holder_known
+from lockdoctor.output.messages.holder import is_holder_known, list_unproven, name_lease_holder
 from lockdoctor.output.messages.release_steps import (
     release_group,
     release_stopped_session,
@@ -169,27 +169,30 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
         return commands.show_command(lock.lock, user_flags, flags)
 
     is_here = user_flags.is_in_go_module and not user_flags.is_portable
+    lease_id = lock.lock.holder.lease_id
     if is_holder_known(finding, report):
-        if answer or not (is_here or collect_evidence(finding, KeptAliveBy)):
+        if answer or not (is_here or name_lease_holder(report, lease_id)):
             return None
-        return Step(
-            "Find the code", build({"--source": "."}), "" if is_here else "in its Go module"
-        )
-    if report.local_processes is None:
+        where = "in its Go module" if collect_evidence(finding, KeptAliveBy) else "in its source"
+        return Step("Find the code", build({"--source": "."}), "" if is_here else where)
+    if report.local_processes is not None and lock.is_not_kept_alive:
+        return None  # every other way needs a keepalive too
+    # If no process here had a sign of the lease, the holder is elsewhere, or was not read.
+    if not list_unproven(report, [lease_id]):
         command = build({"--local": True, "--source": "." if is_here else None})
         return Step(f"Find the holder{'s' if for_all else ''}", command, ON_EACH_HOST)
-    # --local has failed, so suggest a way that works for a client in any language.
+    # The holder may be here, but the search cannot prove it, and would fail again.
     label = "Find the holder"
     endpoint = report.cluster.endpoint
     if endpoint.startswith("https:") or any(map(_TLS_FLAG.match, user_flags.portable)):
-        return Step(label, "lockdoctor help processes", "with TLS: --pprof or --etcd-log")
+        return Step(label, "lockdoctor help processes", "with TLS: --etcd-log")
     port = re.findall(r"[0-9]+", endpoint)[-1]
     # The capture must include a keepalive, which most clients send every third of the TTL.
     ttl_s = lock.holder_trace.granted_ttl_s if lock.holder_trace else None
     flags = {"--pcap": "-", "--window": f"{(ttl_s or DEFAULT_WINDOW_S) // 2 + 1}s"}
     capture = f"sudo tcpdump -i any -U -w - 'tcp dst port {port}'"
     command = f"{capture} | {build(flags)}"
-    return Step(label, command, "any language; on its host or an etcd member")
+    return Step(label, command, "on its host or an etcd member")
 
 
 def find_process(finding: Finding | None, report: Report) -> Step | None:

@@ -41,6 +41,8 @@ class ClusterClients(NamedTuple):
     """For each direct one, the processes that are connected to it. It may be their proxy."""
     same_port: frozenset[int]
     """They are connected to the cluster's port at an unknown address, such as a Service's."""
+    servers: frozenset[int]
+    """They accept the connections of the direct ones: members, and proxies in front of them."""
     unowned_count: int
     """The connections to the cluster from lockdoctor's network that no visible process has open."""
 
@@ -94,6 +96,7 @@ def find_clients(
         indirect=dict(indirect),
         same_port=_collect_pids(client for client in unknown if client.remote.port in ports)
         - direct,
+        servers=frozenset(serving),
         unowned_count=sum(client.is_own_network and not client.pids for client in found),
     )
 

@@ -18,6 +18,9 @@ ETCD_CLIENT = b".(*lessor).recvKeepAliveLoop\0"
 GRPC_PROXY = b"/proxy/grpcproxy.(*leaseProxyStream).keepAliveLoop\0"
 """The function with which `etcd grpc-proxy` keeps the leases of its clients alive."""
 
+ETCD_SERVER = b"/v3rpc.(*LeaseServer).leaseKeepAlive\0"
+"""The function with which a member, also an embedded one, answers keepalives."""
+
 _GO_SECTIONS = frozenset({b".go.buildinfo", b".gopclntab", b".note.go.buildid"})
 """Go's linker writes these ELF sections into every binary, and stripping keeps them."""
 

@@ -2,27 +2,20 @@
 Finds the leases that a Go etcd client keeps alive, in the memory of a running process.
 
 clientv3's lessor has `keepAlives map[LeaseID]*keepAlive`. The search looks for a lease ID whose
-map value points to a live keepAlive. It needs no symbols and nothing of Go's heap layout. Memory
-is opened read-only, the process is never stopped, and only lease IDs leave this module.
+map value points to a live keepAlive. It needs no symbols and nothing of Go's heap layout. The
+client walks the map twice a second, so it is always in RAM. Only lease IDs leave this module.
 """
 
 from __future__ import annotations
 
-import os
 import re
 import struct
 import time
-from collections.abc import Collection, Iterable, Iterator
-from pathlib import Path
-from typing import NamedTuple, Protocol
+from collections.abc import Collection, Iterator
+from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import LeaseId
-
-CHUNK_BYTES = 1 << 18
-"""Bytes searched at a time; small enough to stay in the CPU's cache."""
-
-PAGEMAP_BYTES = 1 << 28
-"""Bytes of address space whose page table entries are read at a time."""
+from lockdoctor.processes.local.memory import Memory
 
 VALUE_OFFSETS = (8, 64)
 """From a map key to its value: adjacent since Go 1.24, after a bucket's 8 keys before that."""
@@ -32,21 +25,7 @@ _YEAR_1885 = -2_682_288_000
 """The epoch of the wall clock in a time.Time with a monotonic reading, in POSIX seconds."""
 
 _KEEP_ALIVE = struct.Struct("<13Q")
-_HEAP = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[anon:[^\n]*)?$")
-"""A private anonymous mapping in /proc/PID/maps. Go 1.25 and later name theirs."""
-
-_PRESENT = re.compile(rb"[\x80-\xff]+")
 _NONZERO = re.compile(rb"[^\0]")
-
-
-class Memory(Protocol):
-    """The address space of a process."""
-
-    def read(self, address: int, size: int) -> bytes:
-        """Return `size` bytes, with zeros for what is not mapped."""
-
-    def chunks(self) -> Iterable[tuple[int, bytes]]:
-        """Yield the address and content of each piece of the heap; both are word-aligned."""
 
 
 class SearchResult(NamedTuple):
@@ -56,72 +35,6 @@ class SearchResult(NamedTuple):
     is_complete: bool
     abandoned: frozenset[LeaseId] = frozenset()
     """Those of the leases that the client renews although it has closed all their channels."""
-
-
-class ProcessMemory:
-    """The memory of a running process, through /proc/PID/mem."""
-
-    def __init__(self, directory: Path) -> None:
-        """
-        Open the memory of the process with this /proc directory.
-
-        Raises:
-            OSError: The process is gone, or this user lacks ptrace permission.
-        """
-        self._directory = directory
-        self._descriptor = os.open(directory / "mem", os.O_RDONLY)
-        self._page_bytes = os.sysconf("SC_PAGE_SIZE")
-
-    def close(self) -> None:
-        """Close the memory file."""
-        os.close(self._descriptor)
-
-    def read(self, address: int, size: int) -> bytes:
-        """
-        Return `size` bytes, with zeros for what is not mapped: most pointers tried are guesses.
-
-        Raises:
-            ProcessLookupError: The process has exited.
-        """
-        try:
-            data = os.pread(self._descriptor, size, address)
-        except (OSError, OverflowError):
-            return bytes(size)
-        if not data:  # an unmapped address is an error; only a dead address space is empty
-            raise ProcessLookupError
-        return data.ljust(size, b"\0")
-
-    def chunks(self) -> Iterator[tuple[int, bytes]]:
-        """Yield the resident pages of the heap. Reading any other page would fault it in."""
-        with (self._directory / "maps").open("rb") as maps:
-            regions = [(int(m[1], 16), int(m[2], 16)) for m in map(_HEAP.match, maps) if m]
-        for start, end in regions:
-            for first, last in self._resident_ranges(start, end):
-                for address in range(first, last, CHUNK_BYTES):
-                    yield address, self.read(address, min(CHUNK_BYTES, last - address))
-        self.read(0, 1)  # a process that exited has no resident pages, which is not "no leases"
-
-    def _resident_ranges(self, start: int, end: int) -> Iterator[tuple[int, int]]:
-        """
-        Yield the parts of an address range that are in RAM, according to /proc/PID/pagemap.
-
-        The client walks its keepalive map twice a second, so the map is always resident.
-        """
-        page = self._page_bytes
-        try:
-            pagemap = (self._directory / "pagemap").open("rb", buffering=0)
-        except FileNotFoundError:  # gVisor, and kernels without CONFIG_PROC_PAGE_MONITOR
-            yield start, end
-            return
-        with pagemap:
-            for base in range(start, end, PAGEMAP_BYTES):
-                pages = min(PAGEMAP_BYTES, end - base) // page
-                entries = os.pread(
-                    pagemap.fileno(), pages * _WORD_BYTES, base // page * _WORD_BYTES
-                )
-                # An entry's last byte holds bit 63, which means "present in RAM".
-                for run in _PRESENT.finditer(entries[_WORD_BYTES - 1 :: _WORD_BYTES]):
-                    yield base + run.start() * page, base + run.end() * page
 
 
 def find_kept_alive(memory: Memory, leases: Collection[LeaseId], until: float) -> SearchResult:

@@ -9,23 +9,26 @@ import os
 import socket
 import sys
 import time
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from functools import partial
 from itertools import filterfalse
+from typing import TypeAlias
 
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart
-from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.formatting import count, duration
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.errors import ConfigError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.processes.local import go_binary, procfs
 from lockdoctor.processes.local.connections import Socket, find_clients
-from lockdoctor.processes.local.go_memory import ProcessMemory, find_kept_alive
-from lockdoctor.processes.source_types import ProcessData
+from lockdoctor.processes.local.go_memory import find_kept_alive
+from lockdoctor.processes.local.memory import ProcessMemory
+from lockdoctor.processes.local.reply_watch import ReplyWatch
+from lockdoctor.processes.source_types import AwaitedReplies, ProcessData
 from lockdoctor.runtime.thread import run_in_thread
 
 PROCESS_TIMEOUT_S = 20.0
@@ -36,6 +39,18 @@ TOTAL_TIMEOUT_S = 60.0
 
 RESOLVE_TIMEOUT_S = 3.0
 """The time limit for DNS. Members often advertise names that only their peers can resolve."""
+
+KNOWN_PROXIES = frozenset(
+    {
+        *("caddy", "envoy", "haproxy", "linkerd2-proxy", "nginx", "traefik", "ztunnel"),
+        *("docker-proxy", "kubectl", "pasta", "rootlessport", "slirp4netns"),
+        *("ghostunnel", "socat", "ssh", "sshd", "sshd-session", "stunnel", "stunnel4"),
+        "systemd-socket-proxyd",
+    }
+)
+"""Programs that receive keepalive replies only to pass them on, possibly to another host."""
+
+_Result: TypeAlias = LocalProcess | CoverageGap
 
 
 class LocalProcesses:
@@ -66,39 +81,63 @@ class LocalProcesses:
         own, advertised = _parse_hosts(self._endpoints), _parse_hosts(client_urls)
         endpoints = cluster_addresses(*await asyncio.gather(*map(_resolve, (own, advertised))))
         ports = {port for _, port in own | advertised}
-        until = time.monotonic() + TOTAL_TIMEOUT_S
-        work = partial(self._search, leases, endpoints, ports, until)
+        search = _HostSearch(self.name, self._pids, discover=self._discover)
+        return await search.find_go_clients(leases, endpoints, ports)
+
+
+class _HostSearch:
+    """One search: of Go's keepalive maps, and then for replies. Both share the time limits."""
+
+    def __init__(self, name: str, pids: Sequence[int], *, discover: bool) -> None:
+        self._part, self._pids, self._discover = SourcePart(name), pids, discover
+        self._until = time.monotonic() + TOTAL_TIMEOUT_S
+        self._spent_s: dict[int, float] = {}
+        """How long each process has been searched."""
+        self._clients = find_clients((), (), ())
+
+    async def find_go_clients(
+        self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]
+    ) -> ProcessData:
+        """Return the processes, with the leases in their keepalive maps."""
+        found = await self._run(partial(self._search, leases, endpoints, ports), ProcessData())
+        watch_replies = partial(self._watch_replies, found) if found.local else None
+        return replace(found, watch_replies=watch_replies)
+
+    async def _watch_replies(self, found: ProcessData, awaited: AwaitedReplies) -> ProcessData:
+        return await self._run(partial(self._watch, found, awaited), found)
+
+    async def _run(self, work: Callable[[], list[_Result]], earlier: ProcessData) -> ProcessData:
+        """Return the results of blocking work, or the earlier ones if it hangs."""
         try:
             # The grace period is for a read that hangs, as on a process stuck in the kernel.
             results = await run_in_thread(
-                work, until=until + 5, timeout_message="the search did not finish"
+                work, until=self._until + 5, timeout_message="the search did not finish"
             )
         except ProcessReadError as error:
-            results = [
-                _coverage_gap(SourcePart(self.name), f"{error}. Name one process with --pid")
-            ]
+            gap = _coverage_gap(self._part, f"{error}. Name one process with --pid")
+            results = [*earlier.local, *earlier.coverage_gaps, gap]
         return ProcessData(
             local=tuple(result for result in results if isinstance(result, LocalProcess)),
             coverage_gaps=tuple(result for result in results if isinstance(result, CoverageGap)),
         )
 
+    def _inspect(self, pid: int, leases: Collection[LeaseId]) -> list[_Result]:
+        started_at = time.monotonic()
+        is_connected = pid in self._clients.direct or pid not in self._pids
+        results = list(_inspect_process(pid, leases, self._until, is_connected=is_connected))
+        self._spent_s[pid] = time.monotonic() - started_at
+        return results
+
     def _search(
-        self,
-        leases: Collection[LeaseId],
-        endpoints: Collection[Socket],
-        ports: Collection[int],
-        until: float,
-    ) -> list[LocalProcess | CoverageGap]:
+        self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]
+    ) -> list[_Result]:
         """Search the selected processes, and explain why --local may have missed some. Blocks."""
         connections, hidden_count = procfs.read_connections(None if self._discover else self._pids)
-        clients = find_clients(connections, endpoints, ports)
+        self._clients = clients = find_clients(connections, endpoints, ports)
         # Another lockdoctor, such as `watch` in a second terminal, is connected but holds no lock.
         direct = sorted(filterfalse(procfs.is_lockdoctor, clients.direct - {os.getpid()}))
-        results = [
-            result
-            for pid in dict.fromkeys((*self._pids, *direct))
-            for result in _inspect_process(pid, leases, until, is_connected=pid in direct)
-        ]
+        pids = dict.fromkeys((*self._pids, *direct))
+        results = [result for pid in pids for result in self._inspect(pid, leases)]
         if not self._discover:
             return results
         # A process that keeps leases alive for itself is an application, and no proxy.
@@ -114,23 +153,80 @@ class LocalProcesses:
             if not set(leases).difference(*found):
                 break
             if pid in behind or _has_function(pid, go_binary.ETCD_CLIENT):
-                results += _inspect_process(pid, leases, until, is_connected=True)
+                results += self._inspect(pid, leases)
         has_found_leases = bool(_list_applications(results))
         if hidden_count and (clients.unowned_count or not has_found_leases):
             hidden = count(hidden_count, "process", "processes")
             why = f"no permission to inspect {hidden}. {_advise_on_permission()}"
-            results.append(_coverage_gap(SourcePart(self.name), why))
+            results.append(_coverage_gap(self._part, why))
         elif clients.unowned_count and not has_found_leases:
             as_root = "as root, " if os.geteuid() else ""
             why = (
                 f"cannot see the process behind {count(clients.unowned_count, 'connection')} to"
                 f" etcd. Run lockdoctor {as_root}in the host's PID namespace"
             )
-            results.append(_coverage_gap(SourcePart(self.name), why))
+            results.append(_coverage_gap(self._part, why))
         return results
 
+    def _watch(self, found: ProcessData, awaited: AwaitedReplies) -> list[_Result]:
+        """Return the results of the search, with the replies that each process receives. Blocks."""
+        processes = {process.pid: process for process in found.local}
+        pids = list(processes)
+        clients = {
+            pid: [client for client in sorted(behind) if self._may_watch(client)]
+            for pid, behind in (self._clients.indirect.items() if self._discover else ())
+        }
+        # A proxy that passes TLS through, or splices, has no reply in its memory to show for it.
+        proxies = filter(self._is_known_proxy, found.local)
+        pids += (client for proxy in proxies for client in clients.get(proxy.pid, ()))
+        watch = ReplyWatch(
+            awaited, clients, lambda pid: PROCESS_TIMEOUT_S - self._spent_s.get(pid, 0.0)
+        )
+        is_cut_short = time.monotonic() + awaited.period_s > self._until
+        seen = watch.run(filter(self._may_watch, pids), self._until)
+        for pid, replies in seen.items():
+            with contextlib.suppress(OSError):  # it has exited
+                if pid in processes or replies != SeenReplies():
+                    process = processes.get(pid) or procfs.identify(pid)
+                    processes[pid] = _add_replies(process, replies)
+        gaps = [
+            _explain_error(ProcessPart(processes[pid].name), error)
+            for pid, error in watch.errors.items()
+            if pid in processes
+        ]
+        received = (replies.new for replies in seen.values())
+        if seen and is_cut_short and set(awaited.ttls).difference(*received):
+            why = (
+                f"the search ends after {duration(TOTAL_TIMEOUT_S)}, but the next keepalive may"
+                f" take {duration(awaited.period_s)}. Try again, or use --etcd-log"
+            )
+            gaps.append(_coverage_gap(self._part, why))
+        return [*processes.values(), *dict.fromkeys((*found.coverage_gaps, *gaps))]
 
-def _list_applications(results: Iterable[LocalProcess | CoverageGap]) -> list[LocalProcess]:
+    def _is_known_proxy(self, process: LocalProcess) -> bool:
+        # `etcd grpc-proxy` and `etcd gateway` have the executable of a member.
+        return process.program in KNOWN_PROXIES or (
+            process.pid not in self._clients.servers
+            and _has_function(process.pid, go_binary.GRPC_PROXY)
+        )
+
+    def _may_watch(self, pid: int) -> bool:
+        """Return whether a process can be a client. A member has all the replies that it sends."""
+        if pid == os.getpid() or pid in self._clients.servers or procfs.is_lockdoctor(pid):
+            return False
+        return not _has_function(pid, go_binary.ETCD_SERVER)
+
+
+def _add_replies(process: LocalProcess, replies: SeenReplies) -> LocalProcess:
+    return replace(
+        process,
+        replies=replies,
+        is_candidate=process.is_candidate and not replies.new,
+        is_proxy=process.program in KNOWN_PROXIES,
+    )
+
+
+def _list_applications(results: Iterable[_Result]) -> list[LocalProcess]:
     """Return the processes that keep any of the leases alive for their own use."""
     processes = (result for result in results if isinstance(result, LocalProcess))
     return [process for process in processes if process.leases and not process.is_proxy]
@@ -162,7 +258,7 @@ def cluster_addresses(own: AbstractSet[Socket], advertised: AbstractSet[Socket])
 
 def _inspect_process(
     pid: int, leases: Collection[LeaseId], until: float, *, is_connected: bool
-) -> Iterator[LocalProcess | CoverageGap]:
+) -> Iterator[_Result]:
     """Yield the leases that one process keeps alive, why it could not be searched, or both."""
     part = ProcessPart(f"pid {pid}")
     is_identified = False
@@ -171,31 +267,38 @@ def _inspect_process(
         part, is_identified = ProcessPart(process.name), True
         with procfs.open_go_binary(pid) as binary:
             word_size = go_binary.read_word_size(binary) if binary else None
-        if word_size is None and is_connected:
-            # Only Go programs can be searched, but any connected process may be the holder.
-            yield replace(process, is_candidate=True)
-        elif word_size is None:
-            yield _coverage_gap(
-                part, "not a Go program, and not connected to the cluster. Check the PID"
-            )
+        if word_size is None:
+            # It has no keepalive map, so only its replies can show its leases.
+            yield replace(process, is_candidate=is_connected)
         elif word_size != 8:  # noqa: PLR2004 - 64 bits
             yield _coverage_gap(part, "32-bit programs cannot be searched. Use --pprof")
         else:
             yield from _search_memory(process, leases, until)
-    except PermissionError:
-        yield _coverage_gap(part, f"permission denied. {_advise_on_permission()}")
-    except (FileNotFoundError, ProcessLookupError):
-        missing = "no such process. Use the PID that `ps` shows where lockdoctor runs, or --local"
-        yield _coverage_gap(
-            part, "it exited during the search. Scan again" if is_identified else missing
-        )
     except OSError as error:
-        yield _coverage_gap(part, f"{error.strerror}. Use --pprof instead")
+        if not is_identified and isinstance(error, FileNotFoundError | ProcessLookupError):
+            why = "no such process. Use the PID that `ps` shows where lockdoctor runs, or --local"
+            yield _coverage_gap(part, why)
+        else:
+            yield _explain_error(part, error)
+
+
+def _explain_error(part: ProcessPart, error: OSError) -> CoverageGap:
+    """Say why a process could not be read, and what to do."""
+    match error:
+        case PermissionError():
+            why = f"permission denied. {_advise_on_permission()}"
+        case FileNotFoundError() | ProcessLookupError():
+            why = "it exited during the search. Scan again"
+        case TimeoutError():
+            why = "its memory is too large to search in time. Use --pcap or --etcd-log"
+        case _:
+            why = f"{error.strerror}. Use --pprof instead"
+    return _coverage_gap(part, why)
 
 
 def _search_memory(
     process: LocalProcess, leases: Collection[LeaseId], until: float
-) -> Iterator[LocalProcess | CoverageGap]:
+) -> Iterator[_Result]:
     """Yield the process with the leases in its memory, and a coverage gap if time ran out."""
     started_at = time.monotonic()
     with contextlib.closing(ProcessMemory(procfs.PROC / str(process.pid))) as memory:

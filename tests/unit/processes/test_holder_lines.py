@@ -7,10 +7,11 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodeDoubt, CodeUndecided, StillRunning
 from lockdoctor.core.evidence.coverage import CoverageGap, Part, ProcessPart
-from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.evidence.processes import KeptAliveBy, KeptAliveFrom, OpenerParked, WrittenFrom
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
+from lockdoctor.processes.awaited_replies import find_awaited_replies
 from lockdoctor.processes.correlate import add_local_evidence, find_live_leases
 from lockdoctor.processes.source_types import ProcessData
 from tests.support.factories.processes import a_process, goroutine_counts, leaking_code
@@ -100,6 +101,48 @@ def test_candidates_are_never_the_holder():
     assert searched.startswith("not found in orders (pid 1)")
     assert (label, candidates.partition(",")[0]) == ("Candidates", "java (pid 2")
     assert (is_known(report), name_lease_holder(report, HELD)) == (False, None)
+
+
+def with_replies(pid, new=(), unproven=(), **fields):
+    replies = SeenReplies(new=frozenset(new), unproven=frozenset(unproven))
+    return process(pid, replies=replies, **{"program": "java", **fields})
+
+
+def test_replies_name_the_holder_but_change_no_verdict():
+    report = with_local(with_replies(1, [HELD, *KEYLESS[1:]]), with_replies(2, unproven=[HELD]))
+
+    assert [text for _, text in lines(report)] == [
+        "java (pid 1, user app), which receives its keepalive replies",
+        "java (pid 1, user app) receives the keepalive replies of at least 4 keyless leases.",
+    ]
+    assert report.findings == REPORT.findings
+
+
+def test_after_a_keepalive_only_a_process_with_an_old_reply_is_a_candidate():
+    waiter = with_replies(1, is_candidate=True)
+
+    ((_, elsewhere),) = lines(with_local(waiter))
+    report = with_local(waiter, with_replies(2, unproven=[HELD]))
+
+    assert "another host" in elsewhere
+    assert lines(report)[1][1].startswith("java (pid 2, user app): ")
+    assert not is_known(report)
+
+
+def test_known_proxy_that_receives_the_replies_is_not_the_holder():
+    report = with_local(with_replies(1, [HELD], program="haproxy", is_proxy=True))
+
+    assert lines(report)[0][1].startswith("a client of haproxy (pid 1)")
+    assert not is_known(report)
+
+
+def test_replies_are_awaited_only_for_a_holder_that_go_does_not_explain():
+    def find(*processes):
+        return find_awaited_replies(REPORT, ProcessData(local=processes))
+
+    assert find(process(1)).ttls.keys() == {HELD}
+    assert find(process(1, HELD, is_proxy=True)).ttls.keys() == {HELD}
+    assert find(process(1, HELD)) is None
 
 
 def test_no_connection_is_claimed_only_if_every_process_was_visible():

@@ -261,7 +261,7 @@ def test_remembered_holder_does_not_hide_the_step_that_finds_the_others(incident
     report = incident.run(SCAN)
 
     assert next_steps(report)[0].label == "Find the holders"
-    assert "tcpdump" in next_steps(replace(report, local_processes=()))[0].command
+    assert "--local" in next_steps(replace(report, local_processes=()))[0].command
 
 
 def test_holder_is_on_the_live_screen_long_before_the_verdict(incident):

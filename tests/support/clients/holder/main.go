@@ -37,7 +37,7 @@ func main() {
 	fillHeap()
 	roles := map[string]func(*clientv3.Client, string){
 		"leak": leak, "wait": wait, "observe": observe, "keepalive": keepAlive,
-		"require-leader": requireLeader,
+		"require-leader": requireLeader, "once": keepAliveOnce,
 	}
 	roles[os.Args[2]](client, os.Args[3])
 	time.Sleep(time.Hour)
@@ -114,6 +114,20 @@ func requireLeader(client *clientv3.Client, lock string) {
 	for range responses {
 	}
 	fmt.Println(`{"event": "closed"}`)
+}
+
+// keepAliveOnce renews its lease in a loop of its own, so the client's keepalive map stays empty.
+func keepAliveOnce(client *clientv3.Client, lock string) {
+	ctx := context.Background()
+	lease, err := client.Grant(ctx, 60)
+	check(err)
+	_, err = client.Put(ctx, fmt.Sprintf("%s/%x", lock, lease.ID), "", clientv3.WithLease(lease.ID))
+	check(err)
+	ready(lease.ID)
+	for range time.Tick(200 * time.Millisecond) {
+		_, err = client.KeepAliveOnce(ctx, lease.ID)
+		check(err)
+	}
 }
 
 // fillHeap allocates random bytes, which are the slowest kind of memory to search.

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.check.finding_details import finding_lines
 from lockdoctor.config.user_flags import build_user_flags
+from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -161,8 +162,28 @@ def test_queue_of_dead_holders_is_not_blamed_on_open_sessions():
     assert "Unlock gets the key that Lock returned" in advice.text
 
 
-def test_failed_local_search_leads_to_a_capture_unless_tls_hides_it():
-    report = replace(sampled(incidents.reference_leak), local_processes=())
+def after_search(**replies):
+    """Return the reference leak, after a search that saw these kinds of replies in one process."""
+    report = sampled(incidents.reference_leak)
+    leases = frozenset({report.lock_groups[0].lock.holder.lease_id})
+    seen = SeenReplies(**dict.fromkeys(replies, leases))
+    process = LocalProcess(pid=812, program="java", user="app", replies=seen)
+    return replace(report, local_processes=(process,))
+
+
+def test_holder_that_is_named_by_its_replies_leads_to_its_code_and_to_revoke():
+    code, release, _ = next_steps(after_search(new=True))
+
+    assert (code.command, code.note) == ("lockdoctor show /my-lock/ --source .", "in its source")
+    assert release.is_revoke
+
+
+def test_search_without_a_sign_of_the_holder_leads_to_the_other_hosts():
+    assert next_steps(after_search())[0].command == "lockdoctor show /my-lock/ --local"
+
+
+def test_unproven_holder_leads_to_a_capture_unless_tls_hides_it():
+    report = after_search(unproven=True)
     with_tls = replace(report, user_flags=UserFlags(portable=("--cacert", "/ca.pem")))
 
     assert next_steps(report)[0].command == (

@@ -12,7 +12,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.processes.local.go_memory import ProcessMemory, WordFinder, find_kept_alive
+from lockdoctor.processes.local.go_memory import WordFinder, find_kept_alive
+from lockdoctor.processes.local.memory import ProcessMemory
 
 BASE = 0xC000000000
 LEASE = 0x694D_A2AF_2190_1807

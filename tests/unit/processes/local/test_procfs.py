@@ -85,7 +85,7 @@ def search(pids, endpoint="127.0.0.1:1"):
 
 @on_linux
 @pytest.mark.parametrize("is_connected", [True, False])
-def test_other_languages_are_candidates_only_if_connected_and_are_never_read(
+def test_other_languages_are_candidates_only_if_connected_and_are_not_read_at_first(
     is_connected, monkeypatch
 ):
     monkeypatch.setattr(local_source, "ProcessMemory", None)
@@ -98,10 +98,8 @@ def test_other_languages_are_candidates_only_if_connected_and_are_never_read(
     ):
         data = search([cat.pid], f"localhost:{server.getsockname()[1]}")
 
-    assert [(process.pid, process.is_candidate) for process in data.local] == [
-        (cat.pid, True)
-    ] * is_connected
-    assert ["not connected" in gap.why for gap in data.coverage_gaps] == [True] * (not is_connected)
+    (process,) = data.local
+    assert (process.pid, process.is_candidate, data.coverage_gaps) == (cat.pid, is_connected, ())
 
 
 @on_linux

@@ -1,0 +1,68 @@
+"""Chooses the leases for which a search of local processes waits for a keepalive."""
+
+from __future__ import annotations
+
+import logging
+import math
+from collections.abc import Iterator
+
+from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.report.report import Report
+from lockdoctor.processes.correlate import find_live_leases
+from lockdoctor.processes.source_types import AwaitedReplies, ProcessData
+
+_LOG = logging.getLogger("lockdoctor.sampler")
+
+SLACK_S = 2.0
+"""How much later than the last time a keepalive may come."""
+
+
+def find_awaited_replies(report: Report, found: ProcessData) -> AwaitedReplies | None:
+    """Return the replies that would name the holders that are still unknown; None if none is."""
+    unknown = find_live_leases(report).intersection(_list_leases_in_question(report))
+    unknown.difference_update(
+        *(process.leases for process in found.local if not process.is_proxy),
+        *(dump.counts.argument_values for dump in report.processes),
+    )
+    traces = [session.trace for session in report.sessions]
+    traces += (trace for lock in report.all_locks for trace in lock.traces.values())
+    ttls, longest_s = {}, 0.0
+    for trace in traces:
+        if trace.lease_id in unknown and (ttl_s := trace.granted_ttl_s):
+            period_s = _estimate_period_s(trace, ttl_s)
+            # A keepalive that was too far off for the scan to wait for may never come.
+            if trace.renewals or period_s <= report.window_s:
+                ttls[trace.lease_id], longest_s = ttl_s, max(longest_s, period_s)
+    if not ttls:
+        return None
+    _LOG.debug("waiting up to %.0fs for the keepalive replies of %d leases", longest_s, len(ttls))
+    return AwaitedReplies(
+        cluster_id=report.cluster.cluster_id,
+        min_revision=report.cluster.revision,
+        ttls=ttls,
+        period_s=longest_s + SLACK_S,
+    )
+
+
+def _list_leases_in_question(report: Report) -> Iterator[LeaseId]:
+    """Yield the leases behind the findings, or that of the report's only subject, as in `show`."""
+    locks = [lock for _, lock in report.located_findings if lock]
+    if len(report.listed_groups) == 1 and report.lock_count <= 1:
+        locks += report.listed_groups
+    yield from (
+        lock.lock.holder.lease_id for lock in locks if lock.lock.holder and not lock.is_released
+    )
+    for verdict, lock in report.located_findings:
+        if lock is None:
+            yield from verdict.leases
+    if len(report.sessions) == 1 and not report.lock_groups:
+        yield report.sessions[0].trace.lease_id
+
+
+def _estimate_period_s(trace: RenewalTrace, ttl_s: int) -> float:
+    """Estimate the time between two keepalives. Most clients use a third or half of the TTL."""
+    lowest_s = trace.lowest_ttl_before_renewal_s()
+    # Sparse samples give only a loose upper bound. A low TTL shows a client that renews late.
+    likely_s = max(ttl_s / 2, 0.0 if lowest_s is None else ttl_s - lowest_s + SLACK_S)
+    return min(likely_s, trace.renewed_within_s or math.inf)

@@ -1,0 +1,110 @@
+"""Reads the heap of a running process. It is opened read-only, and the process never stops."""
+
+from __future__ import annotations
+
+import os
+import re
+from collections.abc import Iterable, Iterator
+from pathlib import Path
+from typing import Protocol
+
+CHUNK_BYTES = 1 << 18
+"""Bytes searched at a time; small enough to stay in the CPU's cache."""
+
+PAGEMAP_BYTES = 1 << 28
+"""Bytes of address space whose page table entries are read at a time."""
+
+_HEAP = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[(?:heap|anon:)[^\n]*)?$")
+"""A private anonymous mapping in /proc/PID/maps. Go 1.25 and later name theirs."""
+
+# The last byte of an entry in /proc/PID/pagemap has bit 63, "present in RAM", and bit 62,
+# "swapped". The kernel also sets the latter while it moves a page.
+_ENTRY_BYTES = 8
+_PRESENT = re.compile(rb"[\x80-\xff]+")
+_SWAPPED = re.compile(rb"[\x40-\x7f]+")
+
+
+class Memory(Protocol):
+    """The address space of a process."""
+
+    def read(self, address: int, size: int) -> bytes:
+        """Return `size` bytes, with zeros for what is not mapped."""
+
+    def chunks(self) -> Iterable[tuple[int, bytes]]:
+        """Yield the address and content of each piece of the heap; both are word-aligned."""
+
+
+class ProcessMemory:
+    """The memory of a running process, through /proc/PID/mem."""
+
+    def __init__(self, directory: Path) -> None:
+        """
+        Open the memory of the process with this /proc directory.
+
+        Raises:
+            OSError: The process is gone, or this user lacks ptrace permission.
+        """
+        self._directory = directory
+        self._descriptor = os.open(directory / "mem", os.O_RDONLY)
+        self._page_bytes = os.sysconf("SC_PAGE_SIZE")
+        self.skipped: list[range] = []
+        """The addresses that have content which `chunks` did not yield, as when swapped out."""
+
+    def close(self) -> None:
+        """Close the memory file."""
+        os.close(self._descriptor)
+
+    def read(self, address: int, size: int) -> bytes:
+        """
+        Return `size` bytes, with zeros for what is not mapped: most pointers tried are guesses.
+
+        Raises:
+            ProcessLookupError: The process has exited.
+        """
+        return self._read_mapped(address, size).ljust(size, b"\0")
+
+    def _read_mapped(self, address: int, size: int) -> bytes:
+        """Return up to `size` bytes, ending before the first that is not mapped."""
+        try:
+            data = os.pread(self._descriptor, size, address)
+        except (OSError, OverflowError):
+            return b""
+        if not data:  # an unmapped address is an error; only a dead address space is empty
+            raise ProcessLookupError
+        return data
+
+    def chunks(self) -> Iterator[tuple[int, bytes]]:
+        """Yield the resident pages of the heap. Reading any other page would fault it in."""
+        with (self._directory / "maps").open("rb") as maps:
+            regions = [(int(m[1], 16), int(m[2], 16)) for m in map(_HEAP.match, maps) if m]
+        for start, end in regions:
+            for first, last in self._resident_ranges(start, end):
+                for address in range(first, last, CHUNK_BYTES):
+                    size = min(CHUNK_BYTES, last - address)
+                    chunk = self._read_mapped(address, size)
+                    if len(chunk) < size:  # the process has unmapped a part of it meanwhile
+                        self.skipped.append(range(address + len(chunk), address + size))
+                    yield address, chunk
+        self.read(0, 1)  # a process that exited has no resident pages, which is not "no leases"
+
+    def _resident_ranges(self, start: int, end: int) -> Iterator[tuple[int, int]]:
+        """Yield the parts of an address range that are in RAM, according to /proc/PID/pagemap."""
+        page = self._page_bytes
+        try:
+            pagemap = (self._directory / "pagemap").open("rb", buffering=0)
+        except FileNotFoundError:  # gVisor, and kernels without CONFIG_PROC_PAGE_MONITOR
+            yield start, end
+            return
+        with pagemap:
+            for base in range(start, end, PAGEMAP_BYTES):
+                pages = min(PAGEMAP_BYTES, end - base) // page
+                entries = os.pread(
+                    pagemap.fileno(), pages * _ENTRY_BYTES, base // page * _ENTRY_BYTES
+                )
+                flags = entries[_ENTRY_BYTES - 1 :: _ENTRY_BYTES]
+                self.skipped += (
+                    range(base + run.start() * page, base + run.end() * page)
+                    for run in _SWAPPED.finditer(flags)
+                )
+                for run in _PRESENT.finditer(flags):
+                    yield base + run.start() * page, base + run.end() * page

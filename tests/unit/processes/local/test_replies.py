@@ -1,0 +1,88 @@
+"""Finding etcd's keepalive replies in memory, and nothing that only resembles one."""
+
+import json
+from itertools import pairwise
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.processes.local.replies import Reply, ReplyFinder
+from lockdoctor.processes.source_types import AwaitedReplies
+
+import lockdoctor.etcd.protos  # isort: skip  # noqa: F401  # makes etcd3 load on today's protobuf
+from etcd3 import etcdrpc  # isort: skip
+
+CLUSTER, LEASE, TTL = 0xCDF8_1819_4E3A_8C32, 0x694D_A2AF_2190_1807, 60
+
+
+def over_grpc(cluster=CLUSTER, revision=7, **fields):
+    header = {"cluster_id": cluster, "member_id": 1 << 63, "revision": revision, "raft_term": 2}
+    # Without grantedTTL, this is also the encoding of a LeaseKeepAliveResponse.
+    message = etcdrpc.LeaseTimeToLiveResponse(header=header, **{"ID": LEASE, "TTL": TTL, **fields})
+    return message.ByteSize().to_bytes(5, "big") + message.SerializeToString()
+
+
+def over_http(cluster=CLUSTER, revision=7, separators=(",", ":"), **fields):
+    header = {"cluster_id": cluster, "member_id": 1 << 63, "revision": revision, "raft_term": 2}
+    result = {"header": {name: str(value) for name, value in header.items()}}
+    result |= {name: str(value) for name, value in {"ID": LEASE, "TTL": TTL, **fields}.items()}
+    return json.dumps({"result": result}, separators=separators).encode()
+
+
+def find(*chunks, cluster=CLUSTER, lease=LEASE):
+    awaited = AwaitedReplies(cluster_id=cluster, min_revision=0, ttls={lease: TTL}, period_s=1)
+    finder = ReplyFinder(awaited)
+    return {reply for address, chunk in chunks for reply in finder.find(address, chunk)}
+
+
+FORMS = pytest.mark.parametrize("encode", [over_grpc, over_http])
+
+
+@FORMS
+@given(
+    cluster=st.integers(1, (1 << 64) - 1),
+    lease=st.integers(-(1 << 63), (1 << 63) - 1).filter(bool),
+    revision=st.integers(1, (1 << 63) - 1),
+    around=st.binary(max_size=300),
+    cuts=st.sets(st.integers(1, 600), max_size=5),
+)
+def test_reply_has_one_address_wherever_the_chunks_end(
+    encode, cluster, lease, revision, around, cuts
+):
+    heap = around + encode(cluster, revision, ID=lease) + around
+    edges = pairwise([0, *sorted(cut for cut in cuts if cut < len(heap)), len(heap)])
+    chunks = [(start, heap[start:end]) for start, end in edges]
+
+    (reply,) = find((0, heap), cluster=cluster, lease=lease)
+
+    assert reply == Reply(reply.address, lease, revision)
+    assert find(*chunks, cluster=cluster, lease=lease) == {reply}
+
+
+@FORMS
+@pytest.mark.parametrize(
+    "other",
+    [
+        {"cluster": CLUSTER + 1},
+        {"ID": LEASE + 1},
+        {"grantedTTL": TTL},  # TimeToLive, after a new leader has reset the lease
+        {"TTL": -1},  # TimeToLive, after the lease has ended
+    ],
+    ids=str,
+)
+def test_other_replies_are_not_found(encode, other):
+    assert find((0, encode(**other))) == set()
+
+
+def test_gateway_may_add_spaces_but_its_reply_to_a_grant_is_no_keepalive():
+    grant = json.dumps(json.loads(over_http())["result"], separators=(",", ":")).encode()
+
+    assert len(find((0, over_http(separators=(", ", ":"))))) == 1
+    assert find((0, grant + b"\n")) == set()
+
+
+def test_chunks_that_are_not_adjacent_are_not_joined():
+    reply = over_grpc()
+
+    assert find((0, reply[:20]), (4096, reply[20:])) == set()
