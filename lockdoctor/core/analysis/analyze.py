@@ -145,7 +145,7 @@ def _build_report(
             for past in record.reported
         },
         keys=(
-            *(key for prefix in data.prefixes for key in prefix.latest.keys),
+            *data.current_keys,
             *(key for key, _ in (data.cached.skipped if data.cached else ())),
         ),
         first_holds=data.first_holds if data.policy.is_writing else None,

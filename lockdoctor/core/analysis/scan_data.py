@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 import math
-from collections.abc import Container, Mapping, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 from functools import cached_property
-from itertools import pairwise
+from itertools import chain, pairwise
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -106,6 +106,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     leadership: Leadership
     sessions: SessionData
     coverage_gaps: tuple[CoverageGap, ...]
+    blocking_keys: Sequence[LockKey] = ()
+    """The plain keys that once blocked a mutex and still exist, which the snapshots dropped."""
     progress: Mapping[bytes, ProgressSample] = {}
     """The samples of the configured progress keys, by their prefix."""
     progress_pages: Mapping[str, PageSample] = {}
@@ -197,6 +199,11 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     def locks(self) -> dict[bytes, tuple[list[Lock], list[Lock]]]:
         """Each prefix's locks in the first and the last snapshot; the same list if read once."""
         return {prefix.prefix: self._group_locks(prefix) for prefix in self.prefixes}
+
+    @property
+    def current_keys(self) -> Iterator[LockKey]:
+        """The keys that are known to exist at the end of the run, except those of cached locks."""
+        return chain(*(prefix.latest.keys for prefix in self.prefixes), self.blocking_keys)
 
     @property
     def first_holds(self) -> frozenset[Hold]:

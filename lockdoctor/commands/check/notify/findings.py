@@ -201,12 +201,12 @@ def _identify(kind: VerdictKind, finding: Finding, report: Report) -> tuple[str,
 def _find_guilty_hold(finding: Finding) -> Hold | None:
     """Return the hold that a finding is about; None if it can outlast the current holder."""
     verdict, report = finding
-    # A foreign key drops out of the snapshots with the last waiter, although it still exists.
-    if report is None or report.lock.holder is None or report.lock.foreign_holder:
+    if report is None or report.lock.holder is None:
         return None
     if verdict.kind is VerdictKind.BLOCKED_QUEUE:  # it may also be behind one holder after another
         is_kept_out = any(isinstance(fact, KeptOut) for fact in verdict.evidence)
-        return report.lock.holder.hold if is_kept_out or report.leak else None
+        is_guilty = is_kept_out or report.leak or report.lock.foreign_holder
+        return report.lock.holder.hold if is_guilty else None
     is_stuck = verdict.kind in STUCK_VERDICTS or verdict.kind in LONG_HOLD_VERDICTS
     return report.lock.holder.hold if is_stuck and verdict.key == report.lock.holder.key else None
 

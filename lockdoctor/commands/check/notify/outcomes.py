@@ -36,7 +36,7 @@ from lockdoctor.core.formatting import count, format_hold_time, safe
 from lockdoctor.core.locks.alarms import KNOWN_ALARMS
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.locks.locks import Hold, LockKey
 from lockdoctor.core.locks.policy import is_under_prefix
 from lockdoctor.core.model.hold_lengths import PastHold, family_pattern
 from lockdoctor.core.model.notifications import TrackedFinding
@@ -82,6 +82,11 @@ class OutcomeFinder:
     def has_ended(self, hold: Hold) -> bool:
         """Return whether a hold's key is gone."""
         return hold not in self._holds
+
+    def is_blocked_by_foreign_key(self, tracked: TrackedFinding) -> bool:
+        """Return whether a finding's hold exists, and is no key of the lock's own queue."""
+        key = self._holds.get(tracked.hold) if tracked.hold else None
+        return key is not None and self._check.policy.recipes.match_key(key)[1] != tracked.lock_name
 
     def is_healthy(self, tracked: TrackedFinding) -> bool:
         """Return whether this check has evidence that a finding's lock is healthy."""
@@ -289,8 +294,8 @@ class OutcomeFinder:
         }
 
     @cached_property
-    def _holds(self) -> set[Hold]:
-        return {key.hold for key in self._report.keys}
+    def _holds(self) -> Mapping[Hold, LockKey]:
+        return {key.hold: key for key in self._report.keys}
 
     @cached_property
     def _keys(self) -> list[bytes]:

@@ -12,6 +12,7 @@ First each finding moves, in `_advance_findings`. Programs are told of every mov
                 nothing is new                          STILL_OPEN
     lacks it    what it reported is gone                ENDED
                 its leases, locks or waiters remain     STILL_OPEN
+                a foreign key would block a caller      NO_LONGER_REPORTED, in a week
                 a setting or a new cluster explains it  NO_LONGER_REPORTED
                 nothing explains it                     NO_LONGER_REPORTED, in an hour
                 the check failed or is partial          none
@@ -55,7 +56,7 @@ from lockdoctor.commands.check.notify.tracking import (
 from lockdoctor.commands.check.notify.upgrade import adopt_incident
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.formatting import count
-from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
+from lockdoctor.core.locks.durations import DAY_S, HOUR_S, MINUTE_S
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.notifications import AlertRecord, Incident, TrackedFinding
 from lockdoctor.core.model.verdict import VerdictKind
@@ -76,6 +77,9 @@ _REMEMBERED_NAMES = 4 * MAX_NAMED_LOCKS
 
 MAX_MISSING_S = HOUR_S
 """How long a finding stays open while checks neither have it nor can say what became of it."""
+
+MAX_UNCALLED_S = 7 * DAY_S
+"""How long a mutex that a foreign key blocks stays open without a caller. It may be renamed."""
 
 OTHER_HOST_S = 15 * MINUTE_S
 """How long a failure must be gone before a host that did not have it says that it is over."""
@@ -224,6 +228,10 @@ def _find_outcome(
         return _follow_group(tracked, set(group), missing_s)
     if tracked.hold is None:
         return finder.end_without_hold(tracked)
+    # Such a mutex has a finding only while somebody waits, and the next caller will.
+    if finder.is_blocked_by_foreign_key(tracked):
+        reason = "has had no caller for a week, but the key that blocked it still exists"
+        return not_reported(reason) if missing_s >= MAX_UNCALLED_S else None
     is_closed = is_overdue or finder.is_healthy(tracked)
     return not_reported("is still held, but has no finding") if is_closed else None
 

@@ -71,7 +71,9 @@ class FindingResolver:
         now, can_be_fixed = self._data.ended_at, finding.kind in STUCK_VERDICTS
         if hold in self._existing_holds:
             # A different verdict alone resolves nothing, but an expiring hold is about to end.
-            if can_be_fixed and lock in self._expiring_locks:
+            # A key without a lease that blocked a mutex will block its next caller too.
+            is_eternal = finding.kind is VerdictKind.ETERNAL_LOCK
+            if is_eternal or (can_be_fixed and lock in self._expiring_locks):
                 self.pending.append(finding)
             return
         own = next((past for past in self._past_holds(lock) if past.hold == hold), None)
@@ -177,8 +179,7 @@ class FindingResolver:
     def _existing_holds(self) -> set[Hold]:
         """The holds of earlier findings that still exist."""
         holds = {finding.hold for finding in self._earlier}
-        keys = (key for prefix in self._data.prefixes for key in prefix.latest.keys)
-        return {key.hold for key in keys if key.hold in holds}
+        return {key.hold for key in self._data.current_keys if key.hold in holds}
 
     def _have_leases_ended(self, finding: PriorFinding) -> bool:
         """Return whether each lease of a finding is gone or overdue; False if that is unknown."""
