@@ -89,6 +89,10 @@ EXAMPLES: dict[str, tuple[LockKey, KnownKind]] = {
         key(f"/vitess/global/internal/named_locks/wf/locks/{LEASE}", b"{}"),
         LOCK,
     ),
+    "vitess-named-grouped": (
+        key(f"/vitess/global/internal/named_locks/shop/wf/locks/{LEASE}", b"{}"),
+        LOCK,
+    ),
     "vitess-election": (key(f"/vitess/global/elections/vtctld/locks/{LEASE}", b"{}"), ELECTION),
     "node-election": (key(f"app:election/cron/{LEASE}", b"host-1"), ELECTION),
     "vault-lock": (key(f"/vault/core/lock/{LEASE:x}", str(uuid.uuid4()).encode()), ELECTION),

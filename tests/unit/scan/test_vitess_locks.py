@@ -1,0 +1,49 @@
+"""Vitess's locks, under the names and with the values that Vitess writes."""
+
+import json
+
+import pytest
+
+from tests.support.commands.incident import open_incident
+
+NAMED = "/vitess/global/internal/named_locks"
+VALUE = {
+    "Action": "PlannedReparentShard(zone1-0000000101)",
+    "HostName": "vtctld-0",
+    "UserName": "vitess",
+    "Time": "2025-11-24T09:30:00Z",
+    "Options": {},
+    "Status": "Running",
+}
+DAY_S = 86400
+
+
+@pytest.fixture
+def incident(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as opened:
+        yield opened
+
+
+def hold(incident, name, ttl_s=30):
+    lease = incident.cluster.session(ttl_s)
+    key = f"{name}/locks/{lease}".encode()
+    incident.cluster.put(key, json.dumps(VALUE, indent=2).encode(), lease)
+    return lease
+
+
+@pytest.mark.parametrize("dead_s", [0, DAY_S // 2])
+def test_lock_of_a_workflow_is_judged_like_any_named_lock(incident, dead_s):
+    for name in ("backup", "shop/move_orders"):
+        lease = hold(incident, f"{NAMED}/{name}", DAY_S)
+        if dead_s:
+            incident.cluster.stop_renewing(lease)
+    incident.cluster.clock.advance(dead_s)
+
+    report = incident.json("scan /vitess/")
+
+    named, workflow = report["locks"]
+    assert (workflow["name"], workflow["verdict"]) == (
+        f"{NAMED}/shop/move_orders",
+        named["verdict"],
+    )
+    assert "long-ttl" not in [finding["verdict"] for finding in report["findings"]]
