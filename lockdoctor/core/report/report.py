@@ -23,10 +23,12 @@ from lockdoctor.core.report.findings import (
 )
 from lockdoctor.core.report.notes import EmptyPrefix, SamplesReused, SimilarPrefix
 from lockdoctor.core.report.unknown_keys import (
+    UnjudgedKey,
     UnknownGroup,
     count_leased_keys,
     group_unknown_keys,
     is_unknown_kind,
+    rank_leased_keys,
 )
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 
@@ -290,6 +292,11 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     def unjudged(self) -> Counter[bytes]:
         """The number of leased keys of unknown kind in each directory. No OK covers them."""
         return count_leased_keys(self.lock_groups)
+
+    @cached_property
+    def unjudged_keys(self) -> list[list[UnjudgedKey]]:
+        """Those keys by directory, the likeliest locks first; none if the table shows them."""
+        return [] if self.possible_locks else rank_leased_keys(self.lock_groups)
 
     @cached_property
     def undetermined(self) -> tuple[LockReport, ...]:

@@ -2,13 +2,23 @@
 
 from __future__ import annotations
 
-from collections import Counter
+import re
+from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.report.findings import LockReport, expand_locks
+
+_SLASH = re.compile(rb"/")
+
+
+class UnjudgedKey(NamedTuple):
+    """A leased key of unknown kind, with its age, at least."""
+
+    lock: Lock
+    age_s: float
 
 
 class UnknownGroup(NamedTuple):
@@ -41,22 +51,55 @@ def group_unknown_keys(locks: Iterable[LockReport]) -> tuple[UnknownGroup, ...]:
         if keys_per_lease[key.lease_id] > 1:
             group: tuple[LeaseId | None, bytes] = (key.lease_id, b"")
         else:
-            group = (None, _directory_of(key.key))
+            group = (None, directory_of(key.key))
         counts[group] += 1
         first_keys[group] = min(first_keys.get(group, key.key), key.key)
     largest_first = sorted(counts, key=lambda group: (-counts[group], first_keys[group]))
     return tuple(
-        UnknownGroup(group[0], _directory_of(first_keys[group]), counts[group], first_keys[group])
+        UnknownGroup(group[0], directory_of(first_keys[group]), counts[group], first_keys[group])
         for group in largest_first
     )
 
 
 def count_leased_keys(locks: Iterable[LockReport]) -> Counter[bytes]:
     """Count the leased keys of unknown kind by directory."""
-    unknown = (lock for lock in locks if is_unknown_kind(lock) and not lock.is_released)
-    keys = (key for lock in expand_locks(unknown) for key in lock.contenders)
-    return Counter(_directory_of(key.key) for key in keys if key.has_lease)
+    return Counter(directory_of(lock.name) for lock in expand_locks(filter(_is_unjudged, locks)))
 
 
-def _directory_of(key: bytes) -> bytes:
+def rank_leased_keys(locks: Iterable[LockReport]) -> list[list[UnjudgedKey]]:
+    """
+    Return the leased keys of unknown kind by directory, oldest first in each.
+
+    The directories whose keys have the fewest neighbors come first, because registrations come in
+    crowds. A neighbor counts once for each directory that it shares, so near ones count more.
+    """
+    by_directory: dict[bytes, list[UnjudgedKey]] = defaultdict(list)
+    for report in filter(_is_unjudged, locks):
+        for lock in expand_locks([report]):
+            by_directory[directory_of(lock.name)].append(UnjudgedKey(lock, report.held_s))
+    keys_under: Counter[bytes] = Counter()
+    for directory, keys in by_directory.items():
+        keys.sort(key=lambda key: key.lock.keys[0].create_revision)
+        for ancestor in list_ancestors(directory):
+            keys_under[ancestor] += len(keys)
+
+    def rank(directory: bytes) -> tuple[int, int]:
+        neighbors = sum(keys_under[ancestor] - 1 for ancestor in list_ancestors(directory))
+        return neighbors, by_directory[directory][0].lock.keys[0].create_revision
+
+    return [by_directory[directory] for directory in sorted(by_directory, key=rank)]
+
+
+def _is_unjudged(report: LockReport) -> bool:
+    is_leased = any(key.has_lease for key in report.lock.contenders)
+    return is_leased and is_unknown_kind(report) and not report.is_released
+
+
+def directory_of(key: bytes) -> bytes:
+    """Return a key's directory with its trailing slash; b"" if it has none."""
     return key[: key.rfind(b"/") + 1]
+
+
+def list_ancestors(directory: bytes) -> list[bytes]:
+    """Return /a/ and /a/b/ for /a/b/. The root is listed only for itself."""
+    return [directory[: slash.end()] for slash in _SLASH.finditer(directory, 1)] or [directory]

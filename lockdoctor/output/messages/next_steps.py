@@ -125,7 +125,8 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
         yield step
     if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan_command(report))
-    if report.unknown_groups and not report.recognized_groups:
+    # The list of `unjudged_keys` has a step of its own.
+    if report.unknown_groups and not (report.recognized_groups or report.unjudged_keys):
         yield _unknown_keys_step(report)
     if not report.lock_groups and report.empty_prefixes and b"/" not in report.prefixes:
         command = commands.scan_command([b"/"], report.user_flags.for_other_keys())

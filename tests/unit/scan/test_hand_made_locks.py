@@ -61,7 +61,7 @@ def test_printed_step_frees_the_lock_and_spares_its_neighbors(incident):
     (step,) = revoke_steps(screen)
     incident.run(step, "/cron/lock/backup\n")
 
-    assert "2 leased keys" in screen
+    assert all(key in screen for key in others)
     assert keys_of(incident) == others
 
 

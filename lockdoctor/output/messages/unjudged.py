@@ -1,0 +1,75 @@
+"""Name the leased keys of unknown kind: whoever looks for a stuck lock may not know its name."""
+
+from __future__ import annotations
+
+from collections import Counter
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from lockdoctor.core.formatting import brief_name, count, lower_bound
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
+from lockdoctor.core.report.report import Report
+from lockdoctor.core.report.unknown_keys import UnjudgedKey, directory_of, list_ancestors
+from lockdoctor.output.messages.steps import Step, unknown_key_step
+
+MAX_KEYS = 6
+"""How many keys are named. The others are counted by directory, in at most half as many rows."""
+
+MAX_SENTENCE_NAME_CHARS = 70
+"""With names of this total length, the sentence takes two lines."""
+
+TITLE = "Not judged, since they may be locks or registrations:"
+
+
+class UnjudgedList(NamedTuple):
+    """The rows under `TITLE`, each a name with an age or a count, and the step for one key."""
+
+    rows: Sequence[tuple[str, str]]
+    step: Step
+
+
+def list_unjudged(report: Report, max_keys: int) -> UnjudgedList:
+    """Name up to `max_keys` keys of a report that has some, and count the rest by directory."""
+    named = _select_keys(report.unjudged_keys, max_keys)
+    rows = [
+        (brief_name(lock.name), lower_bound(age_s) if age_s >= 1 else "") for lock, age_s in named
+    ]
+    rest = report.unjudged - Counter(directory_of(key.lock.name) for key in named)
+    for name, key_count in fold_directories(rest, max(1, max_keys // 2)):
+        rows.append((name, count(key_count, "key")))
+    example = min(named, key=lambda key: is_named_like_leader(key.lock.name))
+    return UnjudgedList(rows, unknown_key_step(example.lock, report, "one" if rows[1:] else "it"))
+
+
+def name_unjudged(report: Report) -> str:
+    """Say the same in one sentence, where there is no room for a list."""
+    names = [brief_name(key.lock.name) for key in _select_keys(report.unjudged_keys, MAX_KEYS)]
+    while names[1:] and len(", ".join(names)) > MAX_SENTENCE_NAME_CHARS:
+        names.pop()
+    more = report.unjudged.total() - len(names)
+    rest = f" and {count(more, 'more leased key')} (--all)" if more else ""
+    return f"Not judged (kind unknown): {', '.join(names)}{rest}."
+
+
+def _select_keys(directories: Sequence[Sequence[UnjudgedKey]], max_keys: int) -> list[UnjudgedKey]:
+    """Take the directories that fit as a whole, since a part of a registry tells nothing."""
+    named: list[UnjudgedKey] = []
+    for keys in directories:
+        if len(named) + len(keys) <= max_keys:
+            named += keys
+    return named or list(directories[0][:max_keys])
+
+
+def fold_directories(counts: Mapping[bytes, int], max_rows: int) -> list[tuple[str, int]]:
+    """Return names and key counts, largest first, of the deepest directories that fit the rows."""
+    folded = Counter(counts)
+    for depth in (3, 2, 1):
+        if len(folded) > max_rows:
+            deeper, folded = folded, Counter()
+            for directory, key_count in deeper.items():
+                folded[list_ancestors(directory)[:depth][-1]] += key_count
+    shown = folded.most_common(max_rows if len(folded) <= max_rows else max_rows - 1)
+    rows = [(f"{brief_name(name)}*" if name else "(top level)", keys) for name, keys in shown]
+    if others := len(folded) - len(shown):
+        rows.append((f"({others:,} directories)", folded.total() - sum(keys for _, keys in shown)))
+    return rows

@@ -1,0 +1,102 @@
+"""A scan names the leased keys that it did not judge."""
+
+import re
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+
+from lockdoctor.output.messages.unjudged import fold_directories
+from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+
+STUCK = ["mailer/digest", "/pricing/running/eu"]
+SERVICES = [f"/services/web-{number}" for number in range(5)]
+
+
+@pytest.fixture
+def incident(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as opened:
+        yield opened
+
+
+def put(incident, *keys):
+    for key in keys:
+        incident.cluster.put(key.encode(), b"worker-1", incident.cluster.session(15))
+
+
+def rows_of(screen):
+    """Return the words of each row of the list."""
+    _, *rows = screen.partition("Not judged, ")[2].partition("\n\n")[0].splitlines()
+    return [row.split() for row in rows]
+
+
+def test_bare_scan_leads_to_a_stuck_key_and_frees_it(incident):
+    put(incident, *SERVICES, *STUCK)
+    incident.run("scan --all-keys")
+    incident.cluster.clock.advance(3 * 3600 + 10)
+
+    screen = incident.run("scan --all-keys")
+
+    assert rows_of(screen) == [
+        ["mailer/digest", "3h+"],
+        ["/pricing/running/eu", "3h+"],
+        ["/services/*", "5", "keys"],
+    ]
+    assert (incident.status, incident.took_s < 5) == (0, True)  # one keepalive period
+    (show,) = re.findall("lockdoctor .*", screen)
+    (revoke,) = revoke_steps(incident.run(show))
+    incident.run(revoke, "mailer/digest\n")
+    assert {key.decode() for key in incident.cluster.key_names} == {*SERVICES, STUCK[1]}
+
+
+@pytest.mark.parametrize("lock_count", [1, 2, 3])
+def test_findings_still_fit_on_one_screen_with_the_names(incident, lock_count):
+    put(incident, *SERVICES, *STUCK)
+    for name in ("/a/orders", "/a/invoices", "/a/stock")[:lock_count]:
+        incident.lock(name), incident.lock(name)
+
+    screen = incident.run("scan --all-keys")
+
+    assert len(screen.splitlines()) < 24
+    assert screen.count("WARNING") == lock_count
+    assert all(key in unwrapped(screen) for key in STUCK)
+
+
+def test_all_lists_every_key(incident):
+    put(incident, *SERVICES, *STUCK)
+
+    assert len(rows_of(incident.run("scan --all-keys --all"))) == 7
+
+
+def test_lone_key_precedes_the_lone_instances_of_many_services(incident):
+    put(incident, *(f"/app/services/s{number}/1" for number in range(9)), "/app/jobs/nightly")
+
+    rows = rows_of(incident.run("scan --all-keys"))
+
+    assert (rows[0], rows[-1]) == (["/app/jobs/nightly"], ["/app/services/*", "4", "keys"])
+
+
+def test_oldest_keys_are_named_if_no_directory_is_small(incident):
+    put(incident, *(f"/jobs/{number}" for number in range(9, 0, -1)))
+
+    rows = rows_of(incident.run("scan --all-keys"))
+
+    assert [row[0] for row in rows] == [*(f"/jobs/{number}" for number in "987654"), "/jobs/*"]
+
+
+def test_step_is_for_a_key_that_is_not_named_like_a_leader(incident):
+    put(incident, "/a/leader", "/b/job")
+
+    steps = re.findall("lockdoctor .*", incident.run("scan --all-keys"))
+
+    assert steps == ["lockdoctor show /b/job --kind lock"]
+
+
+@given(st.sets(st.text("ab/", max_size=7), min_size=1), st.integers(2, 6))
+def test_folding_loses_no_key_and_keeps_to_its_rows(directories, max_rows):
+    counts = {f"{name}/".encode(): len(name) + 1 for name in directories}
+
+    rows = fold_directories(counts, max_rows)
+
+    assert len(rows) <= max_rows
+    assert sum(key_count for _, key_count in rows) == sum(counts.values())
