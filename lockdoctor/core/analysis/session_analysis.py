@@ -71,19 +71,39 @@ def _find_abandoned_locks(
     return names
 
 
+def _find_single_uses(
+    data: ScanData, analyzers: Collection[PrefixAnalyzer]
+) -> dict[LeaseId, float]:
+    """
+    Return when each session that was opened for one attempt lost its key, without a release.
+
+    Only a session that was granted during the run can be known as such. An older one may serve a
+    goroutine or a whole process, which gives up now and tries again later.
+    """
+    # Events that the watch missed may show that a session was used again after it lost its key.
+    if any(analyzer.activity.idle.has_gap for analyzer in analyzers):
+        return {}
+    lost_key_at: dict[LeaseId, float] = {}
+    for analyzer in analyzers:
+        lost_key_at |= find_replaced_leases(analyzer.prefix.first.keys, analyzer.prefix.events)
+        lost_key_at |= find_give_up_times(analyzer.activity)
+    return {lease: at for lease, at in lost_key_at.items() if lease not in data.sessions.at_start}
+
+
 def _build_session_contexts(
     data: ScanData, analyzers: Collection[PrefixAnalyzer]
 ) -> Iterator[SessionContext]:
     """Yield a SessionContext for every lease whose last sample found no keys attached."""
-    gave_up_at: dict[LeaseId, float] = {}
-    key_replaced_at: dict[LeaseId, float] = {}
-    for analyzer in analyzers:
-        gave_up_at |= find_give_up_times(analyzer.activity)
-        key_replaced_at |= find_replaced_leases(analyzer.prefix.first.keys, analyzer.prefix.events)
+    lost_key_at = _find_single_uses(data, analyzers)
+    used_at: dict[LeaseId, float] = {}
+    gave_up: set[LeaseId] = set()
+    for activity in (analyzer.activity for analyzer in analyzers):
+        used_at |= {
+            lease: max(at, used_at.get(lease, at)) for lease, at in activity.used_at.items()
+        }
+        gave_up.update(*(queue.gave_up_at for queue in activity.active.values()))
     gave_up_on, left_open = _recall_give_ups(data)
     gave_up_on |= _find_abandoned_locks(data, analyzers)
-    # Events that the watch missed may show that a session was used again after it lost its key.
-    has_gap = any(analyzer.activity.idle.has_gap for analyzer in analyzers)
     # A pooled session may have acquired a lock since its last sample.
     keys = (key for prefix in data.prefixes for key in prefix.latest.keys)
     keyless = data.sessions.keyless
@@ -95,24 +115,27 @@ def _build_session_contexts(
         # It was last sampled for a lock's key, and may have been closed along with that key.
         if last.attached_keys is None and not trace.is_gone:
             continue
-        lost_key_at = None if has_gap else gave_up_at.get(lease_id, key_replaced_at.get(lease_id))
         keyless_samples = trailing_keyless_samples(trace.samples)
         keyless_at = keyless_samples[0].asked_at if keyless_samples else math.inf
         # Keyless since this run's first sample of the lease, or longer.
-        was_keyless = first is not None and keyless_at <= first.asked_at
+        is_sampled_keyless = first is not None and keyless_at <= first.asked_at
+        keyless_s = (
+            _measure_keyless_s(data, last, keyless_samples[0]) if is_sampled_keyless else 0.0
+        )
+        was_keyless = is_sampled_keyless and lease_id not in used_at
         was_keyless_before_run = was_keyless and lease_id in data.prior_runs.keyless_since
         yield SessionContext(
             trace=trace,
             first_listed_at=data.sessions.first_listed_at.get(lease_id, data.started_at),
             is_new=lease_id not in data.sessions.at_start,
             was_keyless=was_keyless,
-            keyless_s=_measure_keyless_s(data, last, keyless_samples[0]) if was_keyless else 0.0,
+            keyless_s=min(keyless_s, max(0.0, last.asked_at - used_at.get(lease_id, -math.inf))),
             # Kept alive while keyless. Until that is seen, its client may be about to close it.
             is_kept=was_keyless_before_run or trace.renewals_since(keyless_at) > 0,
-            gave_up=lease_id in gave_up_at,
+            gave_up=lease_id in gave_up,
             gave_up_on=gave_up_on.get(lease_id),
             # Its client still renewed the lease after losing the key, instead of closing it.
-            is_left_open=(lost_key_at is not None and trace.renewals_since(lost_key_at) > 0)
+            is_left_open=trace.renewals_since(lost_key_at.get(lease_id, math.inf)) > 0
             or (was_keyless_before_run and lease_id in left_open),
             needed_window_s=needed_window_s(last, needed=1),  # to prove one keepalive
         )

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections import OrderedDict, deque
+from collections import Counter, OrderedDict, deque
 from collections.abc import Container, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from types import MappingProxyType
@@ -209,6 +209,8 @@ class Queues:
         self._registry = registry
         self.states: dict[QueueId, QueueState] = {}
         """The state of each queue that an event has touched."""
+        self.keys_created: Counter[LeaseId] = Counter()
+        self.used_at: dict[LeaseId, float] = {}
         self._multi_lease_revisions: set[int] = set()
         """The revisions that deleted keys of several leases."""
         self._last_put_revisions: dict[LeaseId, int] = {}
@@ -232,6 +234,7 @@ class Queues:
     def put(self, key: LockKey, seen_at: float) -> Iterator[KeyMove]:
         """Apply a put, and yield the resulting moves. A new key joins the end of its queue."""
         self._last_put_revisions[key.lease_id] = key.mod_revision
+        self.used_at[key.lease_id] = seen_at
         if key.version > 1:  # rewritten by its owner, so it keeps its place
             if own_queue := self._queue_of.get(key.key):
                 self._state(own_queue).members[key.key] = key  # perhaps with another lease
@@ -241,6 +244,7 @@ class Queues:
         yield from self.delete(key.key, seen_at)
         queue = queue_of_key(key, self._registry)
         self._queue_of[key.key] = queue
+        self.keys_created[key.lease_id] += 1
         # Mark the locks above this name as having nested keys, which Go's Mutex waits for.
         self._add_parents(queue.name)
         move = self._state(queue).join(key, seen_at)
@@ -265,6 +269,7 @@ class Queues:
             return
         state = self._state(own_queue)
         lease_id = state.members[key].lease_id
+        self.used_at[lease_id] = seen_at
         for move, moved_key, lasted_s in state.leave(state.members[key], seen_at, revision):
             yield KeyMove(move, own_queue, moved_key, lasted_s)
         # Note a revision that deletes keys of different leases. Only a client's delete does that,
@@ -363,6 +368,10 @@ class QueueActivityIndex(Struct, frozen=True, kw_only=True):
     """The activity that all queues without events share."""
     active: Mapping[QueueId, QueueActivity]
     """The activity of each queue that had events."""
+    keys_created: Mapping[LeaseId, int] = {}
+    """How many keys each lease got. A session that makes one attempt after another gets many."""
+    used_at: Mapping[LeaseId, float] = {}
+    """When each lease last got or lost a key. Samples of the lease miss a key that is brief."""
 
     def for_lock(self, lock: Lock) -> QueueActivity:
         """Return the activity of a lock's queue."""
@@ -410,7 +419,9 @@ def replay_events(
         ended = tuple(queues.decide_end(end, traces, forced) for end in state.ended.values())
         active[queue] = _summarize_queue(state, ended, traces, watched_s, has_gap=has_gap)
     idle = QueueActivity(watched_s=watched_s, has_gap=has_gap)
-    return QueueActivityIndex(idle=idle, active=active)
+    return QueueActivityIndex(
+        idle=idle, active=active, keys_created=queues.keys_created, used_at=queues.used_at
+    )
 
 
 def apply_event(queues: Queues, event: WatchEvent) -> Iterator[KeyMove]:
@@ -422,17 +433,13 @@ def apply_event(queues: Queues, event: WatchEvent) -> Iterator[KeyMove]:
 
 
 def find_give_up_times(activity: QueueActivityIndex) -> Mapping[LeaseId, float]:
-    """Return when each lease last gave up on a lock, unless a hold of it has ended since."""
-    give_up_times: dict[LeaseId, float] = {}
-    for queue in activity.active.values():
-        for lease_id, at in queue.gave_up_at.items():
-            give_up_times[lease_id] = max(at, give_up_times.get(lease_id, at))
-    for queue in activity.active.values():
-        for ended in queue.ended:
-            # The default makes this false for a lease that never gave up.
-            if ended.seen_at > give_up_times.get(ended.key.lease_id, ended.seen_at):
-                del give_up_times[ended.key.lease_id]
-    return give_up_times
+    """Return when each lease gave up on a lock, unless the watch saw it get a second key."""
+    return {
+        lease_id: at
+        for queue in activity.active.values()
+        for lease_id, at in queue.gave_up_at.items()
+        if activity.keys_created.get(lease_id, 0) <= 1
+    }
 
 
 def _summarize_queue(

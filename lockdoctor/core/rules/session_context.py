@@ -40,9 +40,9 @@ class SessionContext(Struct, frozen=True, kw_only=True):
     is_new: bool
     """The lease was not in the run's first list."""
     was_keyless: bool
-    """No sample in this run found keys attached."""
+    """Neither a sample nor the watch saw a key on it in this run."""
     keyless_s: float
-    """How long the lease has been keyless in every sample, at least."""
+    """For how long no key was seen on the lease, at least."""
     is_kept: bool
     """
     The lease was renewed after it was found keyless. Until then, its client may be about to close
@@ -52,8 +52,8 @@ class SessionContext(Struct, frozen=True, kw_only=True):
     """The session left a lock's queue during the run without acquiring the lock."""
     is_left_open: bool = False
     """
-    This run or a recent one saw the lease renewed after it gave up, or after its key was moved to
-    another lease.
+    This run or a recent one saw the lease granted, and then renewed after its only attempt gave up,
+    or after its key was moved to another lease.
     """
     gave_up_on: bytes | None = None
     """The lock on which this session gave up waiting, during the run or before it."""

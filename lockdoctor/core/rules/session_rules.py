@@ -140,9 +140,11 @@ def _detect_pile_up(contexts: Iterable[SessionContext], min_sessions: int) -> It
     """
     Report many idle sessions, even without growth: a leak that stopped, or a large pool.
 
-    A session is idle if its lease was renewed while keyless, and is still kept alive.
+    A session is idle if its lease was renewed while keyless, and is still kept alive. Those that
+    the run saw in use do not count.
     """
-    idle = sorted(context.trace.lease_id for context in contexts if context.is_idle)
+    unused = (context for context in contexts if context.is_unused)
+    idle = sorted(context.trace.lease_id for context in unused if context.is_idle)
     if len(idle) >= min_sessions:
         yield Verdict(
             kind=VerdictKind.SESSION_PILE_UP,
@@ -193,8 +195,8 @@ def _detect_growth(
     """
     Report a session leak if keyless sessions grew across runs or during this one.
 
-    A session also counts, new or not, if it is kept alive after it gave up on a lock or after its
-    key was moved to another lease. A pool does that too, so a few of them are only a possible leak.
+    A new session also counts if it is kept alive after it gave up on a lock or after its key was
+    moved to another lease. A service that starts does that too, so a few are only a possible leak.
     """
     growth = measure_growth(contexts, window, prior_runs)
     left_open = {
@@ -262,9 +264,9 @@ def _add_orphaned_sessions(
 
     Sessions from several exited goroutines are a likely leak even without growth. Those from one
     are not, because programs often create their sessions once at startup and keep them. An older
-    session that had a key in this run is in use, unless it was left open.
+    session that had a key in this run is in use.
     """
-    idle = (context for context in contexts if context.is_unused or context.is_left_open)
+    idle = (context for context in contexts if context.is_unused)
     kept_alive = [context.trace.lease_id for context in idle if is_renewed(context.trace)]
     orphaned = {lease for lease in kept_alive if lease in openers and openers[lease].has_ended}
     exited_goroutines = {

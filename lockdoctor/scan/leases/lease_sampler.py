@@ -176,7 +176,12 @@ class LeaseSampler:
         sampled = [lease_id for lease_id in subset if lease_id in self.samples]
         # Extrapolate from the subset how many leases still need their first sample.
         unsampled_count = len(self._queue.awaited) * (1 - len(sampled) / max(1, len(subset)))
-        return max([now + unsampled_count * per_lookup_s, *map(self._estimate_decided_at, sampled)])
+        # A scan goes on to await a few new sessions, if there are enough for a leak.
+        new = islice(filter(self._exists, self.new_sessions), MAX_LEASES_IN_ESTIMATE)
+        new_at = sorted(self._estimate_decided_at(n) if n in self._queue else now for n in new)
+        leak_at = new_at[MIN_NEW_SESSIONS - 1] if len(new_at) >= MIN_NEW_SESSIONS else now
+        first_samples_at = now + unsampled_count * per_lookup_s
+        return max([first_samples_at, leak_at, *map(self._estimate_decided_at, sampled)])
 
     @property
     def new_sessions(self) -> Collection[LeaseId]:
@@ -323,7 +328,8 @@ class LeaseSampler:
         """
         # A lease with no sample scheduled is decided. It counts toward a leak only if it exists.
         undecided, decided_count = [], 0
-        for lease_id in gave_up:
+        # A session from before the run proves nothing: its owner may keep it for the next attempt.
+        for lease_id in set(gave_up) - self.lists.at_start:
             if lease_id in self._queue:
                 undecided.append(lease_id)
             else:

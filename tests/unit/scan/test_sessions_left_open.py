@@ -6,13 +6,15 @@ from collections.abc import Callable
 from functools import partial
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.core.evidence.keys import AbandonedSessions, ReplacedSessions
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import Confidence, Verdict, VerdictKind
 from lockdoctor.core.report.report import Report
 from tests.support.fakes.cluster import START, FakeCluster
-from tests.support.scan.scans import cluster_now, leak, lock, scanned
+from tests.support.scan.scans import REQUEST, cluster_now, leak, lock, scanned
 
 
 def attempt(
@@ -34,18 +36,61 @@ def leaks(report: Report) -> list[Verdict]:
 
 
 def test_waiters_that_give_up_and_keep_renewing_are_a_session_leak() -> None:
-    """All of the sessions predate the scan, so growth cannot be the evidence."""
+    """All of the sessions arrive at once, so growth cannot be the evidence."""
     left: list[LeaseId] = []
 
     def waiters(cluster: FakeCluster) -> None:
         leak(cluster, ttl_s=10)
-        left.extend(attempt(cluster, 3.0 + n) for n in range(3))
+        cluster.at(START + 1, lambda: left.extend(attempt(cluster, 3.0 + n) for n in range(3)))
 
     (verdict,) = leaks(scanned(waiters))
 
     assert verdict.confidence is Confidence.LIKELY
     assert verdict.leases == tuple(sorted(left))
     assert AbandonedSessions(3) in verdict.evidence
+
+
+def test_older_sessions_that_give_up_and_rest_are_not_a_leak() -> None:
+    """Each may be the one session of a replica, which tries again after the scan."""
+
+    def replicas(cluster: FakeCluster) -> None:
+        leak(cluster, ttl_s=10)
+        for n in range(3):
+            attempt(cluster, 3.0 + n)
+
+    assert leaks(scanned(replicas)) == []
+
+
+def test_new_sessions_that_give_up_and_try_again_are_not_a_leak() -> None:
+
+    def deploy(cluster: FakeCluster) -> None:
+        def retry(cluster: FakeCluster, session: LeaseId) -> None:
+            key = lock(cluster, b"/l/orders", session)
+            cluster.at(cluster_now(cluster) + 1.0, partial(cluster.delete, key))
+
+        leak(cluster, ttl_s=10)
+        cluster.at(START + 1, lambda: [attempt(cluster, 1.0, retry) for _ in range(3)])
+
+    assert leaks(scanned(deploy)) == []
+
+
+@pytest.mark.parametrize("limits", [Limits(pile_up=5), Limits(max_idle_session_s=8.0)])
+@pytest.mark.parametrize("is_used", [False, True])
+def test_pooled_sessions_are_idle_only_if_the_watch_saw_no_key_either(
+    limits: Limits, *, is_used: bool
+) -> None:
+    """No sample meets one of these brief holds."""
+
+    def pool(cluster: FakeCluster) -> None:
+        leak(cluster, ttl_s=15)
+        for session in (cluster.session(10) for _ in range(5)):
+            for at in (START + 0.37 + 4 * n for n in range(15 if is_used else 0)):
+                cluster.at(at, partial(lock, cluster, b"/l/pool", session))
+                cluster.at(at + 0.01, partial(cluster.delete, b"/l/pool/%x" % session))
+
+    report = scanned(pool, replace(REQUEST, policy=Policy(overrides=limits)))
+
+    assert [len(verdict.leases) for verdict in report.session_verdicts] == ([] if is_used else [5])
 
 
 def test_session_leak_is_found_next_to_healthy_pool() -> None:

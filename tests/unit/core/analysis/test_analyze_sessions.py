@@ -229,7 +229,9 @@ def test_session_is_left_open_only_if_the_watch_could_have_seen_its_reuse(*, has
         *[WatchGap(seen_at=45.0, why=GapReason.FELL_BEHIND)] * has_gap,
     ]
 
-    report = analyze(with_sessions(idle(key.lease_id), data=scan_data_of([HOLDER], None, *events)))
+    data = scan_data_of([HOLDER], None, *events)
+
+    report = analyze(with_sessions(idle(key.lease_id), data=data, at_start=frozenset()))
 
     assert len(report.session_verdicts) == (0 if has_gap else 1)
 
@@ -270,10 +272,9 @@ def test_replaced_lease_is_leaked_only_if_renewed_after_the_rewrite() -> None:
     evidence = []
     for at in (20.0, 42.5):
         rewrite = KeyPut(seen_at=at, key=replace(key, lease_id=LEASE, version=2))
-        data = scan_data_of([key], [rewrite.key], rewrite)
-        evidence.append(
-            [v.evidence[0] for v in analyze(with_sessions(idle(lease), data=data)).session_verdicts]
-        )
+        data = scan_data_of([], [rewrite.key], KeyPut(seen_at=1.0, key=key), rewrite)
+        report = analyze(with_sessions(idle(lease), data=data, at_start=frozenset()))
+        evidence.append([verdict.evidence[0] for verdict in report.session_verdicts])
 
     assert evidence == [[ReplacedSessions(1)], []]
 
