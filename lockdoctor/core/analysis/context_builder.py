@@ -145,6 +145,13 @@ class LockContextBuilder:
         age = None if is_released else self.hold_ages.compute_age(lock)
         lease_id = lock.holder.lease_id if lock.holder else NO_LEASE
         held_since = self.prefix.latest.asked_at - age.at_least_s if age else math.inf
+        # While the watch has yet to confirm the keys, that time can precede the hold. A shared
+        # session's keepalives from then say nothing about it.
+        if lock.holder and (began := self.activity.for_lock(lock).began.get(lock.holder.hold)):
+            held_since = max(held_since, began.seen_at)
+        # The end of its creator means nothing for a session that other code has gone on using.
+        is_in_use = self.activity.used_at.get(lease_id, -math.inf) > held_since
+        exited_creators = summarize_exited_creators([lease_id], self.data.openers)
         return HoldContext(
             age=age,
             renewals=trace.renewals_since(held_since) if trace else 0,
@@ -156,7 +163,7 @@ class LockContextBuilder:
             unconfirmed_s=self.prefix.latest.answered_at - self.prefix.latest.asked_at,
             is_released=is_released,
             dangling=None if is_released else self._find_dangling_key(lock),
-            opener_ended=next(summarize_exited_creators([lease_id], self.data.openers), None),
+            opener_ended=None if is_in_use else next(exited_creators, None),
         )
 
     def _build_queue_context(self, lock: Lock, hold: HoldContext) -> QueueContext:

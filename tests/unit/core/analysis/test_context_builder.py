@@ -685,3 +685,28 @@ def test_ttl_that_is_long_by_design_is_limited_only_if_configured(
 
     assert context_of(data, replace(lock, renewal=Renewal.RARE)).thresholds.max_ttl_s == limit_s
     assert context_of(data, lock).thresholds.max_ttl_s == min(limit_s, Thresholds().max_ttl_s)
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+def test_exited_creator_counts_only_if_the_session_has_not_been_used_since(
+    *, is_shared: bool
+) -> None:
+    other = a_key(lock=b"/l/other", lease_id=LEASE, create_revision=300)
+    events = KeyPut(seen_at=20.0, key=other), KeyDeleted(seen_at=21.0, key=other.key, revision=301)
+    data = scan_data_of([HOLDER], None, *(events if is_shared else ()))
+
+    context = context_of(replace(data, openers={LEASE: SessionOpener("p", 7, True, ())}))
+
+    assert context.hold.opener_ended == (None if is_shared else OpenerEnded("p", 1, ()))
+
+
+@pytest.mark.parametrize(("began_at", "renewals"), [(0.05, 2), (44.0, 0)])
+def test_keepalives_from_before_a_hold_do_not_count_while_the_keys_are_unconfirmed(
+    began_at: float, renewals: int
+) -> None:
+    """On a large cluster, `watch` reports and confirms the keys only every few seconds."""
+    data = scan_data_of([], [HOLDER], KeyPut(seen_at=began_at, key=HOLDER))
+    (prefix,) = data.prefixes
+    unconfirmed = replace(prefix, last=replace(prefix.latest, asked_at=0.0))
+
+    assert context_of(replace(data, prefixes=(unconfirmed,))).hold.renewals == renewals
