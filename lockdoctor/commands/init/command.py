@@ -9,6 +9,7 @@ EXAMPLES = """\b
 Examples:
   lockdoctor init /locks/              # after a week of checks
   lockdoctor init /locks/export/       # after a warning about a job
+  lockdoctor init /locks/export/ --max-hold 90m --write
   lockdoctor init /locks/ --write --config /etc/lockdoctor/lockdoctor.toml
 
 \b
@@ -26,7 +27,8 @@ def init(flags: InitFlags) -> int:
     leader or leaks. Locks with only brief holds get a limit without a question.
     A new file also gets the connection and the prefixes. Without a terminal it
     prints the TOML and changes nothing. The default prefixes are those in
-    lockdoctor.toml, or else /.
+    lockdoctor.toml, or else /. For one lock, --max-hold or --kind with --write is
+    the answer.
     """
     from lockdoctor.commands.init.runner import run_init  # loads grpc and rich
 

@@ -8,7 +8,7 @@ from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.families import Family
 from lockdoctor.commands.init.messages import MAX_LISTED_LOCKS, format_age
 from lockdoctor.commands.init.render import Paragraph
-from lockdoctor.commands.init.tables import LockTable
+from lockdoctor.commands.init.tables import LEADER, LockTable
 from lockdoctor.core.formatting import brief_name, count, safe
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.locks import Kind
@@ -56,15 +56,21 @@ def _list_effects(table: LockTable) -> Iterator[str]:
         names = [brief_name(name) for name in sorted(family.names)[:MAX_LISTED_LOCKS]]
         more = len(family.names) - len(names)
         yield f"It matches {', '.join(names)}" + (f" and {more:,} more." if more else ".")
+    if table.limits.get("kind") is Kind.LOCK:
+        yield "It will count as a lock, so `revoke --yes` can delete it once it is leaked."
     if table.limits.get("kind") is Kind.REGISTRATION:
         yield "It will never be reported for its age, or offered by `revoke`."
     elif "max_hold_s" in table.limits:
         yield from _list_limit_effects(table.family, table.limits["max_hold_s"])
-    else:
+    elif table.limits == LEADER:
         yield (
             "A leader is never reported for its age, even if it is leaked, and `revoke` leaves it"
             " alone without --force."
         )
+    if family.deadlocked and "max_hold_s" in table.limits:
+        yield "The deadlock is not reported while each hold in it is within its own [[lock]] limit."
+    elif family.deadlocked and table.limits.get("kind") is not Kind.LOCK:
+        yield "No deadlock through it will be reported, not even a real one."
 
 
 def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:

@@ -12,8 +12,17 @@ from msgspec import Struct, field
 from lockdoctor.core.locks.durations import MINUTE_S
 from lockdoctor.core.locks.locks import Basis, Kind, LockId
 from lockdoctor.core.locks.name_pattern import WILDCARD
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope, Thresholds, is_under_prefix
+from lockdoctor.core.locks.policy import (
+    Limits,
+    Policy,
+    Rule,
+    Scope,
+    Thresholds,
+    inherit_limits,
+    is_under_prefix,
+)
 from lockdoctor.core.locks.recipes.grouping import QueueId, build_released_lock
+from lockdoctor.core.locks.recipes.hand_made import possible_queue_of
 from lockdoctor.core.locks.recipes.plain_keys import is_plain
 from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.core.model.hold_lengths import (
@@ -23,6 +32,7 @@ from lockdoctor.core.model.hold_lengths import (
     family_pattern,
     order_by_end,
 )
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
@@ -63,6 +73,16 @@ class Family(Struct, frozen=True, kw_only=True):
         return Thresholds(**self.settings).configured_limit_s
 
     @property
+    def own_settings(self) -> Limits:
+        """What its [[lock]] tables say, without the [[prefix]]."""
+        return inherit_limits(None, tuple(r for r in self.tables if r.scope is not Scope.PREFIX))
+
+    @property
+    def own_limit_s(self) -> float | None:
+        """The hold limit that its [[lock]] tables give it."""
+        return Thresholds(**self.own_settings).configured_limit_s
+
+    @property
     def is_lock(self) -> bool:
         """False if lockdoctor.toml declares another kind, such as an election."""
         return self.settings.get("kind", Kind.LOCK) is Kind.LOCK
@@ -99,8 +119,25 @@ class Family(Struct, frozen=True, kw_only=True):
         return next((lock for lock in self.held if lock.leak), None)
 
     @property
+    def deadlocked(self) -> list[LockReport]:
+        """Its locks whose holders wait for other sessions, which in turn wait for them."""
+        return [
+            lock
+            for lock in self.held
+            for verdict in lock.verdicts
+            if verdict.kind is VerdictKind.DEADLOCK
+            and lock.lock.holder
+            and lock.lock.holder.lease_id in verdict.leases
+        ]
+
+    @property
+    def may_wait(self) -> bool:
+        """Whether it is a plain key whose random name may be a place in a queue."""
+        return self.is_plain_key and possible_queue_of(self.subject) != self.subject
+
+    @property
     def other_finding(self) -> LockReport | None:
-        """A lock with a finding that is not about its age, such as a deadlock."""
+        """A lock with a finding that is not about its age, such as a missing lease."""
         return next((lock for lock in self.held if lock.has_finding and not lock.leak), None)
 
     @property
@@ -115,7 +152,11 @@ class Family(Struct, frozen=True, kw_only=True):
 
 
 def find_families(
-    report: Report, records: Mapping[LockId, HoldRecord], runs: Sequence[StoredRun], policy: Policy
+    report: Report,
+    records: Mapping[LockId, HoldRecord],
+    runs: Sequence[StoredRun],
+    policy: Policy,
+    answered: bytes | None = None,
 ) -> list[Family]:
     """
     Return the families under the scanned prefixes, in the order of their names.
@@ -124,6 +165,7 @@ def find_families(
         records: The cluster's record of holds, by family.
         runs: The cluster's stored runs.
         policy: That of lockdoctor.toml alone, without the flags.
+        answered: The lock that the flags are about. It gets a row of its own.
     """
     current = {lock.lock.name: lock for lock in report.all_locks}
     past = {lock.name: lock for record in records.values() for lock in record.locks}
@@ -137,10 +179,16 @@ def find_families(
         lock = current[name].lock if name in current else None
         found = lock or build_released_lock(QueueId(*ids[name]), policy)
         is_named_key = found.kind is Kind.UNKNOWN and name == prefix and not is_plain(found)
-        if is_named_key or found.basis is Basis.NAME:
+        # --kind has hidden what the scan would make of it.
+        has_flag = name == answered and found.basis is Basis.POLICY and not policy.kind_of(name)
+        is_one_key = found.holder is not None and found.holder.key == name
+        if is_named_key or found.basis is Basis.NAME or (has_flag and is_one_key):
             plain.add(name)
-        if found.kind is Kind.LOCK or is_named_key or policy.settings_for(name).lock_rules:
-            groups[_find_group(name, prefix, current.get(name), policy)].append(name)
+        settings = policy.settings_for(name)
+        is_configured = settings.lock_rules or (name == answered and found.basis is Basis.POLICY)
+        if found.kind is Kind.LOCK or is_named_key or is_configured:
+            group = _find_group(name, prefix, current.get(name), policy)
+            groups[group._replace(only=name) if name == answered else group].append(name)
     followed_s = {prefix: measure_history_s(runs, prefix) for prefix in report.prefixes}
     # A lock with a table of its own still shows that its siblings' names vary.
     sizes = Counter(group.pattern for group, names in groups.items() for _ in names)
@@ -162,7 +210,7 @@ def find_families(
                 subject=group.pattern if is_pattern else names[0],
                 scope=Scope.PATTERN if is_pattern else Scope.NAME,
                 names=frozenset(names),
-                held=tuple(sorted(held, key=lambda lock: -lock.held_s)),
+                held=tuple(sorted(held, key=lambda lock: (-lock.held_s, lock.lock.name))),
                 record=record,
                 released_in_scan=sum(lock.activity.releases for lock in scanned),
                 history_s=min(age_s, followed_s[group.prefix]),

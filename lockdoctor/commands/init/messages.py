@@ -32,6 +32,12 @@ MIN_SHOWN_S = 0.1
 MAX_LISTED_HOLDS = 6
 MAX_LISTED_LOCKS = 10
 
+_SUSPICIONS = {
+    Doubt.DEADLOCK: "It is part of a deadlock, unless the holders are leaders or long jobs.",
+    Doubt.LEAKS_SESSIONS: (
+        "Its waiters give up and leave their sessions open, so it is probably leaked."
+    ),
+}
 _ODD_ENDINGS = {Ending.EXPIRED: "expired", Ending.FORCE_RELEASED: "force-released"}
 
 
@@ -72,8 +78,8 @@ def _list_facts(proposal: Proposal) -> Iterator[str]:
         oldest, queue = family.held[0].lock.name, describe_queue(family)
         which = "It" if oldest == family.subject else brief_name(oldest)
         yield f"{which} is held now, for {format_age(family.held_s)}{queue and f' ({queue})'}."
-    if proposal.doubt is Doubt.LEAKS_SESSIONS:
-        yield "Its waiters give up and leave their sessions open, so it is probably leaked."
+    if proposal.doubt in _SUSPICIONS:
+        yield _SUSPICIONS[proposal.doubt]
     elif family.suspect and not long_holds and (family.released or family.suspect.gave_up_count):
         yield "It may be leaked."
     if proposal.other is not None:

@@ -82,6 +82,7 @@ def split_by_name(family: Family) -> Iterator[Family]:
     """Yield each lock that a question about the family is about. Other names may never recur."""
     names = {hold.lock.name for hold in family.long_holds}
     names.update(lock.lock.name for lock in family.held if lock.leak or lock.is_undetermined)
+    names.update(lock.lock.name for lock in family.deadlocked)
     for name in sorted(names & family.names):
         own = frozenset({name})
         held = tuple(lock for lock in family.held if lock.lock.name == name)

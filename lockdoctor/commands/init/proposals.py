@@ -21,6 +21,7 @@ from lockdoctor.commands.init.job_limit import (
     suggest_limit_s,
 )
 from lockdoctor.commands.init.patterns import find_overridden_table
+from lockdoctor.commands.init.tables import LockTable
 from lockdoctor.core.locks.durations import DAY_S, MINUTE_S
 from lockdoctor.core.locks.name_pattern import compile_name_pattern
 from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
@@ -40,6 +41,8 @@ UNASKED_FACTOR = 1.5
 class Doubt(enum.Enum):
     """Why only a person can declare or limit a family. The value says so in the table of them."""
 
+    DEADLOCK = "deadlock"
+    """Two leaders that are each other's standby look the same, and so do two long jobs."""
     LEAKS_SESSIONS = "leaks sessions"
     LONG_HOLDS = "long holds"
     """Holds that have ended were reported, or were long enough for that."""
@@ -62,6 +65,8 @@ class Proposal(Struct, frozen=True, kw_only=True):
     doubt: Doubt | None = None
     other: bytes | None = None
     """A lock of another family that the pattern matches too."""
+    answer: LockTable | None = None
+    """The table that the flags call for."""
     would_override: bool = False
     """No limit is proposed, because it would override a table of lockdoctor.toml."""
 
@@ -69,7 +74,11 @@ class Proposal(Struct, frozen=True, kw_only=True):
     def may_be_leader(self) -> bool:
         """False for one of many locks that the same code acquires and regularly releases."""
         record = self.family.record
-        if record is None or self.doubt not in {Doubt.HELD_LONGER, Doubt.OVER_LIMIT}:
+        if record is None or self.doubt not in {
+            Doubt.HELD_LONGER,
+            Doubt.OVER_LIMIT,
+            Doubt.DEADLOCK,
+        }:
             return self.doubt not in {Doubt.COVERS_OTHERS, Doubt.OTHER_CLUSTER}
         return len(record.locks) == 1 or record.released < MIN_REGULAR_RELEASES
 
@@ -107,7 +116,9 @@ def propose_all(
 def propose(family: Family) -> Proposal:
     """Return the limit that a family's holds justify, or the reason to ask a person."""
     if doubt := _find_doubt(family):
-        limit_s = suggest_limit_s(family.record, family.limit_s)
+        limit_s = suggest_limit_s(
+            family.record, family.own_limit_s if doubt is Doubt.DEADLOCK else family.limit_s
+        )
         # Enter must never turn the hold that the person just called a job into a confirmed leak.
         is_usable = limit_s is not None and family.held_s < limit_s
         return Proposal(family=family, limit_s=limit_s if is_usable else None, doubt=doubt)
@@ -129,6 +140,10 @@ def _check_reach(proposal: Proposal, policy: Policy) -> Proposal:
 
 def _find_doubt(family: Family) -> Doubt | None:
     """Return the first reason why the family could be a leader, a long job or a leak."""
+    # Only a lock's own limit excuses its part in a cycle; that of a [[prefix]] does not.
+    own_limit_s = family.own_limit_s or 0.0
+    if family.is_lock and any(lock.held_s >= own_limit_s for lock in family.deadlocked):
+        return Doubt.DEADLOCK
     if not family.is_settled and any(lock.leaks_sessions for lock in family.held):
         return Doubt.LEAKS_SESSIONS
     if family.long_holds:

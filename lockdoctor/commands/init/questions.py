@@ -6,29 +6,34 @@ import contextlib
 from collections.abc import Iterable, Mapping
 from typing import TextIO
 
+from msgspec.structs import replace
+
+from lockdoctor.commands.init.answers import MAY_BE_WAITER, build_table
 from lockdoctor.commands.init.config_file import ConfigFile
-from lockdoctor.commands.init.families import Family
 from lockdoctor.commands.init.messages import explain_doubt, explain_neighbors, explain_suggestion
 from lockdoctor.commands.init.patterns import extend_to_neighbors
-from lockdoctor.commands.init.proposals import Proposal
+from lockdoctor.commands.init.proposals import Doubt, Proposal
 from lockdoctor.commands.init.render import Paragraph, show
-from lockdoctor.commands.init.tables import LEADER, LockTable
+from lockdoctor.commands.init.tables import LockTable
 from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.durations import format_duration, parse_duration
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Policy, Scope
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock, possible_queue_of
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock
 from lockdoctor.errors import FileRefusedError
 from lockdoctor.runtime.terminal import drop_typed_input, wait_for_input
 
 _ANSWERS = {
     **dict.fromkeys(("j", "job", "jobs"), "j"),
     **dict.fromkeys(("l", "leader"), "l"),
-    **dict.fromkeys(("k", "leak", "leaks"), "k"),
+    **dict.fromkeys(("k", "leak", "leaks", "deadlock"), "k"),
     **dict.fromkeys(("n", "not a lock"), "n"),
     **dict.fromkeys(("", "s", "skip"), "s"),
 }
 
+_KINDS = {"l": Kind.ELECTION, "n": Kind.REGISTRATION}
+
+_HAS_LEAKED = "It has leaked before: a longer hold is a leak."
 _LIMIT_FOR_LEAKS = (
     "With a limit, the next leak that blocks others is CRITICAL. Type a limit above the longest"
     " healthy hold that you expect."
@@ -91,13 +96,12 @@ class Interview:
 
     def _ask_for_table(self, proposal: Proposal) -> LockTable | None:
         family, choice = proposal.family, self._ask_kind(proposal)
-        if choice == "l":
-            return LockTable(family, LEADER, "A leader: it is held by design.")
-        if choice == "n":
-            limits = Limits(kind=Kind.REGISTRATION)
-            return LockTable(family, limits, "Not a lock: it is kept alive by design.")
-        if choice != "s" and _may_wait(family) and not is_named_like_lock(family.subject):
-            self.say("Its name is random, and it may be a waiter. Such keys need a [[recipe]].")
+        if choice in _KINDS:
+            return build_table(family, Limits(kind=_KINDS[choice]))
+        if choice == "s" or (choice == "k" and proposal.doubt is Doubt.DEADLOCK):
+            return None  # a limit would excuse a real deadlock
+        if family.may_wait and not is_named_like_lock(family.subject):
+            self.say(MAY_BE_WAITER)
             return None
         limit_s = None
         if choice == "j":
@@ -107,19 +111,17 @@ class Interview:
             limit_s = self._ask_limit(_LIMIT_FOR_LEAKS, None)
         if limit_s is None:
             return None
-        comment = "A job" if choice == "j" else "It has leaked before"
-        limits = Limits(max_hold_s=limit_s)
-        # The kind allows `revoke --yes`, so it is kept from whatever may match a waiter.
-        is_one_holder = family.scope is Scope.NAME and not _may_wait(family)
-        if family.is_plain_key and is_one_holder and not family.has_own_table:
-            limits = Limits(kind=Kind.LOCK) | limits
-        return LockTable(family, limits, f"{comment}: a longer hold is a leak.")
+        table = build_table(family, Limits(max_hold_s=limit_s))
+        return replace(table, comment=_HAS_LEAKED) if choice == "k" else table
 
     def _ask_kind(self, proposal: Proposal) -> str:
-        ended = len(proposal.family.long_holds)
+        is_deadlock = proposal.doubt is Doubt.DEADLOCK
+        ended = 0 if is_deadlock else len(proposal.family.long_holds)
         question = ("What is it?", "What was it?", "What were they?")[min(ended, 2)]
         job, leak = ("jobs", "leaks") if ended > 1 else ("a job", "a leak")
         choices = {"j": job, "l": "a leader", "k": leak, "n": "not a lock", "s": "not sure"}
+        if is_deadlock:
+            choices["k"] = "a deadlock"
         if not proposal.may_be_leader:
             del choices["l"]
         if not proposal.family.is_plain_key:
@@ -175,11 +177,6 @@ class Interview:
             self._has_ended = True
             return ""
         return line.strip()
-
-
-def _may_wait(family: Family) -> bool:
-    """Return whether it is a plain key whose random name may be a place in a queue."""
-    return family.is_plain_key and possible_queue_of(family.subject) != family.subject
 
 
 def _find_error(table: LockTable, file: ConfigFile) -> str | None:

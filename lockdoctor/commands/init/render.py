@@ -95,7 +95,13 @@ def render_survey(
 
 def _awaits_history(proposal: Proposal) -> bool:
     family = proposal.family
-    if proposal.limit_s or proposal.doubt or family.is_settled or family.other_finding:
+    if (
+        proposal.limit_s
+        or proposal.doubt
+        or proposal.answer
+        or family.is_settled
+        or family.other_finding
+    ):
         return False
     # More days do not help if no ending is known to be a release.
     return family.history_s < MIN_HISTORY_S and bool(family.released or not family.record)
@@ -116,6 +122,8 @@ def _longest_cell(family: Family) -> str:
 
 def _proposal_cell(proposal: Proposal) -> str:
     family, doubt = proposal.family, proposal.doubt
+    if proposal.answer:
+        return ", ".join(format_settings(proposal.answer.limits))
     if doubt is Doubt.LONG_HOLDS and family.limit_s is not None:
         doubt = Doubt.OVER_LIMIT
     if doubt:

@@ -11,6 +11,7 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from lockdoctor.commands.init.answers import find_answered_lock, propose_from_flags
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.cron_line import (
     CheckSettings,
@@ -27,7 +28,7 @@ from lockdoctor.commands.init.families import (
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.commands.init.proposals import Proposal, propose_all
 from lockdoctor.commands.init.render import render_instructions, render_survey, show
-from lockdoctor.commands.init.scope import find_wider_prefixes
+from lockdoctor.commands.init.scope import CheckScope, find_check_scope
 from lockdoctor.commands.init.tables import format_beginning
 from lockdoctor.commands.init.update import ConfigUpdate
 from lockdoctor.config.clusters import (
@@ -38,6 +39,7 @@ from lockdoctor.config.clusters import (
     with_address,
 )
 from lockdoctor.config.file import Config, find_config, read_config
+from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.formatting import count, safe
 from lockdoctor.core.locks.locks import LockId, outermost_prefixes
@@ -46,10 +48,11 @@ from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.core.model.hold_lengths import HoldRecord
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import count_leased_keys
-from lockdoctor.errors import ClusterError, HistoryError
+from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.errors import ClusterError, FileRefusedError, HistoryError
 from lockdoctor.files.inputs import CONFIG, read_bytes
 from lockdoctor.history.reader import open_reader
-from lockdoctor.options.cluster import list_configured_prefixes
+from lockdoctor.options.cluster import LimitFlags, list_configured_prefixes
 from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.messages.suggested_commands import scan_command
 from lockdoctor.output.messages.undetermined import describe_unjudged
@@ -66,6 +69,9 @@ from lockdoctor.scan.request import ScanMode
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
 
+WHAT_IS_SAVED = (
+    "With --write, init saves --max-hold and --kind for one lock that is held or in the history."
+)
 HAS_LINE = "If a line already checks these locks, add that --config to it instead."
 NOT_CONFIGURED = "No [[prefix]] in the file covers this. Add one, unless the cron line names it."
 OWN_FILE = "For settings and a cron line, run init with --config and a file for this cluster."
@@ -84,48 +90,47 @@ def run_init(flags: InitFlags) -> ExitStatus:
     run = prepare_run(flags, ScanMode.INIT, config)
     report = _scan(run)
     records, runs, sightings = _read_history(run, report.cluster.cluster_id)
+    longest_s = measure_longest_holds(report, records.values(), sightings)
+    scope = find_check_scope(report.prefixes, configured, longest_s, runs)
+    named = find_answered_lock(flags, report.prefixes, longest_s, is_part=bool(scope.wider))
     policy = run.config.build_policy(Limits())  # without the flags: it is the file that changes
+    families = find_families(report, records, runs, policy, named)
+    answered = [propose_from_flags(family, flags) for family in families if family.subject == named]
+    others = [family for family in families if family.subject != named]
     is_other = is_other_cluster(config, flags, os.environ)
-    families = find_families(report, records, runs, policy)
-    proposals = propose_all(families, policy, is_other_cluster=is_other)
+    proposals = answered + propose_all(others, policy, is_other_cluster=is_other)
     history_s = max(measure_history_s(runs, prefix) for prefix in report.prefixes)
     notes = [*_list_scan_notes(run, report), *_list_file_notes(proposals, file, is_other=is_other)]
     show(out, *render_survey(proposals, report, history_s), *(f"\n{note}" for note in notes))
 
+    # An answer would change the other cluster's alarms, and no check of this one would read it.
     is_foreign = is_doubted(config, flags, os.environ)
+    if is_foreign and answered:
+        raise FileRefusedError(f"{file.path} is for another cluster. {OWN_FILE}")
     if is_foreign and is_interactive and not flags.write:
-        # An answer would change the other cluster's alarms, and no check of this one would read it.
         show(out, f"\n{safe(str(file.path))} is left as it is. {OWN_FILE}")
         return ExitStatus.NOTHING_FOUND
 
-    longest_s = measure_longest_holds(report, records.values(), sightings)
-    wider = find_wider_prefixes(report.prefixes, configured, longest_s, runs)
-    is_configured = all(prefix.startswith(configured) for prefix in report.prefixes)
-    prefixes = configured if wider or is_configured else report.prefixes
-    connection = merge_connection(config, flags, os.environ, flags.cluster)
-    if file.is_new:  # the limits of a file without an address would confirm leaks on every cluster
-        connection = with_address(connection)
-    settings = collect_check_settings(connection, run.history, prefixes, os.environ)
-    if file.is_new:
-        history = find_unusual_history(settings, config)
-        file = replace(file, beginning=format_beginning(settings.connection, history, prefixes))
+    file, settings = _collect_settings(run, config, file, scope)
     outcome = _update(ConfigUpdate(file, policy, proposals), flags, longest_s, asks=is_interactive)
     show(out, f"\n{outcome}")
 
-    if is_foreign:
-        # With --config, the limits of that other cluster would let `revoke --yes` act here.
-        show(out, f"\n{OWN_FILE}")
-    elif not wider:
-        if may_write and file.path.is_file():
-            config = read_config(file.path)
-        show(out, *render_instructions(_list_cron_steps(flags, config, file, settings)))
-    elif file.is_readable:
-        steps = _list_one_lock_steps(
-            file, settings, scan_command(wider, report.user_flags, name="init")
-        )
+    if answered:
+        flags = dataclasses.replace(flags, kind=None, max_hold_s=None)
+    # A flag stays with the locks that it was given for, and the next steps may cover more.
+    covers_more = set(scope.wider or scope.prefixes) != set(report.prefixes)
+    if covers_more and (unsaved := format_limit_flags(flags)):
+        show(out, f"\nNot saved: {' '.join(unsaved)}. {WHAT_IS_SAVED}")
+        flags = dataclasses.replace(flags, **dataclasses.asdict(LimitFlags()))
+    if is_foreign:  # with --config, its limits would let `revoke --yes` act on this cluster
+        steps = [Instruction(OWN_FILE)]
+    elif scope.wider:
+        steps = list(_list_one_lock_steps(file, settings, scope, report.user_flags))
+    else:
+        config = read_config(file.path) if may_write and file.path.is_file() else config
+        steps = _list_cron_steps(flags, config, file, settings)
+    if steps:
         show(out, *render_instructions(steps))
-        if configured and not is_configured:
-            show(out, NOT_CONFIGURED)
     return ExitStatus.NOTHING_FOUND
 
 
@@ -191,7 +196,7 @@ def _list_file_notes(
     proposals: Iterable[Proposal], file: ConfigFile, *, is_other: bool
 ) -> Iterator[str]:
     """Yield to which clusters new tables will apply, if that is not obvious."""
-    if not any(proposal.doubt or proposal.limit_s for proposal in proposals):
+    if not any(proposal.doubt or proposal.limit_s or proposal.answer for proposal in proposals):
         return
     name = safe(str(file.path))
     if file.cluster is not None:
@@ -205,6 +210,21 @@ def _list_file_notes(
             f"The [connection] in {name} has other endpoints than this run, and new tables apply"
             " there too. If that is another cluster, add a [clusters.NAME] for this one first."
         )
+
+
+def _collect_settings(
+    run: Run[InitFlags], config: Config, file: ConfigFile, scope: CheckScope
+) -> tuple[ConfigFile, CheckSettings]:
+    """Return the file, which begins with this run's settings if it is new, and those settings."""
+    connection = merge_connection(config, run.flags, os.environ, run.flags.cluster)
+    if not file.is_new:
+        return file, collect_check_settings(connection, run.history, scope.prefixes, os.environ)
+    # The limits of a file without an address would confirm leaks on every other cluster too.
+    connection = with_address(connection)
+    settings = collect_check_settings(connection, run.history, scope.prefixes, os.environ)
+    history = find_unusual_history(settings, config)
+    beginning = format_beginning(settings.connection, history, scope.prefixes)
+    return replace(file, beginning=beginning), settings
 
 
 def _update(
@@ -230,14 +250,17 @@ def _list_cron_steps(
     return steps
 
 
-def _list_one_lock_steps(file: ConfigFile, settings: CheckSettings, init: str) -> list[Instruction]:
-    """Return how the checks get an answer about one lock. A line of its own would miss the rest."""
-    flag = f"--config {shlex.quote(str(file.path.absolute()))}"
-    return [
-        # A new file names the password's file, so the checks that read it need that too.
-        *(settings.preparations if file.is_new else ()),
-        Instruction(
-            "Your checks must read this file. If their cron line lacks this flag, add it:", flag
-        ),
-        Instruction("If you have no cron line yet, this prints one:", init),
-    ]
+def _list_one_lock_steps(
+    file: ConfigFile, settings: CheckSettings, scope: CheckScope, user_flags: UserFlags
+) -> Iterator[Instruction]:
+    """Yield how the checks get an answer about one lock. A line of its own would miss the rest."""
+    if not file.is_readable:
+        return
+    if file.is_new:  # it names the password's file, so the checks that read it need that too
+        yield from settings.preparations
+    sentence = "Your checks must read this file. If their cron line lacks this flag, add it:"
+    yield Instruction(sentence, f"--config {shlex.quote(str(file.path.absolute()))}")
+    command = scan_command(scope.wider, replace(user_flags, limits=()), name="init")
+    yield Instruction("If you have no cron line yet, this prints one:", command)
+    if scope.is_missed:
+        yield Instruction(NOT_CONFIGURED)

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Container, Iterable, Sequence
+from typing import NamedTuple
 
 from lockdoctor.core.locks.locks import outermost_prefixes
 from lockdoctor.core.model.history_rows import StoredRun
@@ -11,23 +12,29 @@ from lockdoctor.scan.request import ScanMode
 Prefixes = tuple[bytes, ...]
 
 
-def find_wider_prefixes(
-    scanned: Prefixes, configured: Prefixes, locks: Container[bytes], runs: Sequence[StoredRun]
-) -> Prefixes:
-    """
-    Return the prefixes in use, if each argument is only one lock or a part of them; else nothing.
+class CheckScope(NamedTuple):
+    """What the checks cover after this run."""
 
-    Args:
-        locks: The names of the locks that the scan or the history has seen.
-    """
-    names = [prefix.rstrip(b"/") for prefix in scanned]
-    are_locks = all(name in locks or name + b"/" in locks for name in names)
-    if are_locks and (wider := _find_around(names, {configured, *(run.prefixes for run in runs)})):
-        return wider
-    if all(prefix.startswith(configured) for prefix in scanned):
-        return ()
-    # A cron line for a part of what is checked would hide the rest.
-    return _find_around(names, {r.prefixes for r in runs if r.command == ScanMode.CHECK.value})
+    prefixes: Prefixes
+    """Those of a new file and of the cron line."""
+    wider: Prefixes
+    """The prefixes in use, if this run is only about single locks or a part of them."""
+    is_missed: bool
+    """The file has prefixes, but they do not cover this run."""
+
+
+def find_check_scope(
+    scanned: Prefixes, configured: Prefixes, locks: Container[bytes], runs: Sequence[StoredRun]
+) -> CheckScope:
+    """Return the scope of the checks, given the locks that the scan or the history has seen."""
+    names, wider = [prefix.rstrip(b"/") for prefix in scanned], Prefixes()
+    if all(name in locks or name + b"/" in locks for name in names):
+        wider = _find_around(names, {configured, *(run.prefixes for run in runs)})
+    is_configured = all(prefix.startswith(configured) for prefix in scanned)
+    if not (wider or is_configured):  # a line for a part of what is checked would hide the rest
+        wider = _find_around(names, {r.prefixes for r in runs if r.command == ScanMode.CHECK.value})
+    prefixes = configured if wider or is_configured else scanned
+    return CheckScope(prefixes, wider, is_missed=bool(configured) and not is_configured)
 
 
 def _find_around(names: Iterable[bytes], scopes: set[Prefixes]) -> Prefixes:

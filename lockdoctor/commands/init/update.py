@@ -15,6 +15,7 @@ from lockdoctor.commands.init.messages import explain_doubt, explain_limit
 from lockdoctor.commands.init.patterns import find_overridden_table, split_by_name
 from lockdoctor.commands.init.proposals import Proposal
 from lockdoctor.commands.init.questions import Interview
+from lockdoctor.commands.init.render import show
 from lockdoctor.commands.init.tables import LEADER, LockTable, format_comment, format_settings
 from lockdoctor.config.rules import merge_rules
 from lockdoctor.core.formatting import count, safe
@@ -56,7 +57,10 @@ class ConfigUpdate(Struct, frozen=True):
         tables, comments = self._unasked, list(self._comment_out_doubts())
         if not (tables or comments or self.file.beginning):
             return f"Nothing to add to {self._name}."
-        self.file.write(self.file.compose(tables, comments))
+        content = self.file.compose(tables, comments)
+        if self._answers:
+            show(sys.stdout, *list_changes(tables, self.file))
+        self.file.write(content)
         return self._describe_write(tables, comments)
 
     def print_tables(self) -> str:
@@ -80,8 +84,12 @@ class ConfigUpdate(Struct, frozen=True):
         return safe(str(self.file.path))
 
     @property
+    def _answers(self) -> list[LockTable]:
+        return [proposal.answer for proposal in self.proposals if proposal.answer]
+
+    @property
     def _unasked(self) -> list[LockTable]:
-        return [
+        return self._answers + [
             LockTable(p.family, Limits(max_hold_s=p.limit_s), explain_limit(p.family))
             for p in self.proposals
             if p.limit_s and not p.doubt
