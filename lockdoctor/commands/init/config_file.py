@@ -17,13 +17,15 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from lockdoctor.commands.init.tables import LockTable
+from lockdoctor.commands.init.tables import LockTable, format_settings
+from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.config.file import parse_config
 from lockdoctor.config.rules import find_lock_tables
 from lockdoctor.config.toml_lines import find_line
 from lockdoctor.config.toml_reader import TomlTable, parse_toml
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
+from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.files.inputs import CONFIG, KIB, decode, format_size
 from lockdoctor.files.safe_writes import DEFAULT_FILE_MODE, can_write_in, resolve_links
 
@@ -210,6 +212,20 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         except BaseException:  # half a table would break every check
             _write_from(descriptor, self.content, start)
             raise
+
+
+def format_beginning(
+    connection: ConnectionValues, history: HistoryLocation | None, prefixes: Sequence[bytes]
+) -> str:
+    """Return the settings with which a new file begins. The connection must hold no secret."""
+    blocks = [format_settings({"history": str(history)})] if history else []
+    if connection:
+        blocks.append(["[connection]", *format_settings(connection)])
+    for prefix in filter(None, prefixes):  # no table can select every key
+        text = prefix.decode("utf-8", "surrogateescape")
+        selector = {"prefix": text} if text.isprintable() else {"prefix_hex": prefix.hex()}
+        blocks.append(["[[prefix]]", *format_settings(selector)])
+    return "\n".join("\n".join((*block, "")) for block in blocks)
 
 
 def _write_from(descriptor: int, content: bytes, offset: int) -> None:

@@ -120,15 +120,9 @@ class Family(Struct, frozen=True, kw_only=True):
 
     @property
     def deadlocked(self) -> list[LockReport]:
-        """Its locks whose holders wait for other sessions, which in turn wait for them."""
-        return [
-            lock
-            for lock in self.held
-            for verdict in lock.verdicts
-            if verdict.kind is VerdictKind.DEADLOCK
-            and lock.lock.holder
-            and lock.lock.holder.lease_id in verdict.leases
-        ]
+        """Its locks whose holds are put down to a deadlock, and not to a leak of their own."""
+        in_cycle = (lock for lock in self.held if lock.verdict.kind is VerdictKind.DEADLOCK)
+        return [lock for lock in in_cycle if not lock.leak]
 
     @property
     def may_wait(self) -> bool:

@@ -12,7 +12,7 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.answers import find_answered_lock, propose_from_flags
-from lockdoctor.commands.init.config_file import ConfigFile
+from lockdoctor.commands.init.config_file import ConfigFile, format_beginning
 from lockdoctor.commands.init.cron_line import (
     CheckSettings,
     Instruction,
@@ -29,7 +29,6 @@ from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.commands.init.proposals import Proposal, propose_all
 from lockdoctor.commands.init.render import render_instructions, render_survey, show
 from lockdoctor.commands.init.scope import CheckScope, find_check_scope
-from lockdoctor.commands.init.tables import format_beginning
 from lockdoctor.commands.init.update import ConfigUpdate
 from lockdoctor.config.clusters import (
     find_table_scope,

@@ -4,16 +4,14 @@ from __future__ import annotations
 
 import json
 import textwrap
-from collections.abc import Mapping, Sequence
+from collections.abc import Mapping
 
 from msgspec import Struct
 
 from lockdoctor.commands.init.families import Family, can_be_pattern
-from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Rule, Scope
-from lockdoctor.files.history_location import HistoryLocation
 
 COMMENT_WIDTH = 98
 
@@ -48,21 +46,7 @@ class LockTable(Struct, frozen=True):
 
     def format(self, cluster: str | None) -> str:
         """Return its TOML below its comment."""
-        return _join([*format_comment(self.comment), *self.list_lines(cluster)])
-
-
-def format_beginning(
-    connection: ConnectionValues, history: HistoryLocation | None, prefixes: Sequence[bytes]
-) -> str:
-    """Return the settings with which a new file begins. The connection must hold no secret."""
-    blocks = [format_settings({"history": str(history)})] if history else []
-    if connection:
-        blocks.append(["[connection]", *format_settings(connection)])
-    for prefix in filter(None, prefixes):  # no table can select every key
-        text = prefix.decode("utf-8", "surrogateescape")
-        selector = {"prefix": text} if text.isprintable() else {"prefix_hex": prefix.hex()}
-        blocks.append(["[[prefix]]", *format_settings(selector)])
-    return "\n".join(map(_join, blocks))
+        return "\n".join((*format_comment(self.comment), *self.list_lines(cluster), ""))
 
 
 def format_settings(values: Mapping[str, object]) -> list[str]:
@@ -84,7 +68,3 @@ def format_comment(text: str) -> list[str]:
     """Return a text as the lines of a TOML comment."""
     lines = textwrap.wrap(text, COMMENT_WIDTH, break_long_words=False, break_on_hyphens=False)
     return [f"# {line}" for line in lines]
-
-
-def _join(lines: Sequence[str]) -> str:
-    return "".join(f"{line}\n" for line in lines)

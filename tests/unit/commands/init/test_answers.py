@@ -159,6 +159,8 @@ def test_person_is_asked_about_the_locks_of_a_deadlock(incident, config, typed, 
     screen = incident.run("init", typed)
 
     assert (tables(), "[k] a deadlock" in unwrapped(screen)) == (written, True)
+    incident.run("check")
+    assert incident.status == (0 if written else 2)
 
 
 def test_without_a_person_a_deadlock_gets_only_comments(incident):

@@ -9,10 +9,10 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.commands.init.config_file import ConfigFile
+from lockdoctor.commands.init.config_file import ConfigFile, format_beginning
 from lockdoctor.commands.init.families import Family
 from lockdoctor.commands.init.proposals import Doubt, Proposal
-from lockdoctor.commands.init.tables import LEADER, LockTable, format_beginning
+from lockdoctor.commands.init.tables import LEADER, LockTable
 from lockdoctor.commands.init.update import ConfigUpdate
 from lockdoctor.config.file import Config, parse_config, read_config
 from lockdoctor.config.toml_reader import parse_toml
