@@ -165,7 +165,7 @@ def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
     if commands.flags.sessions:
         return "Nothing to revoke: no keyless lease is known to be leaked."
     if plan.prefixes and plan.empty_prefixes == plan.prefixes:
-        return f"Nothing to revoke. {empty_prefix_text(plan.prefixes[0])}"
+        return f"Nothing to revoke: {empty_prefix_text(plan.prefixes[0])}."
     if commands.flags.verdict:
         return "Nothing to revoke: --verdict selects no lock."
     if plan.left_alone:

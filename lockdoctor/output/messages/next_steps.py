@@ -7,7 +7,7 @@ from itertools import islice
 from operator import itemgetter
 
 from lockdoctor.core.formatting import duration
-from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
 from lockdoctor.core.model.verdict import (
     MAX_WINDOW_S,
     VerdictKind,
@@ -128,7 +128,8 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
     # The list of `unjudged_keys` has a step of its own.
     if report.unknown_groups and not (report.recognized_groups or report.unjudged_keys):
         yield _unknown_keys_step(report)
-    if not report.lock_groups and report.empty_prefixes and b"/" not in report.prefixes:
+    is_whole_cluster = not WHOLE_CLUSTER_PREFIXES.isdisjoint(report.prefixes)
+    if not report.lock_groups and report.empty_prefixes and not is_whole_cluster:
         command = commands.scan_command([b"/"], report.user_flags.for_other_keys())
         yield Step("Find other locks", command)
 
