@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import asyncio
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterable, Sequence
-from typing import TYPE_CHECKING, Protocol, TypeAlias, runtime_checkable
+from typing import TYPE_CHECKING, NamedTuple, Protocol, TypeAlias, runtime_checkable
 
 from msgspec import Struct
 
@@ -168,6 +168,15 @@ ReadExpiryState: TypeAlias = "Callable[[MemberStatus], Awaitable[str | None]]"
 """Returns a text that changes whenever a lease in the cluster expires; None if that is unknown."""
 
 
+class SamplingProgress(NamedTuple):
+    """How far a run has got with the first sample of each lease."""
+
+    sampled: int = 0
+    total: int = 0
+    remaining_s: float = 0.0
+    """How long the rest would take at the rate so far."""
+
+
 class StopRequest:
     """
     Lets a signal, a timeout, an error or the user end a run early with the results so far.
@@ -180,6 +189,8 @@ class StopRequest:
         """Why the run is to be interrupted; None unless that was requested."""
         self.stage = Stage.CONNECT
         """The run's current step, so that the report can say where it ended."""
+        self.measure_sampling: Callable[[], SamplingProgress] = SamplingProgress
+        """The run's sampler replaces this, so that a timeout can say how far it got."""
         self._stop_requested = asyncio.Event()
         self._sampling_ended = asyncio.Event()
 

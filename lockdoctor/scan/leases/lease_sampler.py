@@ -25,7 +25,7 @@ from lockdoctor.core.inference.sample_schedule import (
     next_sample_at,
 )
 from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
-from lockdoctor.core.interfaces import Clock, Cluster, LeaseList, StopRequest
+from lockdoctor.core.interfaces import Clock, Cluster, LeaseList, SamplingProgress, StopRequest
 from lockdoctor.core.locks.leases import (
     FailedSample,
     LeadershipProbe,
@@ -115,6 +115,12 @@ class LeaseSampler:
         self._began_at = 0.0
         """When sampling began; 0 until then."""
         self._next_tick_at = self._next_chart_at = 0.0
+        stop.measure_sampling = self._measure_progress
+
+    def _measure_progress(self) -> SamplingProgress:
+        sampled, unsampled = len(self.samples), sum(1 for _ in self.unsampled_leases)
+        per_lease_s = (self._clock.now() - self._began_at) / sampled if sampled else 0.0
+        return SamplingProgress(sampled, sampled + unsampled, unsampled * per_lease_s)
 
     def open_window(self, window_s: float) -> None:
         """Let the window start now."""
