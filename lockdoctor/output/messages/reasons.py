@@ -218,7 +218,9 @@ def explain_blocking(lock: LockReport) -> str:
         queued += f" ({'for' if waiter_count == 1 else 'the first for'} {lower_bound(waited_s)})"
     # Claim that none gave up only if the watch ran without a gap, and the holder stayed the same.
     saw_every_event = activity.watched_s and not (activity.ends or activity.has_gap)
-    return f"{queued}, and none gave up" if saw_every_event else queued
+    return (
+        f"{queued}, and none gave up" if saw_every_event and not lock.lock.hides_waiters else queued
+    )
 
 
 def _gap_qualifier(lock: LockReport) -> str:

@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.commands.incident import open_incident
+from tests.support.commands.incident import open_incident, unwrapped
 
 NAMED = "/vitess/global/internal/named_locks"
 VALUE = {
@@ -15,6 +15,7 @@ VALUE = {
     "Options": {},
     "Status": "Running",
 }
+SHARD = "/vitess/global/keyspaces/shop/shards/0"
 DAY_S = 86400
 
 
@@ -47,3 +48,12 @@ def test_lock_of_a_workflow_is_judged_like_any_named_lock(incident, dead_s):
         named["verdict"],
     )
     assert "long-ttl" not in [finding["verdict"] for finding in report["findings"]]
+
+
+def test_only_show_prints_the_action_and_its_time(incident):
+    hold(incident, SHARD)
+
+    shown, scanned = unwrapped(incident.run(f"show {SHARD}")), incident.run("scan /vitess/")
+
+    assert all(VALUE[field] in shown for field in ("Action", "Time", "HostName"))
+    assert VALUE["Action"] not in scanned
