@@ -281,6 +281,9 @@ def measure_longest_holds(
     holds = [(lock.held_s, lock.lock.name) for lock in report.all_locks]
     holds += ((hold.at_least_s, hold.lock.name) for record in records for hold in record.holds)
     for seen in sightings:
-        if seen.held_first_answered_at is not None:
-            holds.append((seen.last_asked_at - seen.held_first_answered_at, seen.lock_name))
+        # A later key of a possible queue is stored as a waiter, but may be a lock of its own.
+        is_one_key = seen.hold.key == seen.lock_name
+        since = seen.first_answered_at if is_one_key else seen.held_first_answered_at
+        if since is not None:
+            holds.append((seen.last_asked_at - since, seen.lock_name))
     return {name: held_s for held_s, name in sorted(holds)}

@@ -19,6 +19,7 @@ from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.analysis.session_analysis import analyze_keyless_leases
 from lockdoctor.core.evidence.keys import SessionsGrew
 from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.inference.holds import find_aging_since
 from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.core.inference.sample_schedule import ASSUME_STEADY_LEADER, is_overdue
 from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
@@ -159,7 +160,7 @@ def _may_pass_idle_limit(
 def _is_hold_proven(lock: Lock, data: ScanData, continuous_since: float) -> bool:
     """Return whether a recent run saw this hold kept alive, and it has enough keepalives by now."""
     lease_id = lock.keys[0].lease_id
-    held_since = data.prior_runs.held_since(lock.holder, math.inf)
+    held_since = find_aging_since(lock, data.prior_runs, math.inf)
     if held_since > data.started_at or not _is_alive(lease_id, data):
         return False
     # Its process has exited, so only a new keepalive shows that another has taken it over.

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import math
 from bisect import bisect_left
+from collections import defaultdict
 from functools import cached_property
 
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
@@ -15,8 +16,9 @@ from lockdoctor.core.inference.holds import (
     min_key_age_s,
     was_seen_waiting,
 )
-from lockdoctor.core.inference.queue_activity import HoldStart, QueueActivityIndex
-from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey
+from lockdoctor.core.inference.queue_activity import HoldStart, QueueActivityIndex, WatchedEnd
+from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey, Seniority
+from lockdoctor.core.locks.recipes.hand_made import possible_queue_of
 from lockdoctor.core.locks.recipes.pattern import looks_like_lease_id
 
 MAX_NEW_HOLD_AGE_S = 300.0
@@ -43,12 +45,21 @@ class HoldAgeCalculator:
         """The keys of the first snapshot, by hold."""
         return {key.hold: key for key in self.prefix.first.keys}
 
+    @cached_property
+    def _ends_by_possible_queue(self) -> dict[bytes, list[WatchedEnd]]:
+        ends: dict[bytes, list[WatchedEnd]] = defaultdict(list)
+        for queue, activity in self.activity.active.items():
+            ends[possible_queue_of(queue.name)] += activity.ended
+        return ends
+
     def find_holder_at_start(self, lock: Lock) -> LockKey | None:
         """Return the current holder's key from the first snapshot; None if it did not hold then."""
         if self.last_locks is self.first_locks:  # the keys were read only once
             return lock.holder
         first_lock = self._first_by_id.get(lock.id)
         if first_lock is None or first_lock.holder is None or lock.holder is None:
+            return None
+        if first_lock.seniority is Seniority.LATER and lock.seniority is Seniority.OLDEST:
             return None
         owners = (first_lock.holder, *first_lock.sharers)
         return next((key for key in owners if key.hold == lock.holder.hold), None)
@@ -153,6 +164,14 @@ class HoldAgeCalculator:
 
     def _find_beginning(self, key: LockKey, lock: Lock) -> HoldStart | None:
         """Return when and at which revision the hold began, if the watch saw that."""
+        if lock.seniority is Seniority.OLDEST:  # it may have waited until the last older key went
+            handovers = (
+                HoldStart(end.seen_at, end.revision)
+                for end in self._ends_by_possible_queue.get(possible_queue_of(lock.name), ())
+                if end.key.create_revision < key.create_revision < end.revision
+            )
+            if last := max(handovers, key=lambda start: start.revision, default=None):
+                return last
         began = self.activity.for_lock(lock).began
         return began.get(key.hold) if began else None
 
@@ -168,7 +187,10 @@ class HoldAgeCalculator:
         Return whether a key may have waited in a queue, and so be older than its hold.
 
         A key that ends in a lease ID may have, whatever its recipe: the keys ahead of it are gone.
+        So may the oldest key of a possible queue. A later one has no hold, and goes by its own age.
         """
+        if lock.seniority is not Seniority.NONE:
+            return lock.seniority is Seniority.OLDEST
         if self.data.policy.recipes.definition_of(lock.recipe).has_queue:
             return True
         return looks_like_lease_id(key.key.rpartition(b"/")[2], "hex")

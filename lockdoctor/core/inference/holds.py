@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.locks.locks import Hold, Lock, Seniority
 from lockdoctor.core.model.prior_runs import PriorRuns
 
 MIN_REVISIONS = 10
@@ -43,7 +43,7 @@ class HoldTimes(NamedTuple):
     held_throughout: bool
     """It was the holder at both reads. Otherwise it appeared, or became the holder, in between."""
     can_wait: bool
-    """The recipe has waiter keys, so the key might be older than the hold."""
+    """The key might be older than the hold. Otherwise the age is that of the key itself."""
     was_elsewhere: bool = False
     """At the first read the key was in another queue, so it might have held this lock too."""
     began_at: float | None = None
@@ -69,12 +69,13 @@ def hold_age_bounds(times: HoldTimes, prior_runs: PriorRuns) -> tuple[float, flo
     not_held_at = [] if times.held_throughout or times.was_elsewhere else [times.first_asked_at]
     if sightings and sightings.held_first_answered_at is not None and times.held_throughout:
         held_at.append(sightings.held_first_answered_at)
-    if sightings and sightings.held_first_answered_at is None:
-        # Earlier runs saw the key only as a waiter.
-        not_held_at.append(sightings.last_asked_at)
-    elif sightings and math.isfinite(sightings.waited_until_at):
-        # Earlier runs saw the key waiting, and later holding the lock.
-        not_held_at.append(sightings.waited_until_at)
+    if sightings and times.can_wait:
+        if sightings.held_first_answered_at is None:
+            # Earlier runs saw the key only as a waiter.
+            not_held_at.append(sightings.last_asked_at)
+        elif math.isfinite(sightings.waited_until_at):
+            # Earlier runs saw the key waiting, and later holding the lock.
+            not_held_at.append(sightings.waited_until_at)
     # In a recipe without waiter keys, the key has held the lock for as long as it has existed.
     if times.held_throughout and not times.can_wait:
         held_at += _find_existence_times(times.hold, prior_runs)
@@ -94,6 +95,14 @@ def min_key_age_s(times: HoldTimes, prior_runs: PriorRuns) -> float:
     """Return a lower bound on how long the key has existed, whether waiting or holding."""
     existed_at = [times.first_answered_at, *_find_existence_times(times.hold, prior_runs)]
     return max(0.0, times.last_asked_at - min(existed_at))
+
+
+def find_aging_since(lock: Lock, prior_runs: PriorRuns, default: float) -> float:
+    """Return the earlier sighting from which a lock's age counts, or `default` without one."""
+    # A later key of a possible queue is stored as a waiter, and goes by its own age.
+    is_later = lock.seniority is Seniority.LATER
+    sightings = prior_runs.holds.get(lock.keys[0].hold) if is_later else None
+    return sightings.first_answered_at if sightings else prior_runs.held_since(lock.holder, default)
 
 
 def was_seen_waiting(hold: Hold, prior_runs: PriorRuns) -> bool:

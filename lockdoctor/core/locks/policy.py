@@ -202,6 +202,8 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     """
     neighbors: frozenset[Neighbor] = frozenset()
     """Keys outside the scanned range that reveal the kind of keys inside it."""
+    later_keys: frozenset[bytes] = frozenset()
+    """The keys in the scanned range that may be waiting behind an older key outside it."""
     warnings: tuple[str, ...] = ()
     """The parts of lockdoctor.toml that have no effect, one sentence each."""
 

@@ -33,7 +33,7 @@ from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
 from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.inference.sample_schedule import overdue_after_s
 from lockdoctor.core.locks.leases import NoSampleReason
-from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockKey, Recipe
+from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockKey, Recipe, Seniority
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.locks.progress_page import PageSample
 from lockdoctor.core.model.hold_lengths import HoldRecord
@@ -242,6 +242,11 @@ class LockContext(NamedTuple):
         """
         is_lock = self.lock.kind is Kind.LOCK and self.lock.queue_is_whole
         return is_lock and (not self.lock.foreign_holder or self.lock.foreign_kind is Kind.LOCK)
+
+    @property
+    def may_be_waiting(self) -> bool:
+        """Whether the key is behind another in a possible queue, so that its age proves nothing."""
+        return self.lock.seniority is Seniority.LATER
 
     @property
     def is_renewed(self) -> bool:

@@ -188,8 +188,7 @@ def detect_leaked_lock(context: LockContext) -> Verdict | None:
     """Report a hold that is kept alive and has lasted longer than the configured limit."""
     if not (context.is_kept_alive and context.can_leak_by_age and _count_keepalives(context)):
         return None
-    limit_s = context.thresholds.configured_limit_s
-    if limit_s is None or context.hold.age is None or context.hold.age.at_least_s < limit_s:
+    if context.hold.age is None or not _is_over_limit(context) or context.may_be_waiting:
         return None
     critical_s = context.thresholds.critical_hold_s
     is_past_critical = critical_s is not None and context.hold.age.at_least_s >= critical_s
@@ -213,11 +212,16 @@ def detect_leaked_lock(context: LockContext) -> Verdict | None:
     )
 
 
+def _is_over_limit(context: LockContext) -> bool:
+    limit_s = context.thresholds.configured_limit_s
+    return limit_s is not None and context.held_at_least_s >= limit_s
+
+
 def detect_likely_leak(context: LockContext) -> Verdict | None:
     """Report a likely leak: a hold that is kept alive far longer than any in the lock's history."""
     if context.thresholds.configured_limit_s is not None or not _is_never_released(context):
         return None
-    outlier = detect_history_outlier(context)
+    outlier = None if context.may_be_waiting else detect_history_outlier(context)
     return _build_leak_verdict(context, [], Severity.WARNING, outlier) if outlier else None
 
 
@@ -227,11 +231,12 @@ def detect_suspected_leak(context: LockContext) -> Verdict | None:
 
     The verdict is the same in every command; only its severity differs. A person who runs a scan
     wants to know now. `check` and `serve` wait until the hold is old, because most such holds are
-    jobs in progress. A hold that has a limit is left to that limit, unless it blocks others.
+    jobs in progress. A hold that has a limit is left to that limit, unless it blocks others. One
+    that is over its limit gets here only if it may be a waiter, and may be a lock of its own too.
     """
     thresholds = context.thresholds
-    has_limit = thresholds.configured_limit_s is not None
-    if not _is_never_released(context) or (has_limit and not context.has_blocked):
+    awaits_limit = thresholds.configured_limit_s is not None and not _is_over_limit(context)
+    if not _is_never_released(context) or (awaits_limit and not context.has_blocked):
         return None
     evidence: list[Evidence] = []
     if context.queue.blocking_for_s and not context.is_blocking:
@@ -271,6 +276,9 @@ def _build_leak_verdict(
 ) -> Verdict:
     """Build a suspected leak: likely if the hold is an outlier, and otherwise possible."""
     never_released = NoHandOver(context.held_at_least_s)
+    advice = Advice.ASK_HOLDER if _is_over_limit(context) else Advice.SCAN_AGAIN_PAST_LIMIT
+    if context.thresholds.configured_limit_s is None:
+        advice = Advice.STATE_LIMIT
     verdict = context.build_verdict(
         VerdictKind.SUSPECTED_LEAK,
         severity,
@@ -285,9 +293,7 @@ def _build_leak_verdict(
             *context.abandoned_key_evidence(),
             *context.other_keys_evidence(),
         ],
-        Advice.STATE_LIMIT
-        if context.thresholds.configured_limit_s is None
-        else Advice.SCAN_AGAIN_PAST_LIMIT,
+        advice,
         confidence=Confidence.LIKELY if outlier else Confidence.POSSIBLE,
         reason=outlier or never_released,
     )

@@ -68,6 +68,7 @@ MAY_HAVE_WAITED = (
     "Keys with such IDs may be one lock's queue, in which only the oldest holds it. Its age may"
     " include waiting."
 )
+MAY_BE_WAITING = "It may be waiting behind an older key in its directory."
 
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 
@@ -233,7 +234,7 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     if lock.lock.basis is Basis.NAME:
         yield NAME_ONLY
     if lock.lock.seniority is not Seniority.NONE:
-        yield MAY_HAVE_WAITED
+        yield MAY_BE_WAITING if lock.lock.seniority is Seniority.LATER else MAY_HAVE_WAITED
     for fact in verdict.evidence:
         if (
             isinstance(fact, _CAVEAT_EVIDENCE)
@@ -286,7 +287,9 @@ def _describe_possible_causes(verdict: Verdict, lock: LockReport, report: Report
     """Say what a suspected leak could be: an orphaned lease, a long job or a leader."""
     # The headline of a suspect says that its lease is kept alive; that of a blocking lock does not.
     is_blocking = verdict.has_blocked
-    if lock.max_hold_s is not None:
+    if lock.max_hold_s is not None and lock.held_s >= lock.max_hold_s:
+        yield f"It is older than its limit of {duration(lock.max_hold_s)}."
+    elif lock.max_hold_s is not None:
         left = at_most(max(0.0, lock.max_hold_s - lock.held_s))
         yield f"It may be within its limit of {duration(lock.max_hold_s)} for up to {left} more."
     elif lock.has_own_proof or lock.is_presumed_leader:

@@ -52,8 +52,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     def is_innocent_successor(self) -> bool:
         """Return whether it acquired the lock during the command, and is not over a limit yet."""
         kinds = (verdict.kind for verdict in self.verdicts)
-        has_waited = self.report.lock.seniority is not Seniority.NONE  # and its age includes that
-        return self.is_successor and (has_waited or VerdictKind.LEAKED_LOCK not in kinds)
+        return self.is_successor and VerdictKind.LEAKED_LOCK not in kinds
 
     @property
     def may_be_data(self) -> bool:

@@ -1,13 +1,16 @@
-"""Read the sibling keys that reveal what kind of key a named key is."""
+"""Read the sibling keys that reveal what a named key is, and whether it may be waiting."""
 
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 
 from lockdoctor.core.interfaces import Cluster
-from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.locks.locks import KeySnapshot, LockKey, Seniority
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.configured_kinds import Neighbor
+from lockdoctor.core.locks.recipes.grouping import group_into_locks
+from lockdoctor.core.locks.recipes.hand_made import possible_queue_of
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 from lockdoctor.errors import AccessDeniedError
 
@@ -50,3 +53,28 @@ async def _neighbor_exists(cluster: Cluster, neighbor: Neighbor, registry: Recip
         matches = (key for key in keys if recipe.lock_name(key) is not None)
         return any(recipe.directory_of(key.key) == neighbor.directory for key in matches)
     return False
+
+
+async def read_later_keys(
+    cluster: Cluster, snapshots: Mapping[bytes, KeySnapshot], policy: Policy
+) -> frozenset[bytes]:
+    """
+    Return the keys that may be waiting, in each possible queue that a prefix cuts through.
+
+    On its own, any key of a hand-made queue looks like the oldest. A directory that the user may
+    not read is skipped.
+    """
+    directories = {
+        prefix[: prefix.rfind(b"/") + 1]
+        for prefix, snapshot in snapshots.items()
+        if possible_queue_of(prefix) != prefix
+        for lock in group_into_locks(snapshot.keys, prefix, policy)
+        if lock.seniority is Seniority.OLDEST
+    }
+    later: set[bytes] = set()
+    for directory in sorted(directories):
+        with contextlib.suppress(AccessDeniedError):
+            keys = (await cluster.keys(directory, lambda _: False)).keys  # those with a lease
+            locks = group_into_locks(keys, directory, policy)
+            later.update(lock.name for lock in locks if lock.seniority is Seniority.LATER)
+    return frozenset(later)

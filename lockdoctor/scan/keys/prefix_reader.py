@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from lockdoctor.core.analysis.scan_data import PrefixData
+from lockdoctor.core.inference.holds import find_aging_since
 from lockdoctor.core.inference.queue_activity import find_give_up_times, replay_events
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
@@ -240,7 +241,7 @@ class PrefixReader:
             if limit_s is not None:
                 # The hold counts from when an earlier run first saw it, or else from the first
                 # read.
-                yield lock, limit_s + prior_runs.held_since(lock.holder, self.first.answered_at)
+                yield lock, limit_s + find_aging_since(lock, prior_runs, self.first.answered_at)
 
     def build_data(self, as_of: float | None = None) -> PrefixData:
         """

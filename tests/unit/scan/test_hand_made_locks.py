@@ -156,10 +156,11 @@ def test_later_key_of_a_possible_queue_can_be_named(incident):
     assert keys_of(incident) == set(QUEUE[:2])
 
 
-def test_script_with_a_kind_still_frees_every_lock_with_a_random_name(incident):
+@pytest.mark.parametrize("flags", ["--verdict suspect", "--whole-prefix"])
+def test_script_with_a_kind_can_still_select_every_lock_with_a_random_name(incident, flags):
     put(incident, *QUEUE)
 
-    incident.run("revoke --prefix /lock/ --kind lock --max-hold 5s --yes")
+    incident.run(f"revoke --prefix /lock/ --kind lock {flags} --yes")
 
     assert keys_of(incident) == set()
 

@@ -15,7 +15,7 @@ from lockdoctor.core.evidence.queue import HoldExpired, LossSeenBefore
 from lockdoctor.core.inference.hold_end import MAX_BRIEF_HOLD_S
 from lockdoctor.core.inference.holds import HoldTimes, hold_age_bounds
 from lockdoctor.core.inference.queue_activity import WatchedEnd
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, KeySnapshot, Kind, Lock
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, KeySnapshot, Kind, Lock, Seniority
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.hold_lengths import MAX_WATCH_JITTER_S, PastHold
 from lockdoctor.core.model.prior_runs import PriorRuns, RevisionTime, merge_sightings
@@ -179,6 +179,13 @@ def _list_holds(data: ScanData, report: Report) -> Iterator[HoldSeen]:
         hold: beginning.seen_at
         for group in report.lock_groups
         for hold, beginning in group.activity.began.items()
+        if group.lock.seniority is Seniority.NONE
+    }
+    # In a possible queue, a key's creation may be the start of a wait. Its age leaves that out.
+    queue_ages_s = {
+        group.lock.holder.hold: group.held_s
+        for group in report.lock_groups
+        if group.lock.seniority is Seniority.OLDEST and group.lock.holder and not group.equivalents
     }
     created = {
         hold: at for group in report.lock_groups for hold, at in group.activity.joined_at.items()
@@ -186,13 +193,16 @@ def _list_holds(data: ScanData, report: Report) -> Iterator[HoldSeen]:
     max_ages_s = {
         group.lock.holder.hold: group.age.at_most_s
         for group in report.lock_groups
-        if group.activity.began and group.lock.holder and group.age
+        if group.lock.holder and group.age
+        if group.activity.began or group.lock.holder.hold in queue_ages_s
     }
     for seen in _merge_snapshot_holds(data):
         # The next interval of a continuous scan would otherwise date it to the one before.
         if (max_age_s := max_ages_s.get(seen.hold)) is not None:
             seen = replace(seen, waited_until_at=seen.last_asked_at - max_age_s)  # noqa: PLW2901
         began_at, created_at = began.get(seen.hold), created.get(seen.hold)
+        if seen.hold in queue_ages_s:
+            began_at = seen.last_asked_at - queue_ages_s[seen.hold]
         if began_at is None and created_at is None:
             yield seen
             continue
@@ -220,7 +230,8 @@ def _merge_snapshot_holds(data: ScanData) -> Iterator[HoldSeen]:
 def _list_snapshot_holds(snapshot: KeySnapshot, locks: Iterable[Lock]) -> Iterator[HoldSeen]:
     """Yield a HoldSeen for each holder and waiter in one snapshot."""
     for lock in locks:
-        waiting = {key.key for key in lock.waiters}
+        is_later = lock.seniority is Seniority.LATER
+        waiting = {key.key for key in (lock.keys if is_later else lock.waiters)}
         for key in lock.contenders:  # a foreign holder is recorded with its own lock
             yield HoldSeen(
                 hold=key.hold,

@@ -50,6 +50,10 @@ class KindPolicy(Protocol):
     def neighbors(self) -> AbstractSet[Neighbor]:
         """Return the neighbors that are known to exist, even outside the scanned range."""
 
+    @property
+    def later_keys(self) -> AbstractSet[bytes]:
+        """Return the keys that may be waiting behind an older key outside the scanned range."""
+
 
 def with_configured_kind(lock: Lock, policy: KindPolicy, *, is_data: bool = False) -> Lock:
     """

@@ -107,7 +107,8 @@ def recognize_hand_made(
             queues.setdefault(queue, []).append((named.holder.create_revision, index))
     for members in queues.values():
         for position, (_, index) in enumerate(sorted(members)):
-            seniority = Seniority.LATER if position else Seniority.OLDEST
+            is_later = position or result[index].name in policy.later_keys
+            seniority = Seniority.LATER if is_later else Seniority.OLDEST
             result[index] = replace(result[index], seniority=seniority)
     return result
 
