@@ -29,6 +29,7 @@ class Violation(enum.Enum):
     ALL_CLEAR = "an all-clear during a leak"
     SILENCE = "cron has not reported a leak"
     UNNAMED = "an all-clear does not name what it skipped"
+    SPREAD = "a printed step applies --kind to more than the named keys"
     FAILURE = "a command crashed, or was refused as bad usage"
 
 
@@ -37,6 +38,14 @@ def judge_status(output: Output) -> Iterator[tuple[Violation, str]]:
     is_refused = output.status == (3 if output.words[0] == "check" else 2)
     if is_refused or "Internal error" in output.text:
         yield Violation.FAILURE, output.words[0]
+
+
+def judge_steps(output: Output) -> Iterator[tuple[Violation, str]]:
+    """Judge the printed steps. The user gives --kind only for one key."""
+    for step in output.steps:
+        is_wide = step[0] in {"scan", "list", "check"} or {"--prefix", "--all-keys"} & {*step}
+        if is_wide and "--kind" in step:
+            yield Violation.SPREAD, " ".join(step)
 
 
 class Referee:

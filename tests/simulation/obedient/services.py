@@ -14,6 +14,8 @@ from tests.simulation.truth import KeyLife, LeaseLife, Purpose, Truth
 
 PREFIX = "/app/"
 """The prefix that the user begins with."""
+QUEUE = f"{PREFIX}lock/stock"
+"""The directory of the hand-made queue."""
 TTL_S = 60
 RESTART_S = 17.3
 
@@ -155,6 +157,7 @@ def list_services(truth: Truth, *, is_staging: bool) -> list[Service]:
         Service(truth, f"{locks}payroll", job_s=200.0 if is_staging else 1500.0),
         Service(truth, f"{locks}vacuum", job_s=30.0, rest_s=200.0, replicas=1),
         Service(truth, f"{locks}scheduler", job_s=math.inf),
+        # The last two are hand-made.
         Service(truth, f"{PREFIX}cron/lock/backup", 20.0, patience_s=2.0, layout=Layout.SINGLE),
-        HandMadeQueue(truth, f"{PREFIX}lock/stock", 70.0, replicas=3, layout=Layout.SINGLE),
+        HandMadeQueue(truth, QUEUE, 70.0, replicas=3, layout=Layout.SINGLE),
     ]

@@ -23,8 +23,9 @@ from tests.simulation.obedient.properties import (
     Referee,
     Violation,
     judge_status,
+    judge_steps,
 )
-from tests.simulation.obedient.services import PREFIX, Service, list_services, open_session
+from tests.simulation.obedient.services import PREFIX, QUEUE, Service, list_services, open_session
 from tests.simulation.obedient.terminal import Output, find_named, run_command
 from tests.simulation.obedient.user import InitAnswers, RevokeAnswers
 from tests.simulation.play import MEMORY, difference
@@ -40,6 +41,9 @@ STAGING = ("127.0.0.3:2379",)
 
 SHARDS = 64
 SHARDS_CONFIG = f'[[lock]]\npattern = "{PREFIX}shards/*"\nkind = "election"\n'
+
+QUEUE_LIMIT_S = 600
+QUEUE_CONFIG = f'[[lock]]\npattern = "{QUEUE}/*"\nkind = "lock"\nmax_hold = "{QUEUE_LIMIT_S}s"\n'
 
 
 @dataclass
@@ -66,6 +70,8 @@ class Story:
         self._clock = fakes.FakeClock()
         self._cron_at = START + CRON_S
         self._has_staging = seed % 3 == 0
+        self._is_hand_made = seed % 6 == 2
+        """There is a hand-made queue with a limit, and the user begins with a bare `scan`."""
         self._sites = [self._draw_site(PRODUCTION)]
         if self._has_staging:
             self._sites.append(self._draw_site(STAGING))
@@ -88,8 +94,11 @@ class Story:
             if self._seed % 4 == 1:
                 self._declare_shards(self._sites[0])
             self._wait(60.0)
-            for site in self._sites:
-                self._follow(site, ["scan", PREFIX, *self._connect_to(site.addresses[0])])
+            if self._is_hand_made:
+                self._begin_with_hand_made_locks(self._sites[0])
+            else:
+                for site in self._sites:
+                    self._follow(site, ["scan", PREFIX, *self._connect_to(site.addresses[0])])
             while self._clock.now() < START + SHIFT_S:
                 self._take_turn(self._random.choice(self._sites))
         for site in self._sites:
@@ -100,14 +109,15 @@ class Story:
         # Lease IDs contain the start time, so two clusters must not have the same.
         truth = Truth(START - self._random.uniform(10.0, 900.0))
         services = list_services(truth, is_staging=addresses == STAGING)
-        services = self._random.sample(services[:3], 2) + self._random.sample(services[3:], 2)
+        blocking, others = services[:3], services[-2:] if self._is_hand_made else services[3:]
+        services = self._random.sample(blocking, 2) + self._random.sample(others, 2)
         cluster = LiveCluster(self._clock, truth, services)
         truth.run(START)
         for service in services:
             truth.after(self._random.uniform(0.0, 9.0), service.start)
         worker = f"{PREFIX}cron/workers/192.0.2.7".encode()
         truth.put(worker, b"", open_session(truth), Purpose.REGISTRATION)
-        if self._random.random() < 0.5:
+        if self._random.random() < 0.5 or self._is_hand_made:
             life = truth.put(UNRECOGNIZED.encode(), b"w1", open_session(truth), Purpose.LOCK)
             life.forgotten_at = truth.now
         line = ["check", PREFIX, *self._connect_to(addresses[0]), "--changes"]
@@ -122,9 +132,15 @@ class Story:
         """Add many leaders, which must not use up the reads that find a leak's waiters."""
         for number in range(SHARDS):
             Service(site.cluster.truth, f"{PREFIX}shards/{number}", math.inf, replicas=1).start()
-        config = Path("lockdoctor.toml").absolute()
-        config.write_text(SHARDS_CONFIG, encoding="utf-8")
-        site.cron_line += ["--config", str(config)]
+        _write_config(site, SHARDS_CONFIG)
+
+    def _begin_with_hand_made_locks(self, site: Site) -> None:
+        """Give the queue a limit. Then scan everything, and free the lock that the scan skips."""
+        _write_config(site, QUEUE_CONFIG)
+        site.referee.limits[QUEUE] = QUEUE_LIMIT_S
+        self._type(site, ["scan"])
+        shown = self._type(site, ["show", UNRECOGNIZED, "--kind", "lock"])
+        self._follow(site, next(step for step in shown.steps if step[0] == "revoke"))
 
     def _take_turn(self, site: Site) -> None:
         """Let some locks leak while the user is away. Then act on the mail, and look around."""
@@ -220,6 +236,7 @@ class Story:
             f"{output.text}--- exit status {output.status}; stuck now: {stuck}\n"
         )
         self._report(judge_status(output))
+        self._report(judge_steps(output))
         for site in self._sites:  # a step that lost its --endpoints writes to another cluster
             self._report(site.referee.judge_writes())
 
@@ -228,6 +245,12 @@ class Story:
         for violation, subject in violations:
             self.violations.append((violation, f"{subject}, at {command}"))
             self.transcript[-1] += f"!!! {violation.value}: {subject}\n"
+
+
+def _write_config(site: Site, text: str) -> None:
+    config = Path("lockdoctor.toml").absolute()
+    config.write_text(text, encoding="utf-8")
+    site.cron_line += ["--config", str(config)]
 
 
 def _is_overview(words: list[str]) -> bool:

@@ -6,6 +6,7 @@ import re
 from fnmatch import fnmatchcase
 
 from tests.simulation.obedient.cluster import LiveCluster
+from tests.simulation.obedient.properties import UNRECOGNIZED
 from tests.simulation.obedient.services import Service
 from tests.simulation.obedient.terminal import find_named
 
@@ -30,6 +31,8 @@ class RevokeAnswers:
         question, self._question = self._question, ""
         expected = re.search(r"\S*/\S+|\b[0-9a-f]*\d[0-9a-f]*\b", screen)
         assert expected, f"The prompt does not say what to type:\n{question}{screen}"
+        if expected[0] == UNRECOGNIZED:
+            return UNRECOGNIZED
         if "/" in expected[0]:
             locks = find_named(expected[0], self._cluster.services)
         else:  # the number of targets, which a plan lists first, or the lease ID of one
