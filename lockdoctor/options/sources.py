@@ -97,9 +97,10 @@ def select_sources(flags: object) -> ProcessFlags:
 
 
 PROCESSES_HELP = """\b
-With the Go source of the service, from anywhere:
+With the source of the service, from anywhere:
      lockdoctor scan /my-lock/ --source .
-This names the calls that can acquire a lock of that name and not release it.
+In Go and Python, this names the calls that can acquire a lock of that name and
+not release it. Otherwise it names the lines that mention the name.
 
 \b
 etcd does not record which client holds a lease. Try these in order:
