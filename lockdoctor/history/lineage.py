@@ -9,8 +9,10 @@ from __future__ import annotations
 
 import enum
 import heapq
-from collections.abc import Collection, Iterable
+from collections.abc import Collection, Iterable, Sequence
+from functools import cache, partial
 from operator import attrgetter
+from typing import NamedTuple
 
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.model.prior_runs import HistoryQuery
@@ -20,6 +22,8 @@ from lockdoctor.history.database.columns import encode_id, encode_prefixes
 from lockdoctor.history.database.queries import Connection, Row, sql
 
 MAX_WITNESSES = 50
+MAX_RECENT_LINEAGES = 20
+"""How many of an address's lineages are searched for keys that have come back."""
 MAX_RUN_ID = 2**63 - 1
 
 
@@ -30,6 +34,7 @@ class Lineages:
         self, connection: Connection, cluster_id: int, *, has_addresses: bool = True
     ) -> None:
         """Load them. A history that only earlier releases have written has no addresses."""
+        self._connection = connection
         cluster = {"cluster_id": encode_id(cluster_id)}
         newest = connection.execute(sql("newest_lineage"), cluster).fetchone()
         self._newest: int | None = newest["id"]
@@ -40,10 +45,34 @@ class Lineages:
         )
         self._latest = {visit["address"]: visit for visit in self._visits}
 
-    def find_own(self, addresses: Collection[str]) -> int | None:
-        """Return the lineage last reached at one of these addresses, or else one without any."""
+    def list_own(self, addresses: Collection[str]) -> list[int]:
+        """
+        Return the lineages that these addresses lead to, or else one without any; the best first.
+
+        An address never returns to a lineage that it has left, as it does after a restore.
+        """
         visits = self.list_visits(addresses)
-        return visits[-1]["lineage_id"] if visits else self._unvisited
+        if not visits:
+            return [] if self._unvisited is None else [self._unvisited]
+        reached = {visit["lineage_id"] for visit in visits}
+        left = {v["lineage_id"] for v in visits if v is not self._latest[v["address"]]}
+        return self.sort_best_first(reached - left | {visits[-1]["lineage_id"]})
+
+    def find_own(self, addresses: Collection[str]) -> int | None:
+        return next(iter(self.list_own(addresses)), None)
+
+    def find_at(self, address: str) -> int | None:
+        """Return the lineage of the last run at an address."""
+        return self._latest[address]["lineage_id"] if address in self._latest else None
+
+    def is_checked(self, lineage_id: int) -> bool:
+        """Return whether `check` or `serve` has run in a lineage, so that alarms depend on it."""
+        params = {"lineage_id": lineage_id}
+        return self._connection.execute(sql("any_alerting_run"), params).fetchone() is not None
+
+    def sort_best_first(self, lineage_ids: Iterable[int]) -> list[int]:
+        """Sort lineages of one cluster by what they know: checked ones first, then the oldest."""
+        return sorted(lineage_ids, key=lambda id_: (not self.is_checked(id_), id_))
 
     def list_visits(self, addresses: Collection[str]) -> list[Row]:
         """Return the last run of each of these addresses in each lineage, the latest last."""
@@ -86,19 +115,30 @@ def _name_witness(key: LockKey | HoldSeen) -> str:
     return f"{key.hold.create_revision}:{key.lease_id:x}"
 
 
-class _Keys(enum.Enum):
-    """What the cluster's current keys say about a lineage."""
+class Placement(NamedTuple):
+    """Where a run belongs in the history."""
+
+    lineage_id: int | None
+    """None if the cluster is new to the history, or was restored or re-created."""
+    addresses: Collection[str]
+    """Those of the run's addresses that lead to this lineage from now on."""
+    is_address_shared: bool = False
+    """Whether another cluster with the same ID has answered at the address in the meantime."""
+
+
+class _Fit(enum.Enum):
+    """What the cluster's current state and keys say about a lineage."""
 
     CONFIRM = enum.auto()
     ALLOW = enum.auto()
     CONTRADICT = enum.auto()
 
 
-def find_lineage(
+def place_run(
     connection: Connection, timeline: ClockTranslator, query: HistoryQuery, asked_at: float
-) -> int | None:
+) -> Placement:
     """
-    Return the stored lineage that the cluster continues.
+    Decide which stored lineage the cluster continues.
 
     A lineage is a cluster's life from one restore or re-creation to the next. Within it, neither
     the revision nor the raft term ever decreases. A restore with `etcdutl snapshot restore
@@ -106,45 +146,102 @@ def find_lineage(
     the same addresses has the same ID, but different keys or, if the same clients repeated their
     work, the same keys on different leases.
 
+    One cluster has several lineages if its addresses were used before a key linked them. Lineages
+    are never merged, so an address moves to a better one only if it leaves nothing behind.
+
     Args:
         connection: The history, after `set_requested_holds` was called with the current keys.
         query: The cluster's current ID, revision and raft term, and the scanned prefixes.
         asked_at: The earliest time at which that state was read from etcd.
-
-    Returns:
-        None if the cluster is new to the history, or was restored or re-created.
     """
-    lineages = Lineages(connection, query.cluster_id)
-    own = lineages.find_own(query.addresses)
-    # An address never returns to a lineage that it has left, as it does after a restore.
-    visited = {visit["lineage_id"] for visit in lineages.list_visits(query.addresses)}
-    candidates = lineages.current - visited
-    possible = None
-    # The oldest comes first, so that two addresses of one cluster meet once a key shows it.
-    for lineage_id in sorted(candidates if own is None else candidates | {own}):
-        last_run = _read_last_run(connection, lineage_id)
-        if last_run is None:
-            continue
+    lineages, addresses = Lineages(connection, query.cluster_id), query.addresses
+    own, visits = lineages.list_own(addresses), lineages.list_visits(addresses)
+    read_last_run = cache(partial(_read_last_run, connection))
+
+    @cache
+    def fit(lineage_id: int) -> _Fit:
+        last_run = read_last_run(lineage_id)
         # An overlapping run may have seen a later revision than ours, which proves no restore.
-        is_concurrent = _is_concurrent(timeline, last_run, asked_at)
-        if is_concurrent and lineage_id == own:
-            return lineage_id
-        if not (is_concurrent or _has_moved_forward(query, last_run)):
+        is_concurrent = last_run is not None and _is_concurrent(timeline, last_run, asked_at)
+        if is_concurrent and lineage_id in own:
+            return _Fit.ALLOW
+        if is_concurrent or (last_run and _has_moved_forward(query, last_run)):
+            return _compare_keys(connection, lineage_id, query)
+        return _Fit.CONTRADICT
+
+    continued = [lineage_id for lineage_id in own if fit(lineage_id) is not _Fit.CONTRADICT]
+    if _Fit.CONFIRM not in map(fit, own):
+        last_run = read_last_run(continued[0]) if continued else None
+        if _has_returned(connection, query, visits, own, last_run["revision"] if last_run else 0):
+            return Placement(None, addresses, is_address_shared=True)
+
+    others = sorted(lineages.current - {visit["lineage_id"] for visit in visits} - {*own})
+    # Checks build on more than holds, such as findings and lease lists, so theirs is never left.
+    checked = list(filter(lineages.is_checked, continued))
+    confirmed = [] if checked else [other for other in others if fit(other) is _Fit.CONFIRM]
+    if continued or confirmed:
+        best = lineages.sort_best_first(continued + confirmed)[0]
+        kept = [
+            lineage_id
+            for lineage_id in continued
+            if lineage_id in {best, *checked} or _knows_more(connection, query, lineage_id, best)
+        ]
+        chosen, *apart = kept or [best]
+        return Placement(chosen, [one for one in addresses if lineages.find_at(one) not in apart])
+
+    # A new address may share an idle lineage. A wrong guess must not end another cluster's holds.
+    for other in () if own else reversed(others):
+        last_run = read_last_run(other)
+        if last_run and not last_run["holds"] and fit(other) is _Fit.ALLOW:
+            return Placement(other, addresses)
+    return Placement(None, addresses)
+
+
+def _has_returned(
+    connection: Connection,
+    query: HistoryQuery,
+    visits: Sequence[Row],
+    own: Collection[int],
+    absent_at_revision: int,
+) -> bool:
+    """
+    Return whether leased keys from a lineage that the addresses have left are back.
+
+    Keys also survive a restore. But then the cluster is behind the last run that saw them, and once
+    its new lineage has begun, they are older than that lineage's runs.
+
+    Args:
+        absent_at_revision: The last revision of the lineage that the cluster seems to continue; 0
+            if there is none.
+    """
+    has_returned = False
+    for visit in visits[-MAX_RECENT_LINEAGES:]:
+        params = {"lineage_id": visit["lineage_id"], "run_id": visit["last_run_id"]}
+        seen = connection.execute(sql("last_sighting"), params).fetchone()
+        if seen["revision"] is None:
             continue
-        keys = _compare_keys(connection, lineage_id, query)
-        if keys is _Keys.CONFIRM or (keys is _Keys.ALLOW and lineage_id == own):
-            return lineage_id
-        # A wrong guess would end the other cluster's holds, so there must be none.
-        if keys is _Keys.ALLOW and own is None and not last_run["holds"]:
-            possible = lineage_id
-    return possible
+        if not _has_moved_forward(query, seen):
+            return False
+        if visit["lineage_id"] not in own and seen["create_revision"] > absent_at_revision:
+            has_returned = True
+    return has_returned
+
+
+def _knows_more(
+    connection: Connection, query: HistoryQuery, lineage_id: int, other_id: int
+) -> bool:
+    """Return whether a lineage has known a hold for longer than another, unless it has ended."""
+    params = {"lineage_id": lineage_id, "other_id": other_id}
+    holds = connection.execute(sql("holds_known_for_longer"), params).fetchall()
+    prefixes = tuple(query.prefixes)
+    return any(hold["is_asked"] or not hold["key"].startswith(prefixes) for hold in holds)
 
 
 def find_latest_lineage(connection: Connection, query: HistoryQuery) -> int | None:
     """
     Return the addresses' latest lineage; None if they have none, or its revision or term fell.
 
-    Unlike `find_lineage`, this does not compare keys or allow for concurrent runs.
+    Unlike `place_run`, this does not compare keys or allow for concurrent runs.
     """
     own = Lineages(connection, query.cluster_id).find_own(query.addresses)
     last_run = _read_last_run(connection, own)
@@ -182,7 +279,7 @@ def _is_concurrent(timeline: ClockTranslator, last_run: Row, asked_at: float) ->
     return timeline.is_exact(last_run["clock_id"]) and ended_at >= asked_at
 
 
-def _compare_keys(connection: Connection, lineage_id: int, query: HistoryQuery) -> _Keys:
+def _compare_keys(connection: Connection, lineage_id: int, query: HistoryQuery) -> _Fit:
     """
     Compare the cluster's current keys with those of a stored lineage.
 
@@ -203,6 +300,6 @@ def _compare_keys(connection: Connection, lineage_id: int, query: HistoryQuery) 
     has_expected_key = next((group["known"] for group in groups if group["standing"]), True)
     has_lease_conflict = any(group["other"] for group in groups)
     if has_lease_conflict or not has_expected_key:
-        return _Keys.CONTRADICT
+        return _Fit.CONTRADICT
     is_confirmed = any(group["is_own"] and group["seen"] for group in groups)
-    return _Keys.CONFIRM if is_confirmed else _Keys.ALLOW
+    return _Fit.CONFIRM if is_confirmed else _Fit.ALLOW

@@ -43,6 +43,10 @@ from lockdoctor.errors import HistoryError
 from lockdoctor.scan.known_processes import list_found_holders
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
+SHARED_ADDRESS = (
+    "Two etcds with one cluster ID take turns at this address. Give each its own --history."
+)
+
 
 class RunHistory:
     """
@@ -127,6 +131,8 @@ class RunHistory:
         except HistoryError as error:
             self._note_failure(Part.HISTORY, error)
             return {}
+        if stored.is_address_shared:
+            self._note_failure(Part.HISTORY, HistoryError(SHARED_ADDRESS))
         self.prior_runs = merge_prior_runs(replace(stored, samples={}), carried_over)
         self._raft_index = status.raft_index
         continuous_since = find_log_continuous_since(status.raft_index, stored.recent)

@@ -159,6 +159,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
 
     runs: int = 0
     """The number of earlier runs over the same prefixes of the same cluster."""
+    is_address_shared: bool = False
+    """Whether two clusters with one ID take turns at the address, so that no earlier run counts."""
     turn: int = 0
     """The number of earlier runs like this one. Unlike `runs`, it includes the deleted ones."""
     revision_times: tuple[RevisionTime, ...] = ()
