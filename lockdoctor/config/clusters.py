@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+import enum
+from collections.abc import Iterable, Mapping
 from contextlib import suppress
 
 from lockdoctor.config.connection import (
@@ -14,6 +15,7 @@ from lockdoctor.config.connection import (
 )
 from lockdoctor.config.file import Config
 from lockdoctor.config.rules import UNNAMED_CLUSTER
+from lockdoctor.core.locks.policy import Rule
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.cluster import ConnectionFlags
 
@@ -67,9 +69,51 @@ def is_other_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[st
 
 
 def is_doubted(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> bool:
-    """Return whether the config was only found, and seems to be made for another cluster."""
+    """Return whether the config is doubted, and so would be a table that is added for this run."""
+    has_doubt = find_file_doubt(config, flags, environ) is not None
+    return has_doubt and is_other_cluster(config, flags, environ)
+
+
+class FileDoubt(enum.Enum):
+    """Why a config file that was only found may be for another cluster."""
+
+    OTHER_ADDRESSES = enum.auto()
+    """It names addresses, and none is known to reach this cluster."""
+    REUSED_ADDRESS = enum.auto()
+    """The run's address has also led to another cluster ID."""
+
+
+def find_file_doubt(
+    config: Config,
+    flags: ConnectionFlags,
+    environ: Mapping[str, str],
+    *,
+    aliases: Iterable[ConnectionValues] = (),
+    is_reused: bool = False,
+) -> FileDoubt | None:
+    """
+    Return why the config file may not describe the cluster that a run reads; None if it does.
+
+    Args:
+        aliases: The file's connections that the history proves to reach this cluster, and no other.
+        is_reused: Whether the history has another cluster ID at the run's address.
+    """
     is_named = flags.config or environ.get("LOCKDOCTOR_CONFIG")
-    return not is_named and is_other_cluster(config, flags, environ)
+    if is_named or not any(map(_has_address, (config.connection, *config.clusters.values()))):
+        return None
+    is_unknown = is_unknown_address(config, flags, environ)
+    if is_unknown and any(map(_has_address, aliases)):  # whatever a forwarded port led to before
+        return None
+    if is_reused:
+        return FileDoubt.REUSED_ADDRESS
+    return FileDoubt.OTHER_ADDRESSES if is_unknown else None
+
+
+def list_undoubted_rules(config: Config, doubt: FileDoubt) -> tuple[Rule, ...]:
+    """Return the tables of a doubted file that are meant for any cluster that it does not name."""
+    if doubt is FileDoubt.REUSED_ADDRESS or _has_address(config.connection):
+        return ()
+    return config.cluster_rules.get(UNNAMED_CLUSTER, ())
 
 
 def is_unknown_address(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> bool:

@@ -12,7 +12,7 @@ from typing import TYPE_CHECKING, Any
 
 from msgspec.structs import replace
 
-from lockdoctor.config.clusters import is_doubted, merge_connection
+from lockdoctor.config.clusters import find_file_doubt, merge_connection
 from lockdoctor.config.connection import (
     find_differences,
     settings_from_environment,
@@ -89,7 +89,7 @@ def with_config_flags(
     user_flags: UserFlags, flags: ConnectionFlags, config: Config, environ: Mapping[str, str]
 ) -> UserFlags:
     """Return `user_flags` plus the config file, and the flags that reach the cluster through it."""
-    if is_doubted(config, flags, environ):
+    if find_file_doubt(config, flags, environ):
         return user_flags  # a command that names the file would make its limits count
     if config.shown_file is None:
         return user_flags

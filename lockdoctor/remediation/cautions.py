@@ -59,7 +59,7 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     if hold.status == LEAKED and hold.max_hold_s is not None:
         yield _describe_limit(hold.max_hold_s, hold.limit_source)
     if Doubt.FOREIGN_LIMIT in hold.doubts:
-        yield "may be healthy: the config file's [connection] is another cluster"
+        yield "may be healthy: the config file may be for another cluster"
     if Doubt.LEAKS_AGAIN in hold.doubts:
         yield "may leak again until the code is fixed"
 

@@ -3,22 +3,30 @@
 from __future__ import annotations
 
 import contextlib
-import math
 import os
 from collections.abc import Collection
 from pathlib import Path
 
+from msgspec.structs import replace
 from rich.text import Text
 
-from lockdoctor.config.clusters import is_doubted, is_unknown_address, list_addresses
+from lockdoctor.config.clusters import (
+    FileDoubt,
+    find_file_doubt,
+    is_unknown_address,
+    list_addresses,
+    list_undoubted_rules,
+)
+from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.core.formatting import safe
-from lockdoctor.core.locks.policy import Thresholds
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import FileRefusedError, HistoryError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.history.reader import open_reader
 from lockdoctor.options.run import SetupFlags
 from lockdoctor.remediation.plan.cluster_doubt import NO_DOUBT, ClusterDoubt
+from lockdoctor.remediation.plan.refusals import ForeignLimit
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.terminal import print_message
 from lockdoctor.scan.prepare import Run
@@ -52,28 +60,45 @@ def warn_if_made_elsewhere(
 
 def find_cluster_doubt(run: Run[SetupFlags], report: Report) -> ClusterDoubt:
     """Return the doubt about a run's settings. The keys of its scan may settle it."""
-    config, limits = run.whole_config, run.flags.limits()
-    is_foreign = is_doubted(config, run.flags, os.environ)
-    if not (is_foreign or config.cluster_rules) or not is_unknown_address(
-        config, run.flags, os.environ
-    ):
+    config, flags, limits = run.whole_config, run.flags, run.flags.limits()
+    if config.file is None:
         return NO_DOUBT
-    aliases = _read_aliases(run, report)
-    known = [name for name, values in config.clusters.items() if aliases & set(run.qualify(values))]
-    if known or aliases & set(run.qualify(config.connection)):
-        is_foreign = False
-    return ClusterDoubt(
-        candidates={
-            name: config.for_cluster(name).build_policy(limits) for name in known or config.clusters
-        },
-        foreign_file=str(config.file) if is_foreign else "",
-        flag_limit_s=Thresholds(**limits).configured_limit_s or math.inf,
+    aliases, reused = _read_addresses(run, report)
+
+    def is_alias(connection: ConnectionValues) -> bool:
+        addresses = run.qualify(connection)
+        return reused.isdisjoint(addresses) and not aliases.isdisjoint(addresses)
+
+    file_doubt = find_file_doubt(
+        config,
+        flags,
+        os.environ,
+        aliases=filter(is_alias, (config.connection, *config.clusters.values())),
+        is_reused=not reused.isdisjoint(run.history_addresses),
+    )
+    doubt = NO_DOUBT
+    if file_doubt or (config.cluster_rules and is_unknown_address(config, flags, os.environ)):
+        names = [name for name, values in config.clusters.items() if is_alias(values)]
+        policies = {
+            name: config.for_cluster(name).build_policy(limits) for name in names or config.clusters
+        }
+        doubt = ClusterDoubt(candidates=policies)
+    if file_doubt is None:
+        return doubt
+    trusted = Policy(overrides=limits), Policy(rules=list_undoubted_rules(config, file_doubt))
+    return replace(
+        doubt,
+        refusal=ForeignLimit(str(config.file), file_doubt is FileDoubt.REUSED_ADDRESS),
+        # `treat` itself is a setting of the file, so no flag can justify an unattended write.
+        trusted=() if run.mode.is_alerting else trusted,
     )
 
 
-def _read_aliases(run: Run[SetupFlags], report: Report) -> set[str]:
+def _read_addresses(run: Run[SetupFlags], report: Report) -> tuple[set[str], set[str]]:
+    """Return the addresses that are proven to reach this cluster, and those that led to another."""
+    cluster_id = report.cluster.cluster_id
     with contextlib.suppress(FileRefusedError, HistoryError):
         if run.history is not None:
             with open_reader(run.history, SystemClock().read_anchor()) as reader:
-                return reader.aliases(report.cluster.cluster_id, report.keys)
-    return set()
+                return reader.aliases(cluster_id, report.keys), reader.other_addresses(cluster_id)
+    return set(), set()

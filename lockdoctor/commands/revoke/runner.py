@@ -308,7 +308,7 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
     try:
         early = _scan_if_refusal_is_certain(setup, selection, request)
         report = early or _scan(setup, request)
-        doubt = find_cluster_doubt(setup, report)
+        doubt = find_cluster_doubt(run.setup, report)  # with the history, even if no key is stored
         selection = replace(selection, is_unsampled=early is not None, doubt=doubt)
         plan = run.runner.run_read_only(lambda context: plan_revocation(context, report, selection))
     except NotFoundError as error:

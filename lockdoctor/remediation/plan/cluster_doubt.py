@@ -7,10 +7,13 @@ from collections.abc import Mapping
 
 from msgspec import Struct
 
-from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.model.verdict import LOCK_LEAKS, Verdict, VerdictKind
+from lockdoctor.core.evidence.holds import ProgressStopped
+from lockdoctor.core.evidence.keys import SessionsIdle
+from lockdoctor.core.locks.locks import Basis, Kind
+from lockdoctor.core.locks.policy import Policy, Thresholds
+from lockdoctor.core.model.verdict import LOCK_LEAKS, Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import LockReport
+from lockdoctor.remediation.plan.refusals import ForeignLimit
 
 
 class ClusterDoubt(Struct, frozen=True, kw_only=True):
@@ -18,10 +21,10 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
 
     candidates: Mapping[str, Policy] = {}
     """The file's clusters that an address unknown to it may lead to, by name."""
-    foreign_file: str = ""
-    """The config file, if it was only found and its [connection] is another cluster."""
-    flag_limit_s: float = math.inf
-    """The limit on the command line, which is meant for this cluster."""
+    refusal: ForeignLimit | None = None
+    """Why no write may rest on the config file; None if the file describes this cluster."""
+    trusted: tuple[Policy, ...] = ()
+    """The settings that count all the same: the flags, and tables for any unnamed cluster."""
 
     def find_protector(self, lock: LockReport, verdict: Verdict) -> str | None:
         """Return a cluster in which a seeming leak would be a leader, or within its limit."""
@@ -33,12 +36,37 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
         return None
 
     def rests_on_foreign_limit(self, lock: LockReport, verdict: Verdict | None) -> bool:
-        """Return whether only the other cluster's file confirms a finding."""
-        if not self.foreign_file or verdict is None:
+        """Return whether only the doubted file confirms a finding."""
+        if self.refusal is None or verdict is None:
             return False
-        if verdict.kind is VerdictKind.LEAKED_LOCK:
-            return lock.held_s < self.flag_limit_s
-        return verdict.kind is VerdictKind.STALLED_HOLDER
+        is_confirmed = any(
+            _confirms(policy.thresholds_for(lock.lock.name), verdict, lock.held_s)
+            for policy in self.trusted
+        )
+        return not is_confirmed or self.rests_on_foreign_kind(lock)
+
+    def rests_on_foreign_kind(self, lock: LockReport) -> bool:
+        """Return whether only the doubted file says that a key is a lock."""
+        if self.refusal is None or lock.lock.basis not in {Basis.POLICY, Basis.OWN_RECIPE}:
+            return False
+        return all(policy.kind_of(lock.lock.name) is not lock.lock.kind for policy in self.trusted)
+
+    def rests_on_foreign_idle_limit(self, verdict: Verdict | None) -> bool:
+        """Return whether only the doubted file makes a keyless lease a leak."""
+        if self.refusal is None or verdict is None:
+            return False
+        return not any(_confirms(policy.thresholds_for(b""), verdict) for policy in self.trusted)
+
+
+def _confirms(limits: Thresholds, verdict: Verdict, held_s: float = 0.0) -> bool:
+    """Return whether a verdict needs no limit, or also follows from these."""
+    if verdict.kind is VerdictKind.LEAKED_LOCK:
+        return held_s >= (limits.configured_limit_s or math.inf)
+    if stall := first_evidence([verdict], ProgressStopped):
+        return (stall.prefix, stall.limit_s) == (limits.progress, limits.max_stall_s)
+    if idle := first_evidence([verdict], SessionsIdle):
+        return idle.limit_s == limits.max_idle_session_s
+    return True
 
 
 NO_DOUBT = ClusterDoubt()

@@ -32,7 +32,7 @@ def test_unknown_address_gets_the_protection_of_every_cluster(incident, setting,
     Path("lockdoctor.toml").write_text(CLUSTERS + LIMIT + table)
     declared, _ = incident.lock("/l/boss"), incident.lock("/l/leak")
 
-    screen = incident.run(f"{REVOKE} --endpoints localhost:12379 {flags}")
+    screen = incident.run(f"{REVOKE} --endpoints localhost:12379 --config lockdoctor.toml {flags}")
 
     assert incident.cluster.lease_ids == ({declared} if is_kept else set())
     assert ("may lead to the cluster prod" in screen) == (not flags)
@@ -50,7 +50,7 @@ def test_found_file_of_another_cluster_confirms_no_leak(incident, flags, is_kept
 
     assert screen.startswith("On prod:2379, with lockdoctor.toml")
     assert (job in incident.cluster.lease_ids, incident.status) == (is_kept, int(is_kept))
-    assert ("is another cluster" if is_kept else "over its limit of 2s") in screen
+    assert ("may be for another cluster" if is_kept else "over its limit of 2s") in screen
 
 
 @pytest.mark.parametrize(("flags", "is_kept"), [("--endpoints prod:2379", True), ("", False)])
@@ -85,7 +85,7 @@ def test_treat_reports_what_it_withholds(incident, endpoint):
         incident.cluster.clock.advance(600.0)
 
     assert (job in incident.cluster.lease_ids) == (endpoint == "prod")
-    assert ("is another cluster" in unwrapped(screen)) == (endpoint == "prod")
+    assert ("may be for another cluster" in unwrapped(screen)) == (endpoint == "prod")
 
 
 def test_address_that_is_known_to_reach_the_same_cluster_is_no_doubt(incident):
