@@ -92,8 +92,8 @@ def load_ownerships(
     """Return a lineage's ownership periods and disruptions that had not ended by `since_at`."""
     params = {"lineage_id": lineage_id, "since_at": since_at}
     key_range = {"first_key": min(prefixes), "last_key": max(prefixes) + KEY_RANGE_END}
-    ownerships = connection.execute(sql("tenures"), {**params, **key_range}).fetchall()
-    disruptions = connection.execute(sql("etcd_breaks"), params).fetchall()
+    ownerships = connection.execute(sql("ownerships"), {**params, **key_range}).fetchall()
+    disruptions = connection.execute(sql("disruptions"), params).fetchall()
     return (
         tuple(convert(dict(row), OwnershipPeriod, strict=False) for row in ownerships),
         tuple(convert(dict(row), Disruption) for row in disruptions),
@@ -103,10 +103,10 @@ def load_ownerships(
 def write_ownerships(writer: RunWriter, run: RunRecord) -> None:
     """Store the ownership periods and disruptions that a run saw."""
     writer.put(
-        "put_tenure",
+        "put_ownership",
         (asdict(period) | {"is_leader": int(period.is_leader)} for period in run.ownerships),
     )
     writer.put(
-        "put_etcd_break",
+        "put_disruption",
         (asdict(disruption) | {"kind": disruption.kind.value} for disruption in run.disruptions),
     )
