@@ -15,11 +15,15 @@ import re
 from collections.abc import Iterable, Iterator, Mapping
 from typing import Any, TextIO
 
+from msgspec.structs import asdict
+
 from lockdoctor.core.formatting import printable
 from lockdoctor.core.model.verdict import Verdict
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.json.values import lease_id_json, round_to_ms
+from lockdoctor.output.lock_facts import LockFacts
+from lockdoctor.output.status import verdict_status
 
 _FORMULA_START = re.compile("(?:^|(?<=[;,|\"']))[=+@\\-\uff0b\uff0d\uff1d\uff20]")
 """
@@ -70,6 +74,7 @@ COLUMNS = (
     *("lock", "verdict", "severity", "confidence", "accepted", "other_findings"),
     *("recipe", "kind", "key", "lease", "granted_ttl_s", "renewals"),
     *("held_at_least_s", "held_at_most_s", "waiters", "gave_up"),
+    *LockFacts.__struct_fields__,
 )
 
 
@@ -90,6 +95,7 @@ def _report_rows(report: Report) -> Iterator[dict[str, Any]]:
 def _verdict_cells(verdict: Verdict) -> dict[str, Any]:
     return {
         "verdict": verdict.kind,
+        "status": verdict_status(verdict),
         "severity": verdict.severity.name.lower(),
         "confidence": verdict.confidence,
         "accepted": verdict.accepted is not None,
@@ -113,4 +119,5 @@ def _lock_cells(report: LockReport) -> dict[str, Any]:
         "held_at_most_s": round_to_ms(age.at_most_s if age else None),
         "waiters": len(lock.waiters),
         "gave_up": activity.gave_up if activity.watched_s else None,
+        **asdict(LockFacts.of(report)),
     }

@@ -18,6 +18,7 @@ from lockdoctor.core.locks.recipes.owner_notes import NoteKind, extract_owner_no
 from lockdoctor.core.locks.recipes.process_names import identifies_process
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.report.findings import LockReport, expand_in_order, rank_lock
+from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.status import (
     FINDING_TONES,
     Tone,
@@ -60,7 +61,7 @@ class LockRow(Struct, frozen=True, kw_only=True):
     """Escaped and safe to print. A folded row has a family and a count: /shard-* (168)."""
     stem: str | None = None
     """For a row of several families, what all their names start with. Its own name says nothing."""
-    status: str
+    facts: LockFacts
     tone: Tone
     kind: Kind = Kind.LOCK
     count: int = 1
@@ -71,17 +72,16 @@ class LockRow(Struct, frozen=True, kw_only=True):
     """A lower bound on the hold's age; in a folded row, the longest. None if the lock is free."""
     is_held_exact: bool = False
     """Whether the run saw the hold begin, so that `held_s` is its actual age."""
-    waiters: int = 0
-    hides_waiters: bool = False
-    """Its waiters write no keys, so they cannot be counted."""
-    gave_up: int = 0
-    """How many waiters are known to have given up."""
-    releases: int = 0
     holder: str = ""
     """The holding process, if a profile or the key's value names it. Safe to print."""
     is_accepted: bool = False
     report: LockReport | None = None
     """The lock's full report; None for a folded row."""
+
+    @property
+    def status(self) -> str:
+        """The word in the STATUS column."""
+        return self.facts.status
 
     @property
     def lease_text(self) -> str:
@@ -92,13 +92,6 @@ class LockRow(Struct, frozen=True, kw_only=True):
     def ttl_text(self) -> str:
         """The TTL cell: 58/60s, or 58m/1h for a long lease."""
         return ttl_text(self.ttl)
-
-    @property
-    def waiters_text(self) -> str:
-        """The WAITERS cell: 5, "5, 37+ gave up", or ? if waiters cannot be seen."""
-        if self.hides_waiters:
-            return "?"
-        return f"{self.waiters:,}" + (f", {self.gave_up:,}+ gave up" if self.gave_up else "")
 
     @property
     def is_held_bound(self) -> bool:
@@ -141,7 +134,7 @@ def lock_row(
     age = lock.age if key else None
     return LockRow(
         name=formatting.lock_title(lock.lock),
-        status=lock_status(lock),
+        facts=LockFacts.of(lock),
         tone=lock_tone(lock),
         kind=lock.lock.kind,
         lease_id=lease_id,
@@ -149,10 +142,6 @@ def lock_row(
         held_s=age.at_least_s if age else None,
         # The age is exact, rather than a lower bound, if the etcd watch saw the hold begin.
         is_held_exact=bool(key and key.hold in lock.activity.began),
-        waiters=len(lock.lock.waiters),
-        hides_waiters=lock.lock.hides_waiters,
-        gave_up=lock.gave_up_count,
-        releases=lock.activity.releases,
         holder=formatting.safe(opener.process) if opener else read_holder_name(lock.lock),
         # Accepted in the config file, with no other finding left on the lock.
         is_accepted=lock.verdict.accepted is not None and not lock.has_finding,
@@ -234,27 +223,20 @@ class _Fold:
     first_report: LockReport
     count: int
     held_s: float
-    waiters: int
-    gave_up: int
-    releases: int
-    hides_waiters: bool
+    facts: LockFacts
 
     @classmethod
     def of(cls, family: bytes | None, first: Lock, report: LockReport, count: int) -> _Fold:
         """Start a fold of `count` locks that `report` covers, of which `first` is the first."""
-        queue = len(first.waiters), report.gave_up_count, report.activity.releases
         stem = family or first.name
-        return cls(family, stem, first, report, count, report.held_s, *queue, first.hides_waiters)
+        return cls(family, stem, first, report, count, report.held_s, LockFacts.of(report))
 
     def add(self, other: _Fold) -> None:
         if self.family != other.family:
             self.family, self.stem = None, common_start([self.stem, other.stem])
         self.count += other.count
         self.held_s = max(self.held_s, other.held_s)
-        self.waiters += other.waiters
-        self.gave_up += other.gave_up
-        self.releases += other.releases
-        self.hides_waiters |= other.hides_waiters
+        self.facts = self.facts.add(other.facts)
 
     def row(self) -> LockRow:
         """Return the fold's row: /shard-* (168), or (12 others) for several families."""
@@ -265,15 +247,11 @@ class _Fold:
         return LockRow(
             name=name,
             stem=formatting.display_name(self.stem) if self.family is None else None,
-            status=lock_status(report),
+            facts=self.facts,
             tone=lock_tone(report),
             kind=report.lock.kind,
             count=self.count,
             held_s=self.held_s or None,
-            waiters=self.waiters,
-            hides_waiters=self.hides_waiters and not (self.waiters or self.gave_up),
-            gave_up=self.gave_up,
-            releases=self.releases,
             # Accepted in the config file, with no other finding left on the lock.
             is_accepted=report.verdict.accepted is not None and not report.has_finding,
         )

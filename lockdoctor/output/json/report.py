@@ -15,6 +15,8 @@ from functools import partial
 from itertools import islice
 from typing import Any, TextIO
 
+from msgspec.structs import asdict
+
 from lockdoctor.core.evidence.coverage import CoverageGap, part_text, reason_text
 from lockdoctor.core.formatting import printable, safe
 from lockdoctor.core.inference.deadlines import is_usable
@@ -44,10 +46,10 @@ from lockdoctor.output.json.values import (
     text_and_base64,
     timestamp_json,
 )
+from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.messages.cluster_map import describe_instances
 from lockdoctor.output.messages.remedies import remedy_text
 from lockdoctor.output.messages.run_notes import note_text
-from lockdoctor.output.status import lock_status
 from lockdoctor.output.ttl_history import ttl_history
 
 
@@ -284,9 +286,8 @@ def _fields_after_waiters(report: LockReport) -> Json:
     return {
         "queue_is_whole": report.lock.queue_is_whole,
         "queue_watched_s": round_to_ms(activity.watched_s),
-        "status": lock_status(report),
+        **asdict(LockFacts.of(report)),
         "queue_has_gap": activity.has_gap,
-        "releases": activity.releases if is_watched else None,
         "hand_overs": activity.hand_overs if is_watched else None,
         "gave_up": activity.gave_up if is_watched else None,
         "verdicts": [_verdict_json(verdict) for verdict in report.verdicts],

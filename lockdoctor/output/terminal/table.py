@@ -258,9 +258,9 @@ def lock_table(
         history,
         Column("HISTORY", [cell[-SHORT_SPARKLINE:] for cell in history.cells]),
         _count_column("RESETS", [row.ttl.resets if row.ttl else None for row in rows]),
-        _count_column("RELEASES", [row.releases for row in rows]),
+        _count_column("RELEASES", [row.facts.releases or 0 for row in rows]),
         Column("HELD", [row.held_text for row in rows], is_numeric=True),
-        Column("WAITERS", [row.waiters_text for row in rows]),
+        Column("WAITERS", [row.facts.waiters_text for row in rows]),
         *_unless_empty(
             Column("HOLDER", [elide(row.holder, HOLDER_WIDTH) or EMPTY_CELL for row in rows])
         ),

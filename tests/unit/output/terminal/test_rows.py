@@ -73,7 +73,7 @@ def test_folded_row_with_one_single_key_lock_does_not_claim_zero_waiters(step):
     single_key = a_lock(b"/job/1", holder=replace(a_key(), key=b"/job/1"))
     locks = [a_lock_report(single_key), a_lock_report(a_lock(b"/job/2"))]
 
-    assert [row.waiters_text for row in lock_rows(locks[::step], max_rows=1)] == ["?"]
+    assert [row.facts.waiters_text for row in lock_rows(locks[::step], max_rows=1)] == ["?"]
 
 
 def test_kinds_are_counted_separately():

@@ -11,6 +11,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.cluster_changes import Disruption, DisruptionKind
+from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.rows import LockRow
 from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.cluster_map import render_changes
@@ -28,11 +29,9 @@ def incident(tmp_path, capfd):
         yield incident
 
 
-def table(*names, width=80, **cells):
-    rows = [
-        LockRow(name=name, status="blocking", tone=Tone.WARNING, lease_id=LEASE, **cells)
-        for name in names
-    ]
+def table(*names, width=80, **counts):
+    facts = LockFacts(status="blocking", **counts)
+    rows = [LockRow(name=name, facts=facts, tone=Tone.WARNING, lease_id=LEASE) for name in names]
     return render_lines([lock_table(rows)], width=width, color=False)
 
 
@@ -56,7 +55,7 @@ def test_directory_goes_first_and_then_the_start_of_the_lease(name, lease):
 def test_columns_stay_put_when_waiters_give_up():
     names = "/shop/locks/invoice/1001", "/shop/locks/stock/sku-42"
 
-    assert table(*names)[:2] == table(*names, waiters=5, gave_up=37)[:2]
+    assert table(*names)[:2] == table(*names, waiter_count=5, gave_up_at_least=37)[:2]
 
 
 @given(st.lists(st.text("ab/*", min_size=1, max_size=9), min_size=1, max_size=4))

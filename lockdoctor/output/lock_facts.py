@@ -1,0 +1,67 @@
+"""The one row of facts about a lock that the table, HTML, CSV and JSON all show."""
+
+from __future__ import annotations
+
+from typing import TYPE_CHECKING
+
+from msgspec import Struct
+
+from lockdoctor.output.status import lock_status
+
+if TYPE_CHECKING:
+    from lockdoctor.core.report.findings import LockReport
+
+
+class LockFacts(Struct, frozen=True, kw_only=True):
+    """
+    What every output says about a lock. None means unknown, never zero.
+
+    Each field is a CSV column and a JSON field of the same name, so a new one goes last.
+    """
+
+    status: str
+    """The word in the STATUS column."""
+    waiter_count: int | None = 0
+    """None if its waiters write no keys, so that they cannot be counted."""
+    gave_up_at_least: int | None = 0
+    """The waiters that are known to have given up, during the run or before it."""
+    releases: int | None = None
+    """The releases that the run saw; None if it did not watch the keys."""
+
+    @classmethod
+    def of(cls, report: LockReport) -> LockFacts:
+        """Return the facts of a lock, which are also those of the locks equivalent to it."""
+        lock, activity = report.lock, report.activity
+        return cls(
+            status=lock_status(report),
+            waiter_count=None if lock.hides_waiters else len(lock.waiters),
+            gave_up_at_least=None if lock.hides_waiters else report.gave_up_count,
+            releases=activity.releases if activity.watched_s else None,
+        )
+
+    def add(self, other: LockFacts) -> LockFacts:
+        """Return the facts of a row that folds the locks of two rows."""
+        waiter_count = (self.waiter_count or 0) + (other.waiter_count or 0)
+        gave_up = (self.gave_up_at_least or 0) + (other.gave_up_at_least or 0)
+        # A total of zero would claim that none of the locks has a waiter.
+        is_unknown = None in {self.waiter_count, other.waiter_count} and not waiter_count + gave_up
+        is_watched = self.releases is not None or other.releases is not None
+        return LockFacts(
+            status=self.status,
+            waiter_count=None if is_unknown else waiter_count,
+            gave_up_at_least=None if is_unknown else gave_up,
+            releases=(self.releases or 0) + (other.releases or 0) if is_watched else None,
+        )
+
+    @property
+    def is_wanted(self) -> bool:
+        """Whether others are known to wait for the lock, or to have given up."""
+        return bool(self.waiter_count or self.gave_up_at_least)
+
+    @property
+    def waiters_text(self) -> str:
+        """The WAITERS cell: 5, "5, 37+ gave up", or ? if waiters cannot be seen."""
+        if self.waiter_count is None:
+            return "?"
+        gave_up = f", {self.gave_up_at_least:,}+ gave up" if self.gave_up_at_least else ""
+        return f"{self.waiter_count:,}{gave_up}"
