@@ -14,6 +14,7 @@ from lockdoctor.core.evidence.holds import (
     UsualLength,
 )
 from lockdoctor.core.evidence.keys import (
+    AbandonedSessions,
     ForeignHolder,
     OtherLeaseNamed,
     ReplacedSessions,
@@ -160,13 +161,22 @@ def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -
         finding_headline(finding, report, is_hedged=with_doubt),
         *finding_context(finding, report, with_doubt=with_doubt),
     ]
-    leak = finding.verdict.reason
-    is_replaced = first_evidence([finding.verdict], ReplacedSessions) is not None
-    if isinstance(leak, SessionLeak) and not (leak.locks or is_replaced):
+    if _is_untied_session_leak(finding.verdict, report):
         prefixes = [brief_name(prefix) for prefix in report.prefixes if prefix.strip(b"/")]
         where = join_names(prefixes) if prefixes else "a lock"
         sentences.append(f"Nothing ties them to {where}.")
     return " ".join(sentences)
+
+
+def _is_untied_session_leak(verdict: Verdict, report: Report) -> bool:
+    """Return whether a verdict is a session leak, and none of the sessions is known from a lock."""
+    if not isinstance(verdict.reason, SessionLeak) or verdict.reason.locks:
+        return False
+    # Sessions that are too few to blame their lock are still tied to it.
+    if any(isinstance(fact, AbandonedSessions | ReplacedSessions) for fact in verdict.evidence):
+        return False
+    gave_up = {session.trace.lease_id for session in report.sessions if session.gave_up}
+    return gave_up.isdisjoint(verdict.leases)
 
 
 def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = True) -> str:
