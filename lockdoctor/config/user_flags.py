@@ -6,7 +6,6 @@ import os
 import re
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import fields
-from importlib.util import find_spec
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
 
@@ -38,6 +37,12 @@ _ETCDCTL_SETTINGS = (
 
 _PAGE_SETTINGS = (*_ETCDCTL_SETTINGS, "discovery_srv", "discovery_srv_name", "insecure_discovery")
 """The settings that a page repeats if they differ from its config. Secrets are the reader's own."""
+
+_BUILD_FILES = (
+    *("go.mod", "pyproject.toml", "setup.py", "requirements.txt", "package.json"),
+    *("pom.xml", "build.gradle", "build.gradle.kts", "Cargo.toml", "CMakeLists.txt"),
+)
+"""Each marks the root of a project, where `--source .` is worth suggesting."""
 
 
 def build_user_flags(
@@ -109,7 +114,7 @@ def with_scan_flags(
         user_flags,
         limits=format_limit_flags(limits),
         policy=policy,
-        is_in_go_module=os.access("go.mod", os.R_OK) and find_spec("tree_sitter_go") is not None,
+        is_in_go_module=any(os.access(name, os.R_OK) for name in _BUILD_FILES),
         prefixes=tuple(map(prefix_argument, prefixes)),
     )
 

@@ -47,7 +47,7 @@ class UserFlags(Struct, frozen=True):
     config: str | None = None
     """The absolute path of the config file in use, if there is one; FILE for a pipe."""
     is_in_go_module: bool = False
-    """The working directory has a go.mod that `--source .` could read."""
+    """The working directory is the root of a project, which `--source .` could read."""
 
     @property
     def cluster(self) -> str:
