@@ -68,12 +68,6 @@ def is_other_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[st
     )
 
 
-def is_doubted(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> bool:
-    """Return whether the config is doubted, and so would be a table that is added for this run."""
-    has_doubt = find_file_doubt(config, flags, environ) is not None
-    return has_doubt and is_other_cluster(config, flags, environ)
-
-
 class FileDoubt(enum.Enum):
     """Why a config file that was only found may be for another cluster."""
 

@@ -104,6 +104,14 @@ class Lineages:
         return None if is_visited else self._newest
 
 
+def list_other_addresses(connection: Connection, cluster_id: int) -> set[str]:
+    """Return the addresses at which a run has reached another cluster ID."""
+    cluster = {"cluster_id": encode_id(cluster_id)}
+    return {
+        row["address"] for row in connection.execute(sql("addresses_of_other_clusters"), cluster)
+    }
+
+
 def encode_witnesses(keys: Iterable[HoldSeen]) -> str:
     """Return what identifies a cluster for as long as one of its oldest leased keys lasts."""
     leased = (key for key in keys if key.lease_id)

@@ -15,7 +15,7 @@ from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
-from lockdoctor.config.clusters import list_addresses, rank_sources, select_cluster
+from lockdoctor.config.clusters import find_file_doubt, list_addresses, rank_sources, select_cluster
 from lockdoctor.config.connection import (
     ConnectionValues,
     build_connection_settings,
@@ -150,7 +150,12 @@ class Run(Generic[_Flags_co]):
         """
         today = datetime.fromtimestamp(at, timezone.utc).date()
         report = apply_acceptances(report, self.config.acceptances, today)
-        return replace(report, user_flags=self.user_flags)
+        user_flags = self.user_flags
+        # Only the history shows this doubt. A command that names the file would overrule it.
+        is_reused = report.is_address_reused
+        if is_reused and find_file_doubt(self.config, self.flags, os.environ, is_reused=True):
+            user_flags = replace(user_flags, config=None, configured=())
+        return replace(report, user_flags=user_flags)
 
 
 def load_config(flags: ConnectionFlags) -> Config:

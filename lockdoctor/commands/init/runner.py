@@ -31,8 +31,8 @@ from lockdoctor.commands.init.render import render_instructions, render_survey, 
 from lockdoctor.commands.init.scope import CheckScope, find_check_scope
 from lockdoctor.commands.init.update import ConfigUpdate
 from lockdoctor.config.clusters import (
+    find_file_doubt,
     find_table_scope,
-    is_doubted,
     is_other_cluster,
     merge_connection,
     with_address,
@@ -103,7 +103,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
     show(out, *render_survey(proposals, report, history_s), *(f"\n{note}" for note in notes))
 
     # An answer would change the other cluster's alarms, and no check of this one would read it.
-    is_foreign = is_doubted(config, flags, os.environ)
+    is_foreign = is_other and find_file_doubt(config, flags, os.environ) is not None
     if is_foreign and answered:
         raise FileRefusedError(f"{file.path} is for another cluster. {OWN_FILE}")
     if is_foreign and is_interactive and not flags.write:

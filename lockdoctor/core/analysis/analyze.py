@@ -138,6 +138,7 @@ def _build_report(
         instances=_map_cluster(data, locks.reports),
         ownerships=locks.ownerships,
         changes=find_cluster_changes(locks.ownerships, data.disruptions, data.ended_at),
+        is_address_reused=data.prior_runs.is_address_reused,
         past_runs=data.loaded_prior_runs.runs if data.loaded_prior_runs else None,
         ended_holds={
             past.hold: past

@@ -159,6 +159,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
 
     runs: int = 0
     """The number of earlier runs over the same prefixes of the same cluster."""
+    is_address_reused: bool = False
+    """Whether an earlier run reached another cluster ID at this address."""
     is_address_shared: bool = False
     """Whether two clusters with one ID take turns at the address, so that no earlier run counts."""
     turn: int = 0

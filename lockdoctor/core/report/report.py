@@ -114,6 +114,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The leader changes, ended registrations and disruptions of the last day, oldest first."""
     past_runs: int | None = None
     """How many earlier runs over the same prefixes were used; None without a history."""
+    is_address_reused: bool = False
+    """Whether an earlier run reached another cluster ID at this address."""
     resolved: tuple[ResolvedFinding, ...] = ()
     """The earlier findings that this run is the first to see ended, or fixed."""
     ended_holds: Mapping[Hold, PastHold] = {}

@@ -188,3 +188,17 @@ def test_write_that_reads_no_keys_also_doubts_a_reused_address(tmp_path, capfd):
 
     assert incident.cluster.lease_ids
     assert "another cluster ID" in screen
+
+
+@pytest.mark.parametrize("behind", ["same", "another"])
+def test_commands_on_a_page_do_not_name_a_doubted_file(tmp_path, capfd, behind):
+    meet(tmp_path, capfd, behind)
+    with open_incident(tmp_path, capfd) as incident:
+        Path("lockdoctor.toml").write_text(LIMITS + ADDRESSES["connection"])
+        incident.lock("/l/table")
+
+        incident.run("scan --html page.html")
+        page = Path("page.html").read_text()
+
+    assert ">revoke<" in page
+    assert ("--config" in page) == (behind == "same")
