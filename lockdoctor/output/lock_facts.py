@@ -22,7 +22,7 @@ class LockFacts(Struct, frozen=True, kw_only=True):
     status: str
     """The word in the STATUS column."""
     waiter_count: int | None = 0
-    """None if its waiters write no keys, so that they cannot be counted."""
+    """None if none is seen, but some may write no keys."""
     gave_up_at_least: int | None = 0
     """The waiters that are known to have given up, during the run or before it."""
     releases: int | None = None
@@ -32,10 +32,11 @@ class LockFacts(Struct, frozen=True, kw_only=True):
     def of(cls, report: LockReport) -> LockFacts:
         """Return the facts of a lock, which are also those of the locks equivalent to it."""
         lock, activity = report.lock, report.activity
+        is_unknown = lock.hides_waiters and not (lock.waiters or report.gave_up_count)
         return cls(
             status=lock_status(report),
-            waiter_count=None if lock.hides_waiters else len(lock.waiters),
-            gave_up_at_least=None if lock.hides_waiters else report.gave_up_count,
+            waiter_count=None if is_unknown else len(lock.waiters),
+            gave_up_at_least=None if is_unknown else report.gave_up_count,
             releases=activity.releases if activity.watched_s else None,
         )
 

@@ -349,10 +349,10 @@ def _may_be_leaked(lock: LockReport) -> bool:
 def _format_queue(lock: LockReport) -> str:
     """Describe a lock's queue. A check only samples the give-ups, so they get no number."""
     waiters = len(lock.lock.waiters)
-    if lock.lock.hides_waiters:
-        return "waiters cannot be seen"
     if waiters:
         return count(waiters, "waiter") + ("; others gave up waiting" if lock.gave_up_count else "")
     if lock.gave_up_count:
         return "others gave up waiting"
-    return "blocked others earlier" if lock.is_blocking else "no waiters"
+    if lock.is_blocking:
+        return "blocked others earlier"
+    return "waiters cannot be seen" if lock.lock.hides_waiters else "no waiters"

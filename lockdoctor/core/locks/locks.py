@@ -290,7 +290,10 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
     @property
     def hides_waiters(self) -> bool:
         """Return whether it may have waiters that cannot be counted."""
-        return not self.has_queue and self.kind is not Kind.REGISTRATION
+        # Vitess's TryLock lists the queue, and gives up without a key if that is not empty. Its
+        # named locks and elections have no TryLock. Source: go/vt/topo/etcd2topo/lock.go.
+        has_keyless_callers = self.layout == Recipe.VITESS.value
+        return has_keyless_callers or (not self.has_queue and self.kind is not Kind.REGISTRATION)
 
     @property
     def known_kind(self) -> KnownKind:

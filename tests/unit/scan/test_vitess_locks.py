@@ -50,6 +50,20 @@ def test_lock_of_a_workflow_is_judged_like_any_named_lock(incident, dead_s):
     assert "long-ttl" not in [finding["verdict"] for finding in report["findings"]]
 
 
+@pytest.mark.parametrize(("waiters", "cell"), [(0, "?"), (2, "2")])
+def test_nothing_is_claimed_about_callers_that_write_no_key(incident, waiters, cell):
+    for _ in range(1 + waiters):
+        hold(incident, SHARD)
+
+    screen = incident.run("scan /vitess/")
+    outputs = unwrapped(screen + incident.run("check /vitess/").partition("|")[0])
+
+    assert screen.partition("WAITERS\n")[2].splitlines()[0].split()[-1] == cell
+    assert [
+        claim for claim in ("no waiters", "0 waiters", "none gave up") if claim in outputs
+    ] == []
+
+
 def test_only_show_prints_the_action_and_its_time(incident):
     hold(incident, SHARD)
 
