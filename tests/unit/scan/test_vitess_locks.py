@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.commands.incident import open_incident, unwrapped
+from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
 
 NAMED = "/vitess/global/internal/named_locks"
 VALUE = {
@@ -71,3 +71,11 @@ def test_only_show_prints_the_action_and_its_time(incident):
 
     assert all(VALUE[field] in shown for field in ("Action", "Time", "HostName"))
     assert VALUE["Action"] not in scanned
+
+
+def test_no_step_deposes_an_election_with_a_slash_in_its_name(incident):
+    hold(incident, "/vitess/global/elections/shop/scheduler")
+
+    screen = incident.run("scan /vitess/")
+
+    assert ("lockdoctor init" in screen, revoke_steps(screen)) == (True, [])

@@ -20,7 +20,8 @@ _OPEN_LAYOUTS = frozenset({"leased-key", "single-key-empty", "single-key-uuid", 
 
 _LOCK_WORDS = frozenset({b"lock", b"locks", b"mutex"})
 
-_LEADER_WORDS = frozenset({b"leader", b"master", b"election"})
+_LEADER_WORDS = frozenset({b"leader", b"master", b"election", b"elections"})
+"""Vitess keeps its elections under the plural, and its recipe takes only names of one segment."""
 
 _REGISTRY_WORDS = frozenset(
     b"agent agents clients devices endpoint endpoints heartbeat heartbeats hosts instance instances"
