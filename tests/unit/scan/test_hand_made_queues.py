@@ -6,7 +6,10 @@ from random import Random
 import pytest
 
 from lockdoctor.core.locks.recipes import hand_made
+from lockdoctor.core.model.verdict import VerdictKind
 from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.fakes.cluster import START
+from tests.support.scan.continuous_scans import observed
 
 QUEUE = [f"/lock/stock/{first}b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d" for first in "915"]
 LIMIT_S = 600
@@ -101,6 +104,31 @@ def test_script_needs_force_for_a_later_key(stuck, flag, is_kept):
     stuck.run(f"revoke {QUEUE[1]} --yes {flag}")
 
     assert (QUEUE[1] in keys_of(stuck)) is is_kept
+
+
+def test_refusal_of_a_later_key_prints_no_command_that_deletes_it(stuck):
+    screen = stuck.run(f"revoke {QUEUE[1]}")
+
+    assert ("may be waiting" in unwrapped(screen), revoke_steps(screen)) == (True, [])
+
+
+def test_continuous_scan_counts_from_the_handover_across_its_intervals():
+    first, second = (b"/l" + key.encode() for key in QUEUE[:2])
+
+    def setup(cluster):
+        cluster.put(first, b"", cluster.session(15))
+        cluster.at(START + 5, lambda: cluster.put(second, b"", cluster.session(15)))
+        cluster.at(START + 130, lambda: cluster.delete(first))
+
+    leaked = {
+        state.report.ended_at - START: lock.verdict.kind is VerdictKind.LEAKED_LOCK
+        for state in observed(setup, 320)  # the limit is 100s, and an interval 60s
+        for lock in (state.report.all_locks if state.report else ())
+        if lock.lock.name == second
+    }
+
+    assert {is_leaked for at, is_leaked in leaked.items() if at < 230} == {False}
+    assert {is_leaked for at, is_leaked in leaked.items() if at > 237} == {True}
 
 
 def test_key_that_becomes_the_oldest_during_a_scan_starts_its_hold_then(stuck):

@@ -117,6 +117,7 @@ REASONS = {
     "not-found",
     "not-judged",
     "not-over-limit",
+    "may-be-waiting",
     "declared-elsewhere",
     "foreign-limit",
     "hold-over",
