@@ -51,7 +51,8 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     if target.is_session_shared and target.action is Action.RELEASE:
         yield f"is on a shared {name_session([target])}, so only its key is deleted"
     if Doubt.NAME_ONLY in hold.doubts:
-        yield "is a lock only by its name, and may be a registration"
+        other = "a registration" if hold.hold.has_lease else "data"
+        yield f"is a lock only by its name, and may be {other}"
     if Doubt.MAY_HAVE_WAITED in hold.doubts:
         yield "may be a key in a queue, so its age may include waiting"
     if Doubt.STILL_WORKING in hold.doubts:

@@ -42,7 +42,11 @@ from lockdoctor.core.model.verdict import Severity, Verdict, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.remedies import alarm_text
-from lockdoctor.output.messages.run_notes import empty_prefix_text, similar_prefix_text
+from lockdoctor.output.messages.run_notes import (
+    empty_prefix_text,
+    name_unleased,
+    similar_prefix_text,
+)
 from lockdoctor.output.messages.undetermined import describe_unjudged
 from lockdoctor.output.rows import count_kinds, format_kind_counts
 from lockdoctor.output.status import headline_status, verdict_status
@@ -311,7 +315,9 @@ def _scope_parts(result: CheckResult) -> Iterator[str]:
     report = result.report
     if report.unjudged:
         yield f"skipped {describe_unjudged(report.unjudged)}"
-    elif keys := sum(group.key_count for group in report.unknown_groups):
+    if report.unleased_names:
+        yield f"skipped {name_unleased(report.unleased_names)}"
+    elif not report.unjudged and (keys := sum(group.key_count for group in report.unknown_groups)):
         yield f"skipped {count(keys, 'unrecognized key')}"
     if report.findings:
         yield count(len(report.findings), "unconfirmed finding")

@@ -27,6 +27,7 @@ from lockdoctor.core.analysis.shared_sessions import (
     mark_reused_leases,
     recall_sharing,
 )
+from lockdoctor.core.analysis.unleased_locks import note_lock_names
 from lockdoctor.core.analysis.unmatched_tables import find_unmatched_tables
 from lockdoctor.core.evidence.cluster_changes import OwnershipPeriod, find_cluster_changes
 from lockdoctor.core.evidence.coverage import CoverageGap, Part
@@ -159,6 +160,7 @@ def _build_report(
             *data.policy.warnings,
             *find_unmatched_tables(_list_lock_names(data, locks.reports), data.policy),
             *find_shared_names(locks.reports),
+            *note_lock_names((last for _, last in data.locks.values()), data.policy),
             *(() if data.policy.is_alerting else find_repeated_values(locks.reports)),
             *find_unapplied_kinds(expand_locks(locks.reports), data.policy),
         ),

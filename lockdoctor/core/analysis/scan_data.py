@@ -4,13 +4,14 @@ from __future__ import annotations
 
 import math
 from collections.abc import Container, Iterator, Mapping, Sequence
-from functools import cached_property
+from functools import cached_property, partial
 from itertools import chain, pairwise
 from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
 
+from lockdoctor.core.analysis.unleased_locks import recognize_unleased
 from lockdoctor.core.evidence.cluster_changes import Disruption, DisruptionKind
 from lockdoctor.core.evidence.coverage import CoverageGap
 from lockdoctor.core.evidence.fact import Evidence
@@ -198,7 +199,23 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def locks(self) -> dict[bytes, tuple[list[Lock], list[Lock]]]:
         """Each prefix's locks in the first and the last snapshot; the same list if read once."""
-        return {prefix.prefix: self._group_locks(prefix) for prefix in self.prefixes}
+        recognize = partial(recognize_unleased, policy=self.policy, once_leased=self.once_leased)
+        locks = {}
+        for prefix in self.prefixes:
+            first, last = self._group_locks(prefix)
+            recognized = recognize(first)
+            locks[prefix.prefix] = recognized, recognized if last is first else recognize(last)
+        return locks
+
+    @cached_property
+    def once_leased(self) -> frozenset[Hold]:
+        """The keys that have no lease now, although this or an earlier run saw them with one."""
+        unleased = [key for data in self.prefixes for key in data.latest.keys if not key.lease_id]
+        if not unleased:
+            return frozenset()
+        leased = {key.key for data in self.prefixes for key in data.first.keys if key.lease_id}
+        known = self.prior_runs.once_leased
+        return frozenset(key.hold for key in unleased if key.key in leased or key.hold in known)
 
     @property
     def current_keys(self) -> Iterator[LockKey]:

@@ -199,6 +199,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """The current holds that any earlier run showed as leaked, suspect or blocking."""
     reported: frozenset[Hold] = frozenset()
     """The current holds that have reached the point at which `check` warns."""
+    once_leased: frozenset[Hold] = frozenset()
+    """The current keys that have no lease, although a run saw one on a key of that name."""
     force_released_at: Mapping[LockId, float] = {}
     """When lockdoctor last force-released each lock, as a Unix timestamp."""
     ownerships: tuple[OwnershipPeriod, ...] = ()

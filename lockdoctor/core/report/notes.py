@@ -126,6 +126,13 @@ class KeyIsData(Struct, frozen=True):
     """Who holds a slot, if the value is a record of slots."""
 
 
+class UnleasedLockNames(Struct, frozen=True):
+    """Keys have a lock's name but no lease. Nothing else says that they are locks."""
+
+    first: Lock
+    key_count: int
+
+
 class SharedName(Struct, frozen=True):
     """One client holds a name as a single key, and another as a queue of keys under it."""
 
@@ -176,6 +183,7 @@ Note: TypeAlias = (
     | SamplesReused
     | SharedName
     | SimilarPrefix
+    | UnleasedLockNames
     | UnmatchedTable
     | str
 )

@@ -21,7 +21,12 @@ from lockdoctor.core.report.findings import (
     expand_in_order,
     sort_findings,
 )
-from lockdoctor.core.report.notes import EmptyPrefix, SamplesReused, SimilarPrefix
+from lockdoctor.core.report.notes import (
+    EmptyPrefix,
+    SamplesReused,
+    SimilarPrefix,
+    UnleasedLockNames,
+)
 from lockdoctor.core.report.unknown_keys import (
     UnjudgedKey,
     UnknownGroup,
@@ -246,6 +251,11 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     def similar_prefixes(self) -> tuple[SimilarPrefix, ...]:
         """The notes on prefixes that are probably mistyped."""
         return tuple(note for note in self.notes if isinstance(note, SimilarPrefix))
+
+    @property
+    def unleased_names(self) -> UnleasedLockNames | None:
+        """The note on keys with a lock's name but no lease. No OK covers them."""
+        return next((note for note in self.notes if isinstance(note, UnleasedLockNames)), None)
 
     @property
     def empty_prefixes(self) -> tuple[bytes, ...]:

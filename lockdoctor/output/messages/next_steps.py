@@ -125,6 +125,8 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
         yield step
     if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan_command(report))
+    if report.unleased_names and not (report.unjudged or report.recognized_groups):
+        yield unknown_key_step(report.unleased_names.first, report)
     # The list of `unjudged_keys` has a step of its own.
     if report.unknown_groups and not (report.recognized_groups or report.unjudged_keys):
         yield _unknown_keys_step(report)

@@ -19,6 +19,7 @@ from lockdoctor.commands.check.metrics import LONG_HOLD_VERDICTS, finding_prefix
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     UNJUDGED_SUBJECT,
+    UNLEASED_SUBJECT,
     Notification,
     Stage,
     incident_of,
@@ -43,6 +44,7 @@ from lockdoctor.core.report.notes import HistoryReplaced
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
+from lockdoctor.output.messages.run_notes import name_unleased
 from lockdoctor.output.messages.undetermined import describe_unjudged
 
 MAX_SKIPPED = 3
@@ -92,8 +94,8 @@ def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Not
             for finding in check.effective_findings
         )
         notifications += _list_notes(check)
-        if audience.is_people and check.report.unjudged:
-            notifications.append(_make_unjudged_note(check.report))
+        if audience.is_people:
+            notifications += _list_unjudged_notes(check.report)
         if audience.wants_events:
             notifications += _list_events(check.report)
     return _keep_worst_per_subject(notifications)
@@ -237,14 +239,22 @@ def _list_notes(check: CheckResult) -> Iterator[Notification]:
             yield make_lost_history_note(note.text)
 
 
-def _make_unjudged_note(report: Report) -> Notification:
-    """Return the note on what this job's silence does not cover."""
-    return make_note(
-        f"This check skips {describe_unjudged(report.unjudged)}.\n"
-        "That is right for registrations. If a key is a lock, run `lockdoctor init` with its name,"
-        " or its leaks go unreported.",
-        UNJUDGED_SUBJECT,
-    )
+def _list_unjudged_notes(report: Report) -> Iterator[Notification]:
+    """Yield the notes on what this job's silence does not cover."""
+    if report.unjudged:
+        yield make_note(
+            f"This check skips {describe_unjudged(report.unjudged)}.\n"
+            "That is right for registrations. If a key is a lock, run `lockdoctor init` with its"
+            " name, or its leaks go unreported.",
+            UNJUDGED_SUBJECT,
+        )
+    if report.unleased_names:
+        yield make_note(
+            f"This check skips {name_unleased(report.unleased_names)}.\n"
+            "That is right for data. If it is a lock, it never expires: give it a [[lock]] with"
+            ' kind = "lock" to be warned.',
+            UNLEASED_SUBJECT,
+        )
 
 
 def make_lost_history_note(text: str) -> Notification:

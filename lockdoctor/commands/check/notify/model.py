@@ -25,6 +25,9 @@ FAILURE_SUBJECT = digest(b"unknown")
 UNJUDGED_SUBJECT = digest(b"unjudged")
 """The subject of the note on leased keys of unknown kind, which a job sends only once."""
 
+UNLEASED_SUBJECT = digest(b"unleased")
+"""The same for the note on keys that have a lock's name but no lease."""
+
 
 def subject_of(kind: VerdictKind, lock_name: bytes | None) -> str:
     """

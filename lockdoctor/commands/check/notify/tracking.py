@@ -13,6 +13,7 @@ from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     LOWEST_RANK,
     UNJUDGED_SUBJECT,
+    UNLEASED_SUBJECT,
     Change,
     Event,
     Notification,
@@ -133,7 +134,7 @@ def track_notes(record: AlertRecord, seen: Observation) -> tuple[AlertRecord, li
         note.subject: note
         for note in record.notes
         if note.subject in current
-        or note.subject == UNJUDGED_SUBJECT
+        or note.subject in {UNJUDGED_SUBJECT, UNLEASED_SUBJECT}
         or seen.at - note.seen_at < (LOSS_REPORTED_FOR_S if note.is_told else MAX_UNTOLD_S)
     }
     for subject, note in current.items():

@@ -13,6 +13,7 @@ from typing import Any
 
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 
 MAX_PLAIN_KEYS = 11
@@ -21,6 +22,9 @@ MAX_PLAIN_KEYS = 11
 
 EXAMPLES_PER_DIRECTORY, MAX_EXAMPLE_DIRECTORIES = 3, 100
 """A few plain keys per top-level directory are also kept, to show whose data it holds."""
+
+MAX_LOCK_NAMES = 1000
+"""How many keys with a lock's name to keep per top-level directory. So many are probably data."""
 
 MayMatter = Callable[[bytes], bool]
 """Tests whether a key without a lease could be more than plain data, judging by its name."""
@@ -57,6 +61,7 @@ class PlainKeyFilter:
         """The number of plain keys that were dropped, by top-level directory."""
         self._may_matter = may_matter
         self._example_counts: Counter[bytes] = Counter()
+        self._lock_name_counts: Counter[bytes] = Counter()
         self._directories = [_Directory(b"")]
         """The stack of directories from the root down to the current key."""
         self._blocking: dict[bytes, LockKey] = {}
@@ -69,6 +74,11 @@ class PlainKeyFilter:
             directory = self._enter_directory(name)
             if key.lease != NO_LEASE or self._may_matter(name):
                 directory.has_lock = True
+                kept.append(key)
+            elif (
+                is_named_like_lock(name) and self._lock_name_counts[directory.top] < MAX_LOCK_NAMES
+            ):
+                self._lock_name_counts[directory.top] += 1
                 kept.append(key)
             elif directory.top not in self.dropped_counts and self._needs_example(directory.top):
                 self._example_counts[directory.top] += 1

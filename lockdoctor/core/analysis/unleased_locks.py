@@ -1,0 +1,76 @@
+"""
+Recognize locks whose key has no lease, and so never expires.
+
+Data has no lease either, so a name alone accuses no key, and nothing deletes one without a person.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Container, Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, Recipe
+from lockdoctor.core.locks.policy import Policy, Scope
+from lockdoctor.core.locks.recipes.hand_made import is_lock_by_name
+from lockdoctor.core.locks.recipes.plain_keys import find_product_data, is_plain
+from lockdoctor.core.report.notes import UnleasedLockNames
+
+
+def recognize_unleased(
+    locks: list[Lock], policy: Policy, once_leased: Container[Hold]
+) -> list[Lock]:
+    """
+    Return the locks, with a kind for each key that has no lease but is known to be a lock.
+
+    Args:
+        once_leased: The keys that have no lease now, but were seen with one.
+    """
+
+    def is_lock(lock: Lock) -> bool:
+        if lock.keys[0].hold not in once_leased:
+            return _is_declared(lock.name, policy) and is_lock_by_name(lock.name, policy)
+        is_configured = policy.kind_of(lock.name) is Kind.LOCK
+        return is_configured or lock.recipe is Recipe.GO_MUTEX or is_lock_by_name(lock.name, policy)
+
+    ids = {lock.id for lock in _find_unleased(locks, policy) if is_lock(lock)}
+    if not ids:
+        return locks
+    return [
+        replace(lock, kind=Kind.LOCK, basis=Basis.NAME) if lock.id in ids else lock
+        for lock in locks
+    ]
+
+
+def note_lock_names(
+    scanned: Iterable[Sequence[Lock]], policy: Policy
+) -> Iterator[UnleasedLockNames]:
+    """Yield a note on the other keys that have a lock's name, given the locks of each prefix."""
+    unleased = (lock for locks in scanned for lock in _find_unleased(locks, policy))
+    if named := [lock for lock in unleased if is_lock_by_name(lock.name, policy)]:
+        yield UnleasedLockNames(named[0], len(named))
+
+
+def _find_unleased(locks: Sequence[Lock], policy: Policy) -> list[Lock]:
+    """Return the keys without a lease that are not known to be anything but a lock."""
+    unleased = [lock for lock in locks if lock.kind is Kind.UNKNOWN and is_plain(lock)]
+    if not unleased:
+        return []
+    data_ids = find_product_data(locks, policy.recipes)
+    # A queue under a key's name guards that key, as Terraform's lock does its state.
+    guarded = {lock.name for lock in locks if lock.has_queue}
+    return [
+        lock
+        for lock in unleased
+        if lock.id not in data_ids and (lock.has_queue or lock.name not in guarded)
+        if not lock.foreign_holder and policy.kind_of(lock.name) in {None, Kind.LOCK}
+    ]
+
+
+def _is_declared(name: bytes, policy: Policy) -> bool:
+    """Return whether a [[lock]] table calls a name a lock. A pattern's limit may reach data."""
+    return any(
+        rule.limits.get("kind") is Kind.LOCK
+        or (rule.scope is Scope.NAME and "max_hold_s" in rule.limits)
+        for rule in policy.settings_for(name).lock_rules
+    )
