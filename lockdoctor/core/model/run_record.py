@@ -113,6 +113,8 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """The holds that have reached the point at which `check` warns."""
     samples: Mapping[LeaseId, Sequence[Sample]] = {}
     """Each lease's samples, in the order in which they were requested."""
+    reused_leases: frozenset[LeaseId] = frozenset()
+    """The leases from before the run that the watch saw get a key, which their samples can miss."""
     ownerships: Sequence[OwnershipPeriod] = ()
     disruptions: Sequence[Disruption] = ()
     progress_pages: Iterable[PageSample] = ()

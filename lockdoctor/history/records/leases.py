@@ -8,7 +8,7 @@ two of them.
 from __future__ import annotations
 
 import math
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Any
 
@@ -45,14 +45,16 @@ class _StoredTail(Struct, frozen=True):
     last_answered_at: float
 
 
-def write_samples(writer: RunWriter, samples: Mapping[LeaseId, Sequence[Sample]]) -> None:
+def write_samples(
+    writer: RunWriter, samples: Mapping[LeaseId, Sequence[Sample]], reused: Container[LeaseId]
+) -> None:
     """Store each lease's samples, which must be in request order."""
     lease_ids = iter(sorted(samples))  # SQLite inserts faster in key order
     stored_keyless = {row["lease_id"] for row in writer.run_sql("keyless")}
     while batch_ids := list(islice(lease_ids, BATCH_SIZE)):
         batch = {lease_id: samples[lease_id] for lease_id in batch_ids}
         _write_spans(writer, batch)
-        _write_keyless(writer, batch, stored_keyless)
+        _write_keyless(writer, batch, stored_keyless, reused)
 
 
 def _write_spans(writer: RunWriter, samples: Mapping[LeaseId, Sequence[Sample]]) -> None:
@@ -177,15 +179,22 @@ def _span_row(
 
 
 def _write_keyless(
-    writer: RunWriter, samples: Mapping[LeaseId, Sequence[Sample]], stored_keyless: set[LeaseId]
+    writer: RunWriter,
+    samples: Mapping[LeaseId, Sequence[Sample]],
+    stored_keyless: set[LeaseId],
+    reused: Container[LeaseId],
 ) -> None:
     """
     Update since when each lease has been keyless.
 
     Args:
         stored_keyless: The leases that the history lists as keyless so far.
+        reused: The leases that had a key during the run, whatever their samples show.
     """
-    keyless = {lease: trailing_keyless_samples(series) for lease, series in samples.items()}
+    keyless = {
+        lease: () if lease in reused else trailing_keyless_samples(series)
+        for lease, series in samples.items()
+    }
     # Any sample that was not keyless resets the stored start time.
     interrupted = (lease for lease, series in samples.items() if len(keyless[lease]) < len(series))
     writer.put(

@@ -167,3 +167,18 @@ def test_sessions_that_waited_under_another_prefix_are_counted_once_they_gave_up
 
     assert len(first.sessions) == pytest.approx(keyless, abs=1)
     assert confidences(second) == ([] if closes else [Confidence.LIKELY])
+
+
+@pytest.mark.parametrize("is_used", [False, True])
+def test_brief_hold_that_a_scan_watched_resets_the_idle_time_in_later_checks(tmp_path, is_used):
+    incident = Incident(tmp_path)
+    session = incident.cluster.session(60)
+    check = replace(CHECK, policy=Policy(overrides=Limits(max_idle_session_s=300.0)))
+    incident.run(check)
+    if is_used:
+        key = b"/l/pool/%x" % session
+        incident.later(205.3, partial(incident.cluster.put, key, lease_id=session))
+        incident.later(205.31, partial(incident.cluster.delete, key))
+    incident.run(SCAN, 200.0)
+
+    assert confidences(incident.run(check, 150.0)) == ([] if is_used else [Confidence.PROVEN])

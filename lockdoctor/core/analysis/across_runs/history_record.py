@@ -15,6 +15,7 @@ from lockdoctor.core.evidence.queue import HoldExpired, LossSeenBefore
 from lockdoctor.core.inference.hold_end import MAX_BRIEF_HOLD_S
 from lockdoctor.core.inference.holds import HoldTimes, hold_age_bounds
 from lockdoctor.core.inference.queue_activity import WatchedEnd
+from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, KeySnapshot, Kind, Lock, Seniority
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.hold_lengths import MAX_WATCH_JITTER_S, PastHold
@@ -46,6 +47,12 @@ def build_run_record(data: ScanData, report: Report, command: str, judged_by: st
         blocking_since=dict(_find_blocking_holds(data, report)),
         reported=list_reported_holds(report) | data.prior_runs.reported,
         samples={lease_id: data.get_own_samples(lease_id) for lease_id in data.samples},
+        reused_leases=data.sessions.at_start.intersection(
+            event.key.lease_id
+            for prefix in data.prefixes
+            for event in prefix.events
+            if isinstance(event, KeyPut)
+        ),
         ownerships=tuple(merge_ownerships(data.prior_runs.ownerships, report.ownerships).values()),
         disruptions=data.disruptions,
         progress_pages=data.progress_pages.values(),
