@@ -1,0 +1,38 @@
+"""Tests that no shape of a healthy service gets a finding, and that none hides a leak."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.simulation.clients.shapes import Service
+from tests.simulation.shapes import LULLS_S, draw_service, find_mistakes
+from tests.support.shapes import AXES, EXPORT, Shape
+
+pytestmark = pytest.mark.slow
+
+SEEDS = (0, 4, 7, 14, 17)
+"""Enough for every value of every axis. `python -m tests.simulation.shapes` runs more."""
+
+
+def test_seeds_cover_every_value_of_every_axis() -> None:
+    shapes = [draw_service(seed, leaks=False).shape for seed in SEEDS]
+
+    for axis, values in AXES.items():
+        assert {getattr(shape, axis) for shape in shapes} == set(values)
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_healthy_service_gets_no_finding(seed: int) -> None:
+    assert find_mistakes(draw_service(seed, leaks=False)) == set()
+
+
+@pytest.mark.parametrize("seed", SEEDS)
+def test_leak_is_reported_with_only_the_locks_behind_it(seed: int) -> None:
+    assert find_mistakes(draw_service(seed, leaks=True)) == set()
+
+
+@pytest.mark.parametrize("leak", ["", EXPORT])
+def test_replicas_that_take_turns_on_one_session_each_are_no_deadlock(leak: str) -> None:
+    shape = Shape(leak=leak)
+
+    assert find_mistakes(Service(shape=shape, ttl_s=60, lulls_s=LULLS_S)) == set()
