@@ -111,6 +111,8 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """For each hold that has blocked waiters, when it first did."""
     reported: Collection[Hold] = ()
     """The holds that have reached the point at which `check` warns."""
+    once_leased: Collection[Hold] = ()
+    """The keys that have no lease, although a run saw one on a key of that name."""
     samples: Mapping[LeaseId, Sequence[Sample]] = {}
     """Each lease's samples, in the order in which they were requested."""
     reused_leases: frozenset[LeaseId] = frozenset()

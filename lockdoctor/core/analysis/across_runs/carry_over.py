@@ -119,6 +119,7 @@ def advance_prior_runs(run: RunRecord, prior_runs: PriorRuns) -> PriorRuns:
         runs=prior_runs.runs + 1,
         holds=holds,
         blocking_since=run.blocking_since,
+        once_leased=frozenset(run.once_leased),
         pending=tuple(run.pending),
         ownerships=tuple(
             period for period in run.ownerships if (period.ended_at or since_at) >= since_at
@@ -152,6 +153,7 @@ def merge_prior_runs(stored: PriorRuns, in_memory: PriorRuns) -> PriorRuns:
         pending=in_memory.pending or stored.pending,
         flagged=stored.flagged | in_memory.flagged,
         reported=stored.reported | in_memory.reported,
+        once_leased=stored.once_leased | in_memory.once_leased,
         blocking_since={**in_memory.blocking_since, **stored.blocking_since},
         ownerships=tuple(merge_ownerships(in_memory.ownerships, stored.ownerships).values()),
         # Concatenate, dropping those that both know.

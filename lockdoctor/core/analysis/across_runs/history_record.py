@@ -46,6 +46,7 @@ def build_run_record(data: ScanData, report: Report, command: str, judged_by: st
         ended=tuple(_list_ended_holds(data, report)),
         blocking_since=dict(_find_blocking_holds(data, report)),
         reported=list_reported_holds(report) | data.prior_runs.reported,
+        once_leased=data.once_leased,
         samples={lease_id: data.get_own_samples(lease_id) for lease_id in data.samples},
         reused_leases=data.sessions.at_start.intersection(
             event.key.lease_id

@@ -5,7 +5,8 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.core.locks.recipes.plain_keys import MAX_LOCK_NAMES
-from tests.support.commands.incident import open_incident, unwrapped
+from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.scan.scenario import Scenario
 
 JOB, RANGE = "/my-lock/job1", "/lock/ranges/r1"
 
@@ -44,6 +45,7 @@ def test_key_that_never_had_a_lease_is_named_but_not_accused(incident, line, dat
     assert (f"{RANGE} (and 1 more)" in unwrapped(output), incident.status) == (True, 0)
 
 
+@pytest.mark.slow
 def test_much_data_with_such_names_is_counted_in_part_and_hides_no_other_directory(incident):
     for number in range(MAX_LOCK_NAMES + 5):
         incident.cluster.put(b"/data/lock/%d" % number, b"x")
@@ -62,6 +64,34 @@ def test_cron_names_it_once_even_after_its_note_on_leased_keys(incident):
     mails = [check(incident, "check / --changes") for _ in range(3)]
 
     assert [RANGE in mail for mail in mails] == [True, False, False]
+
+
+@pytest.mark.parametrize("is_recreated", [False, True])
+def test_lock_that_loses_its_lease_warns_until_it_is_freed(incident, is_recreated):
+    incident.cluster.put(JOB.encode(), b"worker-1", incident.cluster.session(15))
+    check(incident)
+    if is_recreated:
+        incident.cluster.delete(JOB.encode())
+    incident.cluster.put(JOB.encode(), b"worker-1")
+
+    for _ in range(3):
+        assert ("never expires" in check(incident), incident.status) == (True, 1)
+    (step,) = revoke_steps(incident.run("scan /"))
+    incident.run(step, f"{JOB}\n")
+    check(incident)
+
+    assert (incident.cluster.key_names, incident.status) == (set(), 0)
+
+
+def test_reported_lock_is_not_resolved_by_losing_its_lease(incident):
+    line = "check / --changes --max-hold 1m"
+    incident.cluster.put(JOB.encode(), b"worker-1", incident.cluster.session(15))
+    assert "leaked" in "".join(check(incident, line) for _ in range(2))
+    incident.cluster.put(JOB.encode(), b"worker-1")
+
+    mails = "".join(check(incident, line) for _ in range(4))
+
+    assert ("RESOLVED" in mails, "no longer" in mails, incident.status) == (False, False, 1)
 
 
 @pytest.mark.parametrize(
@@ -131,3 +161,14 @@ def test_no_script_starts_to_delete_it(incident, flags):
     incident.run(f"revoke {flags} --yes")
 
     assert incident.cluster.key_names == {JOB.encode()}
+
+
+@pytest.mark.parametrize("has_history", [False, True])
+def test_continuous_scan_remembers_the_lease(tmp_path, has_history):
+    scenario, key = Scenario(tmp_path), b"/l/my-lock"
+    scenario.cluster.put(key, b"worker-1", scenario.cluster.session(60))
+    scenario.later(100, lambda: scenario.cluster.put(key, b"worker-1"))
+
+    *_, last = scenario.serve(1000, has_history=has_history)
+
+    assert [verdict.kind.value for verdict in last.findings] == ["eternal-lock"]
