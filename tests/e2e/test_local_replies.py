@@ -8,6 +8,7 @@ from functools import partial
 
 import pytest
 
+from lockdoctor.processes.local import procfs, reply_watch
 from tests.support.commands.scan import run_in_process, scan
 from tests.support.etcd.certificates import Authority
 from tests.support.etcd.grpc_proxy import grpc_proxy
@@ -129,6 +130,30 @@ def test_proxy_that_lockdoctor_itself_uses_is_never_named(start, stack):
     start_python(stack, proxy["endpoint"], "gateway-lock", KEY)
 
     assert find_receivers(proxy["endpoint"], f"--pid={proxy['pid']}") == {}
+
+
+def test_hidden_processes_are_mentioned_only_until_a_holder_is_found(server, start, monkeypatch):
+    read = procfs.read_connections
+    monkeypatch.setattr(procfs, "read_connections", lambda pids: (read(pids).connections, 1))
+    start("write", "other")
+    start("gateway-lock", KEY)
+
+    assert "no permission" in screen(server.endpoint, "show", KEY, "--local", "--window=0")
+    assert "no permission" not in screen(server.endpoint, "show", KEY, "--local")
+
+
+def test_process_whose_memory_is_forbidden_is_named_as_not_read(server, start, monkeypatch):
+    """Yama's ptrace_scope forbids only the memory, which root can always read here."""
+
+    def deny(_):
+        raise PermissionError
+
+    monkeypatch.setattr(reply_watch, "ProcessMemory", deny)
+    pid = start("gateway-lock", KEY)["pid"]
+
+    text = screen(server.endpoint, "show", KEY, f"--pid={pid}")
+
+    assert f"(pid {pid}): permission denied" in text.partition("Not read:")[2]
 
 
 def test_holder_is_remembered_but_its_exit_proves_nothing(server, start, tmp_path):

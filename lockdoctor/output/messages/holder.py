@@ -263,7 +263,7 @@ def list_unproven(report: Report, leases: Collection[LeaseId]) -> list[Client]:
     ]
 
 
-def has_watched_replies(report: Report) -> bool:
+def _has_watched_replies(report: Report) -> bool:
     """Return whether this run waited for a keepalive, which finds holders in any language."""
     return any(process.replies is not None for process in report.local_processes or ())
 
@@ -273,16 +273,23 @@ def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[Ho
     if not (leases and has_searched(report)):
         return
     clients = list(merge_clients(report))
-    if has_watched_replies(report):
+    if _has_watched_replies(report):
         candidates = list_unproven(report, leases)
-        hint = "" if candidates or describe_source_gaps(report) else _ELSEWHERE_HINT
+        hint = "" if candidates else _ELSEWHERE_HINT
         why = "has had a keepalive reply, but no new one was seen"
-        # The others are etcd's members, and those that could not be read.
-        clients = [client for client in clients if client.dump or _was_watched(client.local)]
+        # This leaves out etcd's members.
+        clients = [client for client in clients if not client.local or client.local.replies]
     else:
         candidates = [client for client in clients if client.local and client.local.is_candidate]
         hint, why = _NO_WAIT_HINT, "connected to etcd"
-    searched = [client for client in clients if client not in candidates]
+    unread = {gap.what.name for gap in report.coverage_gaps if isinstance(gap.what, ProcessPart)}
+    if unread:  # a likelier explanation than either hint
+        hint = ""
+    searched = [
+        client
+        for client in clients
+        if client not in candidates and not (client.local and client.local.name in unread)
+    ]
     if proxy := _find_proxy(report, leases):
         name = "etcd's gRPC proxy" if proxy.leases else shorten_name(proxy.program)
         yield HolderLine(
@@ -294,7 +301,7 @@ def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[Ho
         where = searched[0].name if len(searched) == 1 else f"{len(searched):,} processes"
         hint = _DUMP_CAVEAT if any(client.local is None for client in searched) else hint
         yield HolderLine(HOLDER, f"not found in {where}. {hint}".rstrip())
-    elif candidates or has_watched_replies(report):
+    elif candidates or _has_watched_replies(report):
         yield HolderLine(HOLDER, f"not found. {hint}".rstrip())
     elif not describe_source_gaps(report):
         yield HolderLine(HOLDER, "no process on this host is connected to the cluster.")
@@ -302,10 +309,6 @@ def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[Ho
         names = ", ".join(map(_describe_client, candidates[:MAX_LISTED]))
         more = f" and {len(candidates) - MAX_LISTED:,} more" if candidates[MAX_LISTED:] else ""
         yield HolderLine(CANDIDATES, f"{names}{more}: {why}.")
-
-
-def _was_watched(process: LocalProcess | None) -> bool:
-    return process is not None and process.replies is not None
 
 
 def _find_proxy(report: Report, leases: Collection[LeaseId]) -> LocalProcess | None:

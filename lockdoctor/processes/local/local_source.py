@@ -94,6 +94,7 @@ class _HostSearch:
         self._spent_s: dict[int, float] = {}
         """How long each process has been searched."""
         self._clients = find_clients((), (), ())
+        self._hidden_count = 0
 
     async def find_go_clients(
         self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]
@@ -132,7 +133,8 @@ class _HostSearch:
         self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]
     ) -> list[_Result]:
         """Search the selected processes, and explain why --local may have missed some. Blocks."""
-        connections, hidden_count = procfs.read_connections(None if self._discover else self._pids)
+        selection = None if self._discover else self._pids
+        connections, self._hidden_count = procfs.read_connections(selection)
         self._clients = clients = find_clients(connections, endpoints, ports)
         # Another lockdoctor, such as `watch` in a second terminal, is connected but holds no lock.
         direct = sorted(filterfalse(procfs.is_lockdoctor, clients.direct - {os.getpid()}))
@@ -154,19 +156,22 @@ class _HostSearch:
                 break
             if pid in behind or _has_function(pid, go_binary.ETCD_CLIENT):
                 results += self._inspect(pid, leases)
-        has_found_leases = bool(_list_applications(results))
-        if hidden_count and (clients.unowned_count or not has_found_leases):
-            hidden = count(hidden_count, "process", "processes")
+        return [*results, *self._explain_hidden(has_found=bool(_list_applications(results)))]
+
+    def _explain_hidden(self, *, has_found: bool) -> Iterator[CoverageGap]:
+        """Say why --local may have missed processes, unless nothing suggests that it has."""
+        unowned_count = self._clients.unowned_count
+        if self._hidden_count and (unowned_count or not has_found):
+            hidden = count(self._hidden_count, "process", "processes")
             why = f"no permission to inspect {hidden}. {_advise_on_permission()}"
-            results.append(_coverage_gap(self._part, why))
-        elif clients.unowned_count and not has_found_leases:
+            yield _coverage_gap(self._part, why)
+        elif unowned_count and not has_found:
             as_root = "as root, " if os.geteuid() else ""
             why = (
-                f"cannot see the process behind {count(clients.unowned_count, 'connection')} to"
+                f"cannot see the process behind {count(unowned_count, 'connection')} to"
                 f" etcd. Run lockdoctor {as_root}in the host's PID namespace"
             )
-            results.append(_coverage_gap(self._part, why))
-        return results
+            yield _coverage_gap(self._part, why)
 
     def _watch(self, found: ProcessData, awaited: AwaitedReplies) -> list[_Result]:
         """Return the results of the search, with the replies that each process receives. Blocks."""
@@ -201,7 +206,12 @@ class _HostSearch:
                 f" take {duration(awaited.period_s)}. Try again, or use --etcd-log"
             )
             gaps.append(_coverage_gap(self._part, why))
-        return [*processes.values(), *dict.fromkeys((*found.coverage_gaps, *gaps))]
+        if self._discover:
+            named = (process for process in processes.values() if not process.is_proxy)
+            has_found = any(process.leases or process.reply_leases for process in named)
+            gaps += self._explain_hidden(has_found=has_found)
+        earlier = (gap for gap in found.coverage_gaps if gap.what != self._part)
+        return [*processes.values(), *dict.fromkeys((*earlier, *gaps))]
 
     def _is_known_proxy(self, process: LocalProcess) -> bool:
         # `etcd grpc-proxy` and `etcd gateway` have the executable of a member.
@@ -290,7 +300,7 @@ def _explain_error(part: ProcessPart, error: OSError) -> CoverageGap:
         case FileNotFoundError() | ProcessLookupError():
             why = "it exited during the search. Scan again"
         case TimeoutError():
-            why = "its memory is too large to search in time. Use --pcap or --etcd-log"
+            why = "the search of its memory ran out of time. Use --pcap or --etcd-log"
         case _:
             why = f"{error.strerror}. Use --pprof instead"
     return _coverage_gap(part, why)

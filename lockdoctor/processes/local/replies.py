@@ -1,13 +1,14 @@
 """
 Finds etcd's keepalive replies in the memory of a client in any language.
 
-A reply is there as it came off the wire, after TLS, until its buffer is used again. Finding one
-proves nothing yet: see `reply_watch`.
+A reply is there as it came off the wire, after TLS, until its buffer is used again; in Java also
+as objects. Finding one proves nothing yet: see `reply_watch`.
 """
 
 from __future__ import annotations
 
 import re
+import struct
 from collections.abc import Iterator, Mapping
 from typing import NamedTuple
 
@@ -34,6 +35,18 @@ _JSON = re.compile(
 )
 """The same from the HTTP gateway, from the cluster ID on. Only a stream's reply ends in `}}`."""
 
+_JAVA = struct.Struct("<8x8xq8xQ16x3q")
+"""
+The objects that jetcd allocates in a row as it parses a reply: a header's four fields, then the
+response's mark word, its lease and TTL, and the next word.
+
+netty reuses a few buffers, so while nobody writes to etcd, each reply lands on an identical one.
+These objects have a new address each time. Seen with jetcd 0.8.5 on OpenJDK 17.
+"""
+
+_FRESH_MARK_WORD = 1
+"""Of a HotSpot object that has not survived a young collection, which would have moved it."""
+
 
 class Reply(NamedTuple):
     """A keepalive reply in memory. Two are equal only if they are at the same address."""
@@ -51,6 +64,7 @@ class ReplyFinder:
         # Searching for the cluster ID costs the same for any number of leases.
         self._binary = b"\x08" + _encode_varint(awaited.cluster_id) + b"\x10"
         self._text = b'"%d"' % awaited.cluster_id
+        self._word = awaited.cluster_id.to_bytes(8, "little")
         self._tail, self._tail_end = b"", 0
 
     def find(self, address: int, chunk: bytes) -> Iterator[Reply]:
@@ -85,6 +99,12 @@ class ReplyFinder:
             if match := _JSON.match(data, offset):
                 lease, revision, ttl = map(int, match.group(*fields))
                 yield offset, lease, revision, ttl
+        for offset in _find_all(data, self._word):
+            if offset + _JAVA.size <= len(data):
+                revision, mark, lease, ttl, following = _JAVA.unpack_from(data, offset)
+                # In the reply to TimeToLive, the granted TTL follows.
+                if mark == _FRESH_MARK_WORD and following != ttl:
+                    yield offset, lease, revision, ttl
 
 
 def _find_all(data: bytes, needle: bytes) -> Iterator[int]:

@@ -129,6 +129,13 @@ def test_after_a_keepalive_only_a_process_with_an_old_reply_is_a_candidate():
     assert not is_known(report)
 
 
+def test_process_that_could_not_be_watched_is_not_called_searched():
+    gap = CoverageGap(what=ProcessPart("java (pid 2)"), count=None, why="ran out of time")
+    report = replace(with_local(process(2, program="java")), coverage_gaps=(gap,))
+
+    assert lines(report) == [("Not read", "java (pid 2): ran out of time.")]
+
+
 def test_known_proxy_that_receives_the_replies_is_not_the_holder():
     report = with_local(with_replies(1, [HELD], program="haproxy", is_proxy=True))
 

@@ -1,6 +1,7 @@
 """Finding etcd's keepalive replies in memory, and nothing that only resembles one."""
 
 import json
+import struct
 from itertools import pairwise
 
 import pytest
@@ -30,13 +31,18 @@ def over_http(cluster=CLUSTER, revision=7, separators=(",", ":"), **fields):
     return json.dumps({"result": result}, separators=separators).encode()
 
 
+def in_java(cluster=CLUSTER, revision=7, mark=1, **fields):
+    fields = {"ID": LEASE, "TTL": TTL, "grantedTTL": 1 << 32 | 1, **fields}
+    return struct.pack("<4QQ16x3q", cluster, 1 << 63, revision, 2, mark, *fields.values())
+
+
 def find(*chunks, cluster=CLUSTER, lease=LEASE):
     awaited = AwaitedReplies(cluster_id=cluster, min_revision=0, ttls={lease: TTL}, period_s=1)
     finder = ReplyFinder(awaited)
     return {reply for address, chunk in chunks for reply in finder.find(address, chunk)}
 
 
-FORMS = pytest.mark.parametrize("encode", [over_grpc, over_http])
+FORMS = pytest.mark.parametrize("encode", [over_grpc, over_http, in_java])
 
 
 @FORMS
@@ -80,6 +86,10 @@ def test_gateway_may_add_spaces_but_its_reply_to_a_grant_is_no_keepalive():
 
     assert len(find((0, over_http(separators=(", ", ":"))))) == 1
     assert find((0, grant + b"\n")) == set()
+
+
+def test_java_object_that_a_collection_has_moved_is_not_found():
+    assert find((0, in_java(mark=1 << 3 | 1))) == set()
 
 
 def test_chunks_that_are_not_adjacent_are_not_joined():
