@@ -173,7 +173,9 @@ class ReplyWatch:
     def _summarize(self, pid: int) -> SeenReplies:
         """Return what a process has received, except for what it may only have passed on."""
         process = self._watched[pid]
-        clients = (self._watched.get(client) for client in self._clients.get(pid, ()))
-        passed_on = set[LeaseId]().union(*(client.seen for client in clients if client))
-        new = process.new - passed_on
+        new = set(process.new)
+        for client in self._watched.keys() & self._clients.get(pid, ()):
+            new -= self._watched[client].seen
+            if isinstance(self.errors.get(client), PermissionError | TimeoutError):
+                new.clear()  # that client may have them all
         return SeenReplies(new=frozenset(new), unproven=frozenset(process.seen - new))

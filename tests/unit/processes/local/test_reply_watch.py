@@ -122,7 +122,9 @@ def test_incomplete_first_look_names_nobody(host):
         (heap(after=[OLD]), {1: UNPROVEN, 2: NEW}),
         (heap(after=[OLD], at=5.2), {1: UNPROVEN, 2: NEW}),  # just after the look that found it
         (heap([OLD]), {1: UNPROVEN, 2: UNPROVEN}),
+        (fails(PermissionError()), {1: UNPROVEN}),
         (heap(), {1: NEW, 2: SeenReplies()}),
+        (fails(ProcessLookupError()), {1: NEW}),
     ],
 )
 def test_process_whose_client_has_the_reply_too_may_be_a_proxy(host, client, seen):
