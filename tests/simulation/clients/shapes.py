@@ -146,7 +146,7 @@ class _Running:
         if self.shape.locks == "several":
             name = SEVERAL[goroutine % len(SEVERAL)]
         elif self.shape.locks == "entity":
-            name = f"orders/{self._random.randrange(1000, 2000)}"
+            name = f"orders/{self._random.randrange(1000, 1050)}"
         return [name, LEDGER] if self.shape.nested and name != LEDGER else [name]
 
     def work(self, source: _Channel, next_locks: Callable[[], list[str]]) -> Goroutine[None]:
