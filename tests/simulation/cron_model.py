@@ -15,12 +15,12 @@ from collections.abc import Sequence
 from random import Random
 from typing import NamedTuple
 
-from lockdoctor.commands.init.families import Family
+from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.proposals import propose
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.locks.locks import Hold
-from lockdoctor.core.locks.policy import Limits, Thresholds
+from lockdoctor.core.locks.policy import Limits, Policy, Thresholds
 from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold, select_kept_holds
 from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.core.rules.outlier_rules import (
@@ -235,11 +235,12 @@ class _Checks:
         family = Family(
             subject=b"/l",
             held=(a_lock_report(age=oldest.age_at(check)),) if oldest else (),
-            record=record,
+            holds=record.holds if record else (),
             history_s=check * CRON_S - record.since_at if record else 0.0,
             settings=self._settings,
         )
-        proposal = propose(family)
-        if proposal.limit_s and (self._team is Team.ANSWERS or not proposal.doubt):
-            self._settings = Limits(max_hold_s=proposal.limit_s)
-            self._result.limits_s.append(proposal.limit_s)
+        proposed = propose(family, Policy())
+        accepted_s = proposed.suggested_s if self._team is Team.ANSWERS else None
+        if limit_s := proposed.table.get("max_hold_s", accepted_s):
+            self._settings = Limits(max_hold_s=limit_s)
+            self._result.limits_s.append(limit_s)

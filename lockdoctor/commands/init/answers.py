@@ -4,15 +4,15 @@ from __future__ import annotations
 
 from collections.abc import Collection
 
-from lockdoctor.commands.init.families import Family
+from msgspec.structs import replace
+
+from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.options import InitFlags
-from lockdoctor.commands.init.proposals import Proposal
-from lockdoctor.commands.init.tables import LockTable
 from lockdoctor.core.formatting import brief_name
 from lockdoctor.core.locks.durations import format_duration, parse_duration
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Scope
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock, possible_queue_of
 from lockdoctor.errors import ConfigError
 
 MAY_BE_WAITER = "Its name is random, and it may be a waiter. Such keys need a [[recipe]]."
@@ -24,15 +24,20 @@ _COMMENTS = {
 }
 
 
-def build_table(family: Family, limits: Limits) -> LockTable:
-    """Return the table for an answer. A limit says that a plain key is a lock, too."""
+def apply_answer(family: Family, limits: Limits) -> Family:
+    """Return a family with the table for an answer. A limit also declares a plain key a lock."""
     if "max_hold_s" not in limits:
-        return LockTable(family, limits, _COMMENTS[limits["kind"]])
+        return replace(family, table=limits, reason=_COMMENTS[limits["kind"]])
     # The kind allows `revoke --yes`, so it is kept from whatever may match a waiter.
-    is_one_holder = family.scope is Scope.NAME and not family.may_wait
+    is_one_holder = family.scope is Scope.NAME and not may_wait(family)
     if family.is_plain_key and is_one_holder and not family.has_own_table:
         limits = Limits(kind=Kind.LOCK) | limits
-    return LockTable(family, limits, "A job: a longer hold is a leak.")
+    return replace(family, table=limits, reason="A job: a longer hold is a leak.")
+
+
+def may_wait(family: Family) -> bool:
+    """Return whether it is a plain key whose random name may be a place in a queue."""
+    return family.is_plain_key and possible_queue_of(family.subject) != family.subject
 
 
 def find_answered_lock(
@@ -53,24 +58,22 @@ def find_answered_lock(
     return name if is_part or not is_directory else None
 
 
-def propose_from_flags(family: Family, flags: InitFlags) -> Proposal:
+def apply_flags(family: Family, flags: InitFlags) -> Family:
     """
-    Return the answer that the flags give about one lock, less what its own table says already.
+    Return one lock with the table that the flags ask for, less what its own table says already.
 
     Raises:
         ConfigError: The flags contradict each other, or would make a lock of a possible waiter.
     """
     if flags.max_hold_s and flags.kind not in {None, Kind.LOCK}:
         raise ConfigError(f"--max-hold does nothing beside --kind {flags.kind.value}. Drop one.")
-    limits = Limits(kind=flags.kind) if flags.kind else Limits()
-    if flags.max_hold_s:
-        limits["max_hold_s"] = parse_duration(format_duration(flags.max_hold_s))  # as in the file
     needs_kind = flags.kind is Kind.LOCK or not (flags.kind or is_named_like_lock(family.subject))
-    if family.may_wait and needs_kind:
+    if may_wait(family) and needs_kind:
         raise ConfigError(f"Cannot declare {brief_name(family.subject)} a lock. {MAY_BE_WAITER}")
-    own = family.own_settings if family.has_own_table else Limits()
-    if own.get("kind") is flags.kind:
-        limits.pop("kind", None)
-    if own.get("max_hold_s") == limits.get("max_hold_s"):
-        limits.pop("max_hold_s", None)
-    return Proposal(family=family, answer=build_table(family, limits) if limits else None)
+    own, limits = family.own_settings if family.has_own_table else Limits(), Limits()
+    if flags.kind and flags.kind is not own.get("kind"):
+        limits["kind"] = flags.kind
+    limit_s = flags.max_hold_s and parse_duration(format_duration(flags.max_hold_s))  # as written
+    if limit_s and limit_s != own.get("max_hold_s"):
+        limits["max_hold_s"] = limit_s
+    return apply_answer(family, limits) if limits else replace(family, reason="has this setting")

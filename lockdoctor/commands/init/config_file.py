@@ -17,15 +17,15 @@ from pathlib import Path
 
 from msgspec import Struct
 
-from lockdoctor.commands.init.tables import LockTable, format_settings
-from lockdoctor.config.connection import ConnectionValues
+from lockdoctor.commands.init.family import Family
+from lockdoctor.commands.init.toml_text import format_table
 from lockdoctor.config.file import parse_config
 from lockdoctor.config.rules import find_lock_tables
 from lockdoctor.config.toml_lines import find_line
 from lockdoctor.config.toml_reader import TomlTable, parse_toml
+from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
-from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.files.inputs import CONFIG, KIB, decode, format_size
 from lockdoctor.files.safe_writes import DEFAULT_FILE_MODE, can_write_in, resolve_links
 
@@ -63,9 +63,9 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         return self.path.exists() and not self.path.is_file()
 
     @property
-    def is_readable(self) -> bool:
-        """Whether a check could get settings from it now."""
-        return self.path.is_file() or self.path.is_fifo()
+    def name(self) -> str:
+        """Its path, safe to print."""
+        return safe(str(self.path))
 
     def require_changeable(self) -> None:
         """
@@ -96,42 +96,35 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
             limit = format_size(CONFIG.max_bytes)
             raise self._refusal(f"it would exceed the limit of {limit}", "Shorten it")
 
-    def find_limit_lines(self, table: LockTable) -> list[int]:
-        """Return the lines that set the max_hold which a table replaces; none if it is new."""
-        if "max_hold_s" not in table.limits:
-            return []
-        return [
-            find_line(self.text, (*own.path, "max_hold"))
-            for own in self._find_own_tables(table)
-            if "max_hold" in own.content
-        ]
+    def find_limit_lines(self, family: Family) -> list[int]:
+        """Return the lines whose max_hold a family's new table replaces; none to append it."""
+        own = self._find_own_tables(family) if "max_hold_s" in family.table else []
+        return [find_line(self.text, (*t.path, "max_hold")) for t in own if "max_hold" in t.content]
 
-    def _find_own_tables(self, table: LockTable) -> list[TomlTable]:
-        is_there = table.family.has_own_table  # spares a search for each new table
-        return find_lock_tables(self._root, table.rule, self.cluster) if is_there else []
+    def _find_own_tables(self, family: Family) -> list[TomlTable]:
+        is_there = family.has_own_table  # spares a search for each new table
+        return find_lock_tables(self._root, family.new_rule, self.cluster) if is_there else []
 
     @cached_property
     def _root(self) -> TomlTable:
         return parse_toml(self.path, self.text)
 
-    def compose(self, tables: Sequence[LockTable], comments: Sequence[str] = ()) -> bytes:
+    def compose(self, tables: Sequence[Family], comments: Sequence[str] = ()) -> bytes:
         """
         Return the content with new tables and comments.
 
         Raises:
             FileRefusedError: The file would be rejected, or a table would have no effect.
         """
-        lines, blocks = (
-            self.content.splitlines(keepends=True),
-            [self.beginning] if self.beginning else [],
-        )
-        for table in tables:
-            numbers = self.find_limit_lines(table)
+        lines = self.content.splitlines(keepends=True)
+        blocks = [self.beginning] if self.beginning else []
+        for family in tables:
+            numbers = self.find_limit_lines(family)
             for number in numbers:
-                value = format_duration(table.limits["max_hold_s"]).encode()
+                value = format_duration(family.table["max_hold_s"]).encode()
                 lines[number - 1] = _MAX_HOLD.sub(rb'\1"%b"' % value, lines[number - 1])
             if not numbers:
-                blocks.append(table.format(self.cluster))
+                blocks.append(format_table(family, self.cluster))
         addition = "\n".join((*blocks, *comments))
         if addition and self.content:
             addition = ("\n" if self.text.endswith("\n") else "\n\n") + addition
@@ -144,7 +137,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         self._verify(content, tables)
         return content
 
-    def _verify(self, content: bytes, tables: Sequence[LockTable]) -> None:
+    def _verify(self, content: bytes, tables: Sequence[Family]) -> None:
         self._require_size(len(content))
         try:
             config = parse_config(parse_toml(self.path, decode(content, CONFIG)))
@@ -153,14 +146,12 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         if len(config.warnings) > len(parse_config(self._root).warnings):
             raise self._conflict(tables, "one of its settings would have no effect")
         policy = config.for_cluster(self.cluster or "").build_policy({})
-        for table in tables:
-            names = table.family.names or {table.family.subject}
-            if not all(
-                table.limits.items() <= policy.settings_for(n).limits.items() for n in names
-            ):
-                raise self._conflict([table], "another table would win over the new one")
+        for family in tables:
+            for name in family.names:
+                if not family.table.items() <= policy.settings_for(name).limits.items():
+                    raise self._conflict([family], "another table would win over the new one")
 
-    def _conflict(self, tables: Sequence[LockTable], reason: str) -> FileRefusedError:
+    def _conflict(self, tables: Sequence[Family], reason: str) -> FileRefusedError:
         """Return the error for a table that does not fit, which names the one in its way."""
         own = self._find_own_tables(tables[0]) if len(tables) == 1 else []
         if own:
@@ -212,20 +203,6 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         except BaseException:  # half a table would break every check
             _write_from(descriptor, self.content, start)
             raise
-
-
-def format_beginning(
-    connection: ConnectionValues, history: HistoryLocation | None, prefixes: Sequence[bytes]
-) -> str:
-    """Return the settings with which a new file begins. The connection must hold no secret."""
-    blocks = [format_settings({"history": str(history)})] if history else []
-    if connection:
-        blocks.append(["[connection]", *format_settings(connection)])
-    for prefix in filter(None, prefixes):  # no table can select every key
-        text = prefix.decode("utf-8", "surrogateescape")
-        selector = {"prefix": text} if text.isprintable() else {"prefix_hex": prefix.hex()}
-        blocks.append(["[[prefix]]", *format_settings(selector)])
-    return "\n".join("\n".join((*block, "")) for block in blocks)
 
 
 def _write_from(descriptor: int, content: bytes, offset: int) -> None:

@@ -14,18 +14,12 @@ import pwd
 import shlex
 import shutil
 import sys
-from collections.abc import Iterable, Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from msgspec import Struct
-
 from lockdoctor.commands.init.options import InitFlags
-from lockdoctor.config.connection import (
-    ConnectionValues,
-    find_differences,
-    with_absolute_paths,
-)
+from lockdoctor.config.connection import ConnectionValues, find_differences, with_absolute_paths
 from lockdoctor.config.file import Config
 from lockdoctor.config.user_flags import format_flags, format_limit_flags
 from lockdoctor.core.locks.locks import outermost_prefixes
@@ -61,23 +55,10 @@ class Instruction(NamedTuple):
     command: str = ""
 
 
-class CheckSettings(Struct, frozen=True, kw_only=True):
-    """What a check needs in order to repeat this run from anywhere. It holds no secret."""
-
-    connection: ConnectionValues
-    history: HistoryLocation | None
-    prefixes: tuple[bytes, ...]
-    preparations: tuple[Instruction, ...] = ()
-    """How to create the files that hold its secrets."""
-
-
-def collect_check_settings(
-    connection: ConnectionValues,
-    history: HistoryLocation | None,
-    prefixes: tuple[bytes, ...],
-    environ: Mapping[str, str],
-) -> CheckSettings:
-    """Return this run's settings, with absolute paths, and with files in the place of secrets."""
+def replace_secrets(
+    connection: ConnectionValues, environ: Mapping[str, str]
+) -> tuple[ConnectionValues, list[Instruction]]:
+    """Return a connection with files for secrets and absolute paths, and how to fill the files."""
     values, preparations = connection.copy(), []
     for secret, file_setting, variable, noun in _SECRETS:
         is_used = secret in values or file_setting in values
@@ -91,39 +72,37 @@ def collect_check_settings(
         path = _name_state_file(f"etcd-{noun}", _identify_login(values), environ)
         values[file_setting] = str(path)
         is_in_environ = value is not None and environ.get(variable) == value
-        sentence = (
-            f"First save the {noun} for cron{'' if is_in_environ else ' (this waits for it)'}:"
-        )
+        waits = "" if is_in_environ else " (this waits for it)"
         command = _build_save_command(path, variable if is_in_environ else None)
-        preparations.append(Instruction(sentence, command))
-    return CheckSettings(
-        connection=with_absolute_paths(values),
-        history=history.absolute() if isinstance(history, Path) else history,
-        prefixes=prefixes,
-        preparations=tuple(preparations),
-    )
+        preparations.append(Instruction(f"First save the {noun} for cron{waits}:", command))
+    return with_absolute_paths(values), preparations
 
 
 def list_cron_instructions(
-    flags: InitFlags, config: Config, settings: CheckSettings, environ: Mapping[str, str]
+    flags: InitFlags,
+    config: Config,
+    connection: ConnectionValues,
+    history: HistoryLocation | None,
+    prefixes: Sequence[bytes],
+    environ: Mapping[str, str],
 ) -> Iterator[Instruction]:
     """
     Yield the line for a check every five minutes, after what it needs, and how to get its alerts.
 
     Args:
         config: The config file as it is now. Its `file` is set only if that exists.
+        connection: This run's, without secrets.
     """
-    yield from settings.preparations
-    yield from _list_omissions(flags, config, settings)
+    yield from _list_omissions(flags, config, history)
     program = [*find_program(), "check"]
     file = list(format_flags([("config", config.file and config.file.absolute())]))
     scope = file  # a prefix that is added to the file makes no new job
-    if set(settings.prefixes) != set(outermost_prefixes(list_configured_prefixes(config.rules))):
-        scope = [*(word for prefix in settings.prefixes for word in _prefix_words(prefix)), *file]
-    command = shlex.join([*program, *scope, *_list_check_flags(flags, config, settings)])
+    if set(prefixes) != set(outermost_prefixes(list_configured_prefixes(config.rules))):
+        scope = [*(word for prefix in prefixes for word in _prefix_words(prefix)), *file]
+    command = shlex.join([*program, *scope, *_list_check_flags(flags, config, connection, history)])
 
     # Debian's cron copies the crontab's variables into each mail, so the URL is read from a file.
-    url_file = _name_state_file("notify", (*_identify_login(settings.connection), *scope), environ)
+    url_file = _name_state_file("notify", (*_identify_login(connection), *scope), environ)
     if has_url := environ.get(NOTIFY_VARIABLE):
         save = _build_save_command(url_file, NOTIFY_VARIABLE)
         yield Instruction("First save the notification URL for cron:", save)
@@ -150,13 +129,14 @@ def list_cron_instructions(
     yield alerts
 
 
-def _list_check_flags(flags: InitFlags, config: Config, settings: CheckSettings) -> Iterator[str]:
+def _list_check_flags(
+    flags: InitFlags, config: Config, connection: ConnectionValues, history: HistoryLocation | None
+) -> Iterator[str]:
     """Yield the flags for whatever this run used and the config file does not say."""
     in_file = config.cluster(flags.cluster) if flags.cluster else config.connection
-    differences = find_differences(settings.connection, in_file)
-    yield from format_flags([("cluster", flags.cluster), *differences])
-    if history := find_unusual_history(settings, config):
-        yield from ("--history", str(history))
+    yield from format_flags([("cluster", flags.cluster), *find_differences(connection, in_file)])
+    if unusual := find_unusual_history(history, config):
+        yield from ("--history", str(unusual))
     yield from format_limit_flags(flags)
     for url in flags.metrics:
         yield from ("--metrics", parse_address(url, "--metrics").display_url)
@@ -170,12 +150,11 @@ def _list_check_flags(flags: InitFlags, config: Config, settings: CheckSettings)
 
 
 def _list_omissions(
-    flags: InitFlags, config: Config, settings: CheckSettings
+    flags: InitFlags, config: Config, url: HistoryLocation | None
 ) -> Iterator[Instruction]:
     """Yield what the line cannot repeat."""
     if is_descriptor_path(str(config.file)):
         yield Instruction("Save the config to a file, and replace FILE with its path.")
-    url = settings.history
     if isinstance(url, DatabaseAddress) and url.full_url != str(url) and url != config.history:
         yield Instruction("The history's URL is given without secrets. Put them in ~/.pgpass.")
     addresses = (parse_address(url, "--metrics") for url in flags.metrics)
@@ -205,16 +184,17 @@ def _build_save_command(path: Path, variable: str | None) -> str:
     return f"(umask 077; mkdir -p {directory}; {source} > {target})"
 
 
-def find_unusual_history(settings: CheckSettings, config: Config) -> HistoryLocation | None:
+def find_unusual_history(history: HistoryLocation | None, config: Config) -> HistoryLocation | None:
     """Return this run's history, unless a check from cron would find it by itself."""
+    history = history.absolute() if isinstance(history, Path) else history
     found = config.history
     if found is None:
         try:
             found = default_path({"HOME": pwd.getpwuid(os.getuid()).pw_dir})
         except KeyError:  # a container's user may have no account
-            return settings.history
-    is_same = str(settings.history) == str(found.absolute() if isinstance(found, Path) else found)
-    return None if is_same else settings.history
+            return history
+    is_same = str(history) == str(found.absolute() if isinstance(found, Path) else found)
+    return None if is_same else history
 
 
 def find_program() -> list[str]:

@@ -7,143 +7,94 @@ hold. So `init` sets one unasked only if it delays no warning by much, and overr
 
 from __future__ import annotations
 
-import enum
-from collections.abc import Sequence
+import math
+from collections.abc import Iterable
 
-from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.commands.init.families import Family
-from lockdoctor.commands.init.job_limit import (
-    MIN_LIMIT_S,
-    estimate_s,
-    round_up_limit,
-    suggest_limit_s,
-)
+from lockdoctor.commands.init.facts import explain_limit
+from lockdoctor.commands.init.family import Doubt, Family, estimate_s, is_long
 from lockdoctor.commands.init.patterns import find_overridden_table
-from lockdoctor.commands.init.tables import LockTable
-from lockdoctor.core.locks.durations import DAY_S, MINUTE_S
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.locks.durations import DAY_S, HOUR_S, MINUTE_S, format_duration
 from lockdoctor.core.locks.name_pattern import compile_name_pattern
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
-from lockdoctor.core.model.hold_lengths import MIN_EXAMPLES
-from lockdoctor.core.report.findings import MIN_REGULAR_RELEASES
+from lockdoctor.core.locks.policy import Limits, Policy, Scope, Thresholds
+from lockdoctor.core.model.hold_lengths import MIN_EXAMPLES, PastHold
+from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 
-MIN_HISTORY_S = DAY_S
-"""A shorter history has not seen the nightly jobs, so it must not tighten the default warnings."""
-
+MIN_LIMIT_S = BLOCKING_WARNS_AFTER_S
+"""No limit that `init` proposes accuses a hold sooner than the default warnings would."""
 MAX_UNASKED_LIMIT_S = 15 * MINUTE_S
 """A longer limit would delay the warning about a leak by more than one check."""
-
 UNASKED_FACTOR = 1.5
 """A limit that nobody was asked about is at least this multiple of the longest hold."""
+JOB_FACTOR = 2
+"""A person answers after a few jobs, so the limit leaves room for longer ones than those."""
+OUTLIER_FACTOR = 4
+"""A hold that is this many times longer than every other one may be a leak among jobs."""
 
-
-class Doubt(enum.Enum):
-    """Why only a person can declare or limit a family. The value says so in the table of them."""
-
-    DEADLOCK = "deadlock"
-    """Two leaders that are each other's standby look the same, and so do two long jobs."""
-    LEAKS_SESSIONS = "leaks sessions"
-    LONG_HOLDS = "long holds"
-    """Holds that have ended were reported, or were long enough for that."""
-    OVER_LIMIT = "over its limit"
-    NEVER_RELEASED = "never released"
-    HELD_LONGER = "may be leaked"
-    """It has been released before, but its current hold is suspect."""
-    COVERS_OTHERS = "matches other locks"
-    """Its pattern also matches a lock of another family that has no table."""
-    OTHER_CLUSTER = "maybe another cluster"
-    """The config file connects to other endpoints, where its table would apply too."""
-
-
-class Proposal(Struct, frozen=True, kw_only=True):
-    """What `init` suggests for one family."""
-
-    family: Family
-    limit_s: float | None = None
-    """The limit to set. With a doubt, only the answer that Enter gives for a job, if any."""
-    doubt: Doubt | None = None
-    other: bytes | None = None
-    """A lock of another family that the pattern matches too."""
-    answer: LockTable | None = None
-    """The table that the flags call for."""
-    would_override: bool = False
-    """No limit is proposed, because it would override a table of lockdoctor.toml."""
-
-    @property
-    def may_be_leader(self) -> bool:
-        """False for one of many locks that the same code acquires and regularly releases."""
-        record = self.family.record
-        if record is None or self.doubt not in {
-            Doubt.HELD_LONGER,
-            Doubt.OVER_LIMIT,
-            Doubt.DEADLOCK,
-        }:
-            return self.doubt not in {Doubt.COVERS_OTHERS, Doubt.OTHER_CLUSTER}
-        return len(record.locks) == 1 or record.released < MIN_REGULAR_RELEASES
+_ROUND_LIMITS_S = (
+    *(minutes * MINUTE_S for minutes in (10, 15, 20, 25, 30, 40, 50, 60, 75, 90, 120, 150)),
+    *(hours * HOUR_S for hours in (3, 4, 5, 6, 8, 12, 18)),
+)
 
 
 def propose_all(
-    families: Sequence[Family], policy: Policy, *, is_other_cluster: bool = False
-) -> list[Proposal]:
+    families: Iterable[Family], policy: Policy, *, is_other_cluster: bool = False
+) -> list[Family]:
     """
-    Return a proposal for each family: doubts first, then limits, then the rest.
+    Return the families with their proposals: doubts first, then limits, then the rest.
 
     Args:
         is_other_cluster: The config file connects to other endpoints than this run did.
     """
-    proposals = [_check_reach(propose(family), policy) for family in families]
-    # A pattern is harmless to a lock that has a more specific table, or gets one now.
-    without_table = [
-        name
-        for proposal in proposals
-        if not proposal.family.is_declared and (proposal.doubt or proposal.limit_s is None)
-        for name in sorted(proposal.family.names)
-    ]
-    for index, proposal in enumerate(proposals):
-        family, other = proposal.family, None
-        if not (proposal.limit_s or proposal.doubt):
+    proposed = [propose(family, policy) for family in families]
+    exposed = [name for family in proposed if _is_exposed(family) for name in sorted(family.names)]
+    for index, family in enumerate(proposed):
+        if not (family.table or family.doubt):
             continue
+        others: tuple[bytes, ...] = ()
         if family.scope is Scope.PATTERN:  # * matches more than IDs
-            matched = filter(compile_name_pattern(family.subject).fullmatch, without_table)
-            other = next((name for name in matched if name not in family.names), None)
-        if other or is_other_cluster:
-            doubt = Doubt.COVERS_OTHERS if other else Doubt.OTHER_CLUSTER
-            proposals[index] = replace(proposal, doubt=proposal.doubt or doubt, other=other)
-    return sorted(proposals, key=lambda proposal: (not proposal.doubt, proposal.limit_s is None))
+            matched = filter(compile_name_pattern(family.subject).fullmatch, exposed)
+            others = tuple(name for name in matched if name not in family.names)
+        if others or is_other_cluster:  # a limit is then only a suggestion
+            proposed[index] = replace(
+                family,
+                doubt=family.doubt or (Doubt.COVERS_OTHERS if others else Doubt.OTHER_CLUSTER),
+                suggested_s=family.table.get("max_hold_s", family.suggested_s),
+                also_matches=others,
+                table=Limits(),
+            )
+    return sorted(proposed, key=lambda f: (not f.doubt, not (f.suggested_s or f.table)))
 
 
-def propose(family: Family) -> Proposal:
-    """Return the limit that a family's holds justify, or the reason to ask a person."""
-    if doubt := _find_doubt(family):
-        limit_s = suggest_limit_s(
-            family.record, family.own_limit_s if doubt is Doubt.DEADLOCK else family.limit_s
-        )
-        # Enter must never turn the hold that the person just called a job into a confirmed leak.
-        is_usable = limit_s is not None and family.held_s < limit_s
-        return Proposal(family=family, limit_s=limit_s if is_usable else None, doubt=doubt)
-    limit_s = None if family.is_settled or family.other_finding else _derive_limit_s(family)
-    return Proposal(family=family, limit_s=limit_s)
+def _is_exposed(family: Family) -> bool:
+    """Return whether it neither has nor gets a [[lock]] that would win over another's pattern."""
+    has_table = family.is_settled and any(rule.scope is not Scope.PREFIX for rule in family.rules)
+    return not (has_table or family.table)
 
 
-def _check_reach(proposal: Proposal, policy: Policy) -> Proposal:
-    """Withdraw an unasked limit that would override a table, of this family or of other locks."""
-    family = proposal.family
-    if proposal.doubt or proposal.limit_s is None:
-        return proposal
-    new = Rule(family.subject, Limits(max_hold_s=proposal.limit_s), scope=family.scope)
-    has_setting = any(rule.concerns_holds for rule in family.tables)
-    if has_setting or find_overridden_table(new, family.example, policy):
-        return Proposal(family=family, would_override=True)
-    return proposal
-
-
-def _find_doubt(family: Family) -> Doubt | None:
-    """Return the first reason why the family could be a leader, a long job or a leak."""
+def propose(family: Family, policy: Policy) -> Family:
+    """Return a family with a doubt, or the limit that its holds justify, or why it gets none."""
     # Only a lock's own limit excuses its part in a cycle; that of a [[prefix]] does not.
-    own_limit_s = family.own_limit_s or 0.0
-    if family.is_lock and any(lock.held_s >= own_limit_s for lock in family.deadlocked):
-        return Doubt.DEADLOCK
+    own_limit_s = Thresholds(**family.own_settings).configured_limit_s
+    if family.is_lock and any(lock.held_s >= (own_limit_s or 0.0) for lock in family.deadlocked):
+        return _leave_to_person(family, Doubt.DEADLOCK, own_limit_s)
+    has_other_finding = any(lock.has_finding and not lock.leak for lock in family.held)
+    if doubt := _find_doubt(family, has_other_finding=has_other_finding):
+        return _leave_to_person(family, doubt, family.limit_s)
+    if not family.is_lock:
+        return replace(family, reason=f"none; its kind is {family.settings['kind'].value}")
+    if family.limit_s is not None:
+        verb = "exceeds" if family.held_s > family.limit_s else "has"
+        return replace(family, reason=f"{verb} a limit of {format_duration(family.limit_s)}")
+    if has_other_finding:  # such as a missing lease
+        return replace(family, reason="none; `scan` has a finding")
+    return _limit_brief_holds(family, policy)
+
+
+def _find_doubt(family: Family, *, has_other_finding: bool) -> Doubt | None:
+    """Return the first reason why the family could be a leader, a long job or a leak."""
     if not family.is_settled and any(lock.leaks_sessions for lock in family.held):
         return Doubt.LEAKS_SESSIONS
     if family.long_holds:
@@ -152,17 +103,58 @@ def _find_doubt(family: Family) -> Doubt | None:
         return Doubt.OVER_LIMIT if family.is_singled_out else None
     is_unclassified = bool(family.held) and family.held[0].is_undetermined and not family.released
     may_warn = is_unclassified or family.held_s >= MIN_LIMIT_S
-    if not family.suspect and (family.other_finding or not may_warn):
+    if not family.suspect and (has_other_finding or not may_warn):
         return None  # no answer would change what a check reports
     return Doubt.HELD_LONGER if family.released else Doubt.NEVER_RELEASED
 
 
-def _derive_limit_s(family: Family) -> float | None:
-    """Return the limit for a family with only brief holds; None if the defaults serve better."""
-    holds = family.record.holds if family.record and not family.has_long_siblings else ()
-    examples = [hold for hold in holds if hold.is_example and hold.is_measured]
-    if len(examples) < MIN_EXAMPLES or family.history_s < MIN_HISTORY_S:
-        return None
-    at_most_s = max(hold.longest_s for hold in examples)
-    limit_s = round_up_limit(max(UNASKED_FACTOR * max(map(estimate_s, holds)), at_most_s))
-    return limit_s if limit_s <= MAX_UNASKED_LIMIT_S else None
+def _leave_to_person(family: Family, doubt: Doubt, current_s: float | None) -> Family:
+    limit_s = suggest_limit_s(family.holds, current_s)
+    # Enter must never turn the hold that the person just called a job into a confirmed leak.
+    is_usable = limit_s is not None and family.held_s < limit_s
+    return replace(family, doubt=doubt, suggested_s=limit_s if is_usable else None)
+
+
+def _limit_brief_holds(family: Family, policy: Policy) -> Family:
+    """Return a family of brief holds with its limit, unless the default warnings serve better."""
+    examples = [hold for hold in family.holds if hold.is_example and hold.is_measured]
+    if len(examples) < MIN_EXAMPLES:
+        return replace(family, reason="none; too few measured holds")
+    if family.history_s < DAY_S:  # it has not seen the nightly jobs
+        return replace(family, reason="none yet; needs a day of checks")
+    longest_s = max(map(estimate_s, family.holds))
+    limit_s = _round_up(max(UNASKED_FACTOR * longest_s, *(hold.longest_s for hold in examples)))
+    if limit_s > MAX_UNASKED_LIMIT_S or family.has_long_siblings:
+        return replace(family, reason="none; the defaults fit")
+    limited = replace(family, table=Limits(max_hold_s=limit_s), reason=explain_limit(family))
+    if any(rule.concerns_holds for rule in family.rules) or find_overridden_table(limited, policy):
+        return replace(family, reason="none; would override a table")
+    return limited
+
+
+def suggest_limit_s(holds: Iterable[PastHold], current_s: float | None = None) -> float | None:
+    """
+    Return the limit for a job, from ended holds alone: the open one may be the leak.
+
+    Args:
+        current_s: The limit that the family has. A suggestion only ever raises it.
+    """
+    # Whoever force-released a hold has judged it to be a leak.
+    jobs = sorted((h for h in holds if h.ending is not Ending.FORCE_RELEASED), key=estimate_s)
+    is_outlier = len(jobs) > 1 and jobs[-1].at_least_s > OUTLIER_FACTOR * estimate_s(jobs[-2])
+    if is_outlier and is_long(jobs[-1]):
+        jobs.pop()
+        if not any(is_long(hold, current_s) for hold in jobs):
+            return None  # the question is about the outlier alone, so the rest do not answer it
+    if not any(hold.ending is Ending.RELEASED or is_long(hold) for hold in jobs):
+        return None  # brief holds that may all have been cut short say nothing about a job
+    limit_s = _round_up(JOB_FACTOR * estimate_s(jobs[-1]))
+    return limit_s if limit_s > (current_s or 0.0) else None
+
+
+def _round_up(seconds: float) -> float:
+    """Round up to a limit that a person would write, such as 15m, 2h or 3d."""
+    # Checks are a little more or less than five minutes apart, which must not cost a whole step.
+    seconds = max(0.97 * seconds, MIN_LIMIT_S)
+    round_limits = (limit_s for limit_s in _ROUND_LIMITS_S if limit_s >= seconds)
+    return next(round_limits, math.ceil(seconds / DAY_S) * DAY_S)

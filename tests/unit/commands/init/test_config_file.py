@@ -8,12 +8,12 @@ from pathlib import Path
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
+from msgspec.structs import replace
 
-from lockdoctor.commands.init.config_file import ConfigFile, format_beginning
-from lockdoctor.commands.init.families import Family
-from lockdoctor.commands.init.proposals import Doubt, Proposal
-from lockdoctor.commands.init.tables import LEADER, LockTable
-from lockdoctor.commands.init.update import ConfigUpdate
+from lockdoctor.commands.init.changes import comment_out_doubts
+from lockdoctor.commands.init.config_file import ConfigFile
+from lockdoctor.commands.init.family import LEADER, Doubt, Family
+from lockdoctor.commands.init.toml_text import format_beginning
 from lockdoctor.config.file import Config, parse_config, read_config
 from lockdoctor.config.toml_reader import parse_toml
 from lockdoctor.core.locks.policy import Policy, Rule, Scope
@@ -21,7 +21,7 @@ from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
 from lockdoctor.files.inputs import CONFIG, decode
 
 PATH = Path("/etc/lockdoctor.toml")
-TABLE = LockTable(Family(subject=b"/leader"), LEADER, "A leader.")
+TABLE = Family(subject=b"/leader", names=frozenset({b"/leader"}), table=LEADER, reason="A leader.")
 NAMES = st.binary(min_size=1, max_size=30) | st.text(min_size=1, max_size=30).map(str.encode)
 
 
@@ -37,15 +37,15 @@ def add_table(path: Path, seen: bytes) -> None:
 
 @given(NAMES, st.sampled_from(Doubt))
 def test_any_name_gives_one_rule_for_that_lock_and_a_comment_gives_none(name, doubt):
-    family = Family(subject=name)
-    proposal = Proposal(family=family, limit_s=60.0, doubt=doubt, other=name)
+    family = Family(subject=name, names=frozenset({name}))
+    question = replace(family, doubt=doubt, suggested_s=60.0, also_matches=(name,))
 
     def comment_out(content):
         file = ConfigFile(path=PATH, content=content)
-        return list(ConfigUpdate(file, Policy(), [proposal])._comment_out_doubts())
+        return comment_out_doubts([question], file, Policy())
 
     comments = comment_out(b"")
-    content = ConfigFile(path=PATH, content=b"").compose([LockTable(family, LEADER, "")], comments)
+    content = ConfigFile(path=PATH, content=b"").compose([replace(family, table=LEADER)], comments)
 
     assert parse(content).rules == (Rule(name, LEADER, scope=Scope.NAME),)
     assert (len(comments), comment_out(content)) == (1, [])
@@ -92,7 +92,7 @@ def test_answer_is_refused_or_takes_effect_on_its_cluster_alone(tables, line_end
     except ConfigError:
         return
     rules = before.for_cluster(cluster or "").build_policy({}).settings_for(b"/l").rules
-    table = LockTable(Family(subject=b"/l", tables=rules), limits, "An answer.")
+    table = Family(subject=b"/l", names=frozenset({b"/l"}), rules=rules, table=limits)
     try:
         after = parse(ConfigFile(path=PATH, content=content, cluster=cluster).compose([table]))
     except FileRefusedError:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import io
 import shlex
 import subprocess
 from pathlib import Path
@@ -9,13 +10,9 @@ from typing import Any, NamedTuple
 
 import pytest
 
-from lockdoctor.commands.init.cron_line import (
-    Instruction,
-    collect_check_settings,
-    list_cron_instructions,
-)
+from lockdoctor.commands.init.cron_line import Instruction, list_cron_instructions, replace_secrets
 from lockdoctor.commands.init.options import InitFlags
-from lockdoctor.commands.init.render import render_instructions
+from lockdoctor.commands.init.screen import show_steps
 from lockdoctor.config.clusters import merge_connection
 from lockdoctor.config.file import Config
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
@@ -37,8 +34,8 @@ class CronLine(NamedTuple):
         return self.alerts.command.endswith("--notify-test")
 
 
-def build_cron_line(*arguments: Any) -> CronLine:
-    *preparations, (_, line), alerts = list_cron_instructions(*arguments)
+def build_cron_line(*steps: Instruction) -> CronLine:
+    *preparations, (_, line), alerts = steps
     return CronLine(tuple(preparations), line, alerts)
 
 
@@ -51,8 +48,9 @@ def cron_line(
     flags = InitFlags(**options)
     connection = merge_connection(FILE, flags, environ, flags.cluster)
     environ = {"HOME": "/home/ops"} | environ
-    settings = collect_check_settings(connection, history, prefixes, environ)
-    return build_cron_line(flags, FILE, settings, environ)
+    connection, steps = replace_secrets(connection, environ)
+    steps += list_cron_instructions(flags, FILE, connection, history, prefixes, environ)
+    return build_cron_line(*steps)
 
 
 @pytest.mark.parametrize(
@@ -132,9 +130,9 @@ def test_command_that_crontab_would_refuse_moves_to_a_script(tmp_path: Path) -> 
 
 
 def test_piped_config_must_be_saved_before_cron_can_read_it() -> None:
-    settings = collect_check_settings({}, None, (), {})
+    config = Config(file=Path("/dev/fd/63"))
 
-    cron = build_cron_line(InitFlags(), Config(file=Path("/dev/fd/63")), settings, {})
+    cron = build_cron_line(*list_cron_instructions(InitFlags(), config, {}, None, (), {}))
 
     assert "--config FILE" in cron.line
     assert ["replace FILE" in sentence for sentence, _ in cron.preparations] == [True]
@@ -179,7 +177,7 @@ def test_notification_url_reaches_the_check_through_a_private_file(tmp_path, mon
     ("name", "is_printed"), [("caf\udce9", False), ("a\nb", False), ("café", True)]
 )
 def test_line_is_printed_only_if_its_paths_can_be(name, is_printed):
-    settings = collect_check_settings({}, Path("/", name, "h.db"), (), {})
-    paragraphs = render_instructions(list_cron_instructions(InitFlags(), FILE, settings, {}))
+    history, out = Path("/", name, "h.db"), io.StringIO()
+    show_steps(out, list(list_cron_instructions(InitFlags(), FILE, {}, history, (), {})))
 
-    assert ("*/5" in str(paragraphs)) is is_printed
+    assert ("*/5" in out.getvalue()) is is_printed

@@ -6,6 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.patterns import find_overridden_table
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Policy, Rule, Scope
@@ -15,6 +16,11 @@ LONG = {"max_hold_s": 21600.0}
 
 def pattern(text: bytes, limits=None) -> Rule:
     return Rule(text, limits or {"max_hold_s": 600.0}, scope=Scope.PATTERN)
+
+
+def a_family(rule: Rule, member: bytes) -> Family:
+    names = frozenset({member})
+    return Family(subject=rule.prefix, scope=rule.scope, names=names, table=rule.limits)
 
 
 @pytest.mark.parametrize(
@@ -33,7 +39,8 @@ def pattern(text: bytes, limits=None) -> Rule:
     ],
 )
 def test_table_is_overridden_unless_it_wins_or_lies_elsewhere(table, is_overridden):
-    found = find_overridden_table(pattern(b"/locks/*"), b"/locks/17", Policy(rules=(table,)))
+    family = a_family(pattern(b"/locks/*"), b"/locks/17")
+    found = find_overridden_table(family, Policy(rules=(table,)))
 
     assert found == (table if is_overridden else None)
 
@@ -52,4 +59,4 @@ def test_no_change_to_a_lock_of_another_table_goes_unnoticed(ours, theirs, scope
     )
 
     if is_changed and not before.settings_for(member).rules:
-        assert find_overridden_table(new, member, before) == table
+        assert find_overridden_table(a_family(new, member), before) == table

@@ -10,9 +10,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.commands.init.families import Family, find_families, measure_history_s
-from lockdoctor.commands.init.job_limit import suggest_limit_s
-from lockdoctor.commands.init.proposals import Doubt, Proposal, propose, propose_all
+from lockdoctor.commands.init.family import Doubt, Family
+from lockdoctor.commands.init.grouping import find_families, measure_history_s
+from lockdoctor.commands.init.proposals import propose, propose_all, suggest_limit_s
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.locks import Kind, LockId, Recipe
 from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
@@ -41,8 +41,14 @@ def reported(*minutes: float, **fields: Any) -> list[PastHold]:
 
 def a_family(holds: Iterable[PastHold], *held: LockReport, history_s: float = 7 * DAY_S) -> Family:
     ordered = tuple(sorted(holds, key=lambda hold: hold.ended_at))
-    record = HoldRecord(ordered) if ordered else None
-    return Family(subject=b"/my-lock/orders", record=record, held=held, history_s=history_s)
+    return Family(subject=b"/my-lock/orders", holds=ordered, held=held, history_s=history_s)
+
+
+def outcome(family: Family) -> tuple[Doubt | None, float | None]:
+    """Return the doubt and the suggestion, or else the limit to write. A doubt gets no table."""
+    proposed = propose(family, Policy())
+    assert not (proposed.doubt and proposed.table)
+    return proposed.doubt, proposed.table.get("max_hold_s", proposed.suggested_s)
 
 
 @pytest.mark.parametrize(
@@ -57,9 +63,7 @@ def a_family(holds: Iterable[PastHold], *held: LockReport, history_s: float = 7 
 def test_three_brief_holds_in_a_day_give_a_limit_without_a_question(
     number: int, length_s: float, history_s: float, limit_s: float | None
 ) -> None:
-    proposal = propose(a_family(jobs(number, length_s), history_s=history_s))
-
-    assert (proposal.limit_s, proposal.doubt) == (limit_s, None)
+    assert outcome(a_family(jobs(number, length_s), history_s=history_s)) == (None, limit_s)
 
 
 SUSPECT = a_suspect(b"/my-lock/orders", held_s=2 * HOUR_S)
@@ -96,9 +100,7 @@ QUESTIONS = {
 def test_person_is_asked_and_enter_accepts_no_limit_from_an_open_hold_or_an_outlier(
     family: Family, doubt: Doubt, minutes: int | None
 ) -> None:
-    proposal = propose(family)
-
-    assert (proposal.doubt, proposal.limit_s) == (doubt, minutes and minutes * MINUTE_S)
+    assert outcome(family) == (doubt, minutes and minutes * MINUTE_S)
 
 
 @pytest.mark.parametrize(
@@ -112,15 +114,13 @@ def test_person_is_asked_and_enter_accepts_no_limit_from_an_open_hold_or_an_outl
 def test_family_with_a_table_is_asked_about_only_after_a_hold_over_its_limit(
     limits: Limits, doubt: Doubt | None, limit_s: float | None
 ) -> None:
-    proposal = propose(replace(a_family(JOBS), settings=limits))
-
-    assert (proposal.doubt, proposal.limit_s) == (doubt, limit_s)
+    assert outcome(replace(a_family(JOBS), settings=limits)) == (doubt, limit_s)
 
 
 def test_nobody_is_asked_about_a_lock_that_never_warns() -> None:
     family = a_family(jobs(1, 2.0), a_healthy_lock())
 
-    assert propose(family) == Proposal(family=family)
+    assert outcome(family) == (None, None)
 
 
 HOLDS = st.builds(
@@ -144,10 +144,10 @@ def test_limit_without_a_question_is_short_and_follows_no_reported_hold(
         replace(hold, at_least_s=hold.at_least_s * factor, at_most_s=hold.at_most_s * factor)
         for hold in holds
     ]
-    proposal = propose(a_family(holds, history_s=history_s))
+    doubt, limit_s = outcome(a_family(holds, history_s=history_s))
 
-    if proposal.limit_s and not proposal.doubt:
-        assert max(hold.at_least_s for hold in holds) < proposal.limit_s <= 15 * MINUTE_S
+    if limit_s and not doubt:
+        assert max(hold.at_least_s for hold in holds) < limit_s <= 15 * MINUTE_S
         assert not any(hold.was_reported for hold in holds)
 
 
@@ -156,11 +156,11 @@ def test_suggestion_ignores_the_open_hold_and_accuses_one_possible_job_at_most(
     holds: list[PastHold], held_s: float
 ) -> None:
     family = a_family(holds, a_suspect(held_s=held_s))
-    limit_s = propose(family).limit_s
+    _, limit_s = outcome(family)
 
     if limit_s is not None:
         unforced = [hold for hold in holds if hold.ending is not Ending.FORCE_RELEASED]
-        assert limit_s == suggest_limit_s(family.record) >= 10 * MINUTE_S
+        assert limit_s == suggest_limit_s(family.holds) >= 10 * MINUTE_S
         assert held_s < limit_s
         assert sum(hold.at_least_s >= limit_s for hold in unforced) <= 1
 
@@ -179,7 +179,7 @@ def test_history_counts_only_the_time_between_close_runs_over_the_prefix() -> No
 
 def survey(
     *held: LockReport, busy: Iterable[bytes] = (), prefix: bytes = b"/my-lock/", rules: Any = ()
-) -> dict[bytes, Proposal]:
+) -> dict[bytes, Family]:
     """Return the proposals by subject. Each `busy` lock has a week of brief holds."""
     holds: dict[LockId, list[PastHold]] = {}
     for name in busy:
@@ -188,7 +188,7 @@ def survey(
     records = {family: HoldRecord(tuple(past)) for family, past in holds.items()}
     report, policy = a_report(*held, prefixes=(prefix,)), Policy(rules=tuple(rules))
     families = find_families(report, records, a_week_of_checks(NOON), policy)
-    return {proposal.family.subject: proposal for proposal in propose_all(families, policy)}
+    return {family.subject: family for family in propose_all(families, policy)}
 
 
 ORDERS = [b"/my-lock/t/7/orders/1", b"/my-lock/t/7/orders/2", b"/my-lock/t/8/orders/1"]
@@ -229,7 +229,7 @@ def test_leader_under_a_limited_prefix_is_asked_about_and_the_jobs_are_left_alon
     proposals = survey(a_suspect(b"/my-lock/leader"), busy=ORDERS, rules=rules)
 
     assert proposals[b"/my-lock/leader"].doubt is Doubt.OVER_LIMIT
-    assert proposals[b"/my-lock/t/*/orders/*"].limit_s is None
+    assert proposals[b"/my-lock/t/*/orders/*"].table == {}
 
 
 def test_member_of_a_regularly_released_family_is_not_offered_as_a_leader() -> None:
@@ -254,7 +254,7 @@ def test_limit_without_a_question_overrides_no_setting(
 ) -> None:
     proposals = survey(busy=[b"/my-lock/sync"], rules=[Rule(b"/my-lock/", limits)])
 
-    assert proposals[b"/my-lock/sync"].limit_s == limit_s
+    assert proposals[b"/my-lock/sync"].table.get("max_hold_s") == limit_s
 
 
 def test_second_name_of_a_family_gives_a_pattern_although_the_first_has_a_table() -> None:
@@ -273,4 +273,4 @@ def test_named_lock_gets_no_limit_if_a_sibling_had_a_long_hold(
     report, records = a_report(prefixes=(ours.name + b"/",)), {family_of(ours): HoldRecord(holds)}
     (family,) = find_families(report, records, a_week_of_checks(NOON), Policy())
 
-    assert propose(family) == Proposal(family=family, limit_s=limit_s)
+    assert outcome(family) == (None, limit_s)

@@ -9,19 +9,18 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.config_file import ConfigFile
-from lockdoctor.commands.init.families import Family
-from lockdoctor.commands.init.proposals import Doubt, Proposal
-from lockdoctor.commands.init.questions import Interview
-from lockdoctor.commands.init.tables import LEADER
+from lockdoctor.commands.init.family import LEADER, Doubt, Family
+from lockdoctor.commands.init.questions import ask_for_tables
+from lockdoctor.commands.init.screen import Dialog
 from lockdoctor.core.locks.policy import Limits, Policy
 
-QUESTION = Proposal(family=Family(subject=b"/a"), limit_s=3600.0, doubt=Doubt.NEVER_RELEASED)
+QUESTION = Family(subject=b"/a", suggested_s=3600.0, doubt=Doubt.NEVER_RELEASED)
 
 
-def ask(typed, proposals, longest_s=None):
+def ask(typed, families, longest_s=None):
     file = ConfigFile(path=Path("/etc/lockdoctor.toml"), content=b"")
-    interview = Interview(io.StringIO(typed), io.StringIO())
-    return interview.ask_about(proposals, file, Policy(), longest_s or {b"/a": 0.0})
+    dialog = Dialog(io.StringIO(typed), io.StringIO())
+    return ask_for_tables(dialog, families, file, Policy(), longest_s or {b"/a": 0.0})
 
 
 @pytest.mark.parametrize(
@@ -43,15 +42,15 @@ def ask(typed, proposals, longest_s=None):
 def test_answer_decides_the_table_and_a_typo_asks_again(typed: str, limits: list[Limits]) -> None:
     tables = ask(typed, [QUESTION])
 
-    assert [table.limits for table in tables] == limits
+    assert [family.table for family in tables] == limits
 
 
 @pytest.mark.parametrize(("typed", "limits"), [("j\n\n", []), ("j\n2h\n", [{"max_hold_s": 7200}])])
 def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Limits]) -> None:
-    question = Proposal(family=QUESTION.family, doubt=Doubt.NEVER_RELEASED)
+    question = replace(QUESTION, suggested_s=None)
     tables = ask(typed, [question])
 
-    assert [table.limits for table in tables] == limits
+    assert [family.table for family in tables] == limits
 
 
 @pytest.mark.parametrize("first", ["k\n\n", "s\n"], ids=["a leak", "not sure"])
@@ -60,16 +59,15 @@ def test_pattern_is_not_offered_if_it_would_silence_a_lock_that_was_left_to_warn
     first: str, neighbor: bytes, subject: bytes
 ) -> None:
     questions = [
-        replace(QUESTION, family=Family(subject=name, names=frozenset({name})))
-        for name in (b"/app/a", b"/app/b")
+        replace(QUESTION, subject=name, names=frozenset({name})) for name in (b"/app/a", b"/app/b")
     ]
     tables = ask(f"{first}l\ny\n", questions, {b"/app/b": 900.0, neighbor: 900.0})
 
-    assert [table.family.subject for table in tables] == [subject]
+    assert [family.subject for family in tables] == [subject]
 
 
 @pytest.mark.parametrize(
     ("typed", "is_yes"), [("y\n", True), ("l\nYES\n", True), ("\n", False), ("", False)]
 )
 def test_only_yes_confirms(typed: str, *, is_yes: bool) -> None:
-    assert Interview(io.StringIO(typed), io.StringIO()).confirm("Add?") is is_yes
+    assert Dialog(io.StringIO(typed), io.StringIO()).confirm("Add?") is is_yes

@@ -1,0 +1,153 @@
+"""Change the config file after showing what that does, or only print the change."""
+
+from __future__ import annotations
+
+import sys
+from collections.abc import Iterator, Sequence
+from typing import TextIO
+
+from msgspec.structs import replace
+
+from lockdoctor.commands.init.config_file import ConfigFile
+from lockdoctor.commands.init.facts import format_age
+from lockdoctor.commands.init.family import LEADER, Family
+from lockdoctor.commands.init.patterns import find_overridden_table, split_by_name
+from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog, show
+from lockdoctor.commands.init.toml_text import format_doubt, format_table, list_table_lines
+from lockdoctor.config.rules import merge_rules
+from lockdoctor.core.formatting import brief_name, count, safe
+from lockdoctor.core.locks.durations import format_duration
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Limits, Policy, Scope
+from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
+from lockdoctor.errors import FileRefusedError, OutputError
+from lockdoctor.runtime.terminal import write_output
+
+
+def confine(tables: Sequence[Family], policy: Policy, dialog: Dialog) -> Iterator[Family]:
+    """Yield the tables, but by name where a pattern would override another, old or new."""
+    for family in tables:
+        overridden = None
+        if family.scope is Scope.PATTERN:
+            others = (other.new_rule for other in tables if other is not family)
+            extended = replace(policy, rules=merge_rules((*policy.rules, *others)))
+            overridden = find_overridden_table(family, extended)
+        if overridden:
+            other = brief_name(overridden.prefix) if overridden.prefix else "all keys"
+            dialog.say(
+                f"\nThe pattern {brief_name(family.subject)} would override the settings for"
+                f" {other}. Only locks that had long holds get a table, by name."
+            )
+        yield from split_by_name(family) if overridden else [family]
+
+
+def comment_out_doubts(families: Sequence[Family], file: ConfigFile, policy: Policy) -> list[str]:
+    """Return a commented-out table for each doubt. It is by name unless any answer is safe."""
+    doubts: list[Family] = []
+    for family in (family for family in families if family.doubt):
+        answers = LEADER, Limits(max_hold_s=family.suggested_s or 1.0)
+        overrides = any(find_overridden_table(replace(family, table=a), policy) for a in answers)
+        doubts += split_by_name(family) if overrides else [family]
+    return list(filter(None, (format_doubt(family, file.cluster, file.text) for family in doubts)))
+
+
+def print_change(file: ConfigFile, tables: Sequence[Family], comments: Sequence[str]) -> str:
+    """Print what --write would append, for people to add by hand, and return the outcome."""
+    text = "\n".join((*(format_table(family, file.cluster) for family in tables), *comments))
+
+    def write(out: TextIO) -> None:
+        if buffer := getattr(out, "buffer", None):
+            buffer.write(text.encode())  # TOML is UTF-8 in every locale
+        else:
+            out.write(text)
+
+    write_output("the tables", write)
+    if file.is_special:
+        return "Nothing was changed. Add this to your config file."
+    if file.is_new:
+        also = ", and these tables" if text else ""
+        return f"Nothing was changed. --write creates {file.name} with this run's settings{also}."
+    return f"Nothing was changed. --write appends this to {file.name}."
+
+
+def write_change(
+    file: ConfigFile, tables: Sequence[Family], comments: Sequence[str], dialog: Dialog | None
+) -> str:
+    """Show a change and its effects, write it unless a dialog says no, and return the outcome."""
+    try:
+        content = file.compose(tables, comments)
+        if lines := list(_describe_change(file, tables)):
+            show(sys.stdout, *lines)
+        question = f"\n{'Create' if file.is_new else 'Write this to'} {file.name}?"
+        if dialog and not dialog.confirm(question):
+            return "Nothing was changed."
+        file.write(content)
+    except (FileRefusedError, OutputError):
+        print_change(file, tables, ())  # so that the answers are not lost
+        raise
+    numbers = {"table": len(tables), "commented-out table": len(comments)}
+    added = " and ".join(count(number, noun) for noun, number in numbers.items() if number)
+    return f"{'Created' if file.is_new else 'Updated'} {file.name}{added and f' with {added}'}."
+
+
+def _describe_change(file: ConfigFile, tables: Sequence[Family]) -> Iterator[str]:
+    """Yield the TOML that a file will get, and its effects. Like effects are said once."""
+    if file.beginning:
+        yield f"\n{file.name} is new, so it begins with the settings of this run:\n"
+        yield from (line and f"  {safe(line)}" for line in file.beginning.splitlines())
+    lines_by_effects: dict[str, list[str]] = {}
+    for family in tables:
+        lines = [f"  {safe(line)}" for line in list_table_lines(family, file.cluster)]
+        if numbers := file.find_limit_lines(family):
+            lines[-1] += f"  # changes line {', '.join(map(str, numbers))}"
+        lines_by_effects.setdefault(" ".join(_list_effects(family)), []).extend(["", *lines])
+    for effects, lines in lines_by_effects.items():
+        yield from (*lines, "", effects)
+    if any("max_hold_s" in family.table for family in tables):
+        yield (
+            "`revoke --yes` can free a hold over its limit. That counts as leaked: CRITICAL with"
+            " waiters."
+        )
+
+
+def _list_effects(family: Family) -> Iterator[str]:
+    kind = family.table.get("kind")
+    if family.is_plain_key and family.scope is Scope.PATTERN:
+        names = sorted(family.names.union(family.also_matches))
+        more = f" and {len(rest):,} more" if (rest := names[MAX_LISTED_LOCKS:]) else ""
+        yield f"It matches {', '.join(map(brief_name, names[:MAX_LISTED_LOCKS]))}{more}."
+    if kind is Kind.LOCK:
+        yield "It will count as a lock, so `revoke --yes` can delete it once it is leaked."
+    elif kind is Kind.REGISTRATION:
+        yield "It will never be reported for its age, or offered by `revoke`."
+    elif kind is Kind.ELECTION:
+        yield "A leader is never reported for its age, even if it is leaked."
+        yield "`revoke` leaves it alone without --force."
+    if "max_hold_s" in family.table:
+        yield from _list_limit_effects(family, family.table["max_hold_s"])
+    elif family.deadlocked and kind is not Kind.LOCK:
+        yield "No deadlock through it will be reported, not even a real one."
+
+
+def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:
+    limit, max_wait_s = format_duration(limit_s), family.settings.get("max_wait_s")
+    if family.limit_s is not None:
+        old = format_duration(family.limit_s)
+        yield f"The limit will then be {limit}, not {old}."
+    elif max_wait_s is None and limit_s != BLOCKING_WARNS_AFTER_S:
+        old = format_duration(BLOCKING_WARNS_AFTER_S)
+        yield f"A hold that blocks others will then warn after {limit}, not {old}."
+    else:
+        yield f"A hold will then be reported after {limit}, whether or not it blocks others."
+    if any(rule.remediation for rule in family.rules):
+        yield "`check --treat` may free a longer hold, unattended."
+    if max_wait_s is not None and max_wait_s < limit_s:
+        yield f"Waits over {format_duration(max_wait_s)} still warn, because of max_wait."
+    if longer := sum(hold.at_least_s > limit_s for hold in family.long_holds):
+        yield f"{count(longer, 'earlier hold')} would have counted as leaked."
+    if family.held_s >= limit_s:
+        yield f"The current hold ({format_age(family.held_s)}) counts as leaked at once."
+    elif family.suspect:
+        yield f"The current hold ({format_age(family.held_s)}) is within the limit."
+    if family.deadlocked:
+        yield "The deadlock is not reported while each hold in it is within its own [[lock]] limit."
