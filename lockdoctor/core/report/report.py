@@ -218,13 +218,17 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def _ranked_findings(self) -> list[Finding]:
         """The verdicts that may be findings, accepted or not, most urgent first."""
+        # This skips the many OK locks before their verdicts are wrapped and sorted.
+        flagged = [lock for lock in self.lock_groups if lock.verdict.severity]
+        # A deadlock's verdict is on each of its locks, but names only the first. List it once:
+        # there, or on another if the report lacks that lock, as the report of `show` may.
+        listed_on = {lock.lock.id: lock.lock.id for lock in flagged}
         candidates = [
             Finding(verdict, lock)
-            for lock in self.lock_groups
+            for lock in flagged
             for verdict in lock.verdicts
-            if verdict.severity  # skips the many OK verdicts before they are wrapped and sorted
-            # A deadlock's verdict is on each of its locks, but names only the first. List it once.
-            if verdict.lock in {lock.lock.id, None}
+            if verdict.severity
+            if not verdict.lock or listed_on.setdefault(verdict.lock, lock.lock.id) == lock.lock.id
         ]
         candidates += [
             Finding(verdict, None) for verdict in self.session_verdicts + self.group_verdicts

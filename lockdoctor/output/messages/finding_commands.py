@@ -8,6 +8,7 @@ from msgspec import Struct
 
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
 from lockdoctor.core.model.verdict import Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
@@ -154,23 +155,32 @@ def _suggest_release(finding: Finding, user_flags: UserFlags) -> SuggestedComman
 
 def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
     """Suggest revoking the session that the analysis chose as the cheapest way out."""
-    breaker, lines = first_evidence([finding.verdict], CheapestBreak), []
-    if (name := find_lock_to_release(finding.verdict)) is not None:
-        lines.append(revoke_command(user_flags, [name], {"--how": "release"}))
-    elif breaker:
+    verdict, label = finding.verdict, "Break the deadlock (asks first)"
+    breaker = first_evidence([verdict], CheapestBreak)
+    if breaker is None or _may_depose_leader(verdict):
+        return SuggestedCommand(label, (), is_revoke=True)
+    if (name := _find_lock_to_release(verdict, breaker)) is not None:
+        line = revoke_command(user_flags, [name], {"--how": "release"})
+    else:
         prefixes = _prefix_if_keys_are_hidden(finding.lock, breaker.lease)
-        lines.append(revoke_command(user_flags, [breaker.lease], prefixes=prefixes))
-    return SuggestedCommand("Break the deadlock (asks first)", tuple(lines), is_revoke=True)
+        line = revoke_command(user_flags, [breaker.lease], prefixes=prefixes)
+    return SuggestedCommand(label, (line,), is_revoke=True)
 
 
-def find_lock_to_release(verdict: Verdict) -> bytes | None:
+def _may_depose_leader(verdict: Verdict) -> bool:
+    """Return whether a cycle of several sessions has a lock that is named like a leader."""
+    ring = verdict.reason.ring if isinstance(verdict.reason, WaitCycle) else ()
+    return len(ring) > 1 and any(is_named_like_leader(edge.waits_for) for edge in ring)
+
+
+def _find_lock_to_release(verdict: Verdict, breaker: CheapestBreak) -> bytes | None:
     """
     Return the lock whose key alone breaks a deadlock, if the cheapest session serves more.
 
     Revoking that session would end healthy holds or registrations, so `revoke` would refuse.
     """
-    cycle, breaker = verdict.reason, first_evidence([verdict], CheapestBreak)
-    if not (isinstance(cycle, WaitCycle) and breaker and breaker.keys > KEYS_PER_SESSION_IN_CYCLE):
+    cycle = verdict.reason
+    if not isinstance(cycle, WaitCycle) or breaker.keys <= KEYS_PER_SESSION_IN_CYCLE:
         return None
     if not 1 < len(cycle.ring) == cycle.sessions:  # it waits for itself, or cycles overlap
         return None

@@ -71,6 +71,8 @@ MAY_HAVE_WAITED = (
 )
 MAY_BE_WAITING = "It may be waiting behind an older key in its directory."
 
+MAY_BE_NO_DEADLOCK = "Leaders or long jobs on shared sessions look the same."
+
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 
 _HEADLINE_PREDICATES = {
@@ -225,7 +227,9 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
         return
     blocking = [_as_sentence(explain_blocking(lock))] if lock.is_blocking else []
     match verdict.reason:
-        case WaitCycle():  # its headline names the cause
+        case WaitCycle(ring):  # its headline names the cause
+            if with_doubt and ring[1:]:  # no leader or job waits for itself
+                yield MAY_BE_NO_DEADLOCK
             return
         case NotRenewed():
             yield from blocking
@@ -344,14 +348,8 @@ def cycle_lines(verdict: Verdict) -> Iterator[str]:
     ring = verdict.reason.ring if isinstance(verdict.reason, WaitCycle) else ()
     for index, edge in enumerate(ring[:MAX_CYCLE_SESSIONS]):
         # The previous edge waits for this session, so its lock is the one that this session has.
-        previous = ring[index - 1]
-        verb = "holds" if previous.is_holder else "is ahead in the queue for"
-        # The previous session may be queued behind another session of the same client. Name both.
-        sibling = "" if previous.behind == edge.waiter else f" (with {hex_id(previous.behind)})"
-        yield (
-            f"{hex_id(edge.waiter)}{sibling} {verb} {brief_name(previous.waits_for)} and waits for"
-            f" {brief_name(edge.waits_for)}"
-        )
+        held, awaited = brief_name(ring[index - 1].waits_for), brief_name(edge.waits_for)
+        yield f"{hex_id(edge.waiter)} holds {held} and waits for {awaited}"
 
 
 def _as_sentence(clause: str) -> str:

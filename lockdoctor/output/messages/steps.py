@@ -17,7 +17,7 @@ from lockdoctor.core.evidence.code import LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import FreedBefore, MovesByExpiry
 from lockdoctor.core.evidence.leads import CodeLead
 from lockdoctor.core.evidence.processes import KeptAliveBy
-from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
+from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
 from lockdoctor.core.formatting import format_time
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, Seniority
 from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
@@ -298,7 +298,7 @@ def healthy_step(finding: Finding, report: Report) -> Step | None:
     """Return the way out for a healthy lock."""
     if finding.lock is None:
         return None
-    command = commands.init_command(commands.lock_prefix(finding.lock.lock), report.user_flags)
+    command = commands.init_command([commands.lock_prefix(finding.lock.lock)], report.user_flags)
     return Step("If it is healthy", command, "to stop its warning")
 
 
@@ -350,6 +350,17 @@ def advice_step(finding: Finding, _: Report) -> Step:
     return Step("What to do", text=remedy_text(finding.verdict.remedy, finding.verdict.lock))
 
 
+def _declare_cycle(finding: Finding, report: Report) -> Step | None:
+    """Return the way out for leaders or jobs whose sessions also wait for each other's locks."""
+    cycle = finding.verdict.reason
+    if not isinstance(cycle, WaitCycle):
+        return None
+    # Only a scan of all these locks sees the cycle. Their queues are under `name/`.
+    prefixes = sorted({edge.waits_for + b"/" for edge in cycle.ring})
+    command = commands.init_command(prefixes, report.user_flags)
+    return Step("If they are healthy", command, "asks about each")
+
+
 def _fix_lock_order(_: Finding, __: Report) -> Step:
     return Step("Fix", text="acquire locks in the same order everywhere, or use a timeout.")
 
@@ -374,7 +385,7 @@ _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] =
     Situation.KNOWN_LEAK: (find_holder, release_step),
     Situation.POSSIBLE_LEAK: (find_holder, release_step, healthy_step),
     Situation.SLOW_HOLDER: (find_holder, advice_step),
-    Situation.DEADLOCK: (release_step, _fix_lock_order),
+    Situation.DEADLOCK: (release_step, _declare_cycle, _fix_lock_order),
     Situation.SESSION_LEAK: (find_process, _close_sessions),
     Situation.OTHER: (advice_step, release_step, _inspect),
 }

@@ -28,6 +28,10 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.report.report import ClusterInfo, Report
 from lockdoctor.core.rules.deadlock_rules import analyze_waits
+from lockdoctor.output.messages.block import list_blocks
+from lockdoctor.output.messages.findings import MAY_BE_NO_DEADLOCK
+from lockdoctor.output.messages.next_steps import next_steps
+from lockdoctor.output.messages.summary import block_messages
 from tests.support.factories.reports import a_lease_sample, a_lock, a_lock_report, a_verdict
 
 RENEWED_TTLS = ((0.1, 58), (22.0, 57), (43.0, 56))
@@ -320,3 +324,32 @@ def test_lost_lock_verdict_ignores_what_the_current_holder_blocks() -> None:
 
     analyzed, tree, _ = analyze_waits(reports, Policy(), window_s=60.0, compared_s=45.0)
     assert (analyzed, len(tree)) == (reports, 2)
+
+
+@pytest.mark.parametrize(("name", "may_revoke"), [(b"/l/b", True), (b"/l/b-leader", False)])
+def test_steps_offer_init_for_the_whole_cycle_and_depose_no_leader(
+    name: bytes, *, may_revoke: bool
+) -> None:
+    steps = next_steps(a_run(a_queue(b"/l/a", 1, 2), a_queue(name, 2, 1)))
+
+    assert any(step.is_revoke for step in steps) == may_revoke
+    assert f"lockdoctor init /l/a/ {name.decode()}/" in [step.command for step in steps]
+
+
+@pytest.mark.parametrize("kept", [slice(1), slice(1, 2), slice(1, 3)])
+def test_report_on_any_locks_of_a_deadlock_lists_it_once(kept: slice) -> None:
+    """`show` reduces its report to the lock that it was given."""
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 3), a_queue(b"/l/c", 3, 1))
+
+    reduced = replace(report, lock_groups=report.lock_groups[kept])
+
+    assert [finding.kind for finding in reduced.findings] == [VerdictKind.DEADLOCK]
+
+
+def test_doubt_about_deadlocks_is_stated_once() -> None:
+    pairs = ((1, 2), (2, 1), (3, 4), (4, 3))
+    report = a_run(*(a_queue(b"/l/%d" % pair[0], *pair) for pair in pairs))
+
+    messages = block_messages(list_blocks(report), None)
+
+    assert [MAY_BE_NO_DEADLOCK in message.text for message in messages] == [True, False]
