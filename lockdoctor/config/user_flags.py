@@ -114,7 +114,7 @@ def with_scan_flags(
         user_flags,
         limits=format_limit_flags(limits),
         policy=policy,
-        is_in_go_module=any(os.access(name, os.R_OK) for name in _BUILD_FILES),
+        is_in_project=any(os.access(name, os.R_OK) for name in _BUILD_FILES),
         prefixes=tuple(map(prefix_argument, prefixes)),
     )
 

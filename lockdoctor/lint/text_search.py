@@ -54,7 +54,7 @@ _NOT_THE_PROGRAM = re.compile(
 
 
 class _Hit(NamedTuple):
-    """A line that contains a text. The smallest is the most likely to acquire a lock."""
+    """A line that contains a text."""
 
     is_secondary: bool
     """It is in a test, in vendored code or in a document."""
@@ -62,6 +62,11 @@ class _Hit(NamedTuple):
     lacks_lock_word: bool
     file: str
     line: int
+
+    @property
+    def rank(self) -> tuple[bool, bool, bool, str, int]:
+        """Sorts first the line that is most likely to acquire a lock."""
+        return self.is_secondary, self.is_unquoted, self.lacks_lock_word, self.file, self.line
 
 
 class _Spelling(NamedTuple):
@@ -196,6 +201,6 @@ class _Search:
 def _keep_best(hits: list[_Hit]) -> list[_Hit]:
     """Return as many hits as a report lists, each on a line of its own."""
     by_line: dict[tuple[str, int], _Hit] = {}
-    for hit in sorted(hits):
+    for hit in sorted(hits, key=lambda hit: hit.rank):
         by_line.setdefault((hit.file, hit.line), hit)
     return list(by_line.values())[:MAX_CANDIDATES]

@@ -46,7 +46,7 @@ class UserFlags(Struct, frozen=True):
     """What such an account needs in order to log in, as a noun phrase; empty if nothing."""
     config: str | None = None
     """The absolute path of the config file in use, if there is one; FILE for a pipe."""
-    is_in_go_module: bool = False
+    is_in_project: bool = False
     """The working directory is the root of a project, which `--source .` could read."""
 
     @property

@@ -168,7 +168,7 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
             return rescan_command(report, flags)
         return commands.show_command(lock.lock, user_flags, flags)
 
-    is_here = user_flags.is_in_go_module and not user_flags.is_portable
+    is_here = user_flags.is_in_project and not user_flags.is_portable
     lease_id = lock.lock.holder.lease_id
     if is_holder_known(finding, report):
         if answer or not (is_here or name_lease_holder(report, lease_id)):

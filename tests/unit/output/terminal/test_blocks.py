@@ -99,12 +99,12 @@ def test_page_of_a_lock_names_its_own_holder_and_code():
 @pytest.mark.parametrize(
     ("user_flags", "is_offered"),
     [
-        (UserFlags(is_in_go_module=True), True),
+        (UserFlags(is_in_project=True), True),
         (UserFlags(), False),
-        (UserFlags(is_in_go_module=True).for_other_machine(), False),
+        (UserFlags(is_in_project=True).for_other_machine(), False),
     ],
 )
-def test_source_is_offered_only_to_someone_in_a_go_module(user_flags, is_offered):
+def test_source_is_offered_only_to_someone_in_a_project(user_flags, is_offered):
     report = replace(incidents.sampled(shop, b"/shop/"), user_flags=user_flags)
 
     assert commands(report)[0].endswith("--source .") is is_offered
