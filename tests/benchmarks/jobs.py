@@ -131,10 +131,17 @@ WORKS = {
         (30_000, 300_000), _data, [Job("snapshot", f"{SNAPSHOT} {LONG}", "500 locks")]
     ),
 }
+CHECK_IMPORTS = """
+import lockdoctor.cli.main
+try:
+    import lockdoctor.commands.check.runner
+except ModuleNotFoundError:  # --before names a checkout of 0.7.0 or earlier
+    import lockdoctor.check.runner
+"""
 STARTS = {
     "Python alone": ["-c", "pass"],
     "--version": ["-m", "lockdoctor", "--version"],
-    "imports of check": ["-c", "import lockdoctor.cli.main, lockdoctor.commands.check.runner"],
+    "imports of check": ["-c", CHECK_IMPORTS],
 }
 
 Rounds = dict[tuple[str, Path], list[Usage]]
