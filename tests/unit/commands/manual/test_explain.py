@@ -109,6 +109,11 @@ def test_severities_confidences_and_synonyms_are_explained(capsys):
         assert any(explained(capsys, word)), word
 
 
+@pytest.mark.parametrize("word", ["hold", "family", "quarantine"])
+def test_word_that_reports_and_plans_use_has_its_own_entry(word, capsys):
+    assert explained(capsys, word) == ([word], set())
+
+
 def test_packaged_doc_is_searched_before_checkout() -> None:
     packaged, in_checkout = VERDICT_DOC_PATHS
 
