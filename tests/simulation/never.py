@@ -17,8 +17,8 @@ _PROCESSES = "no world has processes to profile; tests/unit/processes has record
 _ADDRESSES = "no world has a network to capture; tests/support/data/captures has recordings"
 _HISTORY = "a world's history never fails; tests/unit/history covers failures"
 _PROGRESS = "no world configures a progress check; tests/unit/scan covers them"
-_ANSWERED = "the fake cluster answers or denies every request; tests/unit/analysis covers the rest"
-_POLICY = "no world has accepted findings; tests/unit/check covers them"
+_ANSWERED = "the fake cluster answers or denies every request; tests/unit/core covers the rest"
+_POLICY = "no world has accepted findings; tests/unit/commands/check covers them"
 
 _MAP = "no world has Patroni or the prefix /: tests/unit/core/report/test_cluster_map.py has both"
 
@@ -64,7 +64,7 @@ NEVER: dict[Sentence, str] = {
     Advice.NOTHING_TO_DO_LEASE_ENDED: "a report leaves out sessions that have ended",
     Part.EARLIER_KEYS: "only the scan for a plan reports it; tests/unit/remediation has some",
     Part.KEYS_AT_END: "the fake cluster answers every read of keys",
-    keys.QueueCut: "every world is scanned whole; tests/unit/locks/recipes cut queues",
+    keys.QueueCut: "every world is scanned whole; tests/unit/core cuts queues",
     UndeterminedReason.QUEUE_CUT: "as QueueCut",
     Advice.SCAN_WHOLE_LOCK: "as QueueCut",
     UndeterminedReason.READ_TIMED_OUT: _ANSWERED,

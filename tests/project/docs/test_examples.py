@@ -24,7 +24,7 @@ COMMANDS = sorted({" ".join(words): words for p in PAGES for words in Page(p).ex
 SKIPPED = {
     "demo": "test_demo.py runs it",
     "guard": "runs the tests of another project; test_guard.py runs it",
-    "serve": "runs until it is ended; tests/unit/serve runs it",
+    "serve": "runs until it is ended; tests/unit/commands/serve runs it",
     "watch": "runs until q is pressed; the scenarios run it",
     "man --install": "test_man.py runs it",
     "http": "needs a program at that address",
