@@ -21,7 +21,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.findings import Fix, SuggestedLine
 from lockdoctor.lint.go.call_sites import OpeningCall, closing_brace
-from lockdoctor.lint.go.control_flow import ExitKind, Step, steps_after
+from lockdoctor.lint.go.control_flow import ExitKind, FlowStep, steps_after
 from lockdoctor.lint.go.edits import (
     can_release_before,
     does_work,
@@ -184,7 +184,7 @@ def _is_acquired_after(hold: Hold, check: Node) -> bool:
     return True
 
 
-def _is_held_at(hold: Hold, exit_step: Step) -> bool:
+def _is_held_at(hold: Hold, exit_step: FlowStep) -> bool:
     """Return whether an exit is reached only with the lock: not with `!ok`, or a nil handle."""
     if any(end.step is exit_step for end in hold.busy_ends):
         return False
@@ -198,7 +198,7 @@ def _is_held_at(hold: Hold, exit_step: Step) -> bool:
     )
 
 
-def _find_closers(resource: Resource, ends: Iterable[PathEnd]) -> list[Step]:
+def _find_closers(resource: Resource, ends: Iterable[PathEnd]) -> list[FlowStep]:
     """Return the steps that release a resource, or that defer its release."""
     function, steps = resource.function, {}
     for end in ends:
@@ -254,7 +254,7 @@ def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:
     )
 
 
-def _works_while_held(hold: Hold, after: Sequence[Step]) -> bool:
+def _works_while_held(hold: Hold, after: Sequence[FlowStep]) -> bool:
     """Return whether a function works on its way to an exit at which it still has the lock."""
     working = [step for step in after if does_work(step.node, hold.function.file)]
     reached = [*working, *steps_after(working)]

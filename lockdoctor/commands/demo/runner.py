@@ -29,7 +29,7 @@ Started a throwaway etcd on {{address}}, with real clients (TTL {TTL_S}s):
   {LOCK}leader    an election, in which node-a leads"""
 
 
-class Step(NamedTuple):
+class DemoStep(NamedTuple):
     """One step of the demo: a lockdoctor command, and the heading that introduces it."""
 
     why: str
@@ -43,19 +43,19 @@ class Step(NamedTuple):
 SCAN = f"scan --prefix {LOCK}"
 
 STEPS = (
-    Step("All three have a live lease. Which one is leaked?", SCAN, ExitStatus.FINDINGS),
-    Step(
+    DemoStep("All three have a live lease. Which one is leaked?", SCAN, ExitStatus.FINDINGS),
+    DemoStep(
         "Requests arrive. Each waits, times out, and leaks its session.",
         SCAN,
         ExitStatus.FINDINGS,
         LeakyService.pile_up,
     ),
-    Step(
+    DemoStep(
         "Force-release the lock. Without --yes, revoke asks you to type its name.",
         f"revoke {LOCK} --verdict blocking --yes --verify 5s",
         ExitStatus.FINDINGS,
     ),
-    Step(
+    DemoStep(
         "The next request leaked it again. Add Unlock and Close, and restart.",
         SCAN,
         ExitStatus.NOTHING_FOUND,

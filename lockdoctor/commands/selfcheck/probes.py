@@ -12,7 +12,7 @@ from email.utils import parsedate_to_datetime
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.selfcheck.rules import MemberInfo, SelfCheckData, Step, StepResult
+from lockdoctor.commands.selfcheck.rules import MemberInfo, ScanStep, SelfCheckData, StepResult
 from lockdoctor.core.interfaces import Clock, StopRequest
 from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, LeaseSample
@@ -66,7 +66,7 @@ async def inspect_cluster(
             if cluster.denied:
                 refusal = f"denied: {', '.join(cluster.denied)}; scans work without it"
                 steps.append(
-                    StepResult(subject=Step.READ_CLUSTER, failure=refusal, is_optional=True)
+                    StepResult(subject=ScanStep.READ_CLUSTER, failure=refusal, is_optional=True)
                 )
         any_responded = any(member.error is None for member in members)
         shows_login = settings.user is not None and any_responded
@@ -156,17 +156,17 @@ async def _try_scan_steps(
     """Try each step of a scan, and yield its outcome."""
     for prefix in prefixes:
         if stop.reason:
-            yield StepResult(subject=Step.READ_KEYS, prefix=prefix, stopped_by=stop.reason)
+            yield StepResult(subject=ScanStep.READ_KEYS, prefix=prefix, stopped_by=stop.reason)
             continue
         try:
             lease_id = await _find_any_lease(connection, prefix)
         except ClusterError as error:
-            yield StepResult(subject=Step.READ_KEYS, prefix=prefix, failure=str(error))
+            yield StepResult(subject=ScanStep.READ_KEYS, prefix=prefix, failure=str(error))
             continue
-        yield StepResult(subject=Step.READ_KEYS, prefix=prefix)
+        yield StepResult(subject=ScanStep.READ_KEYS, prefix=prefix)
         yield await _try_attached_keys(cluster, prefix, lease_id)
     if stop.reason:
-        yield StepResult(subject=Step.LIST_LEASES, stopped_by=stop.reason)
+        yield StepResult(subject=ScanStep.LIST_LEASES, stopped_by=stop.reason)
         return
     yield await _try_lease_list(cluster)
     # The result is not needed. A denial is recorded in `cluster.denied`, and reported from there.
@@ -187,7 +187,7 @@ async def _find_any_lease(connection: Connection, prefix: bytes) -> LeaseId:
 
 async def _try_attached_keys(cluster: EtcdCluster, prefix: bytes, lease_id: LeaseId) -> StepResult:
     """Try to read the keys that are attached to a lease."""
-    step = Step.READ_KEYS_OF_LEASES
+    step = ScanStep.READ_KEYS_OF_LEASES
     if lease_id == NO_LEASE:
         return StepResult(subject=step, prefix=prefix, note="not tried: found no key with a lease")
     try:
@@ -206,7 +206,7 @@ async def _try_attached_keys(cluster: EtcdCluster, prefix: bytes, lease_id: Leas
 
 
 async def _try_lease_list(cluster: EtcdCluster) -> StepResult:
-    step = Step.LIST_LEASES
+    step = ScanStep.LIST_LEASES
     try:
         await cluster.leases()
     except AccessDeniedError:

@@ -13,8 +13,8 @@ from lockdoctor.commands.selfcheck.rules import (
     CheckItem,
     CheckLevel,
     LocalFile,
+    ScanStep,
     SelfCheck,
-    Step,
     Subject,
 )
 from lockdoctor.core.formatting import brief_name, count, printable, safe
@@ -25,11 +25,11 @@ from lockdoctor.output.messages.suggested_commands import role_commands
 from lockdoctor.output.terminal.layout import NoWrapText, indented
 
 _STEP_LABELS = {
-    Step.READ_KEYS: "read keys",
-    Step.READ_KEYS_OF_LEASES: "lease keys",
-    Step.LIST_LEASES: "list leases",
-    Step.READ_CLUSTER: "cluster info",
-    Step.READ_METRICS: "metrics",
+    ScanStep.READ_KEYS: "read keys",
+    ScanStep.READ_KEYS_OF_LEASES: "lease keys",
+    ScanStep.LIST_LEASES: "list leases",
+    ScanStep.READ_CLUSTER: "cluster info",
+    ScanStep.READ_METRICS: "metrics",
 }
 
 LEVEL_STYLES = {CheckLevel.OK: "green", CheckLevel.NOTE: "yellow", CheckLevel.PROBLEM: "bold red"}
@@ -40,7 +40,7 @@ MAX_LABEL_WIDTH = 30
 def subject_text(about: Subject) -> str:
     """Return the full name of what a check is about, as used in JSON."""
     match about:
-        case Step():
+        case ScanStep():
             return about.value
         case LocalFile(kind, location):
             return safe(f"{kind} {location}")
@@ -88,7 +88,7 @@ def _build_table(checks: Sequence[CheckItem]) -> Table:
 
 def _table_label(about: Subject) -> str:
     """Return the short name of what a check is about, for the table's first column."""
-    if isinstance(about, Step):
+    if isinstance(about, ScanStep):
         return _STEP_LABELS[about]
     return about.kind if isinstance(about, LocalFile) else subject_text(about)
 

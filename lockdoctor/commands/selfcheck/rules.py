@@ -70,7 +70,7 @@ class MemberInfo(Struct, frozen=True, kw_only=True):
     """The (lower, upper) bounds on how far its clock is ahead of this host's; None if unknown."""
 
 
-class Step(enum.Enum):
+class ScanStep(enum.Enum):
     """A step of a scan that `selfcheck` tries. Scripts select by its value, `about` in JSON."""
 
     READ_KEYS = "read the keys"
@@ -87,7 +87,7 @@ class LocalFile(NamedTuple):
     location: str
 
 
-Subject: TypeAlias = Step | LocalFile | str
+Subject: TypeAlias = ScanStep | LocalFile | str
 """What a check is about. A string is an endpoint, or a label such as "cluster"."""
 
 

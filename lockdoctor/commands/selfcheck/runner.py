@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.selfcheck.probes import inspect_cluster
 from lockdoctor.commands.selfcheck.render import selfcheck_parts, write_json
-from lockdoctor.commands.selfcheck.rules import LocalFile, Step, StepResult, analyze
+from lockdoctor.commands.selfcheck.rules import LocalFile, ScanStep, StepResult, analyze
 from lockdoctor.config.file import Config
 from lockdoctor.core.formatting import count
 from lockdoctor.core.interfaces import StopRequest
@@ -58,7 +58,7 @@ def run_selfcheck(
     if reads_metrics and facts.steps and not signals.received:
         fault = SignalAwareRunner().run(probe_expiry_count(metrics.metrics, settings))
         step = StepResult(
-            subject=Step.READ_METRICS, failure=fault and fault.explain(), is_optional=True
+            subject=ScanStep.READ_METRICS, failure=fault and fault.explain(), is_optional=True
         )
         facts = replace(facts, steps=(*facts.steps, step))
     local = (

@@ -18,7 +18,7 @@ from lockdoctor.lint.findings import (
     Severity,
     line_at,
 )
-from lockdoctor.lint.go.control_flow import Step
+from lockdoctor.lint.go.control_flow import FlowStep
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import (
     called_name,
@@ -48,7 +48,7 @@ class OpeningCall:
         return node_position(self.function.file, self.call)
 
     @property
-    def step(self) -> Step | None:
+    def step(self) -> FlowStep | None:
         """The call's step in the control-flow graph, or None if it is unreachable."""
         return self.function.find_step(self.call)
 
@@ -70,7 +70,9 @@ class OpeningCall:
         )
         return targets[index] if index < len(targets) else None
 
-    def related_exits(self, exits: Iterable[Step], role: Role = Role.LEAVES) -> tuple[Related, ...]:
+    def related_exits(
+        self, exits: Iterable[FlowStep], role: Role = Role.LEAVES
+    ) -> tuple[Related, ...]:
         """Return the first three of the exits that leak the resource, as related locations."""
         function = self.function
         nodes = {step.node or closing_brace(function) for step in exits if step is not self.step}

@@ -1,4 +1,4 @@
-"""Builds the control-flow graph of a Go function, in which each statement is a Step."""
+"""Builds the control-flow graph of a Go function, in which each statement is a FlowStep."""
 
 from __future__ import annotations
 
@@ -36,13 +36,13 @@ class Branch(Struct, frozen=True):
 
 
 @dataclass(eq=False, slots=True)
-class Step:
+class FlowStep:
     """A node of the control-flow graph: one simple statement or condition."""
 
     node: Node | None = None
     """The syntax node. None for a join or branch point, and for the end of the function."""
     exit_kind: ExitKind | None = None
-    successors: list[tuple[Step, Branch | None]] = field(default_factory=list)
+    successors: list[tuple[FlowStep, Branch | None]] = field(default_factory=list)
     """The steps that can follow, each with the condition for taking that edge, if any."""
 
 
@@ -51,23 +51,23 @@ class _JumpTargets(Struct, frozen=True):
 
     testers: Collection[str]
     """The variables of type testing.T or the like, whose Fatal runs deferred calls."""
-    break_to: Step | None = None
-    continue_to: Step | None = None
-    fallthrough_to: Step | None = None
+    break_to: FlowStep | None = None
+    continue_to: FlowStep | None = None
+    fallthrough_to: FlowStep | None = None
     label: str = ""
     """The label of the statement that is being built."""
-    labels: dict[str, tuple[Step, Step | None]] = {}
+    labels: dict[str, tuple[FlowStep, FlowStep | None]] = {}
     """The `break` and `continue` targets of each labeled statement."""
-    gotos: dict[str, Step] = {}
+    gotos: dict[str, FlowStep] = {}
 
 
-def build_flow_graph(body: Node, testers: Collection[str]) -> Step:
+def build_flow_graph(body: Node, testers: Collection[str]) -> FlowStep:
     """Build the control-flow graph of a function body, and return its entry step."""
-    end = Step(exit_kind=ExitKind.RETURN)
+    end = FlowStep(exit_kind=ExitKind.RETURN)
     return _build_block(body, end, _JumpTargets(testers))
 
 
-def _build_block(node: Node | None, after: Step, jumps: _JumpTargets) -> Step:
+def _build_block(node: Node | None, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
     """
     Build a block's steps, last statement first, and return the entry step.
 
@@ -79,29 +79,29 @@ def _build_block(node: Node | None, after: Step, jumps: _JumpTargets) -> Step:
     return after
 
 
-def _build_statement(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+def _build_statement(node: Node, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
     """Build the steps of one statement that is followed by `after`, and return the entry step."""
     if (build := _BUILDERS.get(node.type)) is not None:
         return build(node, after, jumps)
     if node.type == "return_statement":
-        return Step(node, ExitKind.RETURN)
+        return FlowStep(node, ExitKind.RETURN)
     if ends := _call_exit_kind(node, jumps.testers):
-        return Step(node, ends)
-    return Step(node, successors=[(after, None)])
+        return FlowStep(node, ends)
+    return FlowStep(node, successors=[(after, None)])
 
 
-def _build_simple(node: Node | None, after: Step) -> Step:
+def _build_simple(node: Node | None, after: FlowStep) -> FlowStep:
     """Return a step that runs `node` and continues at `after`; just `after` if there is no node."""
-    return after if node is None else Step(node, successors=[(after, None)])
+    return after if node is None else FlowStep(node, successors=[(after, None)])
 
 
-def _build_branch(condition: Node, yes: Step, no: Step) -> Step:
-    return Step(
+def _build_branch(condition: Node, yes: FlowStep, no: FlowStep) -> FlowStep:
+    return FlowStep(
         condition, successors=[(yes, Branch(condition)), (no, Branch(condition, truth=False))]
     )
 
 
-def _build_if(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+def _build_if(node: Node, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
     condition = node.child_by_field_name("condition")
     yes = _build_block(node.child_by_field_name("consequence"), after, jumps)
     other = node.child_by_field_name("alternative")
@@ -110,11 +110,11 @@ def _build_if(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     return _build_simple(node.child_by_field_name("initializer"), first)
 
 
-def _build_for(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+def _build_for(node: Node, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
     """Build the steps of any form of `for` loop, and return the entry step."""
     body = node.child_by_field_name("body")
     clause = next((child for child in list_children(node) if child != body), None)
-    head = Step()
+    head = FlowStep()
     start = next_iteration = head
     condition, is_counted = clause, None
     if clause is not None and clause.type == "for_clause":
@@ -139,12 +139,12 @@ def _build_for(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     return start
 
 
-def _build_switch(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+def _build_switch(node: Node, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
     """Build a `switch` as a chain of conditions, last case first, and return the entry step."""
     value = node.child_by_field_name("value")
     inner = _enter_breakable(after, jumps)
     cases = [child for child in node.named_children if child.type.endswith("_case")]
-    bodies: list[Step] = []
+    bodies: list[FlowStep] = []
     next_body = after
     for case in reversed(cases):
         next_body = _build_block(_case_body(case), after, replace(inner, fallthrough_to=next_body))
@@ -154,18 +154,20 @@ def _build_switch(node: Node, after: Step, jumps: _JumpTargets) -> Step:
     for case, entry in reversed(pairs):
         expressions = case.child_by_field_name("value")
         if case.type == "type_case":
-            chain = Step(successors=[(entry, None), (chain, None)])
+            chain = FlowStep(successors=[(entry, None), (chain, None)])
         elif expressions is not None:
             for expression in reversed(expressions.named_children):
                 chain = _build_case(value, expression, entry, chain)
     return _build_simple(node.child_by_field_name("initializer"), _build_simple(value, chain))
 
 
-def _build_case(value: Node | None, expression: Node, entry: Step, otherwise: Step) -> Step:
+def _build_case(
+    value: Node | None, expression: Node, entry: FlowStep, otherwise: FlowStep
+) -> FlowStep:
     """Return a step that goes to `entry` if a case expression matches, else to `otherwise`."""
     if value is None:
         return _build_branch(expression, entry, otherwise)
-    return Step(
+    return FlowStep(
         successors=[
             (entry, Branch(value, value=expression)),
             (otherwise, Branch(value, False, expression)),
@@ -173,20 +175,20 @@ def _build_case(value: Node | None, expression: Node, entry: Step, otherwise: St
     )
 
 
-def _build_select(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+def _build_select(node: Node, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
     """Build a `select`, in which any case can run. An empty one blocks forever."""
     inner = _enter_breakable(after, jumps)
-    head = Step()
+    head = FlowStep()
     for case in node.named_children:
         if case.type in ("communication_case", "default_case"):
             entry = _build_block(_case_body(case), after, inner)
             head.successors.append(
                 (_build_simple(case.child_by_field_name("communication"), entry), None)
             )
-    return head if head.successors else Step(node, ExitKind.PARK)
+    return head if head.successors else FlowStep(node, ExitKind.PARK)
 
 
-def _enter_breakable(after: Step, jumps: _JumpTargets) -> _JumpTargets:
+def _enter_breakable(after: FlowStep, jumps: _JumpTargets) -> _JumpTargets:
     """Return the jump targets inside a `switch` or `select`, where `break` goes to `after`."""
     if jumps.label:
         jumps.labels[jumps.label] = (after, None)
@@ -197,23 +199,23 @@ def _case_body(case: Node) -> Node | None:
     return next((child for child in case.named_children if child.type == "statement_list"), None)
 
 
-def _build_labeled(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+def _build_labeled(node: Node, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
     name = node_text(node.child_by_field_name("label"))
-    here = jumps.gotos.setdefault(name, Step())
+    here = jumps.gotos.setdefault(name, FlowStep())
     inner = [child for child in node.named_children if child.type not in ("label_name", "comment")]
     entry = _build_statement(inner[0], after, replace(jumps, label=name)) if inner else after
     here.successors = [(entry, None)]
     return here
 
 
-def _resolve_jump(node: Node, after: Step, jumps: _JumpTargets) -> Step:
+def _resolve_jump(node: Node, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
     """Return the step that a `break`, `continue`, `fallthrough` or `goto` leads to."""
     label = next(
         (node_text(child) for child in node.named_children if child.type == "label_name"), ""
     )
     kind = node.type.partition("_")[0]
     if kind == "goto":
-        return jumps.gotos.setdefault(label, Step())
+        return jumps.gotos.setdefault(label, FlowStep())
     break_to, continue_to = jumps.labels.get(label, (jumps.break_to, jumps.continue_to))
     target = {"break": break_to, "continue": continue_to, "fallthrough": jumps.fallthrough_to}[kind]
     # A finding can point at a `continue`, so that is a step of its own.
@@ -253,7 +255,9 @@ def _call_exit_kind(node: Node, testers: Collection[str]) -> ExitKind | None:
     return ExitKind.EXIT if match["exit"] and not is_test else ExitKind.PANIC
 
 
-def steps_after(starts: Iterable[Step | None], stop: Step | None = None) -> Iterator[Step]:
+def steps_after(
+    starts: Iterable[FlowStep | None], stop: FlowStep | None = None
+) -> Iterator[FlowStep]:
     """Yield the steps that can follow any of `starts`, without passing through `stop`."""
     todo = [after for start in starts if start for after, _ in start.successors]
     seen = {stop}
@@ -265,6 +269,6 @@ def steps_after(starts: Iterable[Step | None], stop: Step | None = None) -> Iter
             todo += [after for after, _ in step.successors]
 
 
-def reachable_steps(first: Step) -> list[Step]:
+def reachable_steps(first: FlowStep) -> list[FlowStep]:
     """Return every step that is reachable from `first`, including itself."""
     return [first, *steps_after([first], first)]

@@ -7,7 +7,7 @@ import re
 from tree_sitter import Node
 
 from lockdoctor.lint.go.call_sites import OpeningCall
-from lockdoctor.lint.go.control_flow import ExitKind, Step, steps_after
+from lockdoctor.lint.go.control_flow import ExitKind, FlowStep, steps_after
 from lockdoctor.lint.go.libraries import is_inert, seems_inert
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.states import is_within
@@ -128,7 +128,7 @@ def _may_need_lock(node: Node, file: GoFile) -> bool:
     return "<-" in node_text(node) or not all(is_inert(call, file) for call in calls)
 
 
-def returns_at_once(step: Step, function: Function) -> bool:
+def returns_at_once(step: FlowStep, function: Function) -> bool:
     """Return whether a function's deferred calls run right after a step, on every path."""
     return not any(
         after.exit_kind in (ExitKind.EXIT, ExitKind.PARK)
@@ -151,7 +151,7 @@ def find_variables(code: str) -> set[str]:
     return set(re.findall(r"(?<![\w.])[^\W\d]\w*", re.sub(r'"[^"]*"', "", code)))
 
 
-def is_changed_before(exit_step: Step, code: str, check: Node, function: Function) -> bool:
+def is_changed_before(exit_step: FlowStep, code: str, check: Node, function: Function) -> bool:
     """Return whether a variable in some code is assigned or hidden between a check and an exit."""
     end = exit_step.node.start_byte if exit_step.node else function.node.end_byte
     # Any context will do for a release, once it is detached.
@@ -177,7 +177,7 @@ def leaves_name_unused(removed: list[Node], added: str, function: Function) -> b
 
 
 def can_release_before(
-    exit_step: Step, check: Node, closers: list[Step], opening: OpeningCall
+    exit_step: FlowStep, check: Node, closers: list[FlowStep], opening: OpeningCall
 ) -> bool:
     """
     Return whether a release on the line before an exit runs exactly once, and after all the work.
@@ -200,7 +200,7 @@ def can_release_before(
     )
 
 
-def _defers_work(exit_step: Step, closers: list[Step], opening: OpeningCall) -> bool:
+def _defers_work(exit_step: FlowStep, closers: list[FlowStep], opening: OpeningCall) -> bool:
     """Return whether an exit runs deferred work, unless that follows an existing release too."""
     file = opening.function.file
     for step in steps_after([opening.step]):

@@ -10,7 +10,13 @@ from msgspec.structs import replace
 from lockdoctor.commands.history.render import MAX_RUNS, render_runs, render_stored
 from lockdoctor.commands.journal.query import MAX_KEYS, render_entry, render_entry_list
 from lockdoctor.commands.selfcheck.render import selfcheck_parts
-from lockdoctor.commands.selfcheck.rules import MemberInfo, SelfCheckData, Step, StepResult, analyze
+from lockdoctor.commands.selfcheck.rules import (
+    MemberInfo,
+    ScanStep,
+    SelfCheckData,
+    StepResult,
+    analyze,
+)
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
@@ -89,9 +95,9 @@ MEMBER = MemberInfo(
     version="3.6.16",
     response_time_s=0.002,
 )
-READ = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/")
-DENIED = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/", failure="not permitted")
-OPTIONAL = StepResult(subject=Step.LIST_LEASES, failure="may not", is_optional=True)
+READ = StepResult(subject=ScanStep.READ_KEYS, prefix=b"/my-lock/")
+DENIED = StepResult(subject=ScanStep.READ_KEYS, prefix=b"/my-lock/", failure="not permitted")
+OPTIONAL = StepResult(subject=ScanStep.LIST_LEASES, failure="may not", is_optional=True)
 
 
 def selfcheck(*permissions: StepResult, alarms: tuple[ClusterAlarm, ...] = ()) -> str:

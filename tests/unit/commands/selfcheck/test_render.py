@@ -17,9 +17,9 @@ from lockdoctor.commands.selfcheck.render import (
 )
 from lockdoctor.commands.selfcheck.rules import (
     MemberInfo,
+    ScanStep,
     SelfCheck,
     SelfCheckData,
-    Step,
     StepResult,
     analyze,
 )
@@ -49,10 +49,10 @@ def table(result: SelfCheck, *prefixes: bytes) -> str:
 
 
 def test_last_line_is_ok_failed_or_incomplete() -> None:
-    fine = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/")
-    denied = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/", failure="not permitted")
+    fine = StepResult(subject=ScanStep.READ_KEYS, prefix=b"/my-lock/")
+    denied = StepResult(subject=ScanStep.READ_KEYS, prefix=b"/my-lock/", failure="not permitted")
 
-    skipped = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/", stopped_by="SIGINT")
+    skipped = StepResult(subject=ScanStep.READ_KEYS, prefix=b"/my-lock/", stopped_by="SIGINT")
 
     assert table(a_check(fine)).split()[:3] == ["CHECK", "STATUS", "DETAIL"]
     outcomes = [table(a_check(step)).splitlines()[-1] for step in (fine, denied, skipped)]
@@ -61,7 +61,7 @@ def test_last_line_is_ok_failed_or_incomplete() -> None:
 
 
 def test_server_text_is_escaped_in_table_and_json() -> None:
-    result = a_check(StepResult(subject=Step.LIST_LEASES, failure=EVIL))
+    result = a_check(StepResult(subject=ScanStep.LIST_LEASES, failure=EVIL))
     out = io.StringIO()
     write_json(result, (b"/l/",), out)
     schema = json.loads(schema_text("selfcheck"))
@@ -85,8 +85,8 @@ def test_empty_prefix_is_passed_to_etcdctl_as_empty_string() -> None:
 
 
 def test_every_subject_and_detail_is_printable() -> None:
-    steps = [StepResult(subject=subject, failure=EVIL) for subject in (*Step, EVIL)]
-    stopped = StepResult(subject=Step.READ_KEYS, stopped_by=EVIL)
+    steps = [StepResult(subject=subject, failure=EVIL) for subject in (*ScanStep, EVIL)]
+    stopped = StepResult(subject=ScanStep.READ_KEYS, stopped_by=EVIL)
     members = (replace(MEMBER, version=EVIL), replace(MEMBER, error=EVIL))
 
     result = analyze(SelfCheckData(now=NOON, members=members, steps=(*steps, stopped)))

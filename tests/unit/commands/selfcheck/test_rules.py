@@ -12,14 +12,14 @@ from lockdoctor.commands.selfcheck.rules import (
     CLOCK_SKEW_WARNING_S,
     CheckLevel,
     MemberInfo,
+    ScanStep,
     SelfCheckData,
-    Step,
     StepResult,
     analyze,
 )
 from tests.support.factories.reports import NOON
 
-READ = StepResult(subject=Step.READ_KEYS, prefix=b"/my-lock/")
+READ = StepResult(subject=ScanStep.READ_KEYS, prefix=b"/my-lock/")
 
 
 def a_member(**fields: Any) -> MemberInfo:
@@ -136,8 +136,8 @@ def test_clock_skew_is_reported_only_if_lower_bound_reaches_limit(
 
 
 def test_denied_permission_is_problem_only_if_required() -> None:
-    optional = StepResult(subject=Step.LIST_LEASES, failure="may not", is_optional=True)
-    needed = StepResult(subject=Step.READ_KEYS, prefix=b"", failure="may not")
+    optional = StepResult(subject=ScanStep.LIST_LEASES, failure="may not", is_optional=True)
+    needed = StepResult(subject=ScanStep.READ_KEYS, prefix=b"", failure="may not")
 
     result = analyze(SelfCheckData(now=NOON, members=(a_member(),), steps=(optional,)))
     assert not result.has_problem
