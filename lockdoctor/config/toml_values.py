@@ -22,6 +22,7 @@ _Member = TypeVar("_Member", bound=enum.Enum)
 
 
 def as_text(raw: Any) -> str:
+    """Return a non-empty string."""
     if not isinstance(raw, str) or not raw:
         raise ValueError("must be a non-empty string in quotes")
     return raw
@@ -49,6 +50,7 @@ def as_user(raw: Any) -> str:
 
 
 def as_duration(raw: Any) -> float:
+    """Return a duration in seconds."""
     if isinstance(raw, str):
         return parse_duration(raw)
     if isinstance(raw, (int, float)) and not isinstance(raw, bool) and raw >= 0:
@@ -96,6 +98,7 @@ def as_count(raw: Any) -> int:
 
 
 def as_kind(raw: Any) -> Kind:
+    """Return a kind of key that can be configured."""
     return _one_of(raw, (kind for kind in Kind if kind not in {Kind.UNKNOWN, Kind.DATA}))
 
 
@@ -125,10 +128,12 @@ def as_date(raw: Any) -> date:
 
 
 def as_action(raw: Any) -> Action:
+    """Return the action that `treat` names."""
     return _one_of(raw, (Action.REVOKE, Action.RELEASE, Action.QUARANTINE))
 
 
 def as_prefix(raw: Any) -> bytes:
+    """Return a name or a prefix as bytes."""
     if isinstance(raw, str):
         return raw.encode()
     raise ValueError('must be a string in quotes, like "/my-lock/"')
@@ -149,6 +154,7 @@ def as_url(raw: Any) -> str:
 
 
 def as_prefix_hex(raw: Any) -> bytes:
+    """Return a prefix that is written in hexadecimal."""
     try:
         return bytes.fromhex(as_text(raw))
     except ValueError as error:

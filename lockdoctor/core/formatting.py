@@ -255,6 +255,7 @@ def _format_go_duration(seconds: float) -> str:
 
 
 def _is_printable_ascii(text: str) -> bool:
+    """Return whether a text is printable ASCII, as nearly all names are."""
     return text.isascii() and text.isprintable()
 
 

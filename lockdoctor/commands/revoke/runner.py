@@ -266,6 +266,7 @@ class _RevokeRun(Struct, frozen=True, kw_only=True):
 
 
 def run_revoke(flags: RevokeFlags) -> int:
+    """Run `revoke`: make or load a plan and execute it, or undo one. Return the exit status."""
     config = load_config(flags)
     selection = build_selection(flags, may_prompt=is_interactive(flags))
     validate_flags(selection, flags)

@@ -129,6 +129,7 @@ class LockContextBuilder:
             unread=self._get_read_failure(lease_id),
             was_cut_short=self.data.interrupted is not None,
             needed_window_s=needed_window_s(last_sample, renewal_count) if last_sample else 0.0,
+            # Old leases of a client that takes a new lease for each write instead of renewing.
             left_behind=self._find_leases_left_behind(lock),
         )
 
@@ -158,10 +159,12 @@ class LockContextBuilder:
             # Some clients keep a hold alive by rewriting its key on a fresh lease.
             rewrites=self._count_rewrites(lock)
             or self._count_rewrites_between_runs(lock, trace, age),
+            # An election's or registration's key was rewritten since a run first saw it.
             is_written_again=lock.kind in HELD_BY_DESIGN and self.hold_ages.was_rewritten(lock),
             is_new=not is_released and self.hold_ages.is_new(lock),
             unconfirmed_s=self.prefix.latest.answered_at - self.prefix.latest.asked_at,
             is_released=is_released,
+            # A key that still exists although its lease is gone.
             dangling=None if is_released else self._find_dangling_key(lock),
             opener_ended=None if is_in_use else next(exited_creators, None),
         )
@@ -210,6 +213,7 @@ class LockContextBuilder:
             flagged=prior_runs.flagged,  # holds that were reported as leaked, suspect or blocking
             expiring_waiter_runs=waiter_runs,
             freed_before=self._find_force_release(lock, hold.age),
+            # The previous holds according to etcd's old revisions, not the history.
             earlier=None if hold.is_released else self.data.previous_holds.get(lock.id),
         )
 
@@ -334,6 +338,7 @@ class LockContextBuilder:
             return 0
         # The TTL was reset during the hold, with no sign of a keepalive or a leader change. So the
         # lease must have been granted then.
+        # `last_refresh` bounds when the TTL was last full; the right side is when the hold began.
         return int(trace.last_refresh.earliest > self.prefix.latest.asked_at - age.at_least_s)
 
     def _find_leases_left_behind(self, lock: Lock) -> LeasesLeftBehind | None:

@@ -59,6 +59,7 @@ def decode_lease_origin(
         None if no current member can have generated the ID: either the client chose it, or a former
             member generated it.
     """
+    # The top two bytes of the lease ID are the low bits of the granting member's ID.
     bits = lease_id >> 48
     matching_members = [member for member in members if member & MEMBER_BITS_MASK == bits]
     at = _decode_timestamp(lease_id, now)
@@ -75,6 +76,7 @@ def group_by_origin(
     groups: dict[tuple[object, ...], list[tuple[RenewalTrace, LeaseOrigin | None]]] = {}
     for trace in traces:
         granted_by = decode_lease_origin(trace.lease_id, members, now)
+        # A lease is "frequent" if it is provably renewed at least twice per TTL.
         key = (granted_by and granted_by.member_bits, trace.granted_ttl_s, _is_frequent(trace))
         groups.setdefault(key, []).append((trace, granted_by))
     summaries = map(_summarize_group, groups.values())

@@ -229,10 +229,12 @@ class WaitGraph:
     @cached_property
     def _locks_awaited_by_holders(self) -> dict[int, list[int]]:
         """For each lock whose holder waits elsewhere, the indexes of the awaited locks."""
+        # Locks are identified by their index in `_locks`.
         waits: dict[int, list[int]] = {}
         for index, lock in enumerate(self._locks):
             if lock.holder and lock.holder.has_lease:
                 positions = self._get_positions(lock.holder.lease_id)
+                # Position 0 is the holder, so any other position is a wait.
                 awaited = {other for other, position in positions if position} - {index}
                 if awaited:
                     waits[index] = sorted(awaited)
@@ -269,6 +271,7 @@ class WaitGraph:
         while pending:
             session = pending.popleft()
             for index, position in self._get_positions(session):
+                # A waiter waits for the holder, at position 0, and not for the waiters ahead of it.
                 holder = self._queues[index][0]
                 if not position or holder not in inside or holder in reached_by:
                     continue
