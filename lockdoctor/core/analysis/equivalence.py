@@ -2,9 +2,9 @@
 Group locks that differ only in their names, so that only a few per group need to be analyzed.
 
 Nearly all locks in a large cluster have one key, on a lease of its own, and nothing happens to
-them. The grouping keys contain everything else that a rule reads about such a lock. A rule that
-reads something new must add it here too; tests/unit/core/analysis/test_equivalence.py compares the
-result with analyzing every lock.
+them. The grouping keys contain everything else that a rule reads about such a lock.
+tests/unit/core/rules/test_rule_inputs.py fails if a rule reads anything more, and
+tests/unit/core/analysis/test_equivalence.py compares the result with analyzing every lock.
 
 `make bench` measures the gain.
 """
