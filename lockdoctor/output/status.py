@@ -13,19 +13,12 @@ from lockdoctor.core.model.verdict import LOCK_LEAKS, Confidence, Severity, Verd
 if TYPE_CHECKING:
     from lockdoctor.core.report.findings import LockReport
 
-ACTIVE, OK, LEADER, REGISTERED = "active", "ok", "leader", "registered"
-LEAKED, BLOCKING, SUSPECT, UNKNOWN = "leaked", "blocking", "suspect", "unknown"
-
-_SHORT_WORDS = {
-    VerdictKind.LEAKED_LOCK: LEAKED,
-    VerdictKind.BLOCKED_QUEUE: BLOCKING,
-    VerdictKind.SUSPECTED_LEAK: SUSPECT,
-    VerdictKind.ETERNAL_LOCK: "no-lease",
-    VerdictKind.ETERNAL_REGISTRATION: "no-lease",
-    VerdictKind.STALLED_HOLDER: "stalled",
-    VerdictKind.LOST_LOCK: "lost",
-    VerdictKind.UNDETERMINED: UNKNOWN,
-}
+ACTIVE, LEADER, REGISTERED = "active", "leader", "registered"
+OK = VerdictKind.HEALTHY.status
+LEAKED = VerdictKind.LEAKED_LOCK.status
+BLOCKING = VerdictKind.BLOCKED_QUEUE.status
+SUSPECT = VerdictKind.SUSPECTED_LEAK.status
+UNKNOWN = VerdictKind.UNDETERMINED.status
 
 
 class Tone(enum.Enum):
@@ -46,7 +39,7 @@ def kind_status(kind: VerdictKind, key_kind: Kind = Kind.LOCK) -> str:
     """Return the status word for a verdict kind alone. Prefer `verdict_status` given a verdict."""
     if kind is VerdictKind.HEALTHY:
         return {Kind.ELECTION: LEADER, Kind.REGISTRATION: REGISTERED}.get(key_kind, OK)
-    return _SHORT_WORDS.get(kind) or str(kind.value)
+    return kind.status
 
 
 STATUS_KINDS: dict[str, tuple[VerdictKind, ...]] = {

@@ -35,7 +35,8 @@ from lockdoctor.core.model.history_rows import (
     StoredSightings,
     StoredUsualHold,
 )
-from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.model.verdict import Severity
+from lockdoctor.history.database.columns import decode_verdict_kind
 from lockdoctor.output.csv import write_rows
 from lockdoctor.output.json.values import timestamp_json
 from lockdoctor.output.messages.lock import format_ago
@@ -63,10 +64,8 @@ Row = TypeVar("Row")
 
 def stored_status(finding: StoredFinding) -> str:
     """Return the status word of a stored finding, which a newer release may have written."""
-    try:
-        return kind_status(VerdictKind(finding.verdict))
-    except ValueError:
-        return safe(finding.verdict)
+    kind = decode_verdict_kind(finding.verdict)
+    return kind_status(kind) if kind else safe(finding.verdict)
 
 
 def format_hold_duration(hold: StoredSightings) -> str:

@@ -16,59 +16,163 @@ from lockdoctor.core.locks.locks import KnownKind, LockId
 
 E = TypeVar("E", bound=Evidence)
 
+_CLOSE_SESSIONS = (
+    "Find where a session is created and never closed, including after Lock times out (in Go:"
+    " NewSession without Close). Fix the code and restart the process; its leases then expire."
+)
+_OTHERWISE_CLOSE = f"If not, f{_CLOSE_SESSIONS[1:]}"
+_FIND_FAILING_REVOKES = (
+    "Search the members' logs for failed revokes, and check their versions. Known causes: a role"
+    " or token that may not revoke (etcd issues 13172 and 14616), and clock jumps on etcd 3.4"
+    " (issue 12291)."
+)
+_FIX_LOCK_ORDER = (
+    "Then fix the code: acquire locks in the same order everywhere, or give every Lock a timeout"
+    " and release the held locks when it expires."
+)
 
+
+@enum.unique
 class Advice(enum.Enum):
-    """What an operator can do about a verdict. The text is in output/messages/remedies.py."""
+    """
+    What an operator can do about a verdict. Its rule chooses, because that depends on the evidence.
 
-    NOTHING = enum.auto()
-    NOTHING_TO_DO_LEASE_ENDED = enum.auto()
-    NOTHING_TO_DO_LOCK_FREED = enum.auto()
-    NOTHING_TO_DO_EXPIRES = enum.auto()
-    NOTHING_TO_DO_UNLESS_RENEWED = enum.auto()
-    NOTHING_TO_DO_FOR_ONE = enum.auto()
-    NOTHING_TO_DO_YOUNG = enum.auto()
-    KEYS_GO_WITH_LEASE = enum.auto()
-    FIND_PURPOSE_OF_KEY = enum.auto()
-    FIND_PURPOSE_OF_BLOCKING_KEY = enum.auto()
-    DELETE_KEY = enum.auto()
-    ASK_CANDIDATES = enum.auto()
-    DELETE_REGISTRATION = enum.auto()
-    FIND_ELECTIONS = enum.auto()
-    FREE_AND_FIX = enum.auto()
-    STATE_LIMIT = enum.auto()
-    STATE_KIND = enum.auto()
-    ASK_HOLDER = enum.auto()
-    WAIT_OR_REVOKE = enum.auto()
-    FIND_STALLED_WORK = enum.auto()
-    STOP_OLD_HOLDER = enum.auto()
-    KEEP_WAITERS_ALIVE = enum.auto()
-    FIND_SERVICE = enum.auto()
-    FREE_OTHER_LOCK_FIRST = enum.auto()
-    SCAN_WHOLE_LOCK = enum.auto()
-    ALLOW_READING = enum.auto()
-    SCAN_AGAIN = enum.auto()
-    SCAN_AGAIN_KEY_ENDS = enum.auto()
-    SCAN_AGAIN_PAST_LIMIT = enum.auto()
-    SCAN_AGAIN_STEADY_LEADER = enum.auto()
-    LET_RUN_END = enum.auto()
-    UNLOCK_OWN_KEY = enum.auto()
-    CLOSE_SESSIONS = enum.auto()
-    CLOSE_SESSIONS_UNLESS_POOLED = enum.auto()
-    CLOSE_SESSIONS_UNLESS_SCALED_UP = enum.auto()
-    CLOSE_SESSIONS_UNLESS_KEPT = enum.auto()
-    FIND_FAILING_REVOKES = enum.auto()
-    FIND_FAILING_REVOKES_AND_REVOKE = enum.auto()
-    COMPARE_LEASE_LISTS = enum.auto()
-    COMPARE_MEMBERS = enum.auto()
-    RENEW_EARLIER = enum.auto()
-    SHORTEN_TTL = enum.auto()
-    KEEP_ONE_LEASE = enum.auto()
-    RESIGN = enum.auto()
-    NEVER_LOCK_ABOVE = enum.auto()
-    END_NAMED_SESSION = enum.auto()
-    END_SESSIONS_ONE_BY_ONE = enum.auto()
-    RELEASE_EACH_LOCK = enum.auto()
-    REGISTER_ONCE = enum.auto()
+    `remedy_text` fills in {release} for the lock's client library.
+    """
+
+    NOTHING = "No action needed."
+    NOTHING_TO_DO_LEASE_ENDED = "No action needed: the lease has expired or was revoked."
+    NOTHING_TO_DO_LOCK_FREED = "No action needed: the lease expired, which ended the hold."
+    NOTHING_TO_DO_EXPIRES = "No action needed: the lease expires when its TTL runs out."
+    NOTHING_TO_DO_UNLESS_RENEWED = (
+        "etcd releases the lock when the lease expires. If the holder is still running, it needs"
+        " to send keepalives, or it will continue without the lock."
+    )
+    NOTHING_TO_DO_FOR_ONE = "No action needed for a single session: it may be between two locks."
+    NOTHING_TO_DO_YOUNG = (
+        "No action needed yet: later checks will know how long it has been held. Set --max-hold"
+        " to give it a limit."
+    )
+    KEYS_GO_WITH_LEASE = "No action needed. Revoking the lease would also delete these keys."
+    FIND_PURPOSE_OF_KEY = (
+        "Find out what the key is for: it may be data. The queue moves once the key is deleted."
+    )
+    FIND_PURPOSE_OF_BLOCKING_KEY = "Find out what the key that blocks the queue is for."
+    DELETE_KEY = (
+        "If the process that wrote the key has stopped, delete the key. To prevent this, write the"
+        " key with a lease."
+    )
+    ASK_CANDIDATES = (
+        "Check the candidates' logs for why none becomes leader. Do not write the key by hand."
+    )
+    DELETE_REGISTRATION = (
+        "If the service has stopped, delete the key. To prevent this, write the key with a lease."
+    )
+    FIND_ELECTIONS = (
+        "Check whether the holder is still running, and revoke the lease if it is not. Then find"
+        " out why etcd keeps changing its leader: search the members' logs for elections and slow"
+        " disks."
+    )
+    FREE_AND_FIX = (
+        "Restart the process that holds the lock, or revoke the lease. Then fix the code:"
+        " {release}."
+    )
+    STATE_LIMIT = (
+        "Check what the holder is doing (lockdoctor help processes). If you know how long its"
+        " longest job takes, set --max-hold: a longer hold is then a confirmed leak."
+    )
+    STATE_KIND = "Set the key's kind with --kind, or declare it in lockdoctor.toml."
+    ASK_HOLDER = (
+        "Check what the holder is doing (lockdoctor help processes). If it is working, its job is"
+        " too slow for this queue, or too many clients want the lock."
+    )
+    WAIT_OR_REVOKE = (
+        "Wait for the lease to expire, or revoke it once you know that the holder has stopped: it"
+        " may be paused, cut off from etcd, or a client that never renews."
+    )
+    FIND_STALLED_WORK = (
+        "Find out why the holder makes no progress: it keeps its lease alive, but its worker may"
+        " be hung or gone. Restart it. Then fix the code: tie the keepalives to the work."
+    )
+    STOP_OLD_HOLDER = (
+        "Find the previous holder, which may still act as if it held the lock. Stop it, and check"
+        " what it wrote after its lease expired. Then fix the code: stop working when"
+        " Session.Done() closes, and guard the data with a fencing token."
+    )
+    KEEP_WAITERS_ALIVE = (
+        "Unless the waiters were just stopped, start the keepalive before Lock or Campaign, not"
+        " after it. A waiter whose lease has expired can later act as the holder without being it."
+    )
+    FIND_SERVICE = "Check whether the service is still running."
+    FREE_OTHER_LOCK_FIRST = (
+        "First release the lock that this holder is waiting for. Then scan again."
+    )
+    SCAN_WHOLE_LOCK = "Scan the whole lock: use its name as the prefix."
+    ALLOW_READING = "Allow this user to read the lease, then scan again."
+    SCAN_AGAIN = "Scan again."
+    SCAN_AGAIN_KEY_ENDS = "Scan again: etcd deletes a key together with its lease."
+    SCAN_AGAIN_PAST_LIMIT = (
+        "Scan again once the hold could exceed its limit, or set --window to that long."
+    )
+    SCAN_AGAIN_STEADY_LEADER = "Scan again once etcd has a stable leader."
+    LET_RUN_END = "Scan again, and let the scan finish."
+    UNLOCK_OWN_KEY = (
+        "The holders neither keep their leases alive nor unlock. Check that Unlock gets the key"
+        " that Lock returned, not the lock's name, and that the clients do not crash."
+    )
+    CLOSE_SESSIONS = _CLOSE_SESSIONS
+    CLOSE_SESSIONS_UNLESS_POOLED = (
+        f"Check whether a pool keeps these sessions for reuse. {_OTHERWISE_CLOSE}"
+    )
+    CLOSE_SESSIONS_UNLESS_SCALED_UP = (
+        f"Check whether a service was scaled up, which also adds sessions. {_OTHERWISE_CLOSE}"
+    )
+    CLOSE_SESSIONS_UNLESS_KEPT = (
+        f"Check whether the code creates these sessions once, on purpose. {_OTHERWISE_CLOSE}"
+    )
+    FIND_FAILING_REVOKES = _FIND_FAILING_REVOKES
+    FIND_FAILING_REVOKES_AND_REVOKE = (
+        f"{_FIND_FAILING_REVOKES} To release the lock now, revoke the lease as a user who may."
+    )
+    COMPARE_LEASE_LISTS = (
+        "Compare the lease lists of all members: one has lost track of its leases (etcd issue"
+        " 14019). Replace that member. Revoking does not help."
+    )
+    COMPARE_MEMBERS = (
+        "etcd's data is inconsistent: compare the members. Delete the key once you are sure that"
+        " its owner has stopped. etcd 3.5.0 to 3.5.2 are known to cause this."
+    )
+    RENEW_EARLIER = (
+        "Send a keepalive every third of the TTL, or use a longer TTL. Look for pauses in the"
+        " client and for a slow network to etcd."
+    )
+    SHORTEN_TTL = "Use a shorter TTL, and send a keepalive every third of it."
+    KEEP_ONE_LEASE = (
+        "Fix the client: grant one lease and keep it alive, or revoke the old one after each write."
+    )
+    RESIGN = (
+        "Restart the process that has both keys (--local finds it). Then fix the code:"
+        " call Resign, or close the session, when Campaign fails or the work ends."
+    )
+    NEVER_LOCK_ABOVE = (
+        "Restart the process. Then fix the code: Go's Mutex waits for every older key under its"
+        " name, so never lock a parent of a name that you hold."
+    )
+    END_NAMED_SESSION = (
+        "Revoke the session with the fewest keys and waiters. That releases its locks, and the"
+        f" others continue. {_FIX_LOCK_ORDER}"
+    )
+    END_SESSIONS_ONE_BY_ONE = (
+        f"Revoke the sessions one at a time, and scan again after each. {_FIX_LOCK_ORDER}"
+    )
+    RELEASE_EACH_LOCK = (
+        "Find the code that acquires a lock with a new name and never releases it. If these locks"
+        " are held by design, set their kind or max_hold in lockdoctor.toml."
+    )
+    REGISTER_ONCE = (
+        "Find the code that registers again without revoking its previous lease, then restart the"
+        " service. Do not revoke the leases by hand: one of them is its live registration."
+    )
 
 
 MAX_WINDOW_S = 900
@@ -122,48 +226,107 @@ class UndeterminedReason(enum.Enum):
     """The scan ended before a keepalive could be expected to show."""
 
 
+class AlertStage(enum.IntEnum):
+    """
+    How far a finding has gone. Reaching a later stage escalates it, even at one severity.
+
+    The history stores these numbers.
+    """
+
+    NEVER = -1
+    """The verdict is never a finding."""
+    SUSPECT = 0
+    """Nobody is kept waiting."""
+    BLOCKING = 1
+    LEAKED = 2
+
+
+_IS_STATUS = "is {status}"
+"""The headline of a verdict whose status word says enough, or that names no single lock."""
+
+
 class VerdictKind(enum.Enum):
-    """What lockdoctor can conclude, worst first. docs/verdicts.md describes each kind."""
+    """
+    What lockdoctor can conclude, worst first. docs/verdicts.md describes each kind.
+
+    Each declares its public name, which is its value, and then its status, headline and stage.
+    """
+
+    _value_: str
+    status: str
+    """The word in the STATUS column. `verdict_status` refines it for suspects and healthy keys."""
+    headline: str
+    """What follows the lock's name in a finding's first sentence, before the reason."""
+    stage: AlertStage
+    """Its stage in notifications. `Verdict.stage` raises it for a suspect that has blocked."""
 
     __hash__ = object.__hash__  # Enum's own is Python code: 2% of a scan in `make bench`
 
-    DEADLOCK = "deadlock"
-    LEAKED_LOCK = "leaked-lock"
-    ETERNAL_LOCK = "eternal-lock"
-    STALLED_HOLDER = "stalled-holder"
-    RESET_BY_ELECTIONS = "reset-by-elections"
-    OVERDUE = "overdue"
-    DANGLING = "dangling"
-    SUSPECTED_LEAK = "suspected-leak"
-    SELF_DEADLOCK = "self-deadlock"
-    SESSION_PILE_UP = "session-pile-up"
-    LOCK_PILE_UP = "lock-pile-up"
-    NO_LEADER = "no-leader"
-    LOST_LOCK = "lost-lock"
-    EXPIRING_WAITERS = "expiring-waiters"
-    LEAKED_SESSION = "leaked-session"
-    GHOST_LEASE = "ghost-lease"
-    ETERNAL_REGISTRATION = "eternal-registration"
-    DUPLICATE_REGISTRATION = "duplicate-registration"
-    BLOCKED_QUEUE = "blocked-queue"
-    LATE_RENEWAL = "late-renewal"
-    LONG_TTL = "long-ttl"
-    EXPIRING = "expiring"
-    SHARED_LEASE = "shared-lease"
-    IDLE_SESSION = "idle-session"
-    UNDETERMINED = "undetermined"
-    HEALTHY = "healthy"
+    def __new__(cls, value: str, status: str, headline: str, stage: AlertStage) -> VerdictKind:  # noqa: PYI034 - an enum has no subclasses
+        """Declare a kind. Nothing has a default, so an incomplete one fails on import."""
+        kind = object.__new__(cls)
+        kind._value_, kind.status, kind.headline, kind.stage = value, status, headline, stage
+        return kind
+
+    DEADLOCK = ("deadlock", "deadlock", _IS_STATUS, AlertStage.BLOCKING)
+    LEAKED_LOCK = ("leaked-lock", "leaked", _IS_STATUS, AlertStage.LEAKED)
+    ETERNAL_LOCK = ("eternal-lock", "no-lease", "never expires", AlertStage.BLOCKING)
+    STALLED_HOLDER = ("stalled-holder", "stalled", "has a stalled holder", AlertStage.BLOCKING)
+    RESET_BY_ELECTIONS = (
+        "reset-by-elections",
+        "reset-by-elections",
+        "is kept alive only by etcd leader changes",
+        AlertStage.BLOCKING,
+    )
+    OVERDUE = ("overdue", "overdue", "is held on an expired lease", AlertStage.BLOCKING)
+    DANGLING = ("dangling", "dangling", "has a dangling key", AlertStage.BLOCKING)
+    SUSPECTED_LEAK = ("suspected-leak", "suspect", _IS_STATUS, AlertStage.SUSPECT)
+    SELF_DEADLOCK = (
+        "self-deadlock",
+        "self-deadlock",
+        "is deadlocked on itself",
+        AlertStage.BLOCKING,
+    )
+    SESSION_PILE_UP = ("session-pile-up", "session-pile-up", _IS_STATUS, AlertStage.BLOCKING)
+    LOCK_PILE_UP = ("lock-pile-up", "lock-pile-up", _IS_STATUS, AlertStage.BLOCKING)
+    NO_LEADER = ("no-leader", "no-leader", "has no leader", AlertStage.BLOCKING)
+    LOST_LOCK = ("lost-lock", "lost", "was lost by its holder", AlertStage.BLOCKING)
+    EXPIRING_WAITERS = (
+        "expiring-waiters",
+        "expiring-waiters",
+        "has waiters that are not kept alive",
+        AlertStage.BLOCKING,
+    )
+    LEAKED_SESSION = ("leaked-session", "leaked-session", _IS_STATUS, AlertStage.BLOCKING)
+    GHOST_LEASE = ("ghost-lease", "ghost-lease", _IS_STATUS, AlertStage.BLOCKING)
+    ETERNAL_REGISTRATION = (
+        "eternal-registration",
+        "no-lease",
+        "never expires",
+        AlertStage.BLOCKING,
+    )
+    DUPLICATE_REGISTRATION = (
+        "duplicate-registration",
+        "duplicate-registration",
+        _IS_STATUS,
+        AlertStage.BLOCKING,
+    )
+    BLOCKED_QUEUE = ("blocked-queue", "blocking", _IS_STATUS, AlertStage.BLOCKING)
+    LATE_RENEWAL = (
+        "late-renewal",
+        "late-renewal",
+        "is close to expiring between keepalives",
+        AlertStage.SUSPECT,
+    )
+    LONG_TTL = ("long-ttl", "long-ttl", "has a long TTL", AlertStage.SUSPECT)
+    EXPIRING = ("expiring", "expiring", _IS_STATUS, AlertStage.NEVER)
+    SHARED_LEASE = ("shared-lease", "shared-lease", _IS_STATUS, AlertStage.NEVER)
+    IDLE_SESSION = ("idle-session", "idle-session", _IS_STATUS, AlertStage.NEVER)
+    UNDETERMINED = ("undetermined", "unknown", _IS_STATUS, AlertStage.NEVER)
+    HEALTHY = ("healthy", "ok", _IS_STATUS, AlertStage.NEVER)
 
 
-HARMLESS_VERDICTS = frozenset(
-    {
-        VerdictKind.EXPIRING,
-        VerdictKind.SHARED_LEASE,
-        VerdictKind.IDLE_SESSION,
-        VerdictKind.UNDETERMINED,
-        VerdictKind.HEALTHY,
-    }
-)
+HARMLESS_VERDICTS = frozenset(kind for kind in VerdictKind if kind.stage is AlertStage.NEVER)
 """The verdicts that are never a finding."""
 
 LOCK_LEAKS = frozenset({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK})
@@ -271,6 +434,12 @@ class Verdict(Struct, frozen=True, kw_only=True):
     def is_finding(self) -> bool:
         """Whether the verdict is WARNING or worse, and not accepted."""
         return self.severity >= Severity.WARNING and self.accepted is None
+
+    @property
+    def stage(self) -> AlertStage:
+        """How far the finding has gone, for notifications."""
+        is_blocking = self.kind is VerdictKind.SUSPECTED_LEAK and self.has_blocked
+        return AlertStage.BLOCKING if is_blocking else self.kind.stage
 
     def with_evidence(self, *evidence: Evidence) -> Verdict:
         """Return a copy of the verdict with more evidence appended."""

@@ -22,6 +22,7 @@ from lockdoctor.core.model.hold_lengths import MIN_EXAMPLES, MIN_HOLDS
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
+    AlertStage,
     Confidence,
     Verdict,
     VerdictKind,
@@ -269,7 +270,7 @@ def find_busiest_lock(locks: Iterable[LockReport]) -> LockReport | None:
     return max(held, key=rank, default=None)
 
 
-_DELAYING_VERDICTS = frozenset({VerdictKind.LATE_RENEWAL, VerdictKind.LONG_TTL})
+_DELAYING_VERDICTS = {kind for kind in VerdictKind if kind.stage is AlertStage.SUSPECT} - LOCK_LEAKS
 """The verdicts that may delay waiters, but do not block them permanently."""
 
 SORT_POSITIONS = {

@@ -21,7 +21,6 @@ from lockdoctor.commands.check.notify.model import (
     UNJUDGED_SUBJECT,
     UNLEASED_SUBJECT,
     Notification,
-    Stage,
     incident_of,
     subject_of,
 )
@@ -38,7 +37,7 @@ from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.locks.policy import is_under_prefix
-from lockdoctor.core.model.verdict import STUCK_VERDICTS, Verdict, VerdictKind
+from lockdoctor.core.model.verdict import STUCK_VERDICTS, AlertStage, Verdict, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.notes import HistoryReplaced
 from lockdoctor.core.report.report import Report
@@ -53,14 +52,6 @@ MAX_SKIPPED = 3
 MIN_REPORTED_HOLDS = 3
 OUTLIER_FACTOR = 2
 """After that many reported holds, one that lasts this many times the longest may be a hang."""
-
-_STAGES = {
-    status.SUSPECT: Stage.SUSPECT,
-    status.kind_status(VerdictKind.LONG_TTL): Stage.SUSPECT,
-    status.kind_status(VerdictKind.LATE_RENEWAL): Stage.SUSPECT,
-    status.LEAKED: Stage.LEAKED,
-}
-"""The stage of each status. Any other counts as blocking."""
 
 
 class Audience(Struct, frozen=True, kw_only=True):
@@ -83,7 +74,7 @@ def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Not
             subject=FAILURE_SUBJECT,
             incident=FAILURE_SUBJECT,
             severity=Health.UNKNOWN,
-            stage=Stage.BLOCKING if isinstance(check, FailedCheck) else Stage.SUSPECT,
+            stage=AlertStage.BLOCKING if isinstance(check, FailedCheck) else AlertStage.SUSPECT,
             text=describe_failure(check),
         )
         notifications.append(failure)
@@ -152,7 +143,7 @@ def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> N
         subject=subject,
         incident=subject if lock_name is None else incident_of(kind, lock_name),
         severity=Health(verdict.severity),
-        stage=_STAGES.get(word, Stage.BLOCKING),
+        stage=verdict.stage,
         status=word,
         text=finding_summary(finding, report),
         lock_name=lock_name,

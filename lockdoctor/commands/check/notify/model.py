@@ -15,7 +15,7 @@ from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.notifications import Incident, Told
-from lockdoctor.core.model.verdict import SESSION_VERDICTS, STUCK_VERDICTS, VerdictKind
+from lockdoctor.core.model.verdict import SESSION_VERDICTS, STUCK_VERDICTS, AlertStage, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.user_flags import UserFlags
 
@@ -81,15 +81,6 @@ class Event(enum.Enum):
         return self in {Event.ENDED, Event.NO_LONGER_REPORTED}
 
 
-class Stage(enum.IntEnum):
-    """How far a finding has gone. Reaching a later stage escalates it, even at one severity."""
-
-    SUSPECT = 0
-    """Nobody is kept waiting."""
-    BLOCKING = 1
-    LEAKED = 2
-
-
 class Notification(Struct, frozen=True, kw_only=True):
     """A finding, etcd alarm, violated threshold, failure or note of one check."""
 
@@ -98,7 +89,8 @@ class Notification(Struct, frozen=True, kw_only=True):
     incident: str
     severity: Health
     """OK marks a note, which is sent once and never resolves."""
-    stage: Stage = Stage.BLOCKING
+    stage: AlertStage = AlertStage.BLOCKING
+    """A finding has its verdict's stage. The default is for alarms and violated thresholds."""
     text: str
     """The one-line summary. A note can have several lines."""
     status: str = ""
@@ -121,7 +113,7 @@ class Notification(Struct, frozen=True, kw_only=True):
         return self.severity.value, self.stage.value
 
 
-LOWEST_RANK = Health.WARNING.value, Stage.SUSPECT.value
+LOWEST_RANK = Health.WARNING.value, AlertStage.SUSPECT.value
 
 
 class Outcome(Struct, frozen=True, kw_only=True):

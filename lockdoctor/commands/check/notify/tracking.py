@@ -18,7 +18,6 @@ from lockdoctor.commands.check.notify.model import (
     Event,
     Notification,
     Outcome,
-    Stage,
     Story,
     incident_of,
 )
@@ -31,7 +30,7 @@ from lockdoctor.core.model.notifications import (
     TrackedNote,
 )
 from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S
-from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.model.verdict import AlertStage, VerdictKind
 
 MAX_UNTOLD_S = 7 * DAY_S
 """How long a note, or the end of an untold finding, waits for an unreachable destination."""
@@ -111,7 +110,7 @@ def recall_change(tracked: TrackedFinding, event: Event, outcome: Outcome) -> Ch
         subject=tracked.subject,
         incident=tracked.incident,
         severity=Health(tracked.attempted_severity or severity),
-        stage=Stage(stage),
+        stage=AlertStage(stage),
         text=tracked.text,
         status=tracked.status,
         lock_name=tracked.lock_name,

@@ -6,15 +6,14 @@ import pytest
 
 from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.core.model.verdict import Advice, WatchLonger
-from lockdoctor.output.messages.remedies import ADVICE, remedy_text
+from lockdoctor.output.messages.remedies import remedy_text
 
 
 @pytest.mark.parametrize("advice", Advice)
-def test_every_remedy_has_a_distinct_sentence(advice: Advice) -> None:
+def test_every_remedy_is_a_complete_sentence(advice: Advice) -> None:
     text = remedy_text(advice)
 
     assert text.endswith(".")
-    assert list(ADVICE.values()).count(ADVICE[advice]) == 1
     assert "{" not in text
 
 
