@@ -64,6 +64,7 @@ MAX_LISTED = 2
 MAX_CYCLE_SESSIONS = 4
 
 NAME_ONLY = "Only its name says that it is a lock."
+MAY_BE_DATA = "It may be data rather than a hold."
 LEADER_NAME = "Its name suggests a leader, which is held by design."
 MAY_HAVE_WAITED = (
     "Keys with such IDs may be one lock's queue, in which only the oldest holds it. Its age may"
@@ -246,7 +247,7 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     if lock.is_presumed_leader:
         yield LEADER_NAME
     if lock.lock.basis is Basis.NAME:
-        yield NAME_ONLY
+        yield MAY_BE_DATA if verdict.kind is VerdictKind.ETERNAL_LOCK else NAME_ONLY
     if lock.lock.seniority is not Seniority.NONE:
         yield MAY_BE_WAITING if lock.lock.seniority is Seniority.LATER else MAY_HAVE_WAITED
     for fact in verdict.evidence:
