@@ -40,7 +40,7 @@ from tests.support.factories.output import page
 from tests.support.factories.plans import (
     a_plan,
     a_refusal,
-    a_session,
+    a_session_target,
     a_target,
     an_action_result,
     an_approved_hold,
@@ -121,7 +121,7 @@ def offers_screen(width: int) -> str:
         _suspect(b"/my-lock/billing", process="billing (pid 4711)"),
         _suspect(b"/my-lock/tenants/eu-west/nightly-report", 0x3F9BA2AF21905215, "suspect", 0),
         _suspect("/my-lock/订单".encode(), 0x3F9BA2AF21905216, "suspect", 0),
-        *[a_session()] * 12,
+        *[a_session_target()] * 12,
     )
     typed = "/my-lock/orders\n/my-lock/billing\n\ny\nq\n"
     plan, screen = _dialog(a_plan(offered=offered), typed, width)
@@ -168,7 +168,9 @@ TREATMENTS: dict[str, Parts] = {
         yes=True,
     ),
     "plan_sessions": _plan(
-        lambda: a_plan(a_session(), beyond_most=14, idle_sessions=485), sessions=True, yes=True
+        lambda: a_plan(a_session_target(), beyond_most=14, idle_sessions=485),
+        sessions=True,
+        yes=True,
     ),
     "verified": _verified(),
     "verified_partly": _verified(stopped="etcd is unreachable"),

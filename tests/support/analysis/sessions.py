@@ -14,7 +14,7 @@ from lockdoctor.core.locks.leases import (
 from lockdoctor.core.rules.session_context import SessionContext
 
 
-def a_trace(lease: int, *remaining: int | None) -> RenewalTrace:
+def a_session_trace(lease: int, *remaining: int | None) -> RenewalTrace:
     """Return the trace of a 30s lease sampled every 10s. None means not found."""
     samples: list[Sample] = [
         LeaseNotFound(lease_id=LeaseId(lease), asked_at=at, answered_at=at, raft_term=2)
@@ -34,12 +34,12 @@ def a_trace(lease: int, *remaining: int | None) -> RenewalTrace:
     return build_trace(LeaseId(lease), samples, Leadership.from_samples(samples, [probe]))
 
 
-def a_session(
+def a_session_context(
     lease: int, *remaining: int | None, listed_at: float = 0.0, gave_up: bool = False
 ) -> SessionContext:
     """Return a keyless session, which is new if `listed_at` is after the start of the run."""
     return SessionContext(
-        trace=a_trace(lease, *(remaining or (29, 29))),
+        trace=a_session_trace(lease, *(remaining or (29, 29))),
         first_listed_at=listed_at,
         is_new=listed_at > 0,
         was_keyless=True,

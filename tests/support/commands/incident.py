@@ -70,3 +70,13 @@ def open_incident(directory, capfd):
     cluster = FakeCluster(FakeClock())
     with machine(directory, cluster.clock, cluster):
         yield Incident(cluster, capfd)
+
+
+def keys_of(incident):
+    return {key.decode() for key in incident.cluster.key_names}
+
+
+def put(incident, *keys, value="worker-1"):
+    """Write plain keys, each on a session of its own."""
+    for key in keys:
+        incident.cluster.put(key.encode(), value.encode(), incident.cluster.session(15))

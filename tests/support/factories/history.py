@@ -96,7 +96,7 @@ def load_prior_runs_at(
         return query_prior_runs(history, **asked)
 
 
-def a_key(hold: Hold, lease_id: int = HOLDER, **fields: Any) -> LockKey:
+def a_hold_key(hold: Hold, lease_id: int = HOLDER, **fields: Any) -> LockKey:
     """Build a hold's key as it was when created."""
     key, revision = hold
     written = {"create_revision": revision, "mod_revision": revision, "version": 1, **fields}
@@ -110,7 +110,7 @@ def query_prior_runs(history: History, holds: Iterable[Hold] = (HOLD,), **asked:
             "revision": 100,
             "raft_term": 2,
             "prefixes": (PREFIX,),
-            "keys": [a_key(hold, mod_revision=REWRITTEN) for hold in holds],
+            "keys": [a_hold_key(hold, mod_revision=REWRITTEN) for hold in holds],
             "lease_ids": (HOLDER,),
             "judged_by": "check",
             **asked,

@@ -80,7 +80,7 @@ def a_shared_target() -> Target:
     )
 
 
-def a_session() -> Target:
+def a_session_target() -> Target:
     return a_target(
         lease_id=LeaseId(0x51),
         approved_holds=(),
@@ -140,7 +140,7 @@ def full_plan() -> RevokePlan:
             approved_holds=(an_approved_hold(is_holder=False, waiters=1, next_key=None),),
         ),
         an_unleased_key(),
-        a_session(),
+        a_session_target(),
         refused=(a_refusal(), a_refusal(reasons=(LeaseGoneAlready(),), lock=None, key=None)),
         too_young=2,
         beyond_most=7,
@@ -173,7 +173,7 @@ def full_remediation_report() -> RemediationReport:
         an_action_result(queues=(queue,)),
         an_action_result(target=a_shared_target(), queues=(empty_queue,), was_looked_up=True),
         an_action_result(target=a_target(Action.QUARANTINE), undo_until=NOON + 60),
-        an_action_result(target=a_session(), unrecorded="the disk is full"),
+        an_action_result(target=a_session_target(), unrecorded="the disk is full"),
         an_action_result(target=an_unleased_key()),
         an_action_result(Result.ALREADY_GONE, entry_id=None, took_s=0.0),
         an_action_result(Result.REFUSED, entry_id=None, took_s=0.0, changed=recreated),

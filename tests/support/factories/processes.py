@@ -29,6 +29,7 @@ from lockdoctor.core.evidence.process_data import (
     Frame,
     GoroutineCounts,
     MemberCounterChanges,
+    MemberCounters,
     ProcessReport,
 )
 from lockdoctor.core.evidence.processes import (
@@ -44,6 +45,7 @@ from lockdoctor.core.evidence.processes import (
     WrittenFrom,
 )
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.report.report import Report
 from lockdoctor.processes.server_metrics.counters import combine_member_changes
 
 
@@ -218,3 +220,28 @@ def a_member(**fields: Any) -> MemberCounterChanges:
 def a_server(*members: MemberCounterChanges) -> CounterChanges:
     """Combine the members' counter changes, by default those of one leader."""
     return combine_member_changes(members or (a_member(),))
+
+
+def counters(read_at: float, **fields: Any) -> MemberCounters:
+    """Return a leader's counters."""
+    return MemberCounters(
+        **{
+            "member": "a",
+            "read_at": read_at,
+            "started_at": 1_000.5,
+            "is_leader": True,
+            "granted": 100,
+            "revoked": 40,
+            "expired": 10,
+            "renewed": 5_000,
+            "leader_changes": 1,
+            "keepalive_streams": 2,
+            **fields,
+        }
+    )
+
+
+def session_evidence(report: Report, kind: type[Evidence]) -> list[Any]:
+    """Return the session leak's evidence of one type."""
+    (verdict,) = report.session_verdicts
+    return [evidence for evidence in verdict.evidence if isinstance(evidence, kind)]

@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections.abc import Iterable
 from typing import Any
 
+from msgspec.structs import replace
+
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import Held, KeptOut
 from lockdoctor.core.evidence.keys import Keyless
@@ -16,6 +18,7 @@ from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity
 from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
 from lockdoctor.core.model.verdict import Advice, Confidence, Remedy, Severity, Verdict, VerdictKind
@@ -262,3 +265,7 @@ def an_intent(entry_id: str = "e1", action: Action = Action.REVOKE, **fields: An
 def an_outcome(entry_id: str = "e1", result: Result = Result.DONE, **fields: Any) -> Outcome:
     defaults: dict[str, Any] = {"at": NOON + 1, "detail": "The lease is gone.", "took_s": 0.25}
     return Outcome(entry_id=EntryId(entry_id), result=result, **defaults | fields)
+
+
+def with_alarms(report: Report, *alarms: ClusterAlarm) -> Report:
+    return replace(report, cluster=replace(report.cluster, alarms=alarms))

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData, SessionData
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.watch_events import WatchEvent
@@ -60,3 +61,7 @@ def scan_data_of(
         sessions=SessionData(),
         coverage_gaps=(),
     )
+
+
+def view_of(data: ScanData) -> PrefixAnalyzer:
+    return PrefixAnalyzer(data, data.prefixes[0])

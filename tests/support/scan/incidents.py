@@ -49,7 +49,7 @@ def revoke(**flags):
     )
 
 
-class Incident(Scenario):
+class LeakIncident(Scenario):
     """A leaked lock, and the commands that share one history."""
 
     def __init__(self, directory):

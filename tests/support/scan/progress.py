@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Callable
 
 from lockdoctor.core.interfaces import ScanProgress, StopRequest
+from lockdoctor.core.model.verdict import Verdict, VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
@@ -39,3 +40,7 @@ def watched(
         )
 
     return run(scenario())
+
+
+def stalled(report: Report) -> list[Verdict]:
+    return [finding for finding in report.findings if finding.kind is VerdictKind.STALLED_HOLDER]

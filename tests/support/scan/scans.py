@@ -9,6 +9,7 @@ from msgspec.structs import replace
 from lockdoctor.core.interfaces import ScanProgress, StopRequest
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
@@ -32,14 +33,17 @@ class Steps:
 def scanned(
     setup: Callable[[FakeCluster], object],
     request: ScanRequest = REQUEST,
+    *,
+    after_s: float = 0.0,
     stop_at: float | None = None,
 ) -> Report:
-    """Scan a fake cluster prepared by `setup`, interrupting after `stop_at` seconds if given."""
+    """Scan a fake cluster `after_s` seconds after `setup`, interrupting at `stop_at` if given."""
 
     async def scenario() -> Report:
         clock = FakeClock()
         cluster = FakeCluster(clock)
         setup(cluster)
+        clock.advance(after_s)
         stop = StopRequest()
         if stop_at is not None:
             cluster.at(START + stop_at, lambda: stop.request("ended by SIGINT"))
@@ -66,3 +70,7 @@ def with_limit(max_hold_s: float) -> ScanRequest:
 
 def cluster_now(cluster: FakeCluster) -> float:
     return cluster._moment
+
+
+def finding_kinds(report: Report) -> list[VerdictKind]:
+    return [finding.kind for finding in report.findings]

@@ -9,7 +9,6 @@ import os
 import platform
 import re
 import subprocess
-import sys
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -24,10 +23,11 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.options.parsers import CONNECTION_HEADING
 from lockdoctor.options.topics import TOPICS
 from lockdoctor.output.terminal.layout import write_renderables
+from tests.support.commands.process import run_process
+from tests.support.commands.scan import PROGRAM
 from tests.support.factories.history import a_run, stored
 from tests.support.paths import ROOT
 
-PROGRAM = (sys.executable, "-m", "lockdoctor")
 CLOSED_PORT = "127.0.0.1:1"
 """A privileged port where nothing listens."""
 
@@ -62,18 +62,6 @@ def _isolated_directory(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
-
-
-def run(*argv: str | bytes, **environ: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [*PROGRAM, *argv],
-        env=os.environ | environ,
-        capture_output=True,
-        text=True,
-        stdin=subprocess.DEVNULL,
-        timeout=60,
-        check=False,
-    )
 
 
 @pytest.mark.parametrize("flag", ["-h", "--help"])
@@ -343,7 +331,7 @@ def test_control_characters_in_errors_are_escaped(
 
 
 def test_unreachable_cluster_prints_one_line_and_exits_3() -> None:
-    done = run("scan", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s")
+    done = run_process("scan", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s")
 
     assert done.returncode == 3
     assert done.stdout == ""
@@ -355,7 +343,11 @@ def test_unreachable_cluster_prints_one_line_and_exits_3() -> None:
 def test_debug_prints_traceback_before_error() -> None:
     argv = ("scan", "--prefix", "/a", "--config", "no.toml")
 
-    for done in (run(*argv, "--debug"), run("--debug", *argv), run(*argv, LOCKDOCTOR_DEBUG="1")):
+    for done in (
+        run_process(*argv, "--debug"),
+        run_process("--debug", *argv),
+        run_process(*argv, LOCKDOCTOR_DEBUG="1"),
+    ):
         assert done.returncode == 2
         assert done.stderr.startswith("Traceback")
         assert done.stderr.splitlines()[-1].startswith("lockdoctor: Cannot read the config file")
@@ -366,11 +358,13 @@ def test_password_is_never_printed_even_with_debug() -> None:
     argv = ("scan", "--prefix", "/a", "--endpoints", CLOSED_PORT, "--dial-timeout", "1s")
 
     for done in (
-        run(*argv, "--user", "ops", **environ),
-        run(*argv, "--user", "ops:hunter2"),
-        run(*argv, "--user", "ops", "--password", "hunter2", "--debug"),
-        run(*argv, "--user", "ops", "--password", "hunter2", "--password-file", "x", "--debug"),
-        run("scan", "--pasword=hunter2"),
+        run_process(*argv, "--user", "ops", **environ),
+        run_process(*argv, "--user", "ops:hunter2"),
+        run_process(*argv, "--user", "ops", "--password", "hunter2", "--debug"),
+        run_process(
+            *argv, "--user", "ops", "--password", "hunter2", "--password-file", "x", "--debug"
+        ),
+        run_process("scan", "--pasword=hunter2"),
     ):
         assert done.returncode in {2, 3}
         assert "hunter2" not in done.stdout + done.stderr
@@ -518,13 +512,13 @@ def test_box_drawing_falls_back_to_ascii(encoding: str, tmp_path: Path) -> None:
 def test_force_color_enables_color_unless_no_color_is_set(monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.delenv("NO_COLOR", raising=False)
 
-    assert "\x1b[" in run("explain", FORCE_COLOR="1").stdout
-    assert "\x1b[" not in run("explain", FORCE_COLOR="1", NO_COLOR="1").stdout
-    assert "\x1b[" not in run("explain").stdout
+    assert "\x1b[" in run_process("explain", FORCE_COLOR="1").stdout
+    assert "\x1b[" not in run_process("explain", FORCE_COLOR="1", NO_COLOR="1").stdout
+    assert "\x1b[" not in run_process("explain").stdout
 
 
 def test_narrow_terminal_does_not_split_verdict_names() -> None:
-    text = run("explain", COLUMNS="20").stdout
+    text = run_process("explain", COLUMNS="20").stdout
 
     assert {kind.value for kind in VerdictKind} - {"healthy", "undetermined"} <= set(text.split())
 

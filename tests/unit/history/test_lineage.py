@@ -15,8 +15,8 @@ from lockdoctor.history.sqlite_store import open_history
 from tests.support.factories.history import (
     HOLD,
     a_clock,
+    a_hold_key,
     a_hold_seen,
-    a_key,
     a_revision_time,
     a_run,
     by_lease,
@@ -136,12 +136,12 @@ def test_recreated_cluster_has_no_prior_runs(path: HistoryLocation) -> None:
 
 def test_same_key_and_revision_on_other_lease_means_new_cluster(path: HistoryLocation) -> None:
     """Deterministic clients write the same key at the same revision in a recreated cluster."""
-    again = a_key(HOLD, lease_id=HOLDER + 1)
+    again = a_hold_key(HOLD, lease_id=HOLDER + 1)
 
     assert load_prior_runs_at(path, NOON + 300, raft_term=5, keys=[again]) == NO_PRIOR_RUNS
 
 
-@pytest.mark.parametrize("key", [a_key(HOLD), a_key(HOLD, HOLDER + 1, mod_revision=101)])
+@pytest.mark.parametrize("key", [a_hold_key(HOLD), a_hold_key(HOLD, HOLDER + 1, mod_revision=101)])
 def test_key_on_same_lease_or_rewritten_means_same_cluster(
     path: HistoryLocation, key: LockKey
 ) -> None:
@@ -150,7 +150,7 @@ def test_key_on_same_lease_or_rewritten_means_same_cluster(
 
 
 def test_recreated_cluster_is_detected_across_prefixes(path: HistoryLocation) -> None:
-    again = a_key(HOLD, lease_id=HOLDER + 1)
+    again = a_hold_key(HOLD, lease_id=HOLDER + 1)
 
     assert (
         load_prior_runs_at(path, NOON + 300, raft_term=5, keys=[again], prefixes=(b"",))
@@ -194,13 +194,13 @@ def test_setup_key_proves_same_cluster_only_without_unknown_keys(
 ) -> None:
     """A config key or heartbeat may get the same revision in every recreated cluster."""
     config, lock = Hold(b"/my-lock/config", 2), Hold(b"/my-lock/orders/1a2b3c", 12)
-    at, keys = NOON + 60, [a_key(config, lease_id, mod_revision=90)]
+    at, keys = NOON + 60, [a_hold_key(config, lease_id, mod_revision=90)]
     seen = a_hold_seen(at, config, lease_id=lease_id and HOLDER)
     stored(path, a_run(at, raft_term=5, holds=[a_hold_seen(), seen]))
 
     assert load_prior_runs_at(path, NOON + 300, raft_term=5, keys=keys).runs == 2
     assert (
-        load_prior_runs_at(path, NOON + 300, raft_term=5, keys=[*keys, a_key(lock)])
+        load_prior_runs_at(path, NOON + 300, raft_term=5, keys=[*keys, a_hold_key(lock)])
         == NO_PRIOR_RUNS
     )
 

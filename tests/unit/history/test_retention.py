@@ -16,8 +16,8 @@ from lockdoctor.history.sqlite_store import open_history
 from tests.support.factories.history import (
     HOLD,
     a_clock,
+    a_hold_key,
     a_hold_seen,
-    a_key,
     a_revision_time,
     a_run,
     by_lease,
@@ -61,7 +61,7 @@ def test_prune_deletes_old_runs_and_holds_only_they_saw(path: Path) -> None:
     now = NOON + DEFAULT_KEEP_S + 10
     with open_history(path, a_clock(now)) as history:
         history.prune()
-        keys = [a_key(hold(n), lease_id=1 + n) for n in range(3)]
+        keys = [a_hold_key(hold(n), lease_id=1 + n) for n in range(3)]
         prior = query_prior_runs(history, keys=keys, lease_ids=(1, 2, 3))
 
     assert prior.runs == 1

@@ -13,8 +13,8 @@ from tests.support.commands.incident import Incident, unwrapped
 from tests.support.factories.history import (
     CLUSTER,
     a_clock,
+    a_hold_key,
     a_hold_seen,
-    a_key,
     a_revision_time,
     a_run,
     query_prior_runs,
@@ -37,7 +37,7 @@ class Etcd:
 
     def put(self, name):
         self.revision += 1
-        self.keys[name] = a_key(Hold(name, self.revision), next(self._lease_ids))
+        self.keys[name] = a_hold_key(Hold(name, self.revision), next(self._lease_ids))
 
 
 class Runs:

@@ -10,8 +10,6 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, Part, ProcessPart
-from lockdoctor.core.evidence.fact import Evidence
-from lockdoctor.core.evidence.process_data import MemberCounters
 from lockdoctor.core.evidence.processes import (
     CountComparison,
     KeptAliveBy,
@@ -24,7 +22,7 @@ from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.processes.correlate import add_process_evidence
 from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot
-from tests.support.factories.processes import goroutine_counts
+from tests.support.factories.processes import counters, goroutine_counts, session_evidence
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions
 from tests.support.factories.reports import HOLDER, a_report, a_session
 
@@ -56,31 +54,6 @@ def leaking(renewed: int, undecided: int = 0, **fields: Any) -> Report:
     return a_report(
         sessions=(*renewed_ones, *young), session_verdicts=(leaked_sessions(),), **fields
     )
-
-
-def counters(read_at: float, **fields: Any) -> MemberCounters:
-    """Return a leader's counters."""
-    return MemberCounters(
-        **{
-            "member": "a",
-            "read_at": read_at,
-            "started_at": 1.0,
-            "is_leader": True,
-            "granted": 100,
-            "revoked": 40,
-            "expired": 10,
-            "renewed": 5_000,
-            "leader_changes": 1,
-            "keepalive_streams": 2,
-            **fields,
-        }
-    )
-
-
-def added(report: Report, kind: type[Evidence]) -> list[Any]:
-    """Return the session leak's evidence of one type."""
-    (verdict,) = report.session_verdicts
-    return [evidence for evidence in verdict.evidence if isinstance(evidence, kind)]
 
 
 def agreement(sessions: int, renewed: int, undecided: int = 0, **fields: Any) -> CountComparison:
@@ -133,7 +106,7 @@ def test_lease_ids_in_profile_are_counted_and_pointers_ignored() -> None:
         leaking(100), NO_DATA, ProcessData(processes=(process(97, argument_values=words),))
     )
 
-    (evidence,) = added(report, ProcessSessions)
+    (evidence,) = session_evidence(report, ProcessSessions)
     assert (evidence.process, evidence.sessions, evidence.kept, evidence.keyless_leases) == (
         "orders-7f",
         97,
@@ -141,7 +114,7 @@ def test_lease_ids_in_profile_are_counted_and_pointers_ignored() -> None:
         100,
     )
     assert report.processes[0].keyless_kept == 97
-    assert added(report, KeptAliveBy) == []
+    assert session_evidence(report, KeptAliveBy) == []
 
 
 def test_lock_verdict_names_process_that_keeps_its_lease_alive() -> None:
@@ -164,7 +137,10 @@ def test_profile_without_ids_or_truncated_compares_counts_only() -> None:
     report = add_process_evidence(leaking(100), NO_DATA, ProcessData(processes=(process(97), cut)))
 
     assert [summary.keyless_kept for summary in report.processes] == [None, None]
-    assert [(evidence.kept, evidence.agreement) for evidence in added(report, ProcessSessions)] == [
+    assert [
+        (evidence.kept, evidence.agreement)
+        for evidence in session_evidence(report, ProcessSessions)
+    ] == [
         (None, "as-many"),
         (None, "as-many"),
     ]
@@ -189,10 +165,13 @@ def test_incomplete_profile_leaves_no_lease_unattributed(unsure: dict[str, Any])
     sure = process(40, name="sure", argument_values=frozenset(map(LeaseId, range(1, 41))))
     for data in ((process(40, **unsure),), (process(40, **unsure), sure)):
         report = add_process_evidence(leaking(100), NO_DATA, ProcessData(processes=data))
-        assert added(report, UnattributedSessions) == []
+        assert session_evidence(report, UnattributedSessions) == []
 
     early = ProcessData(processes=(process(40, argument_values=SOME, at=10.0),))
-    assert added(add_process_evidence(leaking(100), early, NO_DATA), UnattributedSessions) == []
+    assert (
+        session_evidence(add_process_evidence(leaking(100), early, NO_DATA), UnattributedSessions)
+        == []
+    )
 
 
 def test_partial_ids_still_attribute_those_leases() -> None:
@@ -201,9 +180,9 @@ def test_partial_ids_still_attribute_those_leases() -> None:
     report = a_report(sessions=tuple(map(a_session, range(1, 101))), session_verdicts=(verdict,))
     report = add_process_evidence(report, NO_DATA, ProcessData(processes=(mixed,)))
 
-    (live,) = added(report, ProcessSessions)
+    (live,) = session_evidence(report, ProcessSessions)
     assert (live.kept, live.agreement) == (None, "as-many")
-    assert added(report, KeptAliveBy) == [
+    assert session_evidence(report, KeptAliveBy) == [
         KeptAliveBy(process="orders-7f", kept=20, of=20, saved=False)
     ]
 
@@ -217,7 +196,9 @@ def test_leases_missing_from_all_complete_profiles_are_unattributed() -> None:
                 process(999, name="b", argument_values=frozenset(map(LeaseId, second))),
             )
         )
-        gaps = added(add_process_evidence(leaking(100), NO_DATA, data), UnattributedSessions)
+        gaps = session_evidence(
+            add_process_evidence(leaking(100), NO_DATA, data), UnattributedSessions
+        )
         return [evidence.leases for evidence in gaps]
 
     assert unattributed(range(1, 51), range(41, 91)) == [10]
@@ -238,7 +219,7 @@ def test_incomplete_lease_list_disables_comparison(fields: dict[str, Any]) -> No
 
     (summary,) = report.processes
     assert (summary.agreement, summary.keyless_kept, summary.counts.sessions) == (None, None, 400)
-    assert added(report, ProcessSessions) == []
+    assert session_evidence(report, ProcessSessions) == []
 
 
 def test_single_snapshot_is_kept_and_recovered_failure_dropped() -> None:
@@ -259,7 +240,7 @@ def test_counter_deltas_are_added_to_session_leak() -> None:
         leaking(4), ProcessData(counters=(counters(10.0),)), ProcessData(counters=(after,))
     )
 
-    (evidence,) = added(report, ServerCounted)
+    (evidence,) = session_evidence(report, ServerCounted)
     assert (evidence.granted, evidence.revoked, evidence.expired, evidence.watched_s) == (
         12,
         0,
@@ -278,7 +259,9 @@ def test_counters_too_close_or_across_restart_add_no_evidence() -> None:
 
     assert at_once.server_counters is None
     assert restarted.server_counters is not None
-    assert added(at_once, ServerCounted) == added(restarted, ServerCounted) == []
+    assert (
+        session_evidence(at_once, ServerCounted) == session_evidence(restarted, ServerCounted) == []
+    )
 
 
 COUNT = st.integers(0, 200)
@@ -298,5 +281,7 @@ def test_process_evidence_never_changes_verdicts(
     assert [(f.kind, f.severity, f.confidence) for f in enriched.findings] == [
         (f.kind, f.severity, f.confidence) for f in report.findings
     ]
-    elsewhere = sum(evidence.leases for evidence in added(enriched, UnattributedSessions))
+    elsewhere = sum(
+        evidence.leases for evidence in session_evidence(enriched, UnattributedSessions)
+    )
     assert elsewhere <= max(0, renewed - sessions)

@@ -13,6 +13,7 @@ from lockdoctor.output.messages.process_details import process_lines
 from lockdoctor.processes.correlate import add_process_evidence
 from lockdoctor.processes.pprof.pprof_parser import parse_dump
 from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot
+from tests.support.factories.processes import session_evidence
 from tests.support.factories.report_examples import a_healthy_lock, leaked_sessions
 from tests.support.factories.reports import a_report, a_session, a_verdict
 from tests.support.processes.recordings import Recording, recordings
@@ -45,12 +46,6 @@ def leaking(*keyless: LeaseId) -> Report:
     return a_report(sessions=tuple(map(a_session, keyless)), session_verdicts=(verdict,))
 
 
-def evidence_of(report: Report, kind: type[object]) -> list[object]:
-    """Return the session leak's evidence of one type."""
-    (verdict,) = report.session_verdicts
-    return [evidence for evidence in verdict.evidence if isinstance(evidence, kind)]
-
-
 def test_every_go_version_has_a_recording() -> None:
     assert {recording.build.partition("-")[0] for recording in HIDING} == HIDE_THE_ID
     assert {recording.build for recording in SHOWING} == SHOW_THE_ID
@@ -74,8 +69,12 @@ def test_hidden_ids_fall_back_to_comparing_counts(recording: Recording) -> None:
     report = add_process_evidence(
         leaking(*recording.keyless), ProcessData(), snapshots(recording.raw)
     )
-    assert evidence_of(report, UnattributedSessions) == evidence_of(report, KeptAliveBy) == []
-    (live,) = evidence_of(report, ProcessSessions)
+    assert (
+        session_evidence(report, UnattributedSessions)
+        == session_evidence(report, KeptAliveBy)
+        == []
+    )
+    (live,) = session_evidence(report, ProcessSessions)
     assert isinstance(live, ProcessSessions)
     assert (live.sessions, live.kept, live.agreement) == (10, None, "as-many")
     (process,) = report.processes
@@ -89,7 +88,7 @@ def test_hidden_ids_leave_no_lease_unattributed(recording: Recording) -> None:
         leaking(*recording.keyless, *OTHER_LEASES), ProcessData(), snapshots(recording.raw)
     )
 
-    assert evidence_of(report, UnattributedSessions) == []
+    assert session_evidence(report, UnattributedSessions) == []
 
 
 @pytest.mark.parametrize("recording", SHOWING, ids=lambda recording: recording.build)
@@ -103,10 +102,10 @@ def test_visible_ids_attribute_every_lease(recording: Recording) -> None:
     report = add_process_evidence(
         leaking(*recording.keyless, *OTHER_LEASES), ProcessData(), snapshots(recording.raw)
     )
-    (live,) = evidence_of(report, ProcessSessions)
+    (live,) = session_evidence(report, ProcessSessions)
     assert isinstance(live, ProcessSessions)
     assert (live.kept, live.keyless_leases) == (len(recording.keyless), len(recording.keyless) + 8)
-    assert evidence_of(report, UnattributedSessions) == [
+    assert session_evidence(report, UnattributedSessions) == [
         UnattributedSessions(leases=8, processes=1)
     ]
 
@@ -126,14 +125,14 @@ def test_partly_hidden_ids_attribute_only_visible_leases(recording: Recording, h
     report = add_process_evidence(
         leaking(*recording.keyless, *OTHER_LEASES), ProcessData(), snapshots(raw)
     )
-    assert evidence_of(report, UnattributedSessions) == []
-    (live,) = evidence_of(report, ProcessSessions)
+    assert session_evidence(report, UnattributedSessions) == []
+    (live,) = session_evidence(report, ProcessSessions)
     assert isinstance(live, ProcessSessions)
     assert live.kept is None
     kept = len(counts.argument_values & set(recording.keyless))
     of = len(recording.keyless) + 8
     expected = [KeptAliveBy(process="p0", kept=kept, of=of, saved=False)] if kept else []
-    assert evidence_of(report, KeptAliveBy) == expected
+    assert session_evidence(report, KeptAliveBy) == expected
 
 
 def test_one_process_with_hidden_ids_leaves_no_lease_unattributed() -> None:
@@ -143,4 +142,4 @@ def test_one_process_with_hidden_ids_leaves_no_lease_unattributed() -> None:
         snapshots(SHOWING[0].raw, HIDING[0].raw),
     )
 
-    assert evidence_of(report, UnattributedSessions) == []
+    assert session_evidence(report, UnattributedSessions) == []

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from lockdoctor.remediation.prompt import confirm_plan, confirm_restore
 from tests.support.factories.plans import (
     a_plan,
-    a_session,
+    a_session_target,
     a_target,
     an_approved_hold,
     an_unleased_key,
@@ -69,7 +69,7 @@ def test_each_offer_needs_its_own_name(typed, confirmed):
 
 
 def test_offered_keyless_leases_share_one_question():
-    plan = replace(a_plan(), targets=(), offered=(a_session(),) * 3)
+    plan = replace(a_plan(), targets=(), offered=(a_session_target(),) * 3)
 
     assert answered(plan, "3\n")[0] == plan.offered
 
@@ -102,7 +102,7 @@ def test_invalid_utf8_answer_confirms_nothing():
         (lock(b"no"), "32698f1c0a1b2c3d"),
         (lock(b"/a "), "32698f1c0a1b2c3d"),
         (lock(b"/" + b"x" * 40), "/" + "x" * 40),
-        (a_session(), "51"),
+        (a_session_target(), "51"),
         (an_unleased_key(), "/my-lock/stale"),
     ],
 )

@@ -8,13 +8,6 @@ import pytest
 
 from tests.support.commands.incident import open_incident, unwrapped
 
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
-
-
 LIMIT = '[[prefix]]\nprefix = "/l/"\nmax_hold = "2s"\n'
 CLUSTERS = (
     '[clusters.prod]\nendpoints = ["prod:2379"]\n[clusters.test]\nendpoints = ["test:2379"]\n'

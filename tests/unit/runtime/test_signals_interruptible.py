@@ -20,7 +20,7 @@ def _restore_handlers():
         signal.signal(number, handler)
 
 
-def run(timeout_s, sent, *, ends):
+def run_analysis(timeout_s, sent, *, ends):
     async def analyze():
         with interruptible_analysis():
             for number in sent:
@@ -36,7 +36,7 @@ def run(timeout_s, sent, *, ends):
 
 def test_endless_analysis_ends_at_the_timeout():
     with pytest.raises(ClusterTimeoutError, match="while analyzing"):
-        run(0.1, [], ends=False)
+        run_analysis(0.1, [], ends=False)
 
 
 @pytest.mark.parametrize(("grace_s", "count"), [(0.01, 1), (600, 2)])
@@ -45,10 +45,10 @@ def test_endless_analysis_ends_after_the_grace_period_or_a_second_signal(
 ):
     monkeypatch.setattr(signals, "GRACE_S", grace_s)
     with pytest.raises((ClusterTimeoutError, KeyboardInterrupt)):
-        run(6000, [signal.SIGTERM] * count, ends=False)
+        run_analysis(6000, [signal.SIGTERM] * count, ends=False)
 
     assert signals.any_received()
 
 
 def test_analysis_that_ends_soon_after_a_signal_still_reports():
-    assert run(6000, [signal.SIGTERM], ends=True) == ("report", True)
+    assert run_analysis(6000, [signal.SIGTERM], ends=True) == ("report", True)

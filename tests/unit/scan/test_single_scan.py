@@ -26,7 +26,7 @@ from tests.support.fakes.cluster import START, FakeCluster
 from tests.support.scan.scans import REQUEST, cluster_now, leak, lock, scanned, with_limit
 
 
-def kinds(report: Report) -> dict[bytes, VerdictKind]:
+def verdicts_by_lock(report: Report) -> dict[bytes, VerdictKind]:
     """Map each lock's name to its primary verdict."""
     return {lock_report.lock.name: lock_report.verdict.kind for lock_report in report.all_locks}
 
@@ -34,7 +34,7 @@ def kinds(report: Report) -> dict[bytes, VerdictKind]:
 def test_leak_with_default_ttl_is_suspected_after_two_ttl_resets() -> None:
     report = scanned(leak)
 
-    assert kinds(report) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
+    assert verdicts_by_lock(report) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
     assert report.severity is Severity.WARNING
     assert report.watched_s - 3 < report.lookups <= report.watched_s + 1
     assert 40.0 < report.watched_s < 46.0
@@ -44,7 +44,7 @@ def test_leak_with_default_ttl_is_suspected_after_two_ttl_resets() -> None:
 def test_leak_with_10s_ttl_is_suspected_within_12s() -> None:
     report = scanned(lambda cluster: leak(cluster, ttl_s=10))
 
-    assert kinds(report) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
+    assert verdicts_by_lock(report) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
     assert report.watched_s < 12.0
 
 
@@ -52,7 +52,7 @@ def test_scan_waits_for_max_hold_that_fits_in_window() -> None:
     """With --max-hold 30s, one renewal and 30s of sampling prove the leak."""
     report = scanned(leak, replace(with_limit(30.0), max_charted_holders=0))
 
-    assert kinds(report) == {b"/l/orders": VerdictKind.LEAKED_LOCK}
+    assert verdicts_by_lock(report) == {b"/l/orders": VerdictKind.LEAKED_LOCK}
     assert report.lookups == 2
     assert 30.0 < report.watched_s < 34.0
 
@@ -60,7 +60,7 @@ def test_scan_waits_for_max_hold_that_fits_in_window() -> None:
 def test_ttl_too_long_for_window_is_undetermined_immediately() -> None:
     report = scanned(lambda cluster: leak(cluster, ttl_s=600))
 
-    assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
+    assert verdicts_by_lock(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
     assert report.watched_s < 2.0
     assert isinstance(report.all_locks[0].verdict.remedy, WatchLonger)
 
@@ -68,7 +68,7 @@ def test_ttl_too_long_for_window_is_undetermined_immediately() -> None:
 def test_zero_window_samples_once_and_leaves_holder_undetermined() -> None:
     report = scanned(leak, replace(REQUEST, window_s=0.0))
 
-    assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
+    assert verdicts_by_lock(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
     assert report.lookups == 1
     assert report.coverage_gaps == ()
 
@@ -80,7 +80,7 @@ def test_crashed_holder_is_expiring() -> None:
 
     report = scanned(crash)
 
-    assert kinds(report) == {b"/l/orders": VerdictKind.EXPIRING}
+    assert verdicts_by_lock(report) == {b"/l/orders": VerdictKind.EXPIRING}
     assert report.all_locks[0].verdict.confidence is Confidence.PROVEN
     assert report.renewals == 0
 
@@ -97,7 +97,7 @@ def test_worker_that_releases_its_lock_is_healthy() -> None:
     report = scanned(work)
 
     assert report.findings == ()
-    assert kinds(report) == {b"/l/job": VerdictKind.HEALTHY}
+    assert verdicts_by_lock(report) == {b"/l/job": VerdictKind.HEALTHY}
 
 
 def test_each_waiter_but_the_first_three_is_sampled_once_per_ttl() -> None:
@@ -128,7 +128,7 @@ def test_leader_change_is_not_counted_as_renewal() -> None:
 
     assert dead.holder_trace is not None
     assert dead.holder_trace.renewals == 0
-    assert kinds(report)[b"/l/alive"] is VerdictKind.SUSPECTED_LEAK
+    assert verdicts_by_lock(report)[b"/l/alive"] is VerdictKind.SUSPECTED_LEAK
     assert report.cluster.leader_changes == 1
 
 
@@ -168,7 +168,7 @@ def test_leak_with_waiter_is_suspected_for_any_ttl_phase_and_latency(
         cluster.at(START + first, lambda: cluster.renew_every(lease_id, lease_period(ttl_s)))
         leak(cluster)  # it waits
 
-    assert kinds(scanned(leaked)) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
+    assert verdicts_by_lock(scanned(leaked)) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
 
 
 def lease_period(ttl_s: int) -> float:
@@ -224,7 +224,7 @@ def test_denied_lease_list_still_analyzes_locks_and_reports_gap() -> None:
 
     report = scanned(denied)
 
-    assert kinds(report) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
+    assert verdicts_by_lock(report) == {b"/l/orders": VerdictKind.SUSPECTED_LEAK}
     assert [gap.what for gap in report.coverage_gaps] == [Part.LEASE_LIST]
 
 
@@ -235,7 +235,7 @@ def test_denied_lease_leaves_lock_undetermined_and_reports_gap() -> None:
 
     report = scanned(denied)
 
-    assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
+    assert verdicts_by_lock(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
     assert [(gap.what, gap.count, gap.why) for gap in report.coverage_gaps] == [
         (Part.LEASES, 1, NoSampleReason.DENIED)
     ]
@@ -251,7 +251,7 @@ def test_compaction_during_scan_is_reported_and_scan_continues() -> None:
 
     report = scanned(compacted)
 
-    assert kinds(report)[b"/l/orders"] is VerdictKind.SUSPECTED_LEAK
+    assert verdicts_by_lock(report)[b"/l/orders"] is VerdictKind.SUSPECTED_LEAK
     assert "compacted" in " ".join(str(gap.why) for gap in report.coverage_gaps)
 
 
@@ -285,7 +285,7 @@ def test_stop_request_gives_partial_report() -> None:
 
     assert report.interrupted == "ended by SIGINT"
     assert report.watched_s < 13.0
-    assert kinds(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
+    assert verdicts_by_lock(report) == {b"/l/orders": VerdictKind.UNDETERMINED}
 
 
 def test_empty_prefix_finishes_immediately() -> None:

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import re
 import subprocess
 import sys
@@ -20,6 +19,7 @@ from lockdoctor.core.locks.policy import Rule
 from lockdoctor.errors import ConfigError
 from lockdoctor.scan.prepare import build_scan_request, prepare_run
 from lockdoctor.scan.request import ScanMode
+from tests.support.commands.process import run_process
 from tests.support.paths import ROOT
 
 OPTIONS = (
@@ -39,18 +39,6 @@ def _isolated_config(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     monkeypatch.chdir(tmp_path)
     monkeypatch.setenv("XDG_CONFIG_HOME", str(tmp_path))
     monkeypatch.setenv("PYTHONPATH", str(ROOT))
-
-
-def run(*argv: str, **environ: str) -> subprocess.CompletedProcess[str]:
-    return subprocess.run(
-        [sys.executable, "-m", "lockdoctor", *argv],
-        env=os.environ | environ,
-        capture_output=True,
-        text=True,
-        stdin=subprocess.DEVNULL,
-        timeout=60,
-        check=False,
-    )
 
 
 def test_help_lists_options_and_metrics_within_80_columns(
@@ -115,7 +103,7 @@ def test_config_error_is_unknown_with_line_number(capsys: pytest.CaptureFixture[
 
 
 def test_unreachable_etcd_is_unknown_in_every_output() -> None:
-    result = run(*UNREACHABLE_CHECK, "--textfile", "x.prom", "--output", "json=x.json")
+    result = run_process(*UNREACHABLE_CHECK, "--textfile", "x.prom", "--output", "json=x.json")
 
     assert (result.returncode, result.stderr) == (3, "")
     (line,) = result.stdout.splitlines()
@@ -160,8 +148,8 @@ def test_import_error_is_unknown(tmp_path: Path) -> None:
 
 def test_debug_prints_traceback_and_keeps_status_line() -> None:
     for result in (
-        run(*UNREACHABLE_CHECK, "--debug"),
-        run(*UNREACHABLE_CHECK, LOCKDOCTOR_DEBUG="1"),
+        run_process(*UNREACHABLE_CHECK, "--debug"),
+        run_process(*UNREACHABLE_CHECK, LOCKDOCTOR_DEBUG="1"),
     ):
         assert result.returncode == 3
         assert result.stdout.count("\n") == 1
@@ -170,10 +158,12 @@ def test_debug_prints_traceback_and_keeps_status_line() -> None:
 
 def test_password_and_ping_url_are_never_printed() -> None:
     for result in (
-        run(*UNREACHABLE_CHECK, "--user", "ops:hunter2", "--debug"),
-        run(*UNREACHABLE_CHECK, "--ping-url", "http://127.0.0.1:1/hunter2", "--debug"),
-        run(*UNREACHABLE_CHECK, "--ping-url", "http://ops:hunter2@127.0.0.1/", "--debug"),
-        run(*UNREACHABLE_CHECK, "--pign-url=http://127.0.0.1:1/hunter2", "--ping-url", "hunter2"),
+        run_process(*UNREACHABLE_CHECK, "--user", "ops:hunter2", "--debug"),
+        run_process(*UNREACHABLE_CHECK, "--ping-url", "http://127.0.0.1:1/hunter2", "--debug"),
+        run_process(*UNREACHABLE_CHECK, "--ping-url", "http://ops:hunter2@127.0.0.1/", "--debug"),
+        run_process(
+            *UNREACHABLE_CHECK, "--pign-url=http://127.0.0.1:1/hunter2", "--ping-url", "hunter2"
+        ),
     ):
         assert result.returncode == 3
         assert "hunter2" not in result.stdout + result.stderr

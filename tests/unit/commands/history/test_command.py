@@ -60,13 +60,13 @@ def path(tmp_path: Path) -> Path:
     return path
 
 
-def run(*argv: str | bytes) -> int:
+def run_history(*argv: str | bytes) -> int:
     return main(["history", *map(os.fsdecode, argv)])
 
 
 @pytest.mark.usefixtures("path")
 def test_runs_lists_history_in_xdg_state_directory(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("runs") == 0
+    assert run_history("runs") == 0
 
     out, err = capsys.readouterr()
     assert "\n2 runs since " in out
@@ -76,7 +76,7 @@ def test_runs_lists_history_in_xdg_state_directory(capsys: pytest.CaptureFixture
 
 @pytest.mark.usefixtures("path")
 def test_runs_as_json_lists_newest_first(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("runs", "--format", "json") == 0
+    assert run_history("runs", "--format", "json") == 0
 
     runs = json.loads(capsys.readouterr().out)["runs"]
     assert [record["number"] for record in runs] == [2, 1]
@@ -87,7 +87,7 @@ def test_runs_as_json_lists_newest_first(capsys: pytest.CaptureFixture[str]) -> 
 def test_show_accepts_lock_name_key_or_lease(
     name: str | bytes, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run("show", name) == 0
+    assert run_history("show", name) == 0
 
     out = " ".join(capsys.readouterr().out.split())  # whatever the width
     assert ": 1 hold, 2 samples, 1 finding, last seen " in out
@@ -97,20 +97,20 @@ def test_show_accepts_lock_name_key_or_lease(
 
 @pytest.mark.usefixtures("path")
 def test_show_finds_binary_name_and_escapes_it(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("show", HOSTILE.name) == 0
+    assert run_history("show", HOSTILE.name) == 0
 
     assert capsys.readouterr().out.startswith("/my-lock/\\xff\\x1b[31m|[bold]: 1 hold, ")
 
 
 @pytest.mark.usefixtures("path")
 def test_show_of_unknown_name_exits_3(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("show", b"/nobody\x1b") == 3
+    assert run_history("show", b"/nobody\x1b") == 3
     assert "/nobody\\x1b is not in the history." in capsys.readouterr().err
 
 
 @pytest.mark.usefixtures("path")
 def test_export_writes_one_json_line_per_record(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("export") == 0
+    assert run_history("export") == 0
 
     lines = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     kinds = [line["record"] for line in lines]
@@ -120,19 +120,19 @@ def test_export_writes_one_json_line_per_record(capsys: pytest.CaptureFixture[st
 def test_prune_reports_deleted_and_remaining_runs(
     path: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run("prune", "--older-than", "7d") == 0
+    assert run_history("prune", "--older-than", "7d") == 0
     assert capsys.readouterr().out.startswith("Deleted 1 run; 1 run left (")
 
-    assert run("prune", "--history", str(path)) == 0
+    assert run_history("prune", "--history", str(path)) == 0
     assert capsys.readouterr().out.startswith("Deleted nothing; 1 run left (")
 
-    assert run("prune", "--max-size", "0B") == 0
+    assert run_history("prune", "--max-size", "0B") == 0
     assert capsys.readouterr().out.startswith("Deleted nothing; 1 run left (")
 
-    assert run("prune", "--older-than", "0") == 0
+    assert run_history("prune", "--older-than", "0") == 0
     assert capsys.readouterr().out.startswith("Deleted 1 run; 0 runs left (")
 
-    assert run("runs") == 0
+    assert run_history("runs") == 0
     assert capsys.readouterr().out == "No runs are stored.\n"
 
 
@@ -141,13 +141,13 @@ def test_path_precedence_is_flag_then_environment_then_default(
 ) -> None:
     monkeypatch.setenv("LOCKDOCTOR_HISTORY", str(tmp_path / "variable"))
 
-    assert run("runs") == 3
+    assert run_history("runs") == 3
     assert capsys.readouterr().err.startswith(
         f"lockdoctor: There is no history at {tmp_path / 'variable'}. "
     )
-    assert run("export", "--history", str(tmp_path / "flag")) == 3
+    assert run_history("export", "--history", str(tmp_path / "flag")) == 3
     assert f"There is no history at {tmp_path / 'flag'}." in capsys.readouterr().err
-    assert run("runs", "--history", str(path)) == 0
+    assert run_history("runs", "--history", str(path)) == 0
     assert sorted(entry.name for entry in tmp_path.iterdir()) == ["state"]
 
 
@@ -161,7 +161,7 @@ def test_truncated_history_gives_one_line_error_and_is_unchanged(
     for cut in {1, 99, 100, 511, 512, 4095, 4096, len(content) // 2, len(content) - 1}:
         path.write_bytes(content[:cut])
 
-        assert run(*words.split()) == (3 if cut >= MARK_BYTES else 2)
+        assert run_history(*words.split()) == (3 if cut >= MARK_BYTES else 2)
 
         out, err = capsys.readouterr()
         assert (out, err.count("\n")) == ("", 1)
@@ -176,12 +176,12 @@ def test_truncated_history_gives_one_line_error_and_is_unchanged(
 
 @pytest.mark.usefixtures("path")
 def test_no_subcommand_lists_the_runs(capsys: pytest.CaptureFixture[str]) -> None:
-    assert run("runs", "-o", "csv") == 0
+    assert run_history("runs", "-o", "csv") == 0
     runs = capsys.readouterr().out
 
-    assert run("-o", "csv") == 0
+    assert run_history("-o", "csv") == 0
     assert capsys.readouterr().out == runs
-    assert run() == 0
+    assert run_history() == 0
 
 
 @pytest.mark.parametrize(
@@ -202,7 +202,7 @@ def test_no_subcommand_lists_the_runs(capsys: pytest.CaptureFixture[str]) -> Non
 def test_usage_error_prints_one_line_and_exits_2(
     argv: str, sentence: str, capsys: pytest.CaptureFixture[str]
 ) -> None:
-    assert run(*argv.split()) == 2
+    assert run_history(*argv.split()) == 2
 
     err = capsys.readouterr().err
     assert err.startswith(f"lockdoctor: {sentence}")

@@ -33,7 +33,7 @@ def _sources(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
     (tmp_path / "fine.go").write_text(FINE)
 
 
-def run(*words: str, capsys: pytest.CaptureFixture[str]) -> tuple[int, str]:
+def run_lint(*words: str, capsys: pytest.CaptureFixture[str]) -> tuple[int, str]:
     """Run the command; return its status and what it printed."""
     status = main(["lint", *words])
     printed = capsys.readouterr()
@@ -41,7 +41,7 @@ def run(*words: str, capsys: pytest.CaptureFixture[str]) -> tuple[int, str]:
 
 
 def test_text_output_shows_location_source_and_summary(capsys: pytest.CaptureFixture[str]) -> None:
-    status, out = run(capsys=capsys)
+    status, out = run_lint(capsys=capsys)
     first, source, caret, *_ = out.splitlines()
 
     assert status == 1
@@ -56,7 +56,7 @@ def test_leak_comes_before_an_earlier_ignored_error_and_is_explained(
 ) -> None:
     code = "func f(c *clientv3.Client) {\n\ts, _ := concurrency.NewSession(c)\n\t_ = s\n}\n"
     (tmp_path / "both.go").write_text(HEAD + code)
-    out = run("both.go", capsys=capsys)[1]
+    out = run_lint("both.go", capsys=capsys)[1]
 
     assert out.index("[session-not-closed]") < out.index("[ignored-lock-error]")
     assert out.endswith(": lockdoctor explain session-not-closed\n")
@@ -80,13 +80,13 @@ def test_pipe_is_skipped_in_directory_and_refused_if_named(
     """Reading a pipe would block forever."""
     os.mkfifo("app/pipe.go")
 
-    assert run(capsys=capsys)[0] == 1
-    status, out = run("app/pipe.go", capsys=capsys)
+    assert run_lint(capsys=capsys)[0] == 1
+    status, out = run_lint("app/pipe.go", capsys=capsys)
     assert (status, "is not a regular file" in out) == (2, True)
 
 
 def test_json_output_matches_schema(capsys: pytest.CaptureFixture[str]) -> None:
-    status, out = run("-o", "json", capsys=capsys)
+    status, out = run_lint("-o", "json", capsys=capsys)
     document = json.loads(out)
     Draft202012Validator(json.loads(schema_text("lint"))).validate(document)
     (finding,) = document["findings"]
@@ -103,7 +103,7 @@ def test_json_output_matches_schema(capsys: pytest.CaptureFixture[str]) -> None:
 def test_named_test_file_is_linted_but_its_siblings_are_not(
     capsys: pytest.CaptureFixture[str],
 ) -> None:
-    status, out = run("app/leak_test.go", "-o", "json", capsys=capsys)
+    status, out = run_lint("app/leak_test.go", "-o", "json", capsys=capsys)
 
     assert status == 1
     assert [finding["file"] for finding in json.loads(out)["findings"]] == ["app/leak_test.go"]
@@ -141,7 +141,7 @@ def test_exit_status_and_summary_follow_findings_and_flags(
     Path("exits.go").write_text(
         HEAD + function(f"{TAKE}if g() {{\n\t\tos.Exit(1)\n\t}}\n\treturn nil")
     )
-    actual_status, text = run(*words, capsys=capsys)
+    actual_status, text = run_lint(*words, capsys=capsys)
 
     assert actual_status == status
     assert expected in text
@@ -149,19 +149,19 @@ def test_exit_status_and_summary_follow_findings_and_flags(
 
 def test_baseline_tracks_moved_new_and_fixed_findings(capsys: pytest.CaptureFixture[str]) -> None:
     baseline = Path("lint.sarif")
-    baseline.write_text(run("-o", "sarif", capsys=capsys)[1])
+    baseline.write_text(run_lint("-o", "sarif", capsys=capsys)[1])
     leak = Path("app/leak.go")
 
     leak.write_text(LEAK.replace("func f", "// moved\n\nfunc f"))
-    status, summary = run("--baseline", "lint.sarif", capsys=capsys)
+    status, summary = run_lint("--baseline", "lint.sarif", capsys=capsys)
     assert (status, summary.partition(".")[0]) == (0, "No findings in 2 files; 1 in the baseline")
     leak.write_text(LEAK + function("\treturn nil").replace("func f", "func g"))
-    assert "app/leak.go:21" in run("--baseline", "lint.sarif", capsys=capsys)[1]
+    assert "app/leak.go:21" in run_lint("--baseline", "lint.sarif", capsys=capsys)[1]
     comment = "// lockdoctor: ignore[session-not-closed] as long as the process"
     leak.write_text(LEAK.replace("(c)", f"(c) {comment}"))
-    assert "no longer" not in run("--baseline", "lint.sarif", capsys=capsys)[1]
+    assert "no longer" not in run_lint("--baseline", "lint.sarif", capsys=capsys)[1]
     leak.write_text(FINE)
-    assert "1 fixed since the baseline" in run("--baseline", "lint.sarif", capsys=capsys)[1]
+    assert "1 fixed since the baseline" in run_lint("--baseline", "lint.sarif", capsys=capsys)[1]
 
 
 def test_sarif_is_valid_and_marks_ignored_findings_suppressed(
@@ -169,7 +169,7 @@ def test_sarif_is_valid_and_marks_ignored_findings_suppressed(
 ) -> None:
     comment = "// lockdoctor: ignore[session-not-closed] as long as the process"
     Path("app/ignored.go").write_text(LEAK.replace("(c)", f"(c) {comment}"))
-    document = json.loads(run("-o", "sarif", capsys=capsys)[1])
+    document = json.loads(run_lint("-o", "sarif", capsys=capsys)[1])
     schema = json.loads(Path(__file__).with_name("sarif.schema.json").read_text())
     Draft202012Validator.check_schema(schema)
     Draft202012Validator(schema).validate(document)
@@ -183,14 +183,16 @@ def test_sarif_is_valid_and_marks_ignored_findings_suppressed(
 def test_syntax_error_is_reported_with_file_and_line(capsys: pytest.CaptureFixture[str]) -> None:
     Path("new.go").write_text(f"{HEAD}func g() {{\n\tx = 1 2\n}}\n")
 
-    assert "new.go:14: Syntax error, or syntax newer than the parser." in run(capsys=capsys)[1]
-    assert "::notice file=new.go,line=14::Syntax error" in run("-o", "github", capsys=capsys)[1]
-    document = json.loads(run("-o", "json", capsys=capsys)[1])
+    assert "new.go:14: Syntax error, or syntax newer than the parser." in run_lint(capsys=capsys)[1]
+    assert (
+        "::notice file=new.go,line=14::Syntax error" in run_lint("-o", "github", capsys=capsys)[1]
+    )
+    document = json.loads(run_lint("-o", "json", capsys=capsys)[1])
     assert (document["not_read"], document["unread"]) == (1, ["new.go:14"])
 
 
 def test_github_annotation_escapes_comma_in_path(capsys: pytest.CaptureFixture[str]) -> None:
     Path("app/leak.go").rename("app/a,b.go")
-    out = run("-o", "github", capsys=capsys)[1]
+    out = run_lint("-o", "github", capsys=capsys)[1]
 
     assert re.match(r"::error file=app/a%2Cb.go,line=14,col=12,title=session-not-closed::f ", out)

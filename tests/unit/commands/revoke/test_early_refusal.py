@@ -4,15 +4,9 @@ from __future__ import annotations
 
 import pytest
 
-from tests.support.commands.incident import open_incident, revoke_steps
+from tests.support.commands.incident import revoke_steps
 
 LOCK = "/shop/stock"
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
 
 
 @pytest.mark.parametrize("was_scanned", [True, False])

@@ -11,7 +11,6 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.context_builder import count_needed_renewals
 from lockdoctor.core.analysis.hold_age import MAX_NEW_HOLD_AGE_S
-from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.analysis.scan_data import ProgressSample, ScanData
 from lockdoctor.core.evidence.process_data import SessionOpener
 from lockdoctor.core.evidence.processes import OpenerEnded
@@ -31,16 +30,12 @@ from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, Revisi
 from lockdoctor.core.rules.lock_context import DanglingKey, LockContext
 from tests.support.factories.past_holds import a_record
 from tests.support.factories.reports import a_key, a_lock
-from tests.support.factories.scans import HOLDER, a_snapshot, scan_data_of
+from tests.support.factories.scans import HOLDER, a_snapshot, scan_data_of, view_of
 from tests.support.simulated_lease import LEASE
 
 WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=30)
 REVISIONS_PER_S = 900 / 45.0
 """The write rate in `scan_data_of`."""
-
-
-def view_of(data: ScanData) -> PrefixAnalyzer:
-    return PrefixAnalyzer(data, data.prefixes[0])
 
 
 def context_of(

@@ -5,7 +5,6 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
 from lockdoctor.core.inference.watch_events import GapReason, KeyDeleted, KeyPut, WatchGap
@@ -16,14 +15,10 @@ from lockdoctor.core.locks.recipes.declaration import parse_user_recipe
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.model.verdict import VerdictKind
 from tests.support.factories.reports import a_key
-from tests.support.factories.scans import HOLDER, scan_data_of
+from tests.support.factories.scans import HOLDER, scan_data_of, view_of
 from tests.support.simulated_lease import LEASE
 
 WAITER = a_key(lock=b"/l/q", lease_id=77, create_revision=30)
-
-
-def view_of(data: ScanData) -> PrefixAnalyzer:
-    return PrefixAnalyzer(data, data.prefixes[0])
 
 
 def coverage_gaps(data: ScanData) -> list[CoverageGap]:

@@ -5,16 +5,10 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.core.locks.recipes.plain_keys import MAX_LOCK_NAMES
-from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.commands.incident import revoke_steps, unwrapped
 from tests.support.scan.scenario import Scenario
 
 JOB, RANGE = "/my-lock/job1", "/lock/ranges/r1"
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as opened:
-        yield opened
 
 
 def check(incident, line="check /"):

@@ -70,7 +70,7 @@ def test_unknown_or_ambiguous_member_gives_only_the_member_bits() -> None:
     assert decode_lease_origin(an_id(), {MEMBER, MEMBER & 0xFFFF}, NOON) == unknown
 
 
-def a_session(lease_id: int, granted_ttl_s: int = 60, every_s: float = 20.0) -> RenewalTrace:
+def renewed_trace(lease_id: int, granted_ttl_s: int = 60, every_s: float = 20.0) -> RenewalTrace:
     """Return the trace of a lease granted 3s before the first sample and renewed twice."""
     ttls = [(0.0, granted_ttl_s - 4)]
     for renewals in (1, 2):
@@ -82,11 +82,11 @@ def a_session(lease_id: int, granted_ttl_s: int = 60, every_s: float = 20.0) -> 
 def test_sessions_are_grouped_by_member_ttl_and_renewal_period() -> None:
     groups = group_by_origin(
         [
-            a_session(an_id(grants=1)),
-            a_session(an_id(grants=2)),
-            a_session(an_id(grants=3), every_s=50.0),
-            a_session(an_id(NOON - 60, grants=4), granted_ttl_s=30, every_s=10.0),
-            a_session(1234, granted_ttl_s=30, every_s=10.0),
+            renewed_trace(an_id(grants=1)),
+            renewed_trace(an_id(grants=2)),
+            renewed_trace(an_id(grants=3), every_s=50.0),
+            renewed_trace(an_id(NOON - 60, grants=4), granted_ttl_s=30, every_s=10.0),
+            renewed_trace(1234, granted_ttl_s=30, every_s=10.0),
         ],
         {MEMBER},
         NOON + 60,

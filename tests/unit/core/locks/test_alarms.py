@@ -11,7 +11,6 @@ from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import CORRUPT, NOSPACE, ClusterAlarm, has_alarm, sort_alarms
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.model.verdict import Severity
-from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.model import Refusal, Selection, Target
@@ -19,14 +18,17 @@ from lockdoctor.remediation.plan.refusals import AlarmForbids
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status
 from tests.support.factories.checks import a_check_result, a_healthy_lock
-from tests.support.factories.reports import HOLDER, NOON, a_lease_sample, a_lock_report, a_report
+from tests.support.factories.reports import (
+    HOLDER,
+    NOON,
+    a_lease_sample,
+    a_lock_report,
+    a_report,
+    with_alarms,
+)
 
 FULL = ClusterAlarm(NOSPACE, 0xA1)
 DAMAGED = ClusterAlarm(CORRUPT, 0)
-
-
-def with_alarms(report: Report, *alarms: ClusterAlarm) -> Report:
-    return replace(report, cluster=replace(report.cluster, alarms=alarms))
 
 
 def test_alarms_are_deduplicated_and_sorted_worst_first() -> None:

@@ -39,12 +39,12 @@ from lockdoctor.core.model.verdict import (
     Confidence,
     Severity,
     UndeterminedReason,
-    Verdict,
     VerdictKind,
     WatchLonger,
 )
 from lockdoctor.core.rules.diagnose import diagnose
 from lockdoctor.core.rules.lock_context import DanglingKey, LockContext
+from tests.support.analysis.verdicts import state
 from tests.support.factories.contexts import (
     CONTENDED,
     HOLDER,
@@ -60,11 +60,6 @@ from tests.support.factories.contexts import (
 )
 from tests.support.factories.reports import a_key, a_lease_sample, a_trace
 from tests.support.simulated_lease import LEASE, SimulatedLease
-
-
-def state(context: LockContext) -> Verdict:
-    """Return the lock's primary verdict."""
-    return diagnose(context)[0]
 
 
 def kinds(context: LockContext) -> list[VerdictKind]:

@@ -45,6 +45,7 @@ from lockdoctor.core.rules.lease_rules import (
 )
 from lockdoctor.core.rules.lock_context import DanglingKey, LockContext
 from lockdoctor.core.rules.renewal_evidence import describe_renewals
+from tests.support.analysis.verdicts import of_kind
 from tests.support.factories.contexts import (
     CONTENDED,
     HOLDER,
@@ -58,12 +59,6 @@ from tests.support.factories.reports import a_key, a_lease_sample, a_trace
 from tests.support.simulated_lease import LEASE, SimulatedLease
 
 ANY_TTL = Thresholds(max_ttl_s=math.inf)
-
-
-def of_kind(context: LockContext, kind: VerdictKind) -> Verdict:
-    """Return the only verdict of this kind."""
-    (verdict,) = (candidate for candidate in diagnose(context) if candidate.kind is kind)
-    return verdict
 
 
 def gone(lease: int, *times: float) -> RenewalTrace:

@@ -41,7 +41,6 @@ from lockdoctor.core.model.verdict import (
     Confidence,
     Severity,
     UndeterminedReason,
-    Verdict,
     VerdictKind,
 )
 from lockdoctor.core.rules.diagnose import diagnose
@@ -52,6 +51,7 @@ from lockdoctor.core.rules.lock_rules import (
     detect_stalled_holder,
 )
 from lockdoctor.core.rules.renewal_evidence import describe_missing_renewal, describe_renewals
+from tests.support.analysis.verdicts import of_kind, state
 from tests.support.factories.contexts import (
     CONTENDED,
     HOLDER,
@@ -70,17 +70,6 @@ from tests.support.simulated_lease import LEASE, SimulatedLease
 RENEWED = describe_renewals(RENEWED_TWICE)
 """Evidence of two renewals in 44s."""
 HELD = Held(at_least_s=43.0, at_most_s=None)
-
-
-def state(context: LockContext) -> Verdict:
-    """Return the lock's primary verdict."""
-    return diagnose(context)[0]
-
-
-def of_kind(context: LockContext, kind: VerdictKind) -> Verdict:
-    """Return the only verdict of this kind."""
-    (verdict,) = (candidate for candidate in diagnose(context) if candidate.kind is kind)
-    return verdict
 
 
 def test_renewal_evidence_has_count_duration_and_maximum_period() -> None:

@@ -16,7 +16,7 @@ from lockdoctor.core.rules.session_rules import (
     analyze_sessions,
     summarize_exited_creators,
 )
-from tests.support.analysis.sessions import a_session
+from tests.support.analysis.sessions import a_session_context
 
 REQUEST = Frame("main.request", "orders.go:82", "/src")
 
@@ -27,7 +27,7 @@ def opener(number: int, *frames: Frame, has_ended: bool = True) -> SessionOpener
 
 def verdicts_for(openers: dict[int, SessionOpener], *, gave_up: int = 0) -> tuple[Verdict, ...]:
     """Analyze eight old keyless sessions, the first `gave_up` of which gave up on a lock."""
-    contexts = [a_session(lease, gave_up=lease <= gave_up) for lease in range(1, 9)]
+    contexts = [a_session_context(lease, gave_up=lease <= gave_up) for lease in range(1, 9)]
     by_lease = {LeaseId(lease): creator for lease, creator in openers.items()}
     return tuple(analyze_sessions(contexts, Thresholds(), ScanWindow(0.0, 40.0), openers=by_lease))
 
@@ -53,7 +53,7 @@ def test_two_exited_goroutines_or_one_pool_filler_are_not_a_leak() -> None:
 
 def test_old_sessions_that_had_a_key_in_this_run_are_not_leaked() -> None:
     """A service that keeps one session per lock also creates them in request handlers."""
-    contexts = [replace(a_session(lease), was_keyless=False) for lease in range(1, 9)]
+    contexts = [replace(a_session_context(lease), was_keyless=False) for lease in range(1, 9)]
     openers = {LeaseId(lease): opener(lease) for lease in range(1, 9)}
     assert not list(
         analyze_sessions(contexts, Thresholds(), ScanWindow(0.0, 40.0), openers=openers)

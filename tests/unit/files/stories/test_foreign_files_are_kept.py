@@ -149,7 +149,7 @@ def directory(tmp_path: Path) -> Path:
     return directory
 
 
-def run(command: str, path: Path, config: Path | str = "") -> int:
+def run_on_path(command: str, path: Path, config: Path | str = "") -> int:
     words = [word.format(path, config=config) for word in command.split()]
     needs_etcd = words[0] in {"scan", "show", "revoke", "check"} or "restore" in words
     where = ["--prefix", "/a"] if words[0] == "scan" else []
@@ -181,7 +181,7 @@ def test_history_is_not_created_where_sqlite_would_delete_a_file(
     notes.write_text("these are my notes\n" * 100)
     before = snapshot(directory)
 
-    status = run(command, path, "")
+    status = run_on_path(command, path, "")
 
     assert status == COMMANDS[command]
     output = "".join(capsys.readouterr())
@@ -208,7 +208,7 @@ def test_foreign_file_is_refused_and_left_unchanged(
     FOREIGN[what](path)
     before = snapshot(directory)
 
-    assert run(command, path, config) == COMMANDS[command]
+    assert run_on_path(command, path, config) == COMMANDS[command]
 
     assert refusal(path, capsys.readouterr())
     assert snapshot(directory) == before
@@ -230,7 +230,7 @@ def test_foreign_file_is_refused_for_an_unprivileged_user(
             path.chmod(mode)
             before = snapshot(directory)
 
-            assert run(command, path, own_config) == COMMANDS[command]
+            assert run_on_path(command, path, own_config) == COMMANDS[command]
 
             assert refusal(path, capsys.readouterr())
             assert snapshot(directory) == before
@@ -283,7 +283,7 @@ def test_lockdoctor_file_of_another_kind_is_refused(
     OWN_FILES[other](path)
     before = snapshot(directory)
 
-    status = run(command, path, config)
+    status = run_on_path(command, path, config)
 
     is_refused = refusal(path, capsys.readouterr())
     assert is_refused == (option_of(command) != other)
@@ -301,7 +301,7 @@ def test_missing_directory_is_reported_and_not_created(
     path = directory / "nope" / "x"
     is_reading = command.startswith(("history", "journal show", "fleet --history"))
 
-    status = run(command, path, config)
+    status = run_on_path(command, path, config)
 
     output = "".join(capsys.readouterr()).strip()
     assert output.count("\n") == 0
@@ -327,7 +327,7 @@ def test_foreign_file_named_by_environment_variable_is_refused(
     }
     command, status = commands[variable]
 
-    assert run(command, path) == status
+    assert run_on_path(command, path) == status
     assert refusal(path, capsys.readouterr())
     assert snapshot(directory) == before
 
@@ -360,7 +360,7 @@ def test_check_still_writes_the_textfile_when_another_output_is_refused(
     notes.write_text("my notes\n")
 
     command = f"check --prefix /a --no-history --textfile {textfile} --output json={{}}"
-    assert run(command, notes) == 3
+    assert run_on_path(command, notes) == 3
 
     assert refusal(notes, capsys.readouterr())
     assert re.search(r"\nlockdoctor_up\{cluster=.*\} 0.0\n", textfile.read_text())
@@ -431,7 +431,7 @@ def test_unwritable_journal_is_reported_before_connecting_to_etcd(
         empty.mkdir(0o500)
         for path in (journal, empty / "journal.jsonl"):
             for words in ("--prefix /a --no-history --yes", "--undo 5f0c"):
-                assert run(f"revoke {words} --journal {{}}", path) == 3
+                assert run_on_path(f"revoke {words} --journal {{}}", path) == 3
                 assert capsys.readouterr().err == (
                     f"lockdoctor: Cannot write the journal {path}: Permission denied."
                     " Fix that, or choose another file with --journal.\n"

@@ -23,8 +23,8 @@ from tests.support.factories.history import (
     CLUSTER,
     PREFIX,
     a_clock,
+    a_hold_key,
     a_hold_seen,
-    a_key,
     a_revision_time,
     a_run,
 )
@@ -56,7 +56,7 @@ def checks(rng: Random) -> Iterator[tuple[RunRecord, bool]]:
 
 def store(place: HistoryLocation, run: RunRecord, examined: Collection[bytes]) -> None:
     """Store a check that skips cached locks, except `examined`, and caches the other verdicts."""
-    keys = tuple(a_key(seen.hold) for seen in run.holds)
+    keys = tuple(a_hold_key(seen.hold) for seen in run.holds)
     query = HistoryQuery(
         cluster_id=CLUSTER,
         revision=run.revision_times[0].revision,

@@ -7,21 +7,10 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.output.messages.unjudged import fold_directories
-from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.commands.incident import put, revoke_steps, unwrapped
 
 STUCK = ["mailer/digest", "/pricing/running/eu"]
 SERVICES = [f"/services/web-{number}" for number in range(5)]
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as opened:
-        yield opened
-
-
-def put(incident, *keys):
-    for key in keys:
-        incident.cluster.put(key.encode(), b"worker-1", incident.cluster.session(15))
 
 
 def rows_of(screen):

@@ -25,7 +25,7 @@ from tests.support.commands.gauges import samples, value
 from tests.support.factories.checks import a_check_result, a_healthy_lock, a_leak
 from tests.support.factories.output import page
 from tests.support.factories.plans import a_plan, a_refusal, a_target
-from tests.support.factories.reports import NOON, a_report, a_session
+from tests.support.factories.reports import NOON, a_report, a_session, with_alarms
 from tests.support.output.screen import report_messages
 
 FULL = ClusterAlarm("NOSPACE", 0xA1)
@@ -33,10 +33,6 @@ SENTENCE = (
     "etcd alarm NOSPACE (member a1): its database is full, so etcd refuses new leases and new keys"
 )
 TO_DO = "compact and defragment etcd, then run `etcdctl alarm disarm`"
-
-
-def with_alarms(report: Report, *alarms: ClusterAlarm) -> Report:
-    return replace(report, cluster=replace(report.cluster, alarms=alarms))
 
 
 def nagios_lines(checkup: CheckResult, *alarms: ClusterAlarm) -> list[str]:

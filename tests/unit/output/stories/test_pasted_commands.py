@@ -85,10 +85,10 @@ def cluster():
 
 
 @pytest.fixture
-def run(cluster, tmp_path, capfd):
+def json_of(cluster, tmp_path, capfd):
     """Yield a function that runs lockdoctor against the cluster and returns its JSON."""
 
-    def run(name, *arguments):
+    def json_of(name, *arguments):
         words = [os.fsdecode(word) for word in (name, "-o", "json", *arguments)]
         main(words)
         out, err = capfd.readouterr()
@@ -96,7 +96,7 @@ def run(cluster, tmp_path, capfd):
         return json.loads(out)
 
     with machine(tmp_path, cluster.clock, cluster):
-        yield run
+        yield json_of
 
 
 def hold(cluster, name):
@@ -113,7 +113,7 @@ def verdicts(document):
 
 
 @pytest.mark.parametrize("name", HOSTILE)
-def test_a_pasted_command_selects_only_its_lock(cluster, run, name):
+def test_a_pasted_command_selects_only_its_lock(cluster, json_of, name):
     lock = hold(cluster, name)
     hold(cluster, name + b"-archive" if name[-1:] != b"/" else name[:-1] + b"-archive/")
     cluster.put(name or b"data", b"the data that the lock guards")
@@ -126,6 +126,6 @@ def test_a_pasted_command_selects_only_its_lock(cluster, run, name):
     )
     show, scan, revoke = paste("bash", lines)
 
-    assert list(verdicts(run(*show))) == list(verdicts(run(*scan))) == [name]
-    (target,) = run(revoke[0], "--dry-run", *revoke[1:])["plan"]["targets"]
+    assert list(verdicts(json_of(*show))) == list(verdicts(json_of(*scan))) == [name]
+    (target,) = json_of(revoke[0], "--dry-run", *revoke[1:])["plan"]["targets"]
     assert [base64.b64decode(held["key_base64"]) for held in target["holds"]] == [lock.holder.key]

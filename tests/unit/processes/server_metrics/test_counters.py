@@ -6,27 +6,9 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.core.evidence.process_data import CounterChanges, MemberCounters
+from lockdoctor.core.evidence.process_data import CounterChanges
 from lockdoctor.processes.server_metrics.counters import COUNTERS, compare_counters
-
-
-def counters(read_at: float, **fields: Any) -> MemberCounters:
-    """Return a leader's counters."""
-    return MemberCounters(
-        **{
-            "member": "a",
-            "read_at": read_at,
-            "started_at": 1_000.5,
-            "is_leader": True,
-            "granted": 100,
-            "revoked": 40,
-            "expired": 10,
-            "renewed": 5_000,
-            "leader_changes": 1,
-            "keepalive_streams": 2,
-            **fields,
-        }
-    )
+from tests.support.factories.processes import counters
 
 
 def changes_between(before: dict[str, Any], after: dict[str, Any]) -> CounterChanges:

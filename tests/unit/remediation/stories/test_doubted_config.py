@@ -96,12 +96,6 @@ def test_limits_count_only_if_the_file_describes_the_cluster(
     assert ["name it with --config" in screen for screen in screens] == [is_doubted] * 2
 
 
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
-
-
 @pytest.mark.parametrize("address", ["a", "b"])
 @pytest.mark.parametrize("command", ["-p /s/ --max-hold 2s", "/s/web --force"])
 @pytest.mark.parametrize(

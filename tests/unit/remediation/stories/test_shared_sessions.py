@@ -10,19 +10,13 @@ from lockdoctor.errors import ClusterError
 from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.scan.past.earlier_keys import MAX_KEYS
-from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.commands.incident import revoke_steps, unwrapped
 from tests.support.lint.lock_module import HEAD, HELPERS
 
 LOCK = "/shop/invoice/1001"
 REVOKE = f"lockdoctor revoke {LOCK}"
 RELEASE = f"{REVOKE} --how release"
 UNFINISHED = "Not read: old revisions"
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
 
 
 @pytest.mark.parametrize("earlier", [LOCK, "/shop/invoice/1000"])

@@ -6,16 +6,10 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.revoke import runner as revoke
-from tests.support.commands.incident import open_incident, revoke_steps
+from tests.support.commands.incident import revoke_steps
 
 LOCK = "/shop/stock"
 REVOKE = f"lockdoctor revoke {LOCK}"
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
 
 
 def stop_holder(incident, *, was_renewed=True):

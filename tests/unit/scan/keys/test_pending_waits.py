@@ -11,6 +11,7 @@ from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import Severity, VerdictKind, first_evidence
 from lockdoctor.core.report.notes import CycleNote
+from tests.support.scan.scans import finding_kinds
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
 
 TTL_S = 6
@@ -58,10 +59,6 @@ def replicas(tmp_path):
     return Replicas(tmp_path)
 
 
-def kinds(report):
-    return [finding.kind for finding in report.findings]
-
-
 def test_busy_replicas_get_no_finding_and_do_not_prolong_a_scan(replicas):
     replicas.get_busy()
     report = replicas.run()
@@ -87,7 +84,7 @@ def test_deadlock_is_critical_in_one_scan_and_a_later_one_does_not_wait_again(re
         replicas.get_busy()
     report, again = replicas.run(), replicas.run()
 
-    assert kinds(report) == kinds(again) == [DEADLOCK]
+    assert finding_kinds(report) == finding_kinds(again) == [DEADLOCK]
     assert report.severity is Severity.CRITICAL
     assert {edge.waits_for for edge in report.findings[0].reason.ring} == {b"/l/x", b"/l/y"}
     assert first_evidence(report.findings, CheapestBreak).lease in replicas.sessions[:2]
@@ -100,8 +97,8 @@ def test_second_check_reports_a_cycle_that_has_stood(replicas, after_s, expected
     replicas.deadlock()
     replicas.get_busy()
 
-    assert kinds(replicas.run(CHECK)) == []
-    assert kinds(replicas.run(CHECK, after_s=after_s)) == expected
+    assert finding_kinds(replicas.run(CHECK)) == []
+    assert finding_kinds(replicas.run(CHECK, after_s=after_s)) == expected
 
 
 def test_first_check_names_a_cycle_of_locks_that_were_never_released(replicas):
@@ -131,7 +128,7 @@ def test_short_window_decides_a_report_but_never_a_write(
     policy = Policy(is_writing=is_writing, overrides=Limits(max_hold_s=1.0))
     report = replicas.run(replace(SCAN, window_s=window_s, policy=policy))
 
-    assert (kinds(report) == [DEADLOCK]) == is_deadlock
+    assert (finding_kinds(report) == [DEADLOCK]) == is_deadlock
     assert (UNCONFIRMED in report.notes) != is_deadlock
     if not is_deadlock:  # no step and no script frees a lock whose holder may be stuck
         assert [bool(first_evidence([leak], HolderWaits)) for leak in report.findings] == [True] * 2

@@ -7,14 +7,8 @@ from pathlib import Path
 import pytest
 
 from tests.golden.record.machine import machine
-from tests.support.commands.incident import Incident, open_incident, unwrapped
+from tests.support.commands.incident import Incident, unwrapped
 from tests.support.fakes.cluster import FakeClock, FakeCluster
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
 
 
 def test_leak_is_reported_beside_a_cluster_with_the_same_id(tmp_path, capfd):

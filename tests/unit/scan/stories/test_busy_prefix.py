@@ -9,18 +9,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.verdict import Confidence, VerdictKind
-from lockdoctor.core.report.report import Report
-from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.single_scan import scan
 from tests.support.effort import examples
-from tests.support.eventually import run
-from tests.support.fakes.cluster import START, FakeClock, FakeCluster
+from tests.support.fakes.cluster import START, FakeCluster
+from tests.support.scan.scans import scanned
 
 NAME = b"/l/busy"
-REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True)
 LEAKS = {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK}
 
 
@@ -75,19 +69,6 @@ class Load:
     jobs: dict[LeaseId, float] = field(default_factory=dict)
 
 
-def scanned(load: Load) -> Report:
-    """Scan a fake cluster under the given load."""
-
-    async def scenario() -> Report:
-        clock = FakeClock()
-        cluster = FakeCluster(clock)
-        load.begin(cluster)
-        clock.advance(load.scanned_at_s)
-        return await scan(REQUEST, ScanEnvironment(cluster, clock))
-
-    return run(scenario())
-
-
 LOADS = st.builds(
     Load,
     gaps_s=st.lists(st.floats(0.2, 8.0), min_size=1, max_size=4),
@@ -101,7 +82,7 @@ LOADS = st.builds(
 @examples(60)
 @given(LOADS)
 def test_busy_lock_with_jobs_under_30s_is_never_a_likely_leak(load: Load) -> None:
-    for lock in scanned(load).all_locks:
+    for lock in scanned(load.begin, after_s=load.scanned_at_s).all_locks:
         verdict = lock.verdict
         if verdict.kind in LEAKS:
             assert verdict.confidence is Confidence.POSSIBLE

@@ -26,7 +26,7 @@ from tests.support.scan.incidents import (
     LOCK,
     SCAN,
     SHOW,
-    Incident,
+    LeakIncident,
     Search,
     revoke,
     session_leaks,
@@ -47,7 +47,7 @@ COMMANDS = {
 @pytest.fixture
 def incident(tmp_path):
     """A leak whose holder a scan has found."""
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.run(LOCAL, sources=[Search()])
     return incident
 
@@ -109,7 +109,7 @@ def test_lease_that_a_restarted_process_resumed_is_not_taken_for_ending(incident
 
 
 def test_exit_is_found_hours_after_the_holder_was(tmp_path, history_place):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.history = history_place
     incident.run(LOCAL, sources=[Search()])
     incident.clock.advance(3 * 3600.0)
@@ -207,8 +207,8 @@ def release(incident):
 
 
 ENDINGS = {
-    "expired": Incident.kill,
-    "exited and expired": Incident.kill_here,
+    "expired": LeakIncident.kill,
+    "exited and expired": LeakIncident.kill_here,
     "released": release,
     "locked again": lambda it: (
         release(it),
@@ -227,7 +227,7 @@ def test_holder_is_dropped_when_its_hold_ends_during_the_run(incident, name):
 
 
 def test_holder_that_is_killed_during_the_scan_leaves_the_live_screen(tmp_path):
-    incident, viewer = Incident(tmp_path), Viewer()
+    incident, viewer = LeakIncident(tmp_path), Viewer()
     killed_at = incident.cluster.now + 13.0
     incident.cluster.at(killed_at, incident.kill_here)
     search = Search(finds=lambda: incident.is_running)
@@ -240,7 +240,7 @@ def test_holder_that_is_killed_during_the_scan_leaves_the_live_screen(tmp_path):
 
 
 def test_sessions_of_a_process_that_exited_are_no_leak(tmp_path):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.leak_per_request()
     assert session_leaks(incident.run(LOCAL, sources=[Search()]))
     incident.kill_here()
@@ -279,7 +279,7 @@ def test_stopped_holder_takes_no_step_from_the_finding_on_another_lock(incident)
 
 
 def test_stopped_holder_that_blocked_others_earlier_has_no_made_up_waiters(tmp_path):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.cluster.revoke(incident.lease_id)
     holder, waiter = leak(incident.cluster, LOCK, ttl_s=600), leak(incident.cluster, LOCK)
     incident.run(LIST)

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
 from functools import partial
 
 import pytest
@@ -14,31 +13,14 @@ from lockdoctor.core.evidence.keys import OtherKeys
 from lockdoctor.core.evidence.queue import PossibleAbandonedKey
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.verdict import Severity, VerdictKind
-from lockdoctor.core.report.report import Report
-from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.leases.lease_sampler import LeaseSampler
-from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.single_scan import scan
 from tests.support.effort import examples
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
+from tests.support.scan.scans import REQUEST, scanned
 
-REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True)
 ANOMALIES = {VerdictKind.OVERDUE, VerdictKind.DANGLING, VerdictKind.GHOST_LEASE}
-
-
-def scanned(setup: Callable[[FakeCluster], object], request: ScanRequest = REQUEST) -> Report:
-    """Scan a fake cluster prepared by `setup`."""
-
-    async def scenario() -> Report:
-        clock = FakeClock()
-        cluster = FakeCluster(clock)
-        setup(cluster)
-        return await scan(request, ScanEnvironment(cluster, clock))
-
-    return run(scenario())
 
 
 def contend(cluster: FakeCluster, name: bytes, lease_id: LeaseId) -> LeaseId:

@@ -11,13 +11,7 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.run_record import ForceReleasedHold
 from lockdoctor.output.messages.resolved import describe_resolved
-from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
-
-
-@pytest.fixture
-def scenario(tmp_path):
-    return Scenario(tmp_path)
-
+from tests.support.scan.scenario import CHECK, MINUTE, SCAN
 
 ENDED, RELEASED_SINCE = False, True
 """The values of `is_fixed`. No text says fixed, since a restart of the same code looks alike."""

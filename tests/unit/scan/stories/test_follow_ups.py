@@ -24,7 +24,7 @@ from tests.support.scan.incidents import (
     LOCK,
     SCAN,
     SHOW,
-    Incident,
+    LeakIncident,
     Search,
     revoke,
     session_leaks,
@@ -36,7 +36,7 @@ from tests.support.scan.scenario import CHECK
 
 @pytest.fixture
 def incident(tmp_path):
-    return Incident(tmp_path)
+    return LeakIncident(tmp_path)
 
 
 FOLLOW_UPS = {
@@ -135,7 +135,7 @@ def reacquire(incident):
 
 CHANGES = {
     "the same session locked again": (reacquire, 3.0),
-    "the process was killed": (Incident.kill, 25.0),
+    "the process was killed": (LeakIncident.kill, 25.0),
     "a new etcd leader reset the TTL": (lambda it: (it.kill(), it.cluster.change_leader()), 8.0),
     "a restore reset the TTL": (
         lambda it: (it.kill(), it.clock.advance(30.0), it.cluster.restore()),

@@ -6,28 +6,13 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.commands.incident import keys_of, put, revoke_steps, unwrapped
 
 JOB = "/my-lock/job1"
 QUEUE = [f"/lock/stock/{first}b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d" for first in "915"]
 TREAT = (
     '[[prefix]]\nprefix = "/my-lock/"\nmax_hold = "5s"\ntreat = "revoke"\ntreat_min_held = "5s"\n'
 )
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as opened:
-        yield opened
-
-
-def put(incident, *keys, value="worker-1"):
-    for key in keys:
-        incident.cluster.put(key.encode(), value.encode(), incident.cluster.session(15))
-
-
-def keys_of(incident):
-    return {key.decode() for key in incident.cluster.key_names}
 
 
 def check_for(incident, minutes, line):

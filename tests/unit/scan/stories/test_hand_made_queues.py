@@ -7,7 +7,7 @@ import pytest
 
 from lockdoctor.core.locks.recipes import hand_made
 from lockdoctor.core.model.verdict import VerdictKind
-from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.commands.incident import keys_of, open_incident, revoke_steps, unwrapped
 from tests.support.fakes.cluster import START
 from tests.support.scan.continuous_scans import observed
 
@@ -34,10 +34,6 @@ def stuck(incident):
 def join(incident, *keys):
     for key in keys:
         incident.cluster.put(key.encode(), b"", incident.cluster.session(15))
-
-
-def keys_of(incident):
-    return {key.decode() for key in incident.cluster.key_names}
 
 
 def check_for(incident, minutes):

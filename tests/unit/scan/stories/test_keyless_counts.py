@@ -16,12 +16,7 @@ from lockdoctor.output.messages.keyless_leases import (
 )
 from tests.support.fakes.cluster import START
 from tests.support.scan.continuous_scans import observed
-from tests.support.scan.scenario import CHECK, SCAN, Scenario
-
-
-@pytest.fixture
-def scenario(tmp_path):
-    return Scenario(tmp_path)
+from tests.support.scan.scenario import CHECK, SCAN
 
 
 def leak_of(report):

@@ -6,17 +6,11 @@ from uuid import UUID
 
 import pytest
 
-from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.commands.incident import revoke_steps, unwrapped
 
 PLAIN = ["/supervisor/leader_lock", "/lock/leader", "/app/MasterLock", "/election/a/lock"]
 MUTEX, PYTHON_ETCD3 = "/controller/leader", "/locks//controller/master_lock"
 UUID1 = UUID("c232ab00-9414-11ec-b3c8-9f6bdeced846").bytes
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as opened:
-        yield opened
 
 
 def hold(incident, name):

@@ -16,16 +16,8 @@ from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from tests.support.output.screen import report_messages
-from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
-
-
-@pytest.fixture
-def scenario(tmp_path):
-    return Scenario(tmp_path)
-
-
-def kinds(report):
-    return [verdict.kind for verdict in report.findings]
+from tests.support.scan.scans import finding_kinds
+from tests.support.scan.scenario import CHECK, MINUTE, SCAN
 
 
 def evidence(report, kind):
@@ -36,10 +28,14 @@ def evidence(report, kind):
 def test_lone_holder_is_a_finding_in_scan_and_a_warning_in_check_after_an_hour(scenario):
     scenario.lock()
 
-    assert kinds(scenario.run()) == [VerdictKind.SUSPECTED_LEAK]
+    assert finding_kinds(scenario.run()) == [VerdictKind.SUSPECTED_LEAK]
     checks = [scenario.run(CHECK, after_s=14.9 * MINUTE) for _ in range(5)]
-    assert [kinds(check) for check in checks] == [[]] * 3 + [[VerdictKind.SUSPECTED_LEAK]] * 2
-    assert kinds(scenario.run(CHECK, after_s=8 * 24 * 60 * MINUTE)) == [VerdictKind.SUSPECTED_LEAK]
+    assert [finding_kinds(check) for check in checks] == [[]] * 3 + [
+        [VerdictKind.SUSPECTED_LEAK]
+    ] * 2
+    assert finding_kinds(scenario.run(CHECK, after_s=8 * 24 * 60 * MINUTE)) == [
+        VerdictKind.SUSPECTED_LEAK
+    ]
 
 
 @pytest.mark.parametrize("ttl_s", [2, 3, 60])
@@ -47,7 +43,7 @@ def test_keepalive_every_second_is_detected(scenario, ttl_s):
     key = scenario.lock(ttl_s=ttl_s)
     scenario.every(1.0, partial(scenario.cluster.keep_alive, key.lease_id))
 
-    assert kinds(scenario.run()) == [VerdictKind.SUSPECTED_LEAK]
+    assert finding_kinds(scenario.run()) == [VerdictKind.SUSPECTED_LEAK]
 
 
 def test_waiters_that_gave_up_before_the_scan_are_counted(scenario):
@@ -76,7 +72,9 @@ def test_check_warns_about_waiters_that_come_and_go_between_checks(scenario):
     checks = [scenario.run(CHECK, after_s=5 * MINUTE) for _ in range(4)]
 
     assert not any(lock.lock.waiters for check in checks for lock in check.all_locks)
-    assert [kinds(check) for check in checks] == [[]] * 2 + [[VerdictKind.BLOCKED_QUEUE]] * 2
+    assert [finding_kinds(check) for check in checks] == [[]] * 2 + [
+        [VerdictKind.BLOCKED_QUEUE]
+    ] * 2
 
 
 @pytest.mark.parametrize("was_released", [True, False])
@@ -94,7 +92,7 @@ def test_queue_of_long_jobs_warns_however_they_ended(scenario, was_released):
     check = scenario.run(CHECK, after_s=25 * MINUTE)
     (lock,) = scenario.run(replace(SCAN, prefixes=(b"/l/job/",))).all_locks  # as `show` reads it
 
-    assert kinds(check) == [VerdictKind.BLOCKED_QUEUE]
+    assert finding_kinds(check) == [VerdictKind.BLOCKED_QUEUE]
     assert not any(isinstance(item, ReleasedAfter) for item in lock.verdict.evidence)
 
 
@@ -103,7 +101,7 @@ def test_ended_leak_does_not_set_the_baseline_for_the_next_hold(scenario, held_s
     """Neither a manual revoke nor an Unlock after hours counts as a normal hold."""
     first, _, _ = scenario.lock(), scenario.lock(), scenario.lock()
     scenario.run(CHECK)
-    assert kinds(scenario.run(CHECK, after_s=held_s)) == [VerdictKind.BLOCKED_QUEUE]
+    assert finding_kinds(scenario.run(CHECK, after_s=held_s)) == [VerdictKind.BLOCKED_QUEUE]
     cluster = scenario.cluster
     end = (
         partial(cluster.revoke, first.lease_id)
@@ -114,7 +112,7 @@ def test_ended_leak_does_not_set_the_baseline_for_the_next_hold(scenario, held_s
     scenario.run()
     scenario.run(CHECK, after_s=MINUTE)
 
-    assert kinds(scenario.run(CHECK, after_s=11 * MINUTE)) == [VerdictKind.BLOCKED_QUEUE]
+    assert finding_kinds(scenario.run(CHECK, after_s=11 * MINUTE)) == [VerdictKind.BLOCKED_QUEUE]
 
 
 @pytest.mark.parametrize("ttl_s", [5, 60])
@@ -124,7 +122,7 @@ def test_first_scan_waits_to_see_keyless_leases_grow(scenario, ttl_s):
     scenario.every(2.0, partial(scenario.cluster.session, ttl_s))
     report = scenario.run()
 
-    assert kinds(report) == [VerdictKind.LEAKED_SESSION]
+    assert finding_kinds(report) == [VerdictKind.LEAKED_SESSION]
     assert evidence(report, SessionLeak).rate_per_s == pytest.approx(0.5, abs=0.1)
 
 
@@ -137,7 +135,7 @@ def test_stable_keyless_leases_are_a_finding_at_pile_up_threshold(scenario, sess
     assert [lease.verdict.kind for lease in report.sessions] == [
         VerdictKind.IDLE_SESSION
     ] * sessions
-    assert kinds(report) == kinds(scenario.run(CHECK, after_s=5 * MINUTE)) == found
+    assert finding_kinds(report) == finding_kinds(scenario.run(CHECK, after_s=5 * MINUTE)) == found
 
 
 def per_request_leak(scenario):
@@ -164,7 +162,7 @@ def test_restart_of_the_leaking_service_is_a_recovery(scenario, restart_after_s)
     after = scenario.run(after_s=3.0)
 
     assert after.findings == ()
-    assert {finding.kind for finding in after.resolved} == set(kinds(before))
+    assert {finding.kind for finding in after.resolved} == set(finding_kinds(before))
     assert scenario.run(CHECK, after_s=10.0).findings == ()
 
 
@@ -174,7 +172,7 @@ def test_leaked_session_that_renews_late_is_not_called_ended(scenario):
     request = replace(SCAN, policy=Policy(overrides=Limits(max_idle_session_s=20.0)), window_s=3.0)
     reports = [scenario.run(request, after_s=after_s) for after_s in (8.0, 22.0, 8.0)]
 
-    assert [kinds(report) for report in reports[:2]] == [[], [VerdictKind.LEAKED_SESSION]]
+    assert [finding_kinds(report) for report in reports[:2]] == [[], [VerdictKind.LEAKED_SESSION]]
     assert reports[2].resolved == ()
 
 
@@ -185,7 +183,7 @@ def test_new_etcd_leader_does_not_make_a_late_session_look_ended(scenario):
     request = replace(SCAN, policy=Policy(overrides=Limits(max_idle_session_s=20.0)), window_s=0.0)
     reports = [scenario.run(request, after_s=after_s) for after_s in (1.0, 27.0, 3.0, 25.0)]
 
-    assert kinds(reports[2]) == [VerdictKind.LEAKED_SESSION]
+    assert finding_kinds(reports[2]) == [VerdictKind.LEAKED_SESSION]
     assert reports[3].resolved == ()
 
 
@@ -196,7 +194,7 @@ def test_leak_that_returns_after_a_restart_is_not_resolved(scenario):
     scenario.lock(ttl_s=15)
     after = scenario.run()
 
-    assert (kinds(after), after.resolved) == ([VerdictKind.SUSPECTED_LEAK], ())
+    assert (finding_kinds(after), after.resolved) == ([VerdictKind.SUSPECTED_LEAK], ())
 
 
 def test_held_locks_with_unique_names_are_one_pile_up_finding(scenario):
@@ -204,9 +202,9 @@ def test_held_locks_with_unique_names_are_one_pile_up_finding(scenario):
     scenario.every(20.0, lambda: scenario.lock(b"/l/tick/%d" % next(numbers)))
     checks = [scenario.run(CHECK, after_s=5 * MINUTE) for _ in range(4)]
 
-    assert [kinds(check) for check in checks] == [[]] * 2 + [[VerdictKind.LOCK_PILE_UP]] * 2
+    assert [finding_kinds(check) for check in checks] == [[]] * 2 + [[VerdictKind.LOCK_PILE_UP]] * 2
     assert evidence(checks[-1], LocksPileUp).count == 61
-    assert kinds(scenario.run()) == [VerdictKind.LOCK_PILE_UP]
+    assert finding_kinds(scenario.run()) == [VerdictKind.LOCK_PILE_UP]
 
 
 @pytest.mark.parametrize(("boot_id", "slack_s"), [("boot", 1.0), ("next boot", 11.0)])
@@ -228,7 +226,7 @@ def test_locks_that_scans_of_other_prefixes_missed_do_not_pile_up(scenario):
     for prefix in (b"/l/shard/1/", b"/l/shard/1", b"/l/"):
         report = scenario.run(replace(SCAN, prefixes=(prefix,)), after_s=MINUTE)
 
-    assert set(kinds(report)) == {VerdictKind.SUSPECTED_LEAK}
+    assert set(finding_kinds(report)) == {VerdictKind.SUSPECTED_LEAK}
 
 
 def test_long_jobs_with_unique_names_do_not_pile_up(scenario):
@@ -306,7 +304,7 @@ def test_one_address_registered_repeatedly_is_a_finding(scenario, values, is_ali
         scenario.cluster.put(b"shop.rpc/%d" % lease_id, value, lease_id)
     report = scenario.run(replace(SCAN, prefixes=(b"shop.rpc/",)))
 
-    assert kinds(report) == [VerdictKind.DUPLICATE_REGISTRATION] * is_duplicate
+    assert finding_kinds(report) == [VerdictKind.DUPLICATE_REGISTRATION] * is_duplicate
     if is_duplicate:
         assert evidence(report, RegisteredRepeatedly).count == len(values)
 
@@ -334,7 +332,7 @@ def test_queue_of_leases_without_keepalives_is_blocked(scenario, after_s, whole_
     scenario.every(1.0, attempt)
     report = scenario.run(replace(SCAN, samples_waiters=whole_queue), after_s=after_s)
 
-    assert kinds(report) == [VerdictKind.BLOCKED_QUEUE]
+    assert finding_kinds(report) == [VerdictKind.BLOCKED_QUEUE]
 
 
 def rewrite_every_five_seconds(scenario):
@@ -353,10 +351,10 @@ def test_rewrite_on_a_new_lease_is_a_keepalive(scenario, limits, kind):
     rewrite_every_five_seconds(scenario)
     check = replace(CHECK, policy=Policy(overrides=limits, is_alerting=True))
 
-    assert kinds(scenario.run(replace(SCAN, policy=Policy(overrides=limits)), after_s=1.0)) == [
-        kind
-    ]
-    assert kinds(scenario.run(check, after_s=61 * MINUTE)) == [kind]
+    assert finding_kinds(
+        scenario.run(replace(SCAN, policy=Policy(overrides=limits)), after_s=1.0)
+    ) == [kind]
+    assert finding_kinds(scenario.run(check, after_s=61 * MINUTE)) == [kind]
 
 
 def test_key_update_on_same_lease_is_not_a_keepalive(scenario):

@@ -5,34 +5,21 @@ from __future__ import annotations
 from collections.abc import Callable
 from functools import partial
 
+from msgspec.structs import replace
+
 from lockdoctor.core.evidence.keys import LeasesLeftBehind
-from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
-from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.single_scan import scan
-from tests.support.eventually import run
-from tests.support.fakes.cluster import START, FakeClock, FakeCluster
+from tests.support.fakes.cluster import START, FakeCluster
+from tests.support.scan.scans import REQUEST, scanned
 
 WEB = b"/services/web/10.0.0.1:80"
 ADDRESS = b'{"Op":0,"Addr":"10.0.0.1:80"}'
 
 
-def scanned(setup: Callable[[FakeCluster], None]) -> Report:
-    """Scan a fake cluster 30s after `setup` has prepared it."""
-
-    async def scenario() -> Report:
-        clock = FakeClock()
-        cluster = FakeCluster(clock)
-        setup(cluster)
-        await clock.sleep(30.0)
-        request = ScanRequest(
-            prefixes=(b"/l/", b"/services/"), policy=Policy(), window_s=60.0, scans_sessions=True
-        )
-        return await scan(request, ScanEnvironment(cluster, clock))
-
-    return run(scenario())
+def scanned_later(setup: Callable[[FakeCluster], None]) -> Report:
+    """Scan the locks and services of a fake cluster 30s after `setup` has prepared it."""
+    return scanned(setup, replace(REQUEST, prefixes=(b"/l/", b"/services/")), after_s=30.0)
 
 
 def attempt(cluster: FakeCluster, ttl_s: int, *, is_renewed: bool) -> None:
@@ -51,7 +38,7 @@ def attempts(cluster: FakeCluster, ttl_s: int, *, is_renewed: bool) -> None:
 
 
 def test_queue_that_advances_only_by_expiry_is_blocked() -> None:
-    report = scanned(partial(attempts, ttl_s=5, is_renewed=False))
+    report = scanned_later(partial(attempts, ttl_s=5, is_renewed=False))
 
     assert [finding.kind for finding in report.findings] == [VerdictKind.BLOCKED_QUEUE]
     assert report.watched_s < 30.0
@@ -66,13 +53,13 @@ def test_leaseless_key_in_another_queue_is_not_dangling() -> None:
         lease_id = cluster.session(10)
         cluster.put(b"/l/other/%x" % lease_id, lease_id=lease_id)
 
-    kinds = {finding.kind for finding in scanned(beside).findings}
+    kinds = {finding.kind for finding in scanned_later(beside).findings}
 
     assert VerdictKind.DANGLING not in kinds
 
 
 def test_busy_queue_whose_holders_release_has_no_findings() -> None:
-    assert scanned(partial(attempts, ttl_s=5, is_renewed=True)).findings == ()
+    assert scanned_later(partial(attempts, ttl_s=5, is_renewed=True)).findings == ()
 
 
 def rewrite_with_new_leases(cluster: FakeCluster, *, revokes: bool) -> None:
@@ -90,7 +77,7 @@ def rewrite_with_new_leases(cluster: FakeCluster, *, revokes: bool) -> None:
 
 
 def test_new_lease_per_write_without_revoke_is_a_long_ttl_finding() -> None:
-    report = scanned(partial(rewrite_with_new_leases, revokes=False))
+    report = scanned_later(partial(rewrite_with_new_leases, revokes=False))
 
     (finding,) = report.findings
     assert finding.kind is VerdictKind.LONG_TTL
@@ -98,7 +85,7 @@ def test_new_lease_per_write_without_revoke_is_a_long_ttl_finding() -> None:
 
 
 def test_new_lease_per_write_with_revoke_has_no_findings() -> None:
-    assert scanned(partial(rewrite_with_new_leases, revokes=True)).findings == ()
+    assert scanned_later(partial(rewrite_with_new_leases, revokes=True)).findings == ()
 
 
 def test_registration_of_killed_process_is_expiring() -> None:
@@ -108,6 +95,6 @@ def test_registration_of_killed_process_is_expiring() -> None:
         cluster.put(WEB, ADDRESS, lease_id)
         cluster.at(START + 24.0, lambda: cluster.stop_renewing(lease_id))
 
-    (lock,) = scanned(killed).all_locks
+    (lock,) = scanned_later(killed).all_locks
 
     assert lock.verdict.kind is VerdictKind.EXPIRING

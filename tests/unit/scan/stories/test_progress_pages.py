@@ -15,11 +15,12 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.coverage import Part
 from lockdoctor.core.evidence.holds import PageFailed, PageUnchanged
 from lockdoctor.core.locks.policy import Limits, Policy, Rule
-from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.model.verdict import Confidence, Severity
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.json.report import write_document
 from lockdoctor.processes import progress_page
 from tests.support.processes.http_server import Reply, http, raw, serving_paths
+from tests.support.scan.progress import stalled
 from tests.support.scan.repeated_scans import ONE_LOOK, leak, looks, nothing
 
 SECRET = "s3cret"
@@ -48,10 +49,6 @@ def checked(
         # On a busy machine, the shortened timeout can pass before the request is sent.
         assert len(server.asked) == runs or page is never_ends
     return reports
-
-
-def stalled(report: Report) -> list[Verdict]:
-    return [finding for finding in report.findings if finding.kind is VerdictKind.STALLED_HOLDER]
 
 
 def test_unchanged_progress_page_means_stalled_holder(tmp_path: Path) -> None:

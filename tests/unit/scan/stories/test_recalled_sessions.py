@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.recent_runs import REUSED_FOR_S
 from lockdoctor.core.model.verdict import Confidence, VerdictKind
-from tests.support.scan.incidents import AT_ONCE_S, LOCK, SCAN, Incident, session_leaks
+from tests.support.scan.incidents import AT_ONCE_S, LOCK, SCAN, LeakIncident, session_leaks
 from tests.support.scan.scenario import CHECK
 
 WORLDS = 12
@@ -46,7 +46,7 @@ def play(directory, seed, *, follows_up):
     """Scan a random incident, and again with other limits. Its traffic ends before that."""
     random = Random(seed)  # noqa: S311  # test data
     directory.mkdir()
-    incident = Incident(directory)
+    incident = LeakIncident(directory)
     for _ in range(random.choice((0, 2, 5, 10))):
         incident.cluster.session(60)
     request = random.choice(
@@ -74,7 +74,7 @@ def test_follow_up_has_the_verdicts_of_a_full_scan_with_the_same_settings(tmp_pa
 
 @pytest.mark.parametrize(("before", "after"), [(5, 1000), (1000, 5)])
 def test_pool_is_judged_by_the_limit_of_the_follow_up(tmp_path, before, after):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     for _ in range(8):
         incident.cluster.session(60)
     first = incident.run(replace(limited(pile_up=before), options=frozenset()))
@@ -88,7 +88,7 @@ def test_pool_is_judged_by_the_limit_of_the_follow_up(tmp_path, before, after):
     ("pile_up", "kind"), [(10, VerdictKind.SESSION_PILE_UP), (1000, VerdictKind.LEAKED_SESSION)]
 )
 def test_growth_is_as_severe_as_the_limit_of_the_follow_up_says(tmp_path, pile_up, kind):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.leak_per_request()
     incident.run(replace(limited(pile_up=1010 - pile_up), options=frozenset()))
     report = incident.run(limited(pile_up=pile_up))
@@ -99,7 +99,7 @@ def test_growth_is_as_severe_as_the_limit_of_the_follow_up_says(tmp_path, pile_u
 
 @pytest.mark.parametrize("prefix", [b"/l/", b"/other/"])
 def test_growth_that_a_scan_saw_counts_in_the_next_ones_under_any_prefix(tmp_path, prefix):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.cluster.put(b"/other/key")
     incident.leak_per_request()
     first = incident.run(SCAN)
@@ -113,7 +113,7 @@ def test_growth_that_a_scan_saw_counts_in_the_next_ones_under_any_prefix(tmp_pat
 
 
 def test_growth_lapses_with_the_scan_that_saw_it_however_many_follow(tmp_path):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.every(3.0, partial(incident.cluster.session, 60))
     incident.run(SCAN)
     incident.is_running = False  # the service has finished scaling up
@@ -123,7 +123,7 @@ def test_growth_lapses_with_the_scan_that_saw_it_however_many_follow(tmp_path):
 
 
 def test_growth_that_a_scan_saw_raises_no_alarm_in_a_check(tmp_path):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.every(3.0, partial(incident.cluster.session, 60))
     incident.run(SCAN)
     incident.is_running = False
@@ -132,7 +132,7 @@ def test_growth_that_a_scan_saw_raises_no_alarm_in_a_check(tmp_path):
 
 
 def test_sessions_that_were_closed_since_the_scan_are_no_leak(tmp_path):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.leak_per_request()
     incident.run(SCAN)
     incident.is_running = False
@@ -146,7 +146,7 @@ def test_sessions_that_were_closed_since_the_scan_are_no_leak(tmp_path):
 
 @pytest.mark.parametrize("give_ups", [2, 3])
 def test_lock_and_session_leak_agree_on_whether_they_belong_together(tmp_path, give_ups):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     for at_s in range(give_ups):
         incident.later(4.0 + at_s, partial(incident.time_out, closes=False))
     report = incident.run(SCAN)
@@ -157,7 +157,7 @@ def test_lock_and_session_leak_agree_on_whether_they_belong_together(tmp_path, g
 
 @pytest.mark.parametrize("closes", [False, True])
 def test_sessions_that_waited_under_another_prefix_are_counted_once_they_gave_up(tmp_path, closes):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     incident.lock(b"/other/job")
     incident.later(4.0, partial(incident.every, 1.0, partial(incident.time_out, closes=closes)))
     other = replace(SCAN, prefixes=(b"/other/",))
@@ -171,7 +171,7 @@ def test_sessions_that_waited_under_another_prefix_are_counted_once_they_gave_up
 
 @pytest.mark.parametrize("is_used", [False, True])
 def test_brief_hold_that_a_scan_watched_resets_the_idle_time_in_later_checks(tmp_path, is_used):
-    incident = Incident(tmp_path)
+    incident = LeakIncident(tmp_path)
     session = incident.cluster.session(60)
     check = replace(CHECK, policy=Policy(overrides=Limits(max_idle_session_s=300.0)))
     incident.run(check)

@@ -12,17 +12,12 @@ from lockdoctor.core.evidence.queue import WaitersNotRenewed
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from lockdoctor.output.status import lock_status
-from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
+from tests.support.scan.scenario import CHECK, MINUTE, SCAN
 
 LOST, EXPIRING_WAITERS = VerdictKind.LOST_LOCK, VerdictKind.EXPIRING_WAITERS
 
 
-@pytest.fixture
-def scenario(tmp_path):
-    return Scenario(tmp_path)
-
-
-def kinds(*reports):
+def kinds_found_in(*reports):
     return {verdict.kind for report in reports for verdict in report.findings}
 
 
@@ -52,7 +47,7 @@ def test_restart_is_no_finding_in_serve_or_in_the_next_check(scenario, has_histo
     scenario.later(280.0, partial(restart, scenario))
     reports = scenario.serve(330.0, has_history=has_history)
 
-    assert kinds(*reports, scenario.run(CHECK, after_s=MINUTE)) == set()
+    assert kinds_found_in(*reports, scenario.run(CHECK, after_s=MINUTE)) == set()
     assert "lost" not in {lock_status(lock) for report in reports for lock in report.all_locks}
     assert LOST in {verdict.kind for verdict in reports[-1].all_locks[0].verdicts}
 
@@ -66,8 +61,8 @@ def test_serve_alerts_at_the_third_event_in_an_hour(scenario, has_history):
     reports = scenario.serve(1350.0, has_history=has_history)
     alerts = [report.ended_at - began_at for report in reports if report.findings]
 
-    assert (kinds(*reports), 1290 < alerts[0] < 1310) == ({LOST}, True)
-    assert kinds(scenario.run(CHECK, after_s=MINUTE)) == ({LOST} if has_history else set())
+    assert (kinds_found_in(*reports), 1290 < alerts[0] < 1310) == ({LOST}, True)
+    assert kinds_found_in(scenario.run(CHECK, after_s=MINUTE)) == ({LOST} if has_history else set())
 
 
 def test_check_alerts_while_scans_saw_three_events_in_the_last_hour(scenario):
@@ -77,9 +72,9 @@ def test_check_alerts_while_scans_saw_three_events_in_the_last_hour(scenario):
         scenario.clock.advance(11 * MINUTE)
         scenario.lock(b"/l/slow", ttl_s=120)  # keeps the scan going
         scenario.later(20.0, partial(restart, scenario))
-        assert LOST in kinds(scenario.run())
-        checks.append(LOST in kinds(scenario.run(CHECK, after_s=3 * MINUTE)))
-    checks += [LOST in kinds(scenario.run(CHECK, after_s=20 * MINUTE)) for _ in range(2)]
+        assert LOST in kinds_found_in(scenario.run())
+        checks.append(LOST in kinds_found_in(scenario.run(CHECK, after_s=3 * MINUTE)))
+    checks += [LOST in kinds_found_in(scenario.run(CHECK, after_s=20 * MINUTE)) for _ in range(2)]
 
     assert checks == [False, False, True, True, False]
 
@@ -88,7 +83,9 @@ def test_holds_that_vanish_between_checks_are_not_lost(scenario):
     """Their holders could have released them."""
     for _ in range(5):
         restart(scenario)
-        assert kinds(scenario.run(CHECK, MINUTE), scenario.run(CHECK, 10 * MINUTE)) == set()
+        assert (
+            kinds_found_in(scenario.run(CHECK, MINUTE), scenario.run(CHECK, 10 * MINUTE)) == set()
+        )
 
 
 @pytest.mark.parametrize("stops_at_s", [60.0, 290.0])
@@ -98,7 +95,7 @@ def test_leak_that_serve_flagged_is_not_lost_when_it_is_stopped(scenario, stops_
     limited = Policy(overrides=Limits(max_hold_s=20.0), is_alerting=True)
     reports = scenario.serve(330.0, replace(CHECK, policy=limited))
 
-    assert kinds(*reports) == {VerdictKind.LEAKED_LOCK}
+    assert kinds_found_in(*reports) == {VerdictKind.LEAKED_LOCK}
     assert LOST not in {found.kind for report in reports for found in report.pending}
 
 
@@ -110,7 +107,7 @@ def test_scan_reports_standbys_of_which_none_is_kept_alive(scenario, alive, foun
         campaign(scenario, is_kept_alive=number < alive)
     report = scenario.run(after_s=after_s)
 
-    assert (kinds(report), report.watched_s < 25) == (found, True)
+    assert (kinds_found_in(report), report.watched_s < 25) == (found, True)
     if found:
         assert first_evidence(report.findings, WaitersNotRenewed).waiters == 3
 
@@ -130,7 +127,9 @@ def test_standbys_that_renew_as_late_as_their_leader_are_not_reported(scenario, 
         scenario.every(40.0, partial(scenario.cluster.keep_alive, lease_id))
 
     assert (
-        kinds(scenario.run(after_s=after_s), *(scenario.run(CHECK, 310.0) for _ in range(4)))
+        kinds_found_in(
+            scenario.run(after_s=after_s), *(scenario.run(CHECK, 310.0) for _ in range(4))
+        )
         == set()
     )
 
@@ -141,7 +140,7 @@ def test_etcd_election_between_checks_does_not_make_a_late_standby_look_dead(sce
     scenario.every(40.0, partial(scenario.cluster.keep_alive, standby))
     scenario.later(100.0, scenario.cluster.change_leader)
 
-    assert kinds(scenario.run(CHECK, 30.0), scenario.run(CHECK, 320.0)) == set()
+    assert kinds_found_in(scenario.run(CHECK, 30.0), scenario.run(CHECK, 320.0)) == set()
 
 
 def test_check_warns_of_expiring_standbys_from_the_second_run_until_one_is_kept_alive(scenario):
@@ -153,8 +152,8 @@ def test_check_warns_of_expiring_standbys_from_the_second_run_until_one_is_kept_
     campaign(scenario)
     checks += [scenario.run(CHECK, 300.0) for _ in range(2)]
 
-    assert [bool(kinds(check)) for check in checks] == [False, True, True, True, False]
-    assert kinds(*checks) == {EXPIRING_WAITERS}
+    assert [bool(kinds_found_in(check)) for check in checks] == [False, True, True, True, False]
+    assert kinds_found_in(*checks) == {EXPIRING_WAITERS}
 
 
 def test_restarted_standby_is_no_finding_in_checks_that_follow_each_other_closely(scenario):
@@ -163,7 +162,7 @@ def test_restarted_standby_is_no_finding_in_checks_that_follow_each_other_closel
     checks = [scenario.run(CHECK, 300.0) for _ in range(2)]
     scenario.cluster.stop_renewing(standby)
 
-    assert kinds(*checks, scenario.run(CHECK, 25.0), scenario.run(CHECK, 10.0)) == set()
+    assert kinds_found_in(*checks, scenario.run(CHECK, 25.0), scenario.run(CHECK, 10.0)) == set()
 
 
 def test_serve_warns_of_expiring_standbys_from_its_second_interval(scenario):
@@ -172,5 +171,7 @@ def test_serve_warns_of_expiring_standbys_from_its_second_interval(scenario):
     scenario.every(64.0, partial(campaign, scenario, is_kept_alive=False))
     reports = scenario.serve(310.0, has_history=False)
 
-    assert kinds(reports[-1]) == {EXPIRING_WAITERS}
-    assert kinds(*(report for report in reports if report.ended_at < began_at + 300)) == set()
+    assert kinds_found_in(reports[-1]) == {EXPIRING_WAITERS}
+    assert (
+        kinds_found_in(*(report for report in reports if report.ended_at < began_at + 300)) == set()
+    )

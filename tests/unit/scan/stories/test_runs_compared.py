@@ -26,6 +26,7 @@ from lockdoctor.scan.single_scan import scan
 from tests.support.effort import examples
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
+from tests.support.scan.scans import finding_kinds
 
 TTL_S = 60
 
@@ -94,10 +95,6 @@ def opening(count: int, opened: list[LeaseId] | None = None) -> Act:
             opened.extend(new)
 
     return act
-
-
-def finding_kinds(report: Report) -> list[VerdictKind]:
-    return [finding.kind for finding in report.findings]
 
 
 def gone(report: Report) -> list[VerdictKind]:

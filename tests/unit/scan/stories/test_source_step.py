@@ -4,14 +4,6 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.commands.incident import open_incident
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
-
 
 @pytest.mark.parametrize(
     ("file", "is_offered"),

@@ -12,11 +12,11 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.coverage import Part
 from lockdoctor.core.evidence.holds import ProgressStopped
 from lockdoctor.core.locks.policy import Limits, Policy, Rule
-from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
-from lockdoctor.core.report.report import Report
+from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select_candidates
 from tests.support.fakes.cluster import START, FakeCluster
+from tests.support.scan.progress import stalled
 from tests.support.scan.repeated_scans import ONE_LOOK, looks
 from tests.support.scan.scans import REQUEST, leak, scanned
 
@@ -27,11 +27,6 @@ def policy(*, is_alerting: bool = False, **limits: float) -> Policy:
     """Return a policy with a progress prefix for the locks under /l/."""
     rule = Rule(b"/l/", Limits(**LIMITS, **limits))  # type: ignore[typeddict-item]
     return Policy(rules=(rule,), is_alerting=is_alerting)
-
-
-def stalled(report: Report) -> list[Verdict]:
-    """Return the stalled-holder findings."""
-    return [finding for finding in report.findings if finding.kind is VerdictKind.STALLED_HOLDER]
 
 
 def leads(cluster: FakeCluster) -> None:

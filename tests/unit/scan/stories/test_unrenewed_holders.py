@@ -10,14 +10,10 @@ from lockdoctor.core.evidence.queue import HoldExpired, WaitersExpired
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from tests.support.fakes.cluster import START
-from tests.support.scan.scans import leak, lock, scanned
+from tests.support.scan.scans import finding_kinds, leak, lock, scanned
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
 
 NAME = b"/l/orders"
-
-
-def kinds(report):
-    return [finding.kind for finding in report.findings]
 
 
 @pytest.mark.parametrize("ttl_s", [5, 30, 55])
@@ -37,7 +33,7 @@ def test_holder_that_expires_ahead_of_a_waiter_is_a_finding(ttl_s):
 
 
 def test_holder_that_expires_and_blocks_nobody_is_no_finding():
-    assert kinds(scanned(lambda cluster: lock(cluster, NAME, cluster.grant(5)))) == []
+    assert finding_kinds(scanned(lambda cluster: lock(cluster, NAME, cluster.grant(5)))) == []
 
 
 @pytest.mark.parametrize("first_ttl_s", [3, 11, 29, 50])
@@ -66,7 +62,7 @@ def test_missing_keepalive_comes_before_the_long_ttl(tmp_path, ttl_s, has_waiter
         scenario.every(10, scenario.time_out)
     report = scenario.run(SCAN, after_s=6 * MINUTE)
 
-    assert kinds(report) == expected
+    assert finding_kinds(report) == expected
     for finding in report.findings:
         assert first_evidence([finding], NotRenewed).unrenewed_for_s >= 6 * MINUTE - 1
 

@@ -2,39 +2,15 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable
-
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.queue import OnlyWaits, Waiters, WaitersNotRenewed
-from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.report import Report
-from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanRequest
-from lockdoctor.scan.single_scan import scan
-from tests.support.eventually import run
-from tests.support.fakes.cluster import FakeClock, FakeCluster
+from tests.support.fakes.cluster import FakeCluster
+from tests.support.scan.scans import scanned, with_limit
 
 LIMIT_S = 20.0
-REQUEST = ScanRequest(
-    prefixes=(b"/l/",),
-    policy=Policy(overrides=Limits(max_hold_s=LIMIT_S)),
-    window_s=60.0,
-    scans_sessions=True,
-)
-
-
-def scanned(setup: Callable[[FakeCluster], object], *, after_s: float = 0.0) -> Report:
-    """Scan a fake cluster `after_s` seconds after `setup` has prepared it."""
-
-    async def scenario() -> Report:
-        clock = FakeClock()
-        cluster = FakeCluster(clock)
-        setup(cluster)
-        clock.advance(after_s)
-        return await scan(REQUEST, ScanEnvironment(cluster, clock))
-
-    return run(scenario())
+LIMITED = with_limit(LIMIT_S)
 
 
 def contend(cluster: FakeCluster, name: bytes, ttl_s: int = 15) -> bytes:
@@ -55,7 +31,7 @@ def test_leaseless_waiter_does_not_hide_leaked_holder() -> None:
         contend(cluster, b"/l/q")
         cluster.put(b"/l/q/694d9f1a2b3c4d5e")
 
-    report = scanned(setup)
+    report = scanned(setup, LIMITED)
 
     assert {finding.kind for finding in report.findings} == {
         VerdictKind.LEAKED_LOCK,
@@ -71,7 +47,7 @@ def test_leaseless_holder_is_critical_and_its_waiter_is_not_leaked() -> None:
         lease_id = cluster.session(15)
         cluster.put(b"/l/locks/%d" % lease_id, b"x", lease_id)
 
-    report = scanned(setup)
+    report = scanned(setup, LIMITED)
 
     (finding,) = report.findings
     assert (finding.kind, finding.severity) == (VerdictKind.ETERNAL_LOCK, Severity.CRITICAL)
@@ -85,7 +61,9 @@ def test_waiters_with_synchronized_keepalives_are_not_a_deadlock() -> None:
         for _ in range(4):
             contend(cluster, b"/l/q")
 
-    assert [finding.kind for finding in scanned(setup).findings] == [VerdictKind.LEAKED_LOCK]
+    assert [finding.kind for finding in scanned(setup, LIMITED).findings] == [
+        VerdictKind.LEAKED_LOCK
+    ]
 
 
 def test_waiters_are_reported_as_not_renewed_unless_one_is_seen_alive() -> None:
@@ -101,7 +79,7 @@ def test_waiters_are_reported_as_not_renewed_unless_one_is_seen_alive() -> None:
         setup(cluster)
 
     ended, waiting = (
-        evidence(scanned(prepare, after_s=300.0), VerdictKind.LEAKED_LOCK)
+        evidence(scanned(prepare, LIMITED, after_s=300.0), VerdictKind.LEAKED_LOCK)
         for prepare in (setup, one_is_renewed)
     )
 

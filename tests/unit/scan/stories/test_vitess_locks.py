@@ -4,7 +4,7 @@ import json
 
 import pytest
 
-from tests.support.commands.incident import open_incident, revoke_steps, unwrapped
+from tests.support.commands.incident import revoke_steps, unwrapped
 
 NAMED = "/vitess/global/internal/named_locks"
 VALUE = {
@@ -17,12 +17,6 @@ VALUE = {
 }
 SHARD = "/vitess/global/keyspaces/shop/shards/0"
 DAY_S = 86400
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as opened:
-        yield opened
 
 
 def hold(incident, name, ttl_s=30):

@@ -4,15 +4,9 @@ import re
 
 import pytest
 
-from tests.support.commands.incident import open_incident, unwrapped
+from tests.support.commands.incident import unwrapped
 
 JOB = "/my-lock/job1"
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as opened:
-        yield opened
 
 
 @pytest.mark.parametrize("keys", [[JOB], [JOB, "/my-lock/job2"]])

@@ -2,18 +2,9 @@
 
 from pathlib import Path
 
-import pytest
-
 from lockdoctor.commands.serve.previous_holds import read_lock_history
 from lockdoctor.history.reader import open_reader
-from tests.support.commands.incident import open_incident
 from tests.support.factories.history import a_clock
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as opened:
-        yield opened
 
 
 def test_chart_compares_the_current_hold_with_the_previous_ones(incident):

@@ -32,7 +32,7 @@ from lockdoctor.core.model.cached_verdicts import CachedLock, CachedVerdict, Sto
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings
 from lockdoctor.core.model.verdict import VerdictKind
 from tests.support.factories.past_holds import a_record
-from tests.support.factories.reports import a_lease_sample
+from tests.support.factories.reports import a_key, a_lease_sample
 from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, scan_data_of
 from tests.support.simulated_lease import LEASE as SCANNED
 from tests.support.simulated_lease import SimulatedLease
@@ -49,14 +49,8 @@ STATE = CachedVerdict(
 )
 
 
-def a_key(name: bytes, lease_id: int = LEASE, revision: int = 10) -> LockKey:
-    return LockKey(
-        key=b"%s/%x" % (name, lease_id),
-        create_revision=revision,
-        mod_revision=revision,
-        version=1,
-        lease_id=LeaseId(lease_id),
-    )
+def mutex_key(name: bytes, lease_id: int = LEASE, revision: int = 10) -> LockKey:
+    return a_key(lock=name, lease_id=lease_id, create_revision=revision)
 
 
 def seeded(seed: int) -> Random:
@@ -71,7 +65,7 @@ def skipped(locks: list[CachedLock], *others: LockKey, **given: object) -> list[
     return [key.key.rpartition(b"/")[0] for key, _ in left]
 
 
-ORDERS = (a_key(b"/l/orders"), STATE)
+ORDERS = (mutex_key(b"/l/orders"), STATE)
 
 
 def test_cached_lock_is_skipped_until_its_verdict_expires() -> None:
@@ -80,10 +74,10 @@ def test_cached_lock_is_skipped_until_its_verdict_expires() -> None:
 
 
 def test_cached_lock_is_scanned_if_it_has_a_related_key_or_was_lost() -> None:
-    assert skipped([ORDERS], a_key(b"/l/orders", LEASE + 1, 20)) == []
-    assert skipped([ORDERS], a_key(b"/l/other", LEASE, 20)) == []
-    assert skipped([ORDERS], a_key(b"/l", LEASE + 1, 20)) == []
-    assert skipped([ORDERS], a_key(b"/l/order", LEASE + 1, 20)) == [b"/l/orders"]
+    assert skipped([ORDERS], mutex_key(b"/l/orders", LEASE + 1, 20)) == []
+    assert skipped([ORDERS], mutex_key(b"/l/other", LEASE, 20)) == []
+    assert skipped([ORDERS], mutex_key(b"/l", LEASE + 1, 20)) == []
+    assert skipped([ORDERS], mutex_key(b"/l/order", LEASE + 1, 20)) == [b"/l/orders"]
     assert skipped([ORDERS], lost=(b"/l/orders",)) == []
 
 
@@ -94,7 +88,7 @@ def test_cached_lock_is_scanned_if_its_lease_is_not_listed() -> None:
 
 
 def test_refreshes_are_spread_evenly_over_refresh_runs() -> None:
-    locks = [(a_key(b"/l/%d" % number, LEASE + 5 * number), STATE) for number in range(500)]
+    locks = [(mutex_key(b"/l/%d" % number, LEASE + 5 * number), STATE) for number in range(500)]
 
     scanned = [500 - len(skipped(locks, turn=turn)) for turn in range(REFRESH_RUNS)]
 
@@ -103,7 +97,7 @@ def test_refreshes_are_spread_evenly_over_refresh_runs() -> None:
 
 
 def test_spot_check_samples_only_leases_that_must_have_been_renewed() -> None:
-    locks = [(a_key(b"/l/%d" % number, LEASE + number), STATE) for number in range(50)]
+    locks = [(mutex_key(b"/l/%d" % number, LEASE + number), STATE) for number in range(50)]
 
     assert pick_spot_checks(locks, 2, 60.0 + CONFIRM_AFTER_S, seeded(1)) == []
     assert pick_spot_checks(locks, 3, 300.0, seeded(1)) == []
@@ -239,8 +233,8 @@ GONE = LeaseNotFound(lease_id=SCANNED, asked_at=44.0, answered_at=44.0, raft_ter
 @pytest.mark.parametrize(
     "data",
     [
-        check_of(HOLDER, a_key(b"/l/q", 77, 30)),
-        check_of(HOLDER, a_key(b"/l/r", SCANNED, 30)),
+        check_of(HOLDER, mutex_key(b"/l/q", 77, 30)),
+        check_of(HOLDER, mutex_key(b"/l/r", SCANNED, 30)),
         check_of(replace(HOLDER, key=b"/l/rw/read/1000000000000000001")),
         check_of(HOLDER, samples={}),
         check_of(HOLDER, samples={SCANNED: LEASE_SAMPLES[:1]}),
@@ -254,7 +248,7 @@ GONE = LeaseNotFound(lease_id=SCANNED, asked_at=44.0, answered_at=44.0, raft_ter
         a_new_hold(attached_keys=(HOLDER.key, b"/x")),
         a_new_hold(remaining_ttl_s=FOREVER_TTL_S),
         replace(a_new_hold(), samples={SCANNED: [*LEASE_SAMPLES, GONE]}),
-        check_of(a_key(b"/l/q/in", 5, 1), HOLDER),
+        check_of(mutex_key(b"/l/q/in", 5, 1), HOLDER),
     ],
     ids=[
         "a waiter",
@@ -283,7 +277,7 @@ def test_cached_locks_are_summarized_by_kind_and_verdict() -> None:
     younger = STATE._replace(held_since=100.0, not_before=20.0)
     older = STATE._replace(held_since=90.0, not_before=30.0)
     locks = [
-        (a_key(b"/l/%d" % number), state)
+        (mutex_key(b"/l/%d" % number), state)
         for number, state in enumerate((younger, younger, older, waits))
     ]
 

@@ -17,7 +17,7 @@ DIRECTORIES = st.sampled_from([b"/a", b"/a/b", b"/a/b/c", b"/d", b"/d/config", b
 NAMES = st.sampled_from([b"config", b"port", b"x", b"0", b"zone", b"LEASE"])
 
 
-def a_key(name: bytes, revision: int) -> LockKey:
+def key_named(name: bytes, revision: int) -> LockKey:
     """Build a key, with a lease if its name ends in LEASE."""
     lease_id = LEASE + revision if name.endswith(b"LEASE") else NO_LEASE
     return LockKey(
@@ -47,7 +47,7 @@ def test_dropping_plain_keys_preserves_holders(
     """Go's Mutex also waits for older plain keys under its name, so the oldest one is kept."""
     revisions = list(range(1, len(names) + 1))
     rng.shuffle(revisions)  # type: ignore[attr-defined]
-    all_keys = [a_key(b"/".join(name), at) for name, at in zip(names, revisions, strict=True)]
+    all_keys = [key_named(b"/".join(name), at) for name, at in zip(names, revisions, strict=True)]
     all_keys.sort(key=lambda key: key.key)
 
     kept, dropped = sifted(all_keys, Policy().may_matter)
@@ -59,7 +59,7 @@ def test_dropping_plain_keys_preserves_holders(
 
 
 def test_only_first_plain_keys_are_kept() -> None:
-    all_keys = [a_key(b"/app/%04d" % number, number + 1) for number in range(1000)]
+    all_keys = [key_named(b"/app/%04d" % number, number + 1) for number in range(1000)]
 
     kept, dropped = sifted(all_keys, Policy().may_matter)
 

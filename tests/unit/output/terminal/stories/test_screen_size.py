@@ -17,16 +17,9 @@ from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.cluster_map import render_changes
 from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.table import lock_table
-from tests.support.commands.incident import open_incident
 from tests.support.factories.reports import a_report
 
 LEASE = 0x694DA2AF21901807
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
 
 
 def table(*names, width=80, **counts):

@@ -5,16 +5,10 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.output.messages import steps
-from tests.support.commands.incident import open_incident, revoke_steps
+from tests.support.commands.incident import revoke_steps
 from tests.support.http_sink import http_sink
 
 CHECK = "check /shop/ --max-hold 1m"
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
 
 
 def leak(incident, *, sessions, locks):

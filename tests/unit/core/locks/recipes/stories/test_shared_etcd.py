@@ -35,10 +35,12 @@ def cluster() -> FakeCluster:
 
 
 @pytest.fixture
-def run(cluster: FakeCluster, tmp_path: Path, capfd: pytest.CaptureFixture[str]) -> Iterator[Run]:
+def stdout_of(
+    cluster: FakeCluster, tmp_path: Path, capfd: pytest.CaptureFixture[str]
+) -> Iterator[Run]:
     """Yield a function that runs a command, returns its stdout and advances the clock by 41s."""
 
-    def run(line: str) -> str:
+    def stdout_of(line: str) -> str:
         capfd.readouterr()
         main(line.split())
         out, err = capfd.readouterr()
@@ -47,7 +49,7 @@ def run(cluster: FakeCluster, tmp_path: Path, capfd: pytest.CaptureFixture[str])
         return out
 
     with machine(tmp_path, cluster.clock, cluster):
-        yield run
+        yield stdout_of
 
 
 def parse_json(text: str) -> Any:
@@ -58,12 +60,12 @@ def kinds(text: str) -> dict[str, str]:
     return {lock["name"]: lock["kind"] for lock in parse_json(text)["locks"]}
 
 
-def test_every_product_is_healthy_in_every_run(run: Run) -> None:
+def test_every_product_is_healthy_in_every_run(stdout_of: Run) -> None:
     """Clients renew after a third or half of the TTL, or rewrite their keys."""
-    run("scan --all-keys")
+    stdout_of("scan --all-keys")
     seen = set()
     for line in ("scan --all-keys --window 2s", "check --all-keys", "scan --all-keys") * 4:
-        reported = parse_json(run(f"{line} --format json"))["locks"]
+        reported = parse_json(stdout_of(f"{line} --format json"))["locks"]
         seen |= {(lock["name"], lock["verdict"]) for lock in reported if lock["name"] != LOCK}
 
     assert {verdict for _, verdict in seen} == {"healthy"}
@@ -71,25 +73,25 @@ def test_every_product_is_healthy_in_every_run(run: Run) -> None:
 
 
 @pytest.mark.parametrize("kind", ["lock", "election", "registration"])
-def test_kind_flag_does_not_reclassify_product_keys(run: Run, kind: str) -> None:
-    detected = kinds(run("scan --all-keys --format json"))
-    configured = kinds(run(f"scan --all-keys --kind {kind} --format json"))
+def test_kind_flag_does_not_reclassify_product_keys(stdout_of: Run, kind: str) -> None:
+    detected = kinds(stdout_of("scan --all-keys --format json"))
+    configured = kinds(stdout_of(f"scan --all-keys --kind {kind} --format json"))
 
     assert {name for name in detected if configured[name] != detected[name]} <= {LOCK}
     assert configured.keys() == detected.keys()
 
 
-def test_revoke_all_keys_plans_only_the_lock(run: Run) -> None:
+def test_revoke_all_keys_plans_only_the_lock(stdout_of: Run) -> None:
     """Revoking any other key would cut off a live service or lose data."""
     line = f"revoke --dry-run --all-keys --kind lock --max-hold 1s {LEAKED} --format json"
-    run("scan --all-keys --kind lock --max-hold 1s")
-    planned = parse_json(run(line))["plan"]["targets"]
+    stdout_of("scan --all-keys --kind lock --max-hold 1s")
+    planned = parse_json(stdout_of(line))["plan"]["targets"]
 
     assert [hold["key"] for target in planned for hold in target["holds"]] == [LOCK]
 
 
 def test_unattended_remediation_deletes_only_the_lock(
-    run: Run, cluster: FakeCluster, tmp_path: Path
+    stdout_of: Run, cluster: FakeCluster, tmp_path: Path
 ) -> None:
     """The config deliberately declares every prefix a lock with a 1s limit."""
     table = """
@@ -106,31 +108,33 @@ treat_max_per_day = 50
     (tmp_path / "lockdoctor.toml").write_text("".join(map(table.format, PREFIXES)))
     before = cluster.key_names
     for _ in range(4):
-        run("check --treat --all-keys")
+        stdout_of("check --treat --all-keys")
 
     assert before - cluster.key_names == {LOCK.encode()}
 
 
 @pytest.mark.parametrize("flags", ["", "--kind lock "])
 @pytest.mark.parametrize("key", ["/service/shop-db/leader", "/registry/masterleases/127.0.0.1"])
-def test_show_and_revoke_classify_named_key_as_scan_does(run: Run, key: str, flags: str) -> None:
+def test_show_and_revoke_classify_named_key_as_scan_does(
+    stdout_of: Run, key: str, flags: str
+) -> None:
     """Patroni's leader is recognized from its neighbors even when only the leader is named."""
-    scanned_kind = kinds(run("scan --all-keys --format json"))[key]
-    plan = parse_json(run(f"revoke --dry-run {flags}{key} --format json"))["plan"]
+    scanned_kind = kinds(stdout_of("scan --all-keys --format json"))[key]
+    plan = parse_json(stdout_of(f"revoke --dry-run {flags}{key} --format json"))["plan"]
 
-    assert kinds(run(f"show {flags}{key} --format json")) == {key: scanned_kind}
+    assert kinds(stdout_of(f"show {flags}{key} --format json")) == {key: scanned_kind}
     assert plan["targets"] == []
     assert plan["refused"]
 
 
 @pytest.mark.parametrize("kind", ["lock", "registration"])
 def test_daily_renewal_does_not_suggest_hours_long_window(
-    run: Run, cluster: FakeCluster, kind: str
+    stdout_of: Run, cluster: FakeCluster, kind: str
 ) -> None:
     cluster.put(b"agents/slow", b"10.0.0.9:80", cluster.session(86_400, renewed_every_s=82_800.0))
     for line in ("scan", "check", "scan --all-keys", "check --all-keys", "show agents/slow"):
         prefix = "" if "/" in line or "--" in line else "agents/"
-        output = run(f"{line} --kind {kind} {prefix}")
+        output = stdout_of(f"{line} --kind {kind} {prefix}")
 
         assert "28802" not in output
         assert "28803" not in output
