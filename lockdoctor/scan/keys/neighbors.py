@@ -6,7 +6,7 @@ import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 
 from lockdoctor.core.interfaces import Cluster
-from lockdoctor.core.locks.locks import KeySnapshot, LockKey, Seniority
+from lockdoctor.core.locks.locks import Lock, LockKey, Seniority
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.configured_kinds import Neighbor
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
@@ -56,7 +56,7 @@ async def _neighbor_exists(cluster: Cluster, neighbor: Neighbor, registry: Recip
 
 
 async def read_later_keys(
-    cluster: Cluster, snapshots: Mapping[bytes, KeySnapshot], policy: Policy
+    cluster: Cluster, scanned: Mapping[bytes, Iterable[Lock]], policy: Policy
 ) -> frozenset[bytes]:
     """
     Return the keys that may be waiting, in each possible queue that a prefix cuts through.
@@ -66,9 +66,9 @@ async def read_later_keys(
     """
     directories = {
         prefix[: prefix.rfind(b"/") + 1]
-        for prefix, snapshot in snapshots.items()
+        for prefix, locks in scanned.items()
         if possible_queue_of(prefix) != prefix
-        for lock in group_into_locks(snapshot.keys, prefix, policy)
+        for lock in locks
         if lock.seniority is Seniority.OLDEST
     }
     later: set[bytes] = set()

@@ -33,6 +33,12 @@ class PrefixReader:
         self._last: KeySnapshot | None = None
         self._watch: KeyWatcher | None = None
 
+    def regroup(self, policy: Policy) -> None:
+        """Group the keys by a policy that knows more about their neighbors."""
+        self._policy = policy
+        self.locks = group_into_locks(self.first.keys, self.prefix, policy)
+        self._latest_grouping = self.first.keys, self.locks
+
     def watch(
         self, cluster: Cluster, on_last_key_deleted: Callable[[LeaseId], None], stop: StopRequest
     ) -> None:

@@ -336,3 +336,24 @@ def test_registration_with_unusual_keepalive_pattern_stays_healthy(
     later = [state for state in live_states if state.at > START + 30.0]
 
     assert {the_lock(state).verdict.kind for state in later} == {VerdictKind.HEALTHY}
+
+
+def test_one_key_of_a_hand_made_queue_gets_its_place_in_each_interval(
+    monkeypatch: pytest.MonkeyPatch,
+) -> None:
+    monkeypatch.setattr("lockdoctor.scan.continuous_scan.RUN_DURATION_S", 60.0)
+    older, key = (b"/lock/stock/%db1deb4d3b7d4bad9bdd2b0d7b3dcb6d" % number for number in (9, 1))
+
+    def queue(cluster: FakeCluster) -> None:
+        for name in (older, key):
+            cluster.put(name, b"", cluster.session(15))
+        cluster.at(START + 175, lambda: cluster.delete(older))
+
+    leaked = {
+        state.report.ended_at - START: the_lock(state).verdict.kind is VerdictKind.LEAKED_LOCK
+        for state in observed(queue, 310, request=replace(REQUEST, prefixes=(key,)))
+        if state.report
+    }
+
+    assert {is_leaked for at, is_leaked in leaked.items() if at < 275} == {False}  # limit: 100s
+    assert {is_leaked for at, is_leaked in leaked.items() if at > 295} == {True}
