@@ -6,7 +6,7 @@ from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.recipes.plain_keys import MAX_PLAIN_KEYS
 from tests.support.scan.cron_jobs import CronJob
 
-LOCK, CONFIG = b"/l/orders", b"/l/orders/config"
+LOCK, CONFIG = b"/l/orders", b"/l/orders/settings"  # no scan drops Patroni's name, "config"
 
 
 @pytest.fixture(params=["alone", "among data", "leased", "a leader"])
@@ -41,6 +41,18 @@ def test_deleting_the_key_resolves_it(cron):
 
     cron.cluster.delete(cron.key)
 
+    (mail,) = cron.run_for(10).values()
+    assert mail.startswith("RESOLVED")
+
+
+@pytest.mark.parametrize("after_minutes", [0, 10])
+def test_editing_the_config_resolves_nothing(cron, after_minutes):
+    cron.run_for(after_minutes)
+    cron.set_limits(b"/l/other", max_hold_s=600.0)
+
+    assert cron.run_for(15) == {}
+
+    cron.cluster.delete(cron.key)
     (mail,) = cron.run_for(10).values()
     assert mail.startswith("RESOLVED")
 
