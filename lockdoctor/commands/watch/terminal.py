@@ -75,7 +75,9 @@ class Terminal:
 
     def size(self) -> Size:
         """Return the terminal's current size, ignoring variables such as COLUMNS."""
-        return Size(*os.get_terminal_size(self._out.fileno()))
+        columns, lines = os.get_terminal_size(self._out.fileno())
+        # A pseudo-terminal whose size was never set, as under some remote shells, reports zeros.
+        return Size(columns or 80, lines or 24)
 
     def read_input(self) -> bytes:
         """Read pending input without splitting an escape sequence; empty if the terminal closed."""
