@@ -434,6 +434,18 @@ def _holder_waits(claim: Claim) -> bool | None:
     return any(life.lease_at(claim.at) == claim.lease_id for life in waiting)
 
 
+@holds(notes.CycleNote)
+def _cycle_note(claim: Claim) -> bool | None:
+    """Return whether, at one moment, the holder of each of the locks waited for one of them."""
+
+    def is_cycle(at: float) -> bool:
+        queues = [claim.truth.queue_at(name, at) for name in claim.said.locks]
+        waiting = {life.lease_at(at) for lives in queues for life in lives[1:]}
+        return all(lives and lives[0].lease_at(at) in waiting for lives in queues)
+
+    return any(map(is_cycle, claim.moments))
+
+
 @holds(notes.EmptyPrefix)
 def _empty_prefix(claim: Claim) -> bool | None:
     """Return whether the prefix was empty at some point during the run."""
