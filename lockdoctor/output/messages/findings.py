@@ -76,22 +76,6 @@ MAY_BE_NO_DEADLOCK = "Leaders or long jobs on shared sessions look the same."
 
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 
-_HEADLINE_PREDICATES = {
-    VerdictKind.SELF_DEADLOCK: "is deadlocked on itself",
-    VerdictKind.STALLED_HOLDER: "has a stalled holder",
-    VerdictKind.RESET_BY_ELECTIONS: "is kept alive only by etcd leader changes",
-    VerdictKind.OVERDUE: "is held on an expired lease",
-    VerdictKind.DANGLING: "has a dangling key",
-    VerdictKind.NO_LEADER: "has no leader",
-    VerdictKind.LOST_LOCK: "was lost by its holder",
-    VerdictKind.EXPIRING_WAITERS: "has waiters that are not kept alive",
-    VerdictKind.LATE_RENEWAL: "is close to expiring between keepalives",
-    VerdictKind.LONG_TTL: "has a long TTL",
-    VerdictKind.ETERNAL_LOCK: "never expires",
-    VerdictKind.ETERNAL_REGISTRATION: "never expires",
-}
-"""What follows the lock's name in a headline. Verdicts not listed here use "is STATUS"."""
-
 _CAVEAT_EVIDENCE = (
     FreedBefore,
     ReportedBefore,
@@ -202,8 +186,7 @@ def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = True
         return f"{brief_title(lock)} {released}, and {describe_immortal_lease(lock, report)}."
     if countdown := _find_leading_countdown(verdict, lock):
         return f"{brief_title(lock)} is not kept alive: {explain_countdown(countdown, lock)}."
-    # Some verdicts have their own wording, such as "has no leader".
-    predicate = _HEADLINE_PREDICATES.get(verdict.kind, f"is {status_word}")
+    predicate = verdict.kind.headline.format(status=status_word)
     return f"{brief_title(lock)} {predicate}: {explain_verdict(verdict, lock, report)}."
 
 
