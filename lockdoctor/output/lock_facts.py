@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from typing import TYPE_CHECKING
+from collections.abc import Callable
+from typing import TYPE_CHECKING, NamedTuple
 
 from msgspec import Struct
 
@@ -66,3 +67,19 @@ class LockFacts(Struct, frozen=True, kw_only=True):
             return "?"
         gave_up = f", {self.gave_up_at_least:,}+ gave up" if self.gave_up_at_least else ""
         return f"{self.waiter_count:,}{gave_up}"
+
+
+class FactColumn(NamedTuple):
+    """A column that the terminal and HTML tables both fill from a lock's facts."""
+
+    heading: str
+    cell: Callable[[LockFacts], str]
+    """Returns text that is safe to print."""
+    is_numeric: bool = False
+
+
+FACT_COLUMNS = (
+    FactColumn("Waiters", lambda facts: facts.waiters_text),
+    FactColumn("Releases", lambda facts: f"{facts.releases or 0:,}", is_numeric=True),
+)
+"""A terminal shows a column last, if there is room, unless a layout in table.py places it."""

@@ -21,6 +21,7 @@ from lockdoctor.output.html.builder import (
     tag,
 )
 from lockdoctor.output.html.status import is_young_suspect, recurrence_text, warning_text
+from lockdoctor.output.lock_facts import FACT_COLUMNS
 from lockdoctor.output.rows import EMPTY_CELL, LockRow, family_row, lock_row, split_by_family
 from lockdoctor.output.status import Tone, lock_status, lock_tone
 
@@ -39,7 +40,8 @@ LockTitleRenderer: TypeAlias = Callable[[Lock], str]
 """Renders the name of a lock, as plain text or as a link."""
 
 _HEADINGS = (
-    *("Lock", "Status", "Held", "Usual", "Waiters", "Releases"),
+    *("Lock", "Status", "Held", "Usual"),
+    *(column.heading for column in FACT_COLUMNS),
     *("Lease", "TTL", "Kind", "Holder"),
 )
 _OPTIONAL_HEADINGS = ("Usual", "Releases", "Kind", "Holder")
@@ -172,8 +174,7 @@ class _Table(NamedTuple):
             status,
             row.held_text,
             usual.text if usual else EMPTY_CELL,
-            row.facts.waiters_text,
-            f"{row.facts.releases or 0:,}",
+            *(column.cell(row.facts) for column in FACT_COLUMNS),
             row.lease_text,
             row.ttl_text,
             row.kind.value if self.has_kinds else EMPTY_CELL,

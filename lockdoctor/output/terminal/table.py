@@ -14,6 +14,7 @@ from rich.style import Style
 from rich.text import Text
 
 from lockdoctor.core.locks.leases import hex_id
+from lockdoctor.output.lock_facts import FACT_COLUMNS
 from lockdoctor.output.rows import EMPTY_CELL, LeaseRow, LockRow, common_start, ttl_text
 from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.layout import make_encodable
@@ -48,6 +49,9 @@ _LAYOUTS = (
 """The columns between STATUS and HELD, from the widest layout to the narrowest."""
 
 _SNAPSHOT_LAYOUTS = (("LEASE", "TTL"), ("LEASE",))
+
+_PLACED = {"LOCK", "STATUS", "HELD", "WAITERS"}.union(*_LAYOUTS)
+"""The columns that have a fixed place. Any other, such as HOLDER, follows if there is room."""
 
 _RESERVED_WIDTHS = {"STATUS": 8, "LEASE": 16, "TTL": 6, "HELD": 4, "WAITERS": 14}
 """Room for the usual cells, so that no column moves when a status or a number changes."""
@@ -176,9 +180,9 @@ class LockTable(NamedTable, frozen=True):
             if total_width(shown) - elidable > width:
                 shown = [column for column in shown if column.title != title]
         # These come last, so that they move nothing when they appear.
-        for title in ("HOLDER", "KIND"):
-            if title in columns and total_width([*shown, columns[title]]) <= width:
-                shown.append(columns[title])
+        for title, column in columns.items():
+            if title not in _PLACED and total_width([*shown, column]) <= width:
+                shown.append(column)
         return shown
 
     def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
@@ -258,9 +262,11 @@ def lock_table(
         history,
         Column("HISTORY", [cell[-SHORT_SPARKLINE:] for cell in history.cells]),
         _count_column("RESETS", [row.ttl.resets if row.ttl else None for row in rows]),
-        _count_column("RELEASES", [row.facts.releases or 0 for row in rows]),
         Column("HELD", [row.held_text for row in rows], is_numeric=True),
-        Column("WAITERS", [row.facts.waiters_text for row in rows]),
+        *(
+            Column(heading.upper(), [cell(row.facts) for row in rows], is_numeric)
+            for heading, cell, is_numeric in FACT_COLUMNS
+        ),
         *_unless_empty(
             Column("HOLDER", [elide(row.holder, HOLDER_WIDTH) or EMPTY_CELL for row in rows])
         ),

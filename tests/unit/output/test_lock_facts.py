@@ -53,3 +53,12 @@ def test_folded_row_never_counts_hidden_waiters_as_none(waiters, cell):
     counted = LockFacts(status="ok", waiter_count=waiters)
 
     assert hidden.add(counted).waiters_text == counted.add(hidden).waiters_text == cell
+
+
+@pytest.mark.parametrize("field", LockFacts.__struct_fields__)
+def test_folded_row_keeps_every_fact(field):
+    """For a new field, say in `LockFacts.add` what a row of several locks shows."""
+    plain = LockFacts.of(a_lock_report())
+    other = replace(plain, **{field: 7})
+
+    assert other.add(other) != plain.add(plain)
