@@ -112,7 +112,7 @@ def describe_client_impact(target: Target) -> str:
 def name_session(targets: Sequence[Target]) -> str:
     """Return what the holders call their leases. The client of a one-key lock has no session."""
     holds = (hold for target in targets for hold in target.approved_holds)
-    return "lease" if all(hold.hold.key == hold.lock.name for hold in holds) else "session"
+    return "session" if any(hold.has_queue for hold in holds) else "lease"
 
 
 def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:

@@ -167,7 +167,7 @@ def _classify_key(lock: Lock, key: LockKey) -> LeftoverKind | None:
 
 
 def _has_guessed_kind(lock: Lock, key: LockKey) -> bool:
-    is_plain_key = lock.name == key.key and not lock.basis.is_certain
+    is_plain_key = not (lock.has_queue or lock.basis.is_certain)
     return is_plain_key and _LOCK_WORD.search(key.key) is not None
 
 

@@ -251,7 +251,7 @@ def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
             lease=hex_id(target.lease_id) if target.lease_id else EMPTY_CELL,
             held=lower_bound(held_s) if held_s else EMPTY_CELL,
             # The waiters of a lock that is one key write none.
-            waiters="?" if hold.hold.key == hold.lock.name else f"{hold.waiters:,}",
+            waiters=f"{hold.waiters:,}" if hold.has_queue else "?",
             deletes="(same lease)" if index else _describe_deletions(target, plan),
         )
 

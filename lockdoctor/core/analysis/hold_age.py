@@ -191,6 +191,4 @@ class HoldAgeCalculator:
         """
         if lock.seniority is not Seniority.NONE:
             return lock.seniority is Seniority.OLDEST
-        if self.data.policy.recipes.definition_of(lock.recipe).has_queue:
-            return True
-        return looks_like_lease_id(key.key.rpartition(b"/")[2], "hex")
+        return lock.has_queue or looks_like_lease_id(key.key.rpartition(b"/")[2], "hex")

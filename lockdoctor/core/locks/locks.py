@@ -257,7 +257,11 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
     layout: str = ""
     """The unique name of the `LockRecipe` that matched. Several of those can share one `recipe`."""
     has_queue: bool = True
-    """Whether its waiters write keys too. A lock that is a single key has no visible queue."""
+    """
+    Whether its waiters write keys too, as its `LockRecipe` says. If not, it is a single key.
+
+    Where only the lock's name is left, as in a saved plan, `is_queue_key` gives the same answer.
+    """
     queue_is_whole: bool = True
     """False if part of the queue may lie outside the scanned prefix, so the holder is uncertain."""
     seniority: Seniority = Seniority.NONE
@@ -327,6 +331,11 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
     def _is_foreign(self, key: LockKey) -> bool:
         return self.foreign_holder and key is self.holder
+
+
+def is_queue_key(key: bytes, lock_name: bytes) -> bool:
+    """Return whether a key's lock has a queue. A lock without one is named after its only key."""
+    return key != lock_name
 
 
 WHOLE_CLUSTER_PREFIXES = frozenset({b"", b"/"})

@@ -214,8 +214,8 @@ def find_shared_names(reports: Sequence[LockReport]) -> list[SharedName]:
 def _is_single_key(report: LockReport) -> bool:
     lock = report.lock
     is_contended = lock.kind in CONTENDED_KINDS or lock.kind is Kind.UNKNOWN
-    holder = None if report.is_released else lock.holder
-    return is_contended and holder is not None and holder.key == lock.name
+    is_held = lock.holder is not None and not report.is_released
+    return is_contended and is_held and not lock.has_queue
 
 
 def find_unapplied_kinds(locks: Iterable[Lock], policy: Policy) -> Iterator[KindNotApplied]:

@@ -88,7 +88,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         Such a key may really be the data that a lock queue of the same name protects.
         """
         is_recognized = self.known_kind.basis in {Basis.LAYOUT, Basis.OWN_RECIPE}
-        return self.key.key == self.report.lock.name and not is_recognized
+        return not (self.report.lock.has_queue or is_recognized)
 
     @property
     def needs_name(self) -> bool:

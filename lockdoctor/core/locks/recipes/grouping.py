@@ -110,7 +110,7 @@ def _find_guarded_data(
     """Yield the data keys that share their name with a mutex, like Terraform's state and lock."""
     mutexes = queues[Recipe.GO_MUTEX]
     for lock in locks:
-        is_namesake = lock.name in mutexes and lock.holder and lock.holder.key == lock.name
+        is_namesake = lock.name in mutexes and not lock.has_queue
         # A kind that is configured for exactly this key overrides the guess that it is data.
         if is_namesake and is_plain(lock) and not policy.configures_key(lock.name):
             yield lock.id
@@ -256,8 +256,8 @@ def _classify_by_neighbors(
     def classify(lock: Lock) -> Lock:
         """Return the lock under the first such recipe that applies, or unchanged."""
         key = lock.holder
-        # Only a lone key qualifies. Such a key is a lock named after itself.
-        if key is None or lock.name != key.key or not (neighbors or lock.kind is Kind.DATA):
+        # Only a lone key qualifies.
+        if key is None or lock.has_queue or not (neighbors or lock.kind is Kind.DATA):
             return lock
         for recipe in registry.neighbor_recipes_for(key, registry.by_name(lock.layout)):
             if recipe.lock_name(key) is not None and is_confirmed(recipe, lock):

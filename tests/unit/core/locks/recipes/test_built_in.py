@@ -10,7 +10,7 @@ from typing import Any
 import pytest
 
 from lockdoctor.core.locks.leases import NO_LEASE
-from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Recipe
+from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Recipe, is_queue_key
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.grouping import (
     build_released_lock,
@@ -132,6 +132,20 @@ def test_recipes_with_same_output_name_share_queue_rules() -> None:
 
         assert (recipe.holder, recipe.queue_suffix) == (rules.holder, rules.queue_suffix)
     assert load_built_in_recipes().definition_of(Recipe("gone")).queue_prefix(b"/x") == b"/x"
+
+
+@pytest.mark.parametrize("name", EXAMPLES)
+def test_lock_recipe_and_key_agree_on_whether_there_is_a_queue(name: str) -> None:
+    example, _ = EXAMPLES[name]
+    (lock,) = group_into_locks([example], b"", Policy())
+
+    assert lock.has_queue == is_queue_key(example.key, lock.name)
+    assert lock.has_queue == load_built_in_recipes().definition_of(lock.recipe).has_queue
+
+
+def test_recipe_that_needs_a_neighbor_has_no_queue() -> None:
+    """It is applied to a lock that was already built from a single key."""
+    assert not any(recipe.has_queue for recipe in load_built_in_recipes().neighbor_recipes)
 
 
 def key_from_row(row: dict[str, Any]) -> LockKey:
