@@ -274,8 +274,13 @@ class KeyWriter(Protocol):
     with a message for the person on call. A write raises only if etcd certainly did not apply it.
     """
 
-    async def key(self, key: bytes) -> LockKey | None:
-        """Read one key linearizably, with its whole value; None if it does not exist."""
+    async def key(self, key: bytes, revision: int | None = None) -> LockKey | None:
+        """
+        Read one key linearizably, with its whole value, as it is now or was at an old revision.
+
+        Returns:
+            None if the key does not exist, or that revision has been compacted.
+        """
 
     async def delete(self, keys: Sequence[LockKey]) -> WriteResult:
         """Delete keys in a guarded write. Their leases, and those leases' other keys, stay."""

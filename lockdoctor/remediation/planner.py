@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -19,7 +19,9 @@ from lockdoctor.core.locks.leases import (
     Sample,
     hex_id,
 )
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.recipes.grouping import queue_of_key
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.versions import can_delete_when_full, parse_version
@@ -35,7 +37,7 @@ from lockdoctor.output.rows import read_holder_name
 from lockdoctor.remediation.context import RemediationContext, read_keys
 from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate, list_attached_keys
 from lockdoctor.remediation.plan.model import Refusal, RevokePlan, Selection, Target
-from lockdoctor.remediation.plan.refusals import KeysUnseen
+from lockdoctor.remediation.plan.refusals import KeyChangedHands, KeysUnseen
 from lockdoctor.remediation.plan.selection import Candidate, select_candidates
 from lockdoctor.scan.resolve_target import reject_mistyped_lease
 
@@ -76,6 +78,8 @@ async def plan_revocation(
         planned = approve_candidate(candidate, fresh, own, report.prefixes, context.recipes)
         if isinstance(planned, Refusal):
             refused.append(planned)
+        elif await _rests_on_earlier_holders(context, candidate, keys, selection):
+            refused.append(candidate.build_refusal(KeyChangedHands()))
         else:
             target = replace(planned, process=_name_holder(report, candidate))
             (offered if candidate.is_offer else targets).append(target)
@@ -137,6 +141,31 @@ async def _find_guarded_keys(context: RemediationContext, candidate: Candidate) 
             if any(queue_of_key(other, context.recipes).name == key for other in snapshot.keys):
                 guarded.add(key)
     return frozenset(guarded)
+
+
+async def _rests_on_earlier_holders(
+    context: RemediationContext,
+    candidate: Candidate,
+    keys: Mapping[bytes, LockKey],
+    selection: Selection,
+) -> bool:
+    """
+    Return whether a limit selected a one-key lock that has passed on by being overwritten.
+
+    A holder may rewrite its value, or move to a fresh lease. If both differ, it is another holder.
+    Values are never stored, so only etcd's old revisions can tell, until they are compacted.
+    """
+    if selection.even_if_healthy or selection.whole_prefix or candidate.is_offer:
+        return False
+    for queued in candidate.contenders:
+        key, verdict = keys[queued.key.key], queued.find_selecting_verdict(selection)
+        is_over_limit = verdict is not None and verdict.kind is VerdictKind.LEAKED_LOCK
+        if is_over_limit and key.version > 1 and key.key == queued.report.lock.name:
+            for revision in (key.mod_revision - 1, key.create_revision):
+                old = await context.key_writer.key(key.key, revision)
+                if old and old.lease_id != key.lease_id and old.value != key.value:
+                    return True
+    return False
 
 
 async def _read_leases(

@@ -50,9 +50,9 @@ class SteeredKeyWriter:
         """Awaited with the name of each write after its response arrives."""
         self._key_writer = key_writer
 
-    async def key(self, key: bytes) -> LockKey | None:
+    async def key(self, key: bytes, revision: int | None = None) -> LockKey | None:
         """Read one key."""
-        return await self._key_writer.key(key)
+        return await self._key_writer.key(key, revision)
 
     async def delete(self, keys: Sequence[LockKey]) -> WriteResult:
         """Delete keys in a guarded transaction."""

@@ -43,8 +43,11 @@ class FakeKeyWriter:
         self._cluster = cluster
         self._clock = clock
 
-    async def key(self, key: bytes) -> LockKey | None:
-        """Read one key."""
+    async def key(self, key: bytes, revision: int | None = None) -> LockKey | None:
+        """Read one key, as it is now or was at an old revision."""
+        if revision is not None:
+            old = await self._cluster.oldest_keys(key, revision, limit=revision)
+            return next((found for found in (old.keys if old else ()) if found.key == key), None)
         await self._cluster._answer()
         self.before("key")
         return self._cluster._keys.get(key)

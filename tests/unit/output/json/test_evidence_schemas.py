@@ -118,6 +118,7 @@ REASONS = {
     "not-judged",
     "not-over-limit",
     "may-be-waiting",
+    "key-changed-hands",
     "declared-elsewhere",
     "foreign-limit",
     "hold-over",
