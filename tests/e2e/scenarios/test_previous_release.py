@@ -21,10 +21,11 @@ from tests.support.factories.history import a_run, stored
 from tests.support.factories.past_holds import a_past_hold
 from tests.support.paths import ROOT
 from tests.support.postgres_server import PostgresServer
+from tests.support.releases import NoCommitError, unpack_release
 
 pytestmark = pytest.mark.slow
 
-RELEASE, COMMIT = "0.4.0", "b6ceaa25"
+RELEASE = "0.4.0"
 
 
 def test_schema_of_the_previous_release_only_gains_tables(
@@ -53,14 +54,10 @@ def test_schema_of_the_previous_release_only_gains_tables(
 @pytest.fixture
 def previous_release(tmp_path: Path) -> Path:
     """A directory with the package of the previous release, from the repository's history."""
-    archive = subprocess.run(
-        ["git", "archive", COMMIT, "lockdoctor"], cwd=ROOT, capture_output=True, check=False
-    )
-    if archive.returncode:
-        missing = f"needs the commit of {RELEASE}: run `git fetch --unshallow`"
-        (pytest.fail if os.environ.get("CI") else pytest.skip)(missing)
-    subprocess.run(["tar", "-x"], cwd=tmp_path, input=archive.stdout, check=True)
-    return tmp_path
+    try:
+        return unpack_release(RELEASE, tmp_path)
+    except NoCommitError as error:
+        (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
 
 
 @pytest.mark.etcd

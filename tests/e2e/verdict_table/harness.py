@@ -79,13 +79,16 @@ class Bench:
 
 
 @contextlib.contextmanager
-def open_bench(etcd_binary: Path, directory: Path) -> Iterator[Bench]:
+def open_bench(etcd_binary: Path, directory: Path, release: Path | None = None) -> Iterator[Bench]:
     """Build the Go programs, and start the launcher and the shared etcd."""
     try:
         workloads = build("workloads")
     except NoGoError as error:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
-    with start_launcher() as launcher, EtcdServer(directory / "etcd", binary=etcd_binary) as etcd:
+    with (
+        start_launcher(release) as launcher,
+        EtcdServer(directory / "etcd", binary=etcd_binary) as etcd,
+    ):
         yield Bench(workloads, launcher, etcd, directory)
 
 
@@ -106,7 +109,10 @@ class Machine:
 
 
 def scan_continuously(
-    bench: Bench, case: Case, commands: dict[str, tuple[str, ...]]
+    bench: Bench,
+    case: Case,
+    commands: dict[str, tuple[str, ...]],
+    check_flags: tuple[str, ...] = (),
 ) -> dict[str, Result]:
     """
     Run `check` as cron would, and then the given commands side by side.
@@ -125,7 +131,7 @@ def scan_continuously(
                 (home / "lockdoctor.toml").write_text(config)
             return Machine(bench.launcher, endpoint, home)
 
-        cron, check = new_machine(), ("check", "--prefix", case.name)
+        cron, check = new_machine(), ("check", "--prefix", case.name, *check_flags)
         if case.earlier_jobs_min:
             cron.run(*check)  # a job that began before the history sets no example
         fast_forward = running.enter_context(bench.program(case.program, endpoint, case.name))

@@ -26,7 +26,6 @@ from dataclasses import dataclass
 from pathlib import Path
 
 from lockdoctor.cli import main
-from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 
 COMMANDS = ("scan", "show", "check", "revoke")
 PRELOADED = (
@@ -70,14 +69,22 @@ class Launcher:
 
 
 @contextlib.contextmanager
-def start_launcher() -> Iterator[Launcher]:
-    """Start the fork server, and stop it and its commands at the end."""
+def start_launcher(release: Path | None = None) -> Iterator[Launcher]:
+    """
+    Start the fork server, and stop it and its commands at the end.
+
+    Args:
+        release: A directory with the package of any release. Releases name their modules
+            differently, so its commands get no warm-up.
+    """
     ignored = ("ETCDCTL_", "LOCKDOCTOR_", "XDG_", "COLUMNS", "FORCE_COLOR")
     environ = {name: value for name, value in os.environ.items() if not name.startswith(ignored)}
+    if release:
+        environ["PYTHONPATH"] = str(release)
     with tempfile.TemporaryDirectory() as directory:  # the path of a socket must be short
         address = str(Path(directory) / "socket")
         with subprocess.Popen(
-            [sys.executable, __file__, address],
+            [sys.executable, __file__, address, *([] if release else ["--warm-up"])],
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
             env=environ,
@@ -129,6 +136,8 @@ class _Server(socketserver.ForkingMixIn, socketserver.UnixStreamServer):
 
 def _warm_up() -> None:
     """Do the startup work once for all commands: imports, parsers and recipes."""
+    from lockdoctor.core.locks.recipes.registry import load_built_in_recipes  # noqa: PLC0415
+
     for module in PRELOADED:
         importlib.import_module(module)
     main.load_command, main.build_root_command = (
@@ -146,7 +155,8 @@ def _warm_up() -> None:
 
 
 if __name__ == "__main__":
-    _warm_up()
+    if "--warm-up" in sys.argv:
+        _warm_up()
     with _Server(sys.argv[1], _Command) as forking_server:
         os.write(1, b"ready\n")
         forking_server.serve_forever()

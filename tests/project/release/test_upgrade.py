@@ -16,6 +16,7 @@ from lockdoctor.config.file import read_config
 from lockdoctor.remediation.plan.serialization import parse_plan
 from tests.support.factories.history import a_run, stored
 from tests.support.paths import ROOT
+from tests.support.releases import PREVIOUS
 
 FILES = Path(__file__).parent / "files"
 RELEASED = re.findall(r"^## (\S+) - \d", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
@@ -32,6 +33,11 @@ def test_every_release_has_fixture_files() -> None:
     """`release/keep_files.sh` writes them before a release."""
     assert RELEASED
     assert sorted(RELEASED) == sorted(path.name for path in FILES.iterdir())
+
+
+def test_releases_are_compared_with_the_previous_one() -> None:
+    """While a release is prepared, the changelog has it, and its commit does not exist yet."""
+    assert PREVIOUS in RELEASED[:2]
 
 
 @pytest.mark.parametrize("release", RELEASED)

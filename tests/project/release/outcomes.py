@@ -1,0 +1,55 @@
+"""What a command found and how it exited, without what varies from run to run, such as wording."""
+
+from __future__ import annotations
+
+import json
+import re
+from collections.abc import Iterator, Mapping
+from typing import Any
+
+from tests.e2e.verdict_table.launcher import Result
+
+FIELDS = {
+    "findings": ("file", "line", "lock", "rule", "verdict", "severity", "confidence"),
+    "locks": ("name", "kind", "verdict"),
+    "targets": ("action", "verdict"),
+    "refused": ("lock", "reasons"),
+    "leftovers": ("kind", "key"),
+    "entries": ("entry", "action", "result"),
+    "runs": ("number", "command", "severity"),
+}
+"""The lists of a JSON document that are compared, and the fields of their items."""
+ID = re.compile(r"[0-9a-f]{8,}|\d+")
+
+Outcome = frozenset[str]
+
+
+def read_outcome(result: Result) -> Outcome:
+    """Return the exit status, and one line for each finding, target or record of a document."""
+    try:
+        document = json.loads(result.stdout)
+    except ValueError:
+        # Of text, only silence is an interface: cron mails everything else.
+        facts = ["prints text" if result.stdout else "prints nothing"]
+    else:
+        facts = [*_list_items(document), *_list_items(document.get("plan") or {})]
+    return frozenset({f"exit status {result.code}", *facts})
+
+
+def _list_items(document: Mapping[str, Any]) -> Iterator[str]:
+    for name, fields in FIELDS.items():
+        for item in document.get(name, ()):
+            words = (_format(field, item[field]) for field in fields if item.get(field))
+            yield f"{name}: {' '.join(words)}"
+
+
+def _format(field: str, value: Any) -> str:
+    if field == "reasons":
+        return " ".join(reason["kind"] for reason in value)
+    # Programs make up names as they run, such as a lock for each order.
+    return ID.sub("#", value) if field in {"lock", "name", "key"} else str(value)
+
+
+def format_differences(old: Outcome, new: Outcome) -> list[str]:
+    """Return what only one outcome has: "-" marks the old one's lines, and "+" the new one's."""
+    return [f"{'-' if fact in old else '+'} {fact}" for fact in sorted(old ^ new)]

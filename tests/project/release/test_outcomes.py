@@ -1,0 +1,62 @@
+"""What counts as a difference between two releases."""
+
+from __future__ import annotations
+
+import json
+
+import pytest
+
+from tests.e2e.verdict_table.launcher import Result
+from tests.project.release.outcomes import format_differences, read_outcome
+
+LEAK = {"lock": "/orders/17", "verdict": "leaked-lock", "severity": "critical", "lease": "1a"}
+
+
+def differences(old, new, codes=(0, 0)):
+    texts = (out if isinstance(out, str) else json.dumps(out) for out in (old, new))
+    results = (Result((), 0, code, text, "") for code, text in zip(codes, texts, strict=True))
+    return format_differences(*map(read_outcome, results))
+
+
+def test_lost_severity_and_exit_status_are_differences():
+    milder = {**LEAK, "severity": "warning"}
+
+    assert differences({"findings": [LEAK]}, {"findings": [milder]}, codes=(2, 1)) == [
+        "+ exit status 1",
+        "- exit status 2",
+        "- findings: /orders/# leaked-lock critical",
+        "+ findings: /orders/# leaked-lock warning",
+    ]
+
+
+def test_refusal_that_became_a_target_is_a_difference():
+    refused = {"refused": [{"lock": "/a", "reasons": [{"kind": "healthy", "text": "It is."}]}]}
+    planned = {"targets": [{"action": "revoke", "verdict": "leaked-lock"}]}
+
+    assert differences({"plan": refused}, {"plan": planned}) == [
+        "- refused: /a healthy",
+        "+ targets: revoke leaked-lock",
+    ]
+
+
+def test_finding_on_another_line_is_a_difference():
+    old, new = ({"findings": [{"file": "a.go", "line": line}]} for line in (7, 8))
+
+    assert differences(old, new) == ["- findings: a.go 7", "+ findings: a.go 8"]
+
+
+def test_mail_in_place_of_silence_is_a_difference():
+    assert differences("", "WARNING") == ["- prints nothing", "+ prints text"]
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [
+        ("LOCKDOCTOR OK - 1 lock", "LOCKDOCTOR OK - one lock"),
+        ({"findings": [LEAK]}, {"findings": [{**LEAK, "lock": "/orders/18", "lease": "2b"}]}),
+        ({"findings": [LEAK]}, {"findings": [{**LEAK, "new_field": 1}]}),
+    ],
+    ids=["wording", "IDs", "new field"],
+)
+def test_what_may_vary_is_no_difference(old, new):
+    assert differences(old, new) == []

@@ -1,0 +1,32 @@
+"""Earlier releases of lockdoctor, from the repository's history."""
+
+from __future__ import annotations
+
+import subprocess
+from pathlib import Path
+
+from tests.support.paths import ROOT
+
+COMMITS = {"0.4.0": "b6ceaa25", "0.6.0": "e12c5a1c", "0.7.0": "087901f5"}
+"""The commits of releases, oldest first."""
+PREVIOUS = list(COMMITS)[-1]
+
+
+class NoCommitError(Exception):
+    """The repository lacks a release's commit, as a shallow clone or an archive does."""
+
+
+def unpack_release(release: str, directory: Path) -> Path:
+    """
+    Put the package of a release into `directory`, and return that, for use as PYTHONPATH.
+
+    Args:
+        release: A version in COMMITS, or any name that git has for a commit.
+    """
+    command = ["git", "archive", COMMITS.get(release, release), "lockdoctor", "docs"]
+    archive = subprocess.run(command, cwd=ROOT, capture_output=True, check=False)
+    if archive.returncode:
+        raise NoCommitError(f"needs the commit of {release}: run `git fetch --unshallow`")
+    directory.mkdir(parents=True, exist_ok=True)
+    subprocess.run(["tar", "-x"], cwd=directory, input=archive.stdout, check=True)
+    return directory
