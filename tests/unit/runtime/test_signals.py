@@ -7,6 +7,7 @@ import os
 import signal
 import subprocess
 import sys
+import time
 from collections.abc import Iterator
 
 import pytest
@@ -313,3 +314,17 @@ def test_slow_report_after_a_signal_is_not_cut_while_its_reader_keeps_up() -> No
     done = subprocess.run(program, capture_output=True, timeout=60, check=False)
 
     assert (done.returncode, done.stdout) == (130, b"a report")
+
+
+def test_long_report_after_a_signal_is_not_cut_while_its_reader_lags_behind() -> None:
+    size = 1 << 21
+    command = f"(signals.record_signal(signal.SIGTERM), time.sleep(0.3), print('x' * {size}))"
+    program = [sys.executable, "-c", FULL_PIPE.format(command)]
+    received = 0
+
+    with subprocess.Popen(program, stdout=subprocess.PIPE) as running:
+        while chunk := running.stdout.read(1 << 16):
+            received += chunk.count(b"x")
+            time.sleep(0.005)  # the pipe is full nearly all the time
+
+    assert (running.returncode, received) == (130, size)
