@@ -12,6 +12,7 @@ import re
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator
 from dataclasses import dataclass, field
+from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
@@ -27,6 +28,9 @@ MAX_SEARCH_S = 15
 
 _MIN_BEGINNING_CHARS = 3
 """A beginning with fewer letters and digits, such as `/` or `v1/`, is in every program."""
+
+_MAX_BEGINNING_BYTES = 256
+"""A key can be a megabyte long, and all its beginnings together grow with the square of that."""
 
 _MAX_FILTER_TEXTS = 16
 """Up to this many texts are faster to look for one by one than all of a file's strings."""
@@ -102,8 +106,10 @@ def find_mentions(
 def _list_spellings(lock: LockId) -> Iterator[_Spelling]:
     """Yield a lock's name, and then its beginnings that end with a word, the longest first."""
     name = lock.name
+    last = min(len(name), _MAX_BEGINNING_BYTES)
     has_prefix = lock.recipe in _ADDS_PREFIX and name.startswith(_CLIENT_PREFIX)
-    for end in reversed([match.start() for match in _WORD_END.finditer(name)]):
+    ends = (match.start() for match in _WORD_END.finditer(name))
+    for end in (len(name), *reversed([*takewhile(lambda end: end < last, ends)])):
         for start in (0, len(_CLIENT_PREFIX)) if has_prefix else (0,):
             text = name[start:end]
             if end == len(name) or len(_LETTER_OR_DIGIT.findall(text)) >= _MIN_BEGINNING_CHARS:

@@ -193,3 +193,11 @@ def test_20_000_files_are_searched_within_5s(tmp_path):
 
     assert time.process_time() - began < 5
     assert (found.searched_files, len(found.places)) == (20_001, 1)
+
+
+def test_huge_name_is_found_by_its_beginning_at_once(tmp_path):
+    lock = LockId(b"/locks/payouts/" + b"a/" * 5_000, Recipe.GO_MUTEX)
+    started_at = time.process_time()
+
+    assert search(tmp_path, {"a.js": ACQUIRES}, lock) == [("a.js", 1, "/locks/payouts")]
+    assert time.process_time() - started_at < 0.3
