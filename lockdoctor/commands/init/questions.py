@@ -44,7 +44,7 @@ def ask_for_tables(
         longest_s: The longest hold of each lock that the scan or the history has seen.
     """
     answers: list[Family] = []
-    offered: set[bytes] = set()
+    offered: set[bytes] = set()  # or asked about: a second table for a pattern would conflict
     accepted: list[set[bytes]] = []  # the other locks of each pattern that the person agreed to
     left_to_warn: set[bytes] = set()  # such as a leak, which no pattern may silence
 
@@ -55,6 +55,7 @@ def ask_for_tables(
     for family in families:
         if not family.doubt or is_covered(family) or dialog.has_ended:
             continue
+        offered.add(family.subject)
         dialog.say("", " ".join(list_facts(family)))
         while (answer := _ask_about(dialog, family)) and (error := _find_error(answer, file)):
             dialog.say(error)

@@ -12,7 +12,7 @@ from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.family import LEADER, Doubt, Family
 from lockdoctor.commands.init.questions import ask_for_tables
 from lockdoctor.commands.init.screen import Dialog
-from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.locks.policy import Limits, Policy, Scope
 
 QUESTION = Family(subject=b"/a", suggested_s=3600.0, doubt=Doubt.NEVER_RELEASED)
 
@@ -71,3 +71,14 @@ def test_pattern_is_not_offered_if_it_would_silence_a_lock_that_was_left_to_warn
 )
 def test_only_yes_confirms(typed: str, *, is_yes: bool) -> None:
     assert Dialog(io.StringIO(typed), io.StringIO()).confirm("Add?") is is_yes
+
+
+def test_pattern_that_has_an_answer_is_not_offered_for_a_second_one() -> None:
+    names = frozenset({b"/app/1", b"/app/2"})
+    numbered = replace(QUESTION, subject=b"/app/*", scope=Scope.PATTERN, names=names)
+    export = replace(QUESTION, subject=b"/app/export", names=frozenset({b"/app/export"}))
+    longest_s = dict.fromkeys((*names, export.subject), 900.0)
+
+    tables = ask("j\n90m\nj\n5m\ny\n", [numbered, export], longest_s)
+
+    assert [family.subject for family in tables] == [b"/app/*", b"/app/export"]
