@@ -48,6 +48,7 @@ from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.messages.suggested_commands import scan_command
 from lockdoctor.output.messages.undetermined import describe_unjudged
 from lockdoctor.processes.server_metrics.expiry_probe import probe_expiry_count
+from lockdoctor.remediation.which_cluster import find_cluster_doubt
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.signals import SignalAwareRunner
@@ -87,8 +88,9 @@ def run_init(flags: InitFlags) -> ExitStatus:
     notes = [*_list_scan_notes(run, report), *_list_file_notes(families, file, is_other=is_other)]
     show(out, *render_families(families, report, history_s), *(f"\n{note}" for note in notes))
 
+    is_doubted = find_cluster_doubt(run, report).refusal is not None
     # An answer would change the other cluster's alarms, and no check of this one would read it.
-    is_foreign = is_other and clusters.find_file_doubt(config, flags, os.environ) is not None
+    is_foreign = is_other and is_doubted
     if is_foreign and answered:
         raise FileRefusedError(f"{file.path} is for another cluster. {OWN_FILE}")
     if is_foreign and is_interactive and not flags.write:
@@ -105,8 +107,8 @@ def run_init(flags: InitFlags) -> ExitStatus:
     if set(wider or prefixes) != set(report.prefixes):
         flags = _drop_limit_flags(flags, out)
     has_file = file.path.is_file() or file.path.is_fifo()
-    if is_foreign:  # with --config, its limits would let `revoke --yes` act on this cluster
-        show(out, "", OWN_FILE)
+    if is_doubted:  # with --config, its limits would let `revoke --yes` act on this cluster
+        show(out, f"\n{file.name} may be for another cluster. {OWN_FILE}")
     elif not wider:
         config = read_config(file.path) if may_write and file.path.is_file() else config
         config = replace(config, file=file.path if has_file else None)

@@ -191,3 +191,34 @@ def test_person_can_declare_a_key_that_is_named_like_a_leader(incident, key, typ
     incident.run(f"init {key}", typed)
 
     assert tables() == {key: limits}
+
+
+@pytest.mark.parametrize("scope", ["/locks/", "/locks/a/"])
+@pytest.mark.parametrize(
+    ("flags", "is_named"),
+    [
+        ("--endpoints prod:2379", False),
+        ("--endpoints prod:2379 --config lockdoctor.toml", True),
+        ("--endpoints staging:2379", True),
+    ],
+)
+def test_no_step_names_a_file_that_has_only_other_clusters(incident, scope, flags, is_named):
+    FILE.write_text(f'[clusters.staging]\nendpoints = ["staging:2379"]\n{PREFIX}')
+    incident.lock("/locks/a")
+
+    screen = incident.run(f"init {scope} {flags} --window 0")
+
+    assert ("--config /" in screen) is is_named
+    assert ("may be for another cluster" in unwrapped(screen)) is not is_named
+
+
+def test_no_cron_line_names_a_file_whose_address_has_led_to_another_cluster(incident, capfd):
+    FILE.write_text(f'[connection]\nendpoints = ["localhost:12379"]\n{PREFIX}')
+    incident.lock("/locks/a")
+    assert len(commands(incident.run("init --window 0"))) == 1
+
+    with open_incident(Path.cwd(), capfd) as other:
+        other.cluster.cluster_id += 1
+        other.lock("/locks/a")
+
+        assert commands(other.run("init --window 0")) == []
