@@ -117,7 +117,7 @@ class Mention(Struct, frozen=True):
 
 
 class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
-    """The result of a text search for a lock's name, when no analyzer has a call that fits."""
+    """The result of a text search for a lock's name, when no call is known to acquire it."""
 
     places: tuple[Mention, ...] = ()
     searched_files: int = 0

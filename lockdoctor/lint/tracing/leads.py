@@ -44,6 +44,11 @@ class NameMatches:
         ]
         self._matches = sorted(matches, key=lambda match: -match.known_chars)
 
+    @property
+    def is_name_spelled(self) -> bool:
+        """Whether any call has a constant part of the name. The others would fit every lock."""
+        return any(match.known_chars for match in self._matches)
+
     def find_lead(self, *, is_leaking: bool) -> CodeLead | CodeCallers:
         """
         Name the call that can leave the lock held, or else list the calls that acquire it.

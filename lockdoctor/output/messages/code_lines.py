@@ -48,7 +48,10 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
     answer = find_code_answer(finding)
     if answer is None:
         return list(_creator_lines(finding))
-    code = answer.describe(_format_path) + _doubt(finding, answer)
+    # A call whose lock's name is not known fits any lock, so the lines with the name follow it.
+    mentions = (fact for fact in collect_evidence(finding, CodeMentions) if fact is not answer)
+    also = "".join(f" {fact.describe(_format_path)}" for fact in mentions)
+    code = answer.describe(_format_path) + _doubt(finding, answer) + also
     if not isinstance(answer, Fixable):
         return [HolderLine(CODE, code)]
     fix = safe(answer.fix[:1].lower() + answer.fix[1:])
@@ -57,7 +60,7 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
     if not is_brief:
         fix += _describe_restart(finding, report)
     elif isinstance(answer, CodeLead) and not answer.may_be_for_life:
-        code = _summarize_lead(answer)
+        code = _summarize_lead(answer) + also
     return [HolderLine(CODE, code), HolderLine(FIX, fix)]
 
 

@@ -26,6 +26,17 @@ GO = (
 }
 """
 )
+ANY_NAME = (
+    HEAD
+    + """func pay(ctx context.Context, s *concurrency.Session) {
+	m := concurrency.NewMutex(s, os.Getenv("LOCK"))
+	if err := m.Lock(ctx); err != nil {
+		return
+	}
+	UNLOCK
+}
+"""
+)
 
 
 @pytest.fixture(autouse=True)
@@ -73,6 +84,17 @@ def test_text_is_searched_only_if_no_call_fits(name, kinds, tmp_path):
     files = {"pay.go": GO.replace("payouts", name), "Settlement.java": JAVA}
 
     assert added(scan(tmp_path, files)[0]) == kinds
+
+
+@pytest.mark.parametrize("unlock", ["defer m.Unlock(context.Background())", ""])
+@pytest.mark.parametrize("java", [JAVA, ""], ids=["mentioned", "not mentioned"])
+def test_call_that_fits_any_name_hides_no_mention_and_stays(java, unlock, tmp_path):
+    files = {"pay.go": ANY_NAME.replace("UNLOCK", unlock), "Settlement.java": java}
+
+    code = code_lines(scan(tmp_path, files)[0])[0].text
+
+    assert "pay.go" in code
+    assert ("mention" in code, "Settlement.java:2" in code) == (bool(java), bool(java))
 
 
 def test_healthy_lock_is_not_searched_for(tmp_path):
