@@ -104,6 +104,7 @@ def report_session(context: SessionContext, origin: LeaseOrigin | None = None) -
         verdict=_classify_session(context),
         is_new=context.is_new,
         gave_up=context.gave_up,
+        gave_up_on=context.gave_up_on,
         origin=origin,
     )
 

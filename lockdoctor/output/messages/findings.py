@@ -162,7 +162,7 @@ def _is_untied_session_leak(verdict: Verdict, report: Report) -> bool:
     # Sessions that are too few to blame their lock are still tied to it.
     if any(isinstance(fact, AbandonedSessions | ReplacedSessions) for fact in verdict.evidence):
         return False
-    gave_up = {session.trace.lease_id for session in report.sessions if session.gave_up}
+    gave_up = {session.trace.lease_id for session in report.sessions if session.gave_up_on}
     return gave_up.isdisjoint(verdict.leases)
 
 

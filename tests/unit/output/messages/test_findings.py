@@ -29,3 +29,17 @@ def test_no_tie_is_denied_if_a_session_gave_up_on_a_lock(gave_up: int, idle: int
     (finding,) = (finding for finding in report.located_findings if finding.lock is None)
 
     assert ("Nothing ties them" in finding_text(finding, report)) is (gave_up == 0)
+
+
+def test_no_tie_is_denied_if_only_old_revisions_show_the_give_up() -> None:
+    def clients(cluster: FakeCluster) -> None:
+        leak(cluster, ttl_s=10)
+        cluster.delete(lock(cluster, b"/l/orders", cluster.session(10)))
+        for _ in range(60):
+            cluster.session(10)
+
+    report = scanned(clients)
+    (finding,) = (finding for finding in report.located_findings if finding.lock is None)
+
+    assert report.all_locks[0].gave_up_earlier == 1
+    assert "Nothing ties them" not in finding_text(finding, report)
