@@ -81,9 +81,12 @@ def analyze_waits(
     # A scan that was cut short, or a write without a window, has not seen whether its waits stand.
     # Those that outlasted it accuse nobody, but they still protect the locks behind them.
     if (window_s or policy.is_writing) and compared_s < min_stood_s:
-        graph = analyzer.build_graph(compared_s)
+        min_stood_s = compared_s
+        graph = analyzer.build_graph(min_stood_s)
     tree = graph.build_blocking_tree()
     awaited_locks = graph.map_awaited_locks()  # lock -> the one its holder waits for
+    # A long wait in a queue that moves is stuck behind nothing, but it can explain a long hold.
+    queued_for = analyzer.build_graph(min_stood_s, behind_any_hold=True).map_awaited_locks()
     roots = {row.lock for row in tree if not row.level}  # the locks at the top of the tree
 
     def adjust(report: LockReport) -> LockReport:
@@ -99,7 +102,10 @@ def analyze_waits(
         if lock_id in awaited_locks:
             return _adjust_blocked(report, awaited_locks[lock_id])
         if lock_id in roots:
-            return _adjust_root(report, _describe_blocked(graph, [lock_id]))
+            report = _adjust_root(report, _describe_blocked(graph, [lock_id]))
+        may_be_freed = policy.is_writing or report.verdict.kind is VerdictKind.LEAKED_LOCK
+        if may_be_freed and lock_id in queued_for:
+            return _adjust_blocked(report, queued_for[lock_id])
         return report
 
     return WaitAnalysis([adjust(report) for report in reports], tree, notes)
@@ -137,11 +143,12 @@ class _WaitAnalyzer:
             for waiter, waited_s in zip(report.lock.waiters, report.waited_s, strict=True)
         }
 
-    def build_graph(self, min_stood_s: float) -> WaitGraph:
+    def build_graph(self, min_stood_s: float, *, behind_any_hold: bool = False) -> WaitGraph:
         """Build the graph of the waits that have been unchanged for some time."""
 
         def has_stood(lock: Lock, key: LockKey) -> bool:
-            return self._measure_stood_s(lock, key) >= min_stood_s
+            is_exempt = behind_any_hold and key is lock.holder
+            return is_exempt or self._measure_stood_s(lock, key) >= min_stood_s
 
         # The graph uses key counts to choose the session that is cheapest to revoke.
         locks = (report.lock for report in self.reports.values())
