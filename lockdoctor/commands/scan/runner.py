@@ -21,31 +21,19 @@ from lockdoctor.runtime.terminal import (
     write_rendered,
 )
 from lockdoctor.scan.bootstrap import execute_scan, write_html
-from lockdoctor.scan.prepare import build_scan_request, load_config, prepare_interactive_run
-from lockdoctor.scan.request import ScanMode
+from lockdoctor.scan.prepare import Run, build_scan_request, load_config, prepare_interactive_run
+from lockdoctor.scan.request import ScanMode, ScanRequest
 
 
 def run_scan(flags: ScanFlags) -> ExitStatus:
-    """Run a scan and print its report."""
+    """Run a scan, which collects, analyzes and stores, and render its report."""
     _check_format(flags)
     config = load_config(flags)
     if flags.html:
         check_output_path(flags.html, HTML)  # fail before the scan if the page cannot be written
     run = prepare_interactive_run(flags, ScanMode.SCAN, config, "Scanning")
-    request = replace(
-        build_scan_request(run),
-        # A process, log or capture can be tied to a single session, so each needs a verdict. etcd's
-        # metrics, which a sampling run reads by default, do not count (`is_sampling=False`).
-        decides_all_sessions=flags.has_sources(is_sampling=False),
-        options=_digest_options(run.flags),
-    )
-    result = execute_scan(run, request)
-    try:
-        with FinishingReport():
-            _print_report(result.report, flags)
-    finally:  # a closed pipe must not cost the user the HTML page
-        if flags.html:
-            write_html(result.report, flags.html)
+    result = execute_scan(run, _build_request(run, flags))
+    _render(result.report, flags)
     return scan_exit_status(result.report, by_signal=result.by_signal)
 
 
@@ -64,6 +52,26 @@ def run_list(flags: ListFlags) -> ExitStatus:
     # A similar prefix means that the given one is empty and probably mistyped.
     is_partial = result.report.interrupted is not None or result.report.similar_prefixes
     return ExitStatus.NOT_EXAMINED if is_partial else ExitStatus.NOTHING_FOUND
+
+
+def _build_request(run: Run[ScanFlags], flags: ScanFlags) -> ScanRequest:
+    return replace(
+        build_scan_request(run),
+        # A process, log or capture can be tied to a single session, so each needs a verdict. etcd's
+        # metrics, which a sampling run reads by default, do not count (`is_sampling=False`).
+        decides_all_sessions=flags.has_sources(is_sampling=False),
+        options=_digest_options(run.flags),
+    )
+
+
+def _render(report: Report, flags: ScanFlags) -> None:
+    """Print the report, and write the page of --html."""
+    try:
+        with FinishingReport():
+            _print_report(report, flags)
+    finally:  # a closed pipe must not cost the user the HTML page
+        if flags.html:
+            write_html(report, flags.html)
 
 
 def _digest_options(flags: ScanFlags) -> frozenset[str]:

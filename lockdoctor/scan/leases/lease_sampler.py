@@ -14,7 +14,6 @@ from __future__ import annotations
 import logging
 import math
 from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
-from itertools import islice
 
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S, gone_since, is_expired_unrevoked
 from lockdoctor.core.inference.leadership import Leadership, LeadershipBuilder
@@ -24,7 +23,6 @@ from lockdoctor.core.inference.sample_schedule import (
     ROUND_TRIP_S,
     next_sample_at,
 )
-from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
 from lockdoctor.core.interfaces import Clock, Cluster, LeaseList, SamplingProgress, StopRequest
 from lockdoctor.core.locks.leases import (
     FailedSample,
@@ -55,17 +53,16 @@ MAX_PAUSE_S = 1.0
 CHART_INTERVAL_S = 1.0
 """The time between samples of a lease whose TTL history is shown."""
 
-MAX_LEASES_IN_ESTIMATE = 50
-"""How many of the awaited leases are used to estimate when the scan will end."""
-
 
 class LeaseSampler:
     """
-    Schedules lease samples, collects them, and tells when a scan may stop.
+    Schedules lease samples, collects them, and tells whether an awaited lease is undecided.
 
     A lease is tracked either for its lock, whose keys were read, or as a session, which matters
     only while it has no keys. The scan waits for the *awaited* leases. Leases that appear later are
     sampled too but not awaited, or a busy cluster would make every scan use its whole window.
+
+    Callers choose what to track (lease_chooser.py) and which sessions to await (session_waits.py).
     """
 
     def __init__(
@@ -112,14 +109,14 @@ class LeaseSampler:
         self._prior_samples: Mapping[LeaseId, Sequence[Sample]] = {}
         """The samples of earlier runs."""
         self._queue = SampleQueue()
-        self._began_at = 0.0
+        self.began_at = 0.0
         """When sampling began; 0 until then."""
         self._next_tick_at = self._next_chart_at = 0.0
         stop.measure_sampling = self._measure_progress
 
     def _measure_progress(self) -> SamplingProgress:
         sampled, unsampled = len(self.samples), sum(1 for _ in self.unsampled_leases)
-        per_lease_s = (self._clock.now() - self._began_at) / sampled if sampled else 0.0
+        per_lease_s = (self._clock.now() - self.began_at) / sampled if sampled else 0.0
         return SamplingProgress(sampled, sampled + unsampled, unsampled * per_lease_s)
 
     def open_window(self, window_s: float) -> None:
@@ -143,6 +140,11 @@ class LeaseSampler:
     def tracked_ids(self) -> Collection[LeaseId]:
         """The leases that are tracked, including those that are no longer sampled."""
         return self._tracked.keys()
+
+    @property
+    def awaited(self) -> Collection[LeaseId]:
+        """The leases that the run waits for."""
+        return self._queue.awaited
 
     @property
     def unsampled_leases(self) -> Iterable[LeaseId]:
@@ -172,24 +174,6 @@ class LeaseSampler:
         return bool(self._queue.awaited or awaits_list)
 
     @property
-    def estimated_end_at(self) -> float | None:
-        """When the awaited leases will probably be decided; None if only a list is awaited."""
-        if not self._queue.awaited and self.lists.is_awaited:
-            return None
-        now = self._clock.now()
-        per_lookup_s = (now - self._began_at) / max(1, self.lookup_count)
-        subset = list(islice(self._queue.awaited, MAX_LEASES_IN_ESTIMATE))
-        sampled = [lease_id for lease_id in subset if lease_id in self.samples]
-        # Extrapolate from the subset how many leases still need their first sample.
-        unsampled_count = len(self._queue.awaited) * (1 - len(sampled) / max(1, len(subset)))
-        # A scan goes on to await a few new sessions, if there are enough for a leak.
-        new = islice(filter(self._exists, self.new_sessions), MAX_LEASES_IN_ESTIMATE)
-        new_at = sorted(self._estimate_decided_at(n) if n in self._queue else now for n in new)
-        leak_at = new_at[MIN_NEW_SESSIONS - 1] if len(new_at) >= MIN_NEW_SESSIONS else now
-        first_samples_at = now + unsampled_count * per_lookup_s
-        return max([first_samples_at, leak_at, *map(self._estimate_decided_at, sampled)])
-
-    @property
     def new_sessions(self) -> Collection[LeaseId]:
         """The keyless leases that were granted during the run."""
         return self.keyless - self.lists.at_start
@@ -197,6 +181,20 @@ class LeaseSampler:
     def is_scheduled(self, lease_id: LeaseId) -> bool:
         """Return whether another sample of a lease is planned."""
         return lease_id in self._queue
+
+    def due_at(self, lease_id: LeaseId) -> float:
+        """Return when a lease's next sample is due; 0 if none is scheduled."""
+        return self._queue.due_at(lease_id)
+
+    def exists(self, lease_id: LeaseId) -> bool:
+        """Return whether the latest sample found the lease."""
+        return isinstance(self.samples.get(lease_id, (None,))[-1], LeaseSample)
+
+    def estimate_decided_at(self, lease_id: LeaseId) -> float:
+        """Estimate when a lease that has at least one sample will be decided."""
+        at = self._tracked[lease_id].estimate_decided_at(self.samples[lease_id])
+        # If that is after the window, the sample that is already scheduled will be its last.
+        return at if at <= self.window_ends_at else self._queue.due_at(lease_id)
 
     def is_session(self, lease_id: LeaseId) -> bool:
         """Return whether a lease is tracked as a possible keyless session."""
@@ -274,7 +272,7 @@ class LeaseSampler:
             lease.role = LeaseRole.LOCK
             lease.is_leaving = False  # the mark for "its key was just deleted"; it has one again
         # Before sampling begins, all leases share one due time, which keeps the queue cheap.
-        at = self._clock.now() if self._began_at else 0.0
+        at = self._clock.now() if self.began_at else 0.0
         # In a continuous scan, a recent sample from an earlier run postpones the first one.
         if self._resampling and lease_id not in self.samples:
             at = self._resample_at(self._prior_samples.get(lease_id, ())) or at
@@ -318,38 +316,17 @@ class LeaseSampler:
         if lease := self._tracked.get(lease_id):
             lease.role = LeaseRole.DROPPED
 
-    def decide_sessions(self) -> None:
-        """Await the first renewal of each keyless lease that existed when the run began."""
-        self._await_sessions(self.keyless & self.lists.at_start)
-
-    def wait_for_sessions(self, gave_up: Iterable[LeaseId]) -> bool:
-        """
-        Await just enough sessions to prove a leak, and return whether the run has to wait.
-
-        A few sessions that outlive their failed lock attempt are enough. Without those, every
-        session created so far matters: early arrivals alone would look like a service starting up.
-
-        Args:
-            gave_up: The leases of waiters that gave up during the run.
-        """
-        # A lease with no sample scheduled is decided. It counts toward a leak only if it exists.
-        undecided, decided_count = [], 0
-        # A session from before the run proves nothing: its owner may keep it for the next attempt.
-        for lease_id in set(gave_up) - self.lists.at_start:
-            if lease_id in self._queue:
-                undecided.append(lease_id)
-            else:
-                decided_count += self._exists(lease_id)
-        # Prefer the sessions whose next sample is due first.
-        undecided.sort(key=self._queue.due_at)
-        self._await_sessions(undecided[: max(0, MIN_NEW_SESSIONS - decided_count)])
-        if len(undecided) + decided_count < MIN_NEW_SESSIONS:
-            # Too few waiters gave up. Fall back to all keyless leases granted during the run.
-            live_new_sessions = list(filter(self._exists, self.new_sessions))
-            self._await_sessions(
-                live_new_sessions if len(live_new_sessions) >= MIN_NEW_SESSIONS else ()
-            )
-        return self.is_waiting
+    def await_sessions(self, sessions: Iterable[LeaseId]) -> None:
+        """Make the run wait until these sessions are renewed or gone."""
+        # From now on, an awaited session stays awaited until it is renewed, not just until its
+        # first sample.
+        self.decides_sessions = True
+        for lease_id in sessions:
+            if lease_id in self._queue:  # the others are decided, or cannot be within the window
+                # A session marked as leaving (its key was just deleted) would be awaited for only
+                # one more sample.
+                self._tracked[lease_id].is_leaving = False
+                self._queue.awaited.add(lease_id)
 
     def resample_unconfirmed(self, leadership: Leadership) -> None:
         """Schedule more samples of leases whose TTL resets may have been a leader change."""
@@ -410,7 +387,7 @@ class LeaseSampler:
             if again_at <= self.window_ends_at:
                 self._schedule(lease_id, again_at, wait=True)
         # A closed session is missing from the list long before its next sample, if any, is due.
-        for lease_id in filter(self._exists, self.keyless - listed.lease_ids):
+        for lease_id in filter(self.exists, self.keyless - listed.lease_ids):
             if lease_id not in self.unread:
                 self._schedule(lease_id, self._clock.now())
         for lease_id in self.lists.pop_unlisted(listed):
@@ -438,8 +415,8 @@ class LeaseSampler:
                 return self.is_waiting and any(self.unsampled_leases)
             return self.is_waiting or (self._is_window_open and also_while())
 
-        self._began_at = self._began_at or self._clock.now()
-        self._next_chart_at = self._next_chart_at or self._began_at + CHART_INTERVAL_S
+        self.began_at = self.began_at or self._clock.now()
+        self._next_chart_at = self._next_chart_at or self.began_at + CHART_INTERVAL_S
         while should_continue():
             now = self._clock.now()
             # Hold back the first tick until there is a sample to show, unless none is scheduled.
@@ -470,31 +447,9 @@ class LeaseSampler:
     def _is_window_open(self) -> bool:
         return not self._stop.should_end_sampling and self._clock.now() < self.window_ends_at
 
-    def _exists(self, lease_id: LeaseId) -> bool:
-        """Return whether the latest sample found the lease."""
-        return isinstance(self.samples.get(lease_id, (None,))[-1], LeaseSample)
-
-    def _estimate_decided_at(self, lease_id: LeaseId) -> float:
-        """Estimate when a lease that has at least one sample will be decided."""
-        at = self._tracked[lease_id].estimate_decided_at(self.samples[lease_id])
-        # If that is after the window, the sample that is already scheduled will be its last.
-        return at if at <= self.window_ends_at else self._queue.due_at(lease_id)
-
-    def _await_sessions(self, sessions: Iterable[LeaseId]) -> None:
-        """Make the run wait until these sessions are renewed or gone."""
-        # From now on, an awaited session stays awaited until it is renewed, not just until its
-        # first sample.
-        self.decides_sessions = True
-        for lease_id in sessions:
-            if lease_id in self._queue:  # the others are decided, or cannot be within the window
-                # A session marked as leaving (its key was just deleted) would be awaited for only
-                # one more sample.
-                self._tracked[lease_id].is_leaving = False
-                self._queue.awaited.add(lease_id)
-
     def _schedule(self, lease_id: LeaseId, at: float, *, wait: bool = False) -> None:
         """Schedule a lease's next sample. Any lease scheduled before sampling begins is awaited."""
-        self._queue.add(lease_id, at, wait=wait or not self._began_at)
+        self._queue.add(lease_id, at, wait=wait or not self.began_at)
 
     def _schedule_charted(self, now: float) -> None:
         """Sample the charted leases now, without making the run wait for them."""
@@ -523,7 +478,7 @@ class LeaseSampler:
         for batch, wants_keys in ((with_keys, True), (set(lease_ids) - with_keys, False)):
             if batch:
                 await self._request_samples(batch, with_keys=wants_keys)
-        if self._queue.next_at > self._began_at:  # every first sample has been taken
+        if self._queue.next_at > self.began_at:  # every first sample has been taken
             self.lists.note_all_sampled(self.keyless)
 
     def _wants_keys(self, lease_id: LeaseId) -> bool:

@@ -1,0 +1,198 @@
+"""Choose which leases a run samples, and for how many renewals, as the keys come and go."""
+
+from __future__ import annotations
+
+import heapq
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from itertools import chain, filterfalse, islice
+
+from msgspec.structs import replace
+
+from lockdoctor.core.analysis.context_builder import count_needed_renewals
+from lockdoctor.core.evidence.coverage import Stage
+from lockdoctor.core.inference.holds import find_aging_since
+from lockdoctor.core.interfaces import Clock, StopRequest
+from lockdoctor.core.locks.leases import LeaseId, Sample
+from lockdoctor.core.locks.locks import (
+    CONTENDED_KINDS,
+    Kind,
+    Lock,
+    LockKey,
+    Renewal,
+)
+from lockdoctor.core.model.prior_runs import PriorRuns
+from lockdoctor.scan.keys.prefix_reader import PrefixReader
+from lockdoctor.scan.leases.lease_sampler import LeaseSampler
+from lockdoctor.scan.leases.next_holders import NextHolders, find_keys_near_deadline
+from lockdoctor.scan.request import ScanRequest
+
+MAX_FOLLOWED_WAITERS = 3
+"""How many waiters of each lock are sampled until a keepalive. One that is alive is enough."""
+
+
+class LeaseChooser:
+    """Translates locks and their keys into requests to the sampler, which knows only leases."""
+
+    def __init__(
+        self,
+        sampler: LeaseSampler,
+        readers: Sequence[PrefixReader],
+        request: ScanRequest,
+        clock: Clock,
+        stop: StopRequest,
+    ) -> None:
+        """
+        Start without any lease.
+
+        Args:
+            readers: The collector's own list, which it fills later.
+        """
+        self._sampler = sampler
+        self._readers = readers
+        self._request = request
+        self._clock = clock
+        self._stop = stop
+        self._next_holders = NextHolders()
+        # One sample of a keyless lease is usually enough. If the caller needs a verdict on
+        # individual ones, make the sampler wait for a renewal of each.
+        sampler.decides_sessions |= request.decides_all_sessions or bool(request.leases)
+
+    def choose(self, needs_renewals: Callable[[Lock], bool]) -> None:
+        """
+        Track the leases of all locks, and the keyless leases that the user named.
+
+        Args:
+            needs_renewals: Returns whether proof of renewals matters for a lock.
+        """
+        self._stop.stage = Stage.CHOOSE_LEASES
+        self.track_scanned_locks(needs_renewals)
+        for lease_id in self._request.leases:
+            self._sampler.track_session(lease_id)
+
+    def track_scanned_locks(
+        self, needs_renewals: Callable[[Lock], bool], *, wait: bool = False
+    ) -> None:
+        """Track the leases of the first read's locks, then catch up with the watch."""
+        self.track(self.scanned_locks(), needs_renewals, wait=wait)
+        # A watch that was handed over may have seen some of those keys go. Their leases would stay
+        # tracked for a lock, and be missing from the keyless leases.
+        for reader in self._readers:
+            for lease_id in reader.find_leases_missing_from_watch():
+                self.on_key_deleted(lease_id)
+
+    def track(
+        self, locks: Iterable[Lock], needs_renewals: Callable[[Lock], bool], *, wait: bool = False
+    ) -> None:
+        """
+        Tell the sampler about the leases of these locks, and choose whose TTL history to show.
+
+        A holder's lease is sampled until its renewals are proven. Other leases are sampled once,
+        unless the request asks for the whole queue.
+
+        Args:
+            needs_renewals: Returns whether proof of renewals matters for a lock.
+            wait: Make the scan wait for these leases, even though sampling has begun.
+        """
+        chartable: list[Lock] = []
+        for lock in locks:
+            # The number of renewals that decide the lease. With 0, it gets a single sample.
+            renewal_count = count_needed_renewals(
+                lock, self._request.policy.thresholds_for(lock.name)
+            )
+            for key in lock.keys:
+                if key.has_lease:
+                    awaits_renewals = key is lock.holder and needs_renewals(lock)
+                    awaits_renewals |= self._request.samples_waiters
+                    self._sampler.track(key, renewal_count if awaits_renewals else 0, wait=wait)
+                    if awaits_renewals and renewal_count and key is lock.holder:
+                        chartable.append(lock)
+        # The same order as the table: locks before elections, the most waiters first.
+        on_screen = heapq.nsmallest(
+            self._request.max_charted_holders if self._request.shows_ttl_history else 0,
+            chartable,
+            key=lambda lock: (lock.kind is not Kind.LOCK, -len(lock.waiters)),
+        )
+        # A lock's first key is its holder.
+        self._sampler.chart([lock.keys[0].lease_id for lock in on_screen])
+
+    def track_waiters(self, locks: Iterable[Lock]) -> list[Lock]:
+        """
+        Sample the first waiters of each lock until a keepalive, without making the run wait.
+
+        Returns:
+            The locks, cut down to those waiters.
+        """
+        followed = []
+        for lock in locks:
+            if lock.waiters and lock.kind in CONTENDED_KINDS and lock.renewal is Renewal.USUAL:
+                keys = (key for key in lock.waiters if key.has_lease)
+                waiters = tuple(islice(filterfalse(self.has_left, keys), MAX_FOLLOWED_WAITERS))
+                for key in waiters:
+                    self._sampler.track(key, 1)
+                followed.append(replace(lock, waiters=waiters))
+        return followed
+
+    def has_left(self, key: LockKey) -> bool:
+        """Return whether a key that the run has tracked is gone."""
+        return self._sampler.has_lost_keys(key.lease_id)
+
+    def ignore_renewals_before_hold(
+        self, samples: Mapping[LeaseId, Sequence[Sample]], prior_runs: PriorRuns
+    ) -> None:
+        """Count a holder's renewals only from the time it was first seen holding the lock."""
+        # A holder also renews its lease while it waits, and that proves nothing about the hold.
+        now = self._clock.now()
+        for lock in self.scanned_locks():
+            holder = lock.holder
+            stored = samples.get(holder.lease_id) if holder else None
+            if holder and stored:
+                # If no earlier run saw the key as the holder, this is `now`.
+                held_since = find_aging_since(lock, prior_runs, now)
+                if stored[0].asked_at < held_since:
+                    self._sampler.count_from(holder.lease_id, held_since)
+
+    def on_key_deleted(self, lease_id: LeaseId) -> None:
+        """
+        Handle the deletion of a lease's last key under a prefix, as reported by the watch.
+
+        The lease may now be a leaked session, so it is still sampled if the run looks for those and
+        etcd lets it list leases. If the lease may have expired, the deletion does not show that the
+        lock is healthy. The scan then also waits for the next holder's renewals (`wait=True`), and
+        shows that holder's TTL history in place of the old one's.
+        """
+        if self._follows_sessions:
+            self._sampler.track_session(lease_id, just_lost_key=True)
+        else:
+            self._sampler.stop_tracking(lease_id)
+        now, samples = self._clock.now(), self._sampler.samples.get(lease_id, ())
+        # The watch reports deletions during every step, but only the sampling step can follow up.
+        is_sampling = self._stop.stage is Stage.READ_LEASES and now < self._sampler.window_ends_at
+        if is_sampling:
+            for lock in self._next_holders.find_after_expiry(lease_id, samples, self._readers, now):
+                holder, thresholds = lock.keys[0], self._request.policy.thresholds_for(lock.name)
+                self._sampler.track(holder, count_needed_renewals(lock, thresholds), wait=True)
+                # Renewals from while it was waiting prove nothing about its hold.
+                self._sampler.count_from(holder.lease_id, now)
+                self._sampler.replace_charted(lease_id, holder.lease_id)
+
+    def sample_moving_queues(self, now: float) -> None:
+        """Sample the leases of queues that may move, to tell later why each key went."""
+        for key in find_keys_near_deadline(self._readers, self._sampler.samples, now):
+            self._sampler.sample_once(key)
+
+    async def sample_lost_in_gap(self, reader: PrefixReader) -> None:
+        """Sample the leases that a prefix's second read found without their keys, as sessions."""
+        # After a gap in the watch, only that read shows which leases have lost their keys.
+        if reader.has_gap and self._follows_sessions and not self._stop.reason:
+            lost = reader.find_leases_missing_from_last_read() - self._sampler.unread.keys()
+            await self._sampler.sample_as_sessions(set(filterfalse(self._sampler.is_session, lost)))
+
+    @property
+    def _follows_sessions(self) -> bool:
+        """Whether the run looks for keyless leases, and etcd lets it list them."""
+        return self._request.scans_sessions and self._sampler.lists.denied is None
+
+    def scanned_locks(self) -> Iterator[Lock]:
+        """Return the locks from the first read, except those configured as ignored."""
+        locks = chain.from_iterable(reader.locks for reader in self._readers)
+        return (lock for lock in locks if lock.kind is not Kind.IGNORE)

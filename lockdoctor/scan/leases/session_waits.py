@@ -1,0 +1,63 @@
+"""Which keyless leases a single scan waits for, to prove a session leak or rule it out."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+from itertools import islice
+
+from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS, MIN_RATE_WINDOW_S
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.policy import Policy
+from lockdoctor.scan.leases.lease_sampler import LeaseSampler
+
+
+def might_leak(sampler: LeaseSampler, policy: Policy) -> bool:
+    """Return whether there are enough keyless leases, or any new ones, to justify waiting."""
+    default_thresholds = policy.thresholds_for(b"")  # a session has no lock name
+    # `pile_up` is the number of kept-alive keyless leases that counts as a session leak.
+    min_count = min(MIN_NEW_SESSIONS, default_thresholds.pile_up)
+    return len(sampler.keyless) >= min_count or bool(sampler.new_sessions)
+
+
+def expect_growth(sampler: LeaseSampler) -> str | None:
+    """Return a reason to wait if several keyless leases exist, but growth cannot be measured."""
+    if sampler.lists.span_s >= MIN_RATE_WINDOW_S:
+        return None
+    alive = islice(filter(sampler.exists, sampler.keyless), MIN_NEW_SESSIONS)
+    has_several = len(list(alive)) == MIN_NEW_SESSIONS
+    return "it is too early to tell whether keyless leases keep appearing" if has_several else None
+
+
+def await_old_sessions(sampler: LeaseSampler) -> None:
+    """Await the first renewal of each keyless lease that existed when the run began."""
+    sampler.await_sessions(sampler.keyless & sampler.lists.at_start)
+
+
+def await_new_sessions(sampler: LeaseSampler, gave_up: Iterable[LeaseId]) -> bool:
+    """
+    Await just enough sessions to prove a leak, and return whether the run has to wait.
+
+    A few sessions that outlive their failed lock attempt are enough. Without those, every
+    session created so far matters: early arrivals alone would look like a service starting up.
+
+    Args:
+        gave_up: The leases of waiters that gave up during the run.
+    """
+    # A lease with no sample scheduled is decided. It counts toward a leak only if it exists.
+    undecided, decided_count = [], 0
+    # A session from before the run proves nothing: its owner may keep it for the next attempt.
+    for lease_id in set(gave_up) - sampler.lists.at_start:
+        if sampler.is_scheduled(lease_id):
+            undecided.append(lease_id)
+        else:
+            decided_count += sampler.exists(lease_id)
+    # Prefer the sessions whose next sample is due first.
+    undecided.sort(key=sampler.due_at)
+    sampler.await_sessions(undecided[: max(0, MIN_NEW_SESSIONS - decided_count)])
+    if len(undecided) + decided_count < MIN_NEW_SESSIONS:
+        # Too few waiters gave up. Fall back to all keyless leases granted during the run.
+        live_new_sessions = list(filter(sampler.exists, sampler.new_sessions))
+        sampler.await_sessions(
+            live_new_sessions if len(live_new_sessions) >= MIN_NEW_SESSIONS else ()
+        )
+    return sampler.is_waiting

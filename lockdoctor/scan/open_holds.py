@@ -1,0 +1,117 @@
+"""Follow the holds whose verdict more time could change, as the input of the wait rules."""
+
+from __future__ import annotations
+
+from collections.abc import Iterator
+
+from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample
+from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
+from lockdoctor.core.rules.deadlock_rules import compute_min_stood_s
+from lockdoctor.scan.collector import Collector
+from lockdoctor.scan.keys.pending_waits import PendingWaits
+from lockdoctor.scan.keys.prefix_reader import PrefixReader
+from lockdoctor.scan.request import ScanRequest
+from lockdoctor.scan.wait_rules import Outlook
+
+
+def renewals_can_decide(lock: Lock) -> bool:
+    """
+    Return whether proof of keepalives could change the lock's verdict.
+
+    It cannot for a key of unknown kind, or if the prefix covers only part of the lock's queue.
+    """
+    has_partial_queue = lock.kind is Kind.LOCK and not lock.queue_is_whole
+    return not has_partial_queue and lock.kind is not Kind.UNKNOWN
+
+
+def find_hold_limits(collector: Collector) -> Iterator[tuple[Lock, float]]:
+    """Yield each held lock whose hold limit is reached within the window, and when."""
+    window_ends_at = collector.sampler.window_ends_at
+    for reader in collector.readers:
+        for lock, limit_at in reader.find_hold_limits(collector.prior_runs):
+            if lock.holder and renewals_can_decide(lock) and limit_at <= window_ends_at:
+                yield lock, limit_at
+
+
+class OpenHolds:
+    """
+    The holds that are worth a wait once their leases are decided.
+
+    They are chosen once, from the first read of the keys, so a busy prefix cannot add more.
+    """
+
+    def __init__(self, collector: Collector, request: ScanRequest) -> None:
+        self._collector = collector
+        self._sampler = collector.sampler
+        self._policy = request.policy
+        rewrites = self._count_rewrites()
+        self._has_rewrites = bool(rewrites)
+        self._limits = self._find_live_limits(rewrites)
+        self._suspects = self._find_suspect_leases() if request.full_window else []
+        self._missed = next(self._find_missed_holders(), None)
+        min_stood_s = compute_min_stood_s(request.window_s, request.policy)
+        self._waits = PendingWaits(collector.readers, collector.prior_runs, min_stood_s)
+
+    def build_outlook(self, now: float) -> Outlook:
+        """Return which of the holds are still open."""
+        has_lost_keys, window_ends_at = self._sampler.has_lost_keys, self._sampler.window_ends_at
+        rewrites = self._count_rewrites() if self._has_rewrites else {}
+        # A holder that rewrites its key has left its first lease, but not the lock.
+        limits = (
+            at
+            for lock, at in self._limits
+            if lock.id in rewrites or not has_lost_keys(lock.keys[0].lease_id)
+        )
+        return Outlook(
+            now=now,
+            started_at=self._collector.started_at,
+            window_ends_at=window_ends_at,
+            policy=self._policy,
+            readers=self._collector.readers,
+            has_suspect=not all(map(has_lost_keys, self._suspects)),
+            limit_at=max(limits, default=0.0),
+            stood_at=min(self._waits.find_decided_at(), window_ends_at),
+            missed=self._missed,
+            rewrites=rewrites,
+        )
+
+    def _find_live_limits(self, rewrites: dict[LockId, int]) -> list[tuple[Lock, float]]:
+        """Return the limits of the holders that are alive: they renew a lease or rewrite a key."""
+        leadership, samples = self._collector.leadership(), self._sampler.samples
+        exited = self._collector.prior_runs.follow_up.exited
+        return [
+            (lock, at)
+            for lock, at in find_hold_limits(self._collector)
+            if (lease := lock.keys[0].lease_id) not in exited
+            if lock.id in rewrites
+            or build_trace(lease, samples.get(lease, ()), leadership).renewals
+        ]
+
+    def _find_missed_holders(self) -> Iterator[tuple[PrefixReader, LockKey]]:
+        """Yield the single-key holds whose lease ended unsampled, which shows no release."""
+        for reader in self._collector.readers:
+            for lock in reader.locks:
+                if lock.kind is Kind.LOCK and lock.holder and not lock.has_queue:
+                    samples = self._sampler.samples.get(lock.holder.lease_id)
+                    if samples and not isinstance(samples[0], LeaseSample):
+                        yield reader, lock.holder
+
+    def _count_rewrites(self) -> dict[LockId, int]:
+        """Return the number of rewrites of each holder's key that has moved to a new lease."""
+        readers = self._collector.readers
+        return {
+            lock_id: count
+            for reader in readers
+            for lock_id, count in reader.count_holder_rewrites().items()
+        }
+
+    def _find_suspect_leases(self) -> list[LeaseId]:
+        """Return the holders' leases of the locks that only a release could clear of suspicion."""
+        return [
+            lock.holder.lease_id
+            for reader in self._collector.readers
+            for lock in reader.locks
+            if lock.kind is Kind.LOCK and lock.holder and lock.holder.has_lease
+            if renewals_can_decide(lock) and not self._policy.has_limit(lock.name)
+        ]
