@@ -3,7 +3,7 @@ Group locks that differ only in their names, so that only a few per group need t
 
 Nearly all locks in a large cluster have one key, on a lease of its own, and nothing happens to
 them. The grouping keys contain everything else that a rule reads about such a lock.
-tests/unit/core/rules/test_rule_inputs.py fails if a rule reads anything more, and
+tests/unit/core/rules/stories/test_rule_inputs.py fails if a rule reads anything more, and
 tests/unit/core/analysis/test_equivalence.py compares the result with analyzing every lock.
 
 `make bench` measures the gain.

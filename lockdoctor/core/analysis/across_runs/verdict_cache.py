@@ -5,7 +5,7 @@ A verdict can be cached if it is not a finding, the lock has one key, and only t
 can change it: the lease was seen to be renewed, and a check does not analyze the timing of
 keepalives. While the key exists, so does its lease, because etcd deletes both together. A finding
 is never reported from the cache: the lease is sampled again before the verdict can change.
-tests/unit/core/rules/test_rule_inputs.py fails if a rule reads something that this overlooks.
+tests/unit/core/rules/stories/test_rule_inputs.py fails if a rule reads what this overlooks.
 
 This saves etcd 49 of 50 TimeToLive requests. `make bench` measures a first check and the next.
 """

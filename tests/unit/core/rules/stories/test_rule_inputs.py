@@ -87,7 +87,7 @@ while `check` skips a lock. It would fire for one lock, and stay silent beside s
 2. If it can start to fire while the holder's key stays the same: in
    core/analysis/across_runs/verdict_cache.py, add that age to `_list_change_times`, or return None
    from `_build_entry` for such a lock.
-3. Add the rule and these fields to REVIEWED in tests/unit/core/rules/test_rule_inputs.py.
+3. Add the rule and these fields to REVIEWED in tests/unit/core/rules/stories/test_rule_inputs.py.
 
 A rule that needs a waiter or a watch event needs only step 3."""
 
