@@ -156,6 +156,9 @@ def check_of(
 SLOW = a_lease_sample(at=0.1, lease_id=SCANNED, granted_ttl_s=9000, remaining_ttl_s=8999)
 HOURS = Policy(is_alerting=True, overrides=Limits(max_ttl_s=9000.0, max_hold_s=9000.0))
 LIMITED = Rule(b"/l/q", Limits(max_hold_s=99.0, critical_hold_s=77.0))
+WARNS_AT_S = 3570.0
+"""The hour after which a suspect warns, less the slack for a check that comes early."""
+
 RECORD = a_record(since_at=-9e5, longest_s=8.0)
 RECORDS = {LockId(b"/l/q", Recipe.GO_MUTEX): RECORD}
 
@@ -170,14 +173,19 @@ RECORDS = {LockId(b"/l/q", Recipe.GO_MUTEX): RECORD}
             0.0,
             77.0,
         ),
-        (check_of(HOLDER, held_since=-255.0), VerdictKind.SUSPECTED_LEAK, -255.0, 3600.0 - 255.0),
+        (
+            check_of(HOLDER, held_since=-255.0),
+            VerdictKind.SUSPECTED_LEAK,
+            -255.0,
+            WARNS_AT_S - 255.0,
+        ),
         (
             check_of(
                 HOLDER, held_since=-255.0, loaded_prior_runs=replace(NO_PRIOR_RUNS, records=RECORDS)
             ),
             VerdictKind.SUSPECTED_LEAK,
             -255.0,
-            3600.0 - 255.0,
+            WARNS_AT_S - 255.0,
         ),
         (
             check_of(HOLDER, policy=HOURS, samples={SCANNED: [SLOW]}),
