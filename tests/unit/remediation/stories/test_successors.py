@@ -125,4 +125,4 @@ def test_time_spent_waiting_makes_no_successor_a_target_and_gives_no_all_clear(i
     )
 
     assert len(cluster.key_names) == 2
-    assert "Nothing to revoke.\n\nSkipped 2 keys" in screen
+    assert "Nothing to revoke.\n\nSkipped 1 key" in screen  # the successor is within its limit
