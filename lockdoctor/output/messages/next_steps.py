@@ -72,11 +72,14 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
 def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps of the worst block, extended to the other leaks if it is a leak."""
     first = blocks[0]
-    for leader in blocks if blocks[1:] else ():
-        if classify_finding(leader.finding) is Situation.PRESUMED_LEADER:
-            # Its standbys may rank it first, which must not hide the steps for a leak beside it.
-            others = _steps_for_blocks([block for block in blocks if block is not leader], report)
-            return leader.steps[:1] + others if leader is first else others + leader.steps[:1]
+    leaders = [b for b in blocks if classify_finding(b.finding) is Situation.PRESUMED_LEADER]
+    if leaders and blocks[1:]:
+        # Their standbys may rank them first, which must not hide the steps for a leak beside them.
+        rest = [block for block in blocks if not any(block is leader for leader in leaders)]
+        declarations = [step for leader in leaders for step in leader.steps[:1]]
+        ahead = 1 if leaders[0] is first else 0
+        others = _steps_for_blocks(rest, report) if rest else []
+        return declarations[:ahead] + others + declarations[ahead:]
     leaks = [block for block in blocks if classify_finding(block.finding) in RELEASABLE]
     if not leaks or leaks[0] is not first or not (first.alike or leaks[1:]):
         return first.steps

@@ -89,6 +89,15 @@ def test_leak_beside_it_is_freed_alone(incident, is_same_session):
     assert set(incident.cluster.key_names) == before
 
 
+def test_two_leaders_do_not_crowd_out_the_step_that_frees_a_leak(incident):
+    for name in (MUTEX, MUTEX, "/controller/master", "/controller/master", "/controller/job"):
+        incident.lock(name)
+
+    (step,) = revoke_steps(incident.run("scan /controller/"))
+
+    assert step.split()[2] == "/controller/job"
+
+
 def test_suggestion_of_revoke_selects_only_the_other_locks(incident):
     incident.lock(MUTEX)
     before = set(incident.cluster.key_names)
