@@ -1,10 +1,9 @@
-"""Repeat the user's flags in suggested commands and reports, without secrets."""
+"""Repeat the user's flags in suggested commands, without secrets."""
 
 from __future__ import annotations
 
 import os
-import re
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping
 from dataclasses import fields
 from pathlib import Path
 from typing import TYPE_CHECKING, Any
@@ -20,9 +19,8 @@ from lockdoctor.config.connection import (
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.user_flags import UserFlags, repeat_value
-from lockdoctor.files.history_location import PASSWORD_SETTING
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
-from lockdoctor.output.messages.suggested_commands import prefix_argument, quote_for_shell
+from lockdoctor.output.messages.suggested_commands import prefix_argument
 
 if TYPE_CHECKING:
     from lockdoctor.config.file import Config
@@ -141,36 +139,3 @@ def format_flags(values: Iterable[tuple[str, Any]]) -> Iterator[str]:
             yield from (flag, ",".join(value))
         elif value is not None and name != "password":
             yield from (flag, repeat_value(value))
-
-
-REDACTED = "..."
-
-_SECRET_FLAGS = frozenset({"--password", "--user"})
-
-_URL_SECRETS = re.compile(r"(?<=://).*@|(?<=\?).*")
-"""Matches the secrets in a URL: its user and password, and its query, which may hold a token."""
-
-
-def redact_command_line(argv: Sequence[str]) -> str:
-    """Return the shell command for the arguments `argv`, with secrets replaced by "..."."""
-    shown = ["lockdoctor"]
-    for previous, word in zip(("", *argv), argv, strict=False):
-        flag, equals, value = word.partition("=")
-        if previous in _SECRET_FLAGS:
-            text = _redact(previous, word)
-        elif equals and flag in _SECRET_FLAGS:
-            text = f"{flag}={_redact(flag, value)}"
-        else:
-            text = _URL_SECRETS.sub(REDACTED, word) if "://" in word else word
-            if setting := PASSWORD_SETTING.search(text):  # --history takes libpq's keywords
-                text = text[: setting.end()] + REDACTED
-        shown.append(quote_for_shell(os.fsencode(text)) or REDACTED)
-    return " ".join(shown)
-
-
-def _redact(flag: str, value: str) -> str:
-    """Redact the value of --password or --user. The latter is NAME or NAME:PASSWORD."""
-    name, colon, _ = value.partition(":")
-    if flag == "--user":
-        return f"{name}:{REDACTED}" if colon else name
-    return REDACTED

@@ -14,16 +14,16 @@ from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import CheckOutcome, ClusterChecks, Health
 from lockdoctor.commands.check.job import Job
 from lockdoctor.commands.check.nagios import write_escaped
-from lockdoctor.commands.check.notify.findings import Audience, make_note
-from lockdoctor.commands.check.notify.messages import format_mail
-from lockdoctor.commands.check.notify.model import Message, Story
-from lockdoctor.commands.check.notify.record import (
+from lockdoctor.commands.check.notify.deduplication import (
     Claim,
     RecordStore,
     Topic,
     build_message,
     list_topics,
 )
+from lockdoctor.commands.check.notify.findings import Audience, make_note
+from lockdoctor.commands.check.notify.messages import format_mail
+from lockdoctor.commands.check.notify.model import Message, Story
 from lockdoctor.commands.check.notify.state_machine import plan_stories, rank_story
 from lockdoctor.commands.check.options import CheckFlags, CheckFormat
 from lockdoctor.core.formatting import safe

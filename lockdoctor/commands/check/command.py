@@ -39,7 +39,7 @@ def check(flags: CheckFlags) -> int:
     Writes to etcd only with --treat.
     """
     if flags.notify_test:
-        from lockdoctor.commands.check.notify.sender import send_test_notifications
+        from lockdoctor.commands.check.notify.notifier import send_test_notifications
 
         return send_test_notifications(flags)
     from lockdoctor.commands.check.runner import run_check  # loads grpc

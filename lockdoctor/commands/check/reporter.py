@@ -37,7 +37,7 @@ from lockdoctor.runtime.terminal import (
 if TYPE_CHECKING:
     from lockdoctor.commands.check.changes import ChangePrinter
     from lockdoctor.commands.check.job import Job
-    from lockdoctor.commands.check.notify.sender import Notifier
+    from lockdoctor.commands.check.notify.notifier import Notifier
     from lockdoctor.commands.check.ping import Ping
     from lockdoctor.config.file import Config
 
@@ -222,7 +222,7 @@ def _load_notifier(flags: CheckFlags) -> Notifier | None:
     """Return a notifier if notifications are configured, importing their code only then."""
     if not (flags.notify or os.environ.get("LOCKDOCTOR_NOTIFY")):
         return None
-    from lockdoctor.commands.check.notify.sender import build_notifier  # noqa: PLC0415  # loads an HTTP client
+    from lockdoctor.commands.check.notify.notifier import build_notifier  # noqa: PLC0415  # loads an HTTP client
 
     return build_notifier(flags)
 

@@ -60,7 +60,7 @@ def fleet(flags: FleetFlags, history_flags: HistorySourceFlags) -> int:
         raise NotFoundError("The history contains no checks. Run `lockdoctor check` first.")
     if flags.html:
         from lockdoctor.commands.fleet.render import fleet_sections
-        from lockdoctor.config.user_flags import redact_command_line
+        from lockdoctor.config.redaction import redact_command_line
         from lockdoctor.output.html.page import PageOrigin, render_footer, write_html_page
 
         origin = PageOrigin(command=redact_command_line(sys.argv[1:]))

@@ -15,7 +15,7 @@ from lockdoctor.commands.check.changes import ChangePrinter
 from lockdoctor.commands.check.health import CheckOutcome, CheckResult, ClusterChecks
 from lockdoctor.commands.check.nagios import write_nagios
 from lockdoctor.commands.check.notify.messages import format_chat
-from lockdoctor.commands.check.notify.sender import build_test_message
+from lockdoctor.commands.check.notify.notifier import build_test_message
 from lockdoctor.commands.check.prometheus import write_prometheus
 from lockdoctor.config.file import Config
 from lockdoctor.core.evidence.coverage import CoverageGap, Part

@@ -12,7 +12,7 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.commands.check.notify.destinations import parse_destination
+from lockdoctor.commands.check.notify.delivery import parse_destination
 from lockdoctor.etcd.local_server import reserve_port
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.factories.checks import a_check_result

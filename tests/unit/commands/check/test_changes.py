@@ -15,8 +15,8 @@ from lockdoctor.cli.main import main
 from lockdoctor.commands.check.changes import NO_RECORD, ChangePrinter
 from lockdoctor.commands.check.health import CheckOutcome, ClusterChecks
 from lockdoctor.commands.check.job import Job
-from lockdoctor.commands.check.notify import record as notify_record
-from lockdoctor.commands.check.notify.record import Claim, RecordStore, list_topics
+from lockdoctor.commands.check.notify import deduplication
+from lockdoctor.commands.check.notify.deduplication import Claim, RecordStore, list_topics
 from lockdoctor.core.evidence.cluster_changes import Disruption, DisruptionKind
 from lockdoctor.core.evidence.coverage import CoverageGap, Part
 from lockdoctor.core.report.notes import HistoryReplaced
@@ -212,7 +212,7 @@ def test_history_that_is_replaced_while_etcd_is_down_is_printed_too(cron: Cron) 
 
 
 def test_locked_history_prints_once_reminds_and_recovers(cron: Cron, monkeypatch) -> None:
-    monkeypatch.setattr(notify_record, "open_history", partial(sqlite_store.open_history, wait_s=0))
+    monkeypatch.setattr(deduplication, "open_history", partial(sqlite_store.open_history, wait_s=0))
     gap = CoverageGap(what=Part.OWN_RUN, count=None, why="The history is in use.", is_failure=True)
     failing = a_check_result(a_leak(), coverage_gaps=(gap,))
     cron.mail(LEAKED)

@@ -15,8 +15,8 @@ import pytest
 
 from lockdoctor.commands.check.changes import ChangePrinter
 from lockdoctor.commands.check.health import AnyCheckResult
-from lockdoctor.commands.check.notify.destinations import parse_destination
-from lockdoctor.commands.check.notify.sender import Notifier
+from lockdoctor.commands.check.notify.delivery import parse_destination
+from lockdoctor.commands.check.notify.notifier import Notifier
 from lockdoctor.commands.check.ping import Ping
 from lockdoctor.commands.check.reporter import CheckReporter
 from lockdoctor.etcd.local_server import LOOPBACK, reserve_port

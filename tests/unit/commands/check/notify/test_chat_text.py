@@ -14,7 +14,7 @@ import pytest
 import requests
 
 from lockdoctor.commands.check.notify.chat_text import defuse
-from lockdoctor.commands.check.notify.destinations import parse_destination
+from lockdoctor.commands.check.notify.delivery import parse_destination
 from tests.support.factories.checks import a_check_result
 from tests.support.factories.notifications import LINK, PEOPLE, PROGRAM, Recipient, a_message
 from tests.support.factories.reports import a_lock, a_lock_report, a_verdict

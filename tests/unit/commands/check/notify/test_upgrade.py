@@ -10,9 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.check.job import build_job
-from lockdoctor.commands.check.notify.destinations import parse_destination
+from lockdoctor.commands.check.notify.delivery import parse_destination
+from lockdoctor.commands.check.notify.notifier import Notifier
 from lockdoctor.commands.check.notify.payloads import webhook_json
-from lockdoctor.commands.check.notify.sender import Notifier
 from lockdoctor.commands.check.options import CheckFlags
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.runtime.clock import SystemClock

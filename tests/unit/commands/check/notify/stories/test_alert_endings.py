@@ -9,8 +9,8 @@ import pytest
 from msgspec import json
 from msgspec.structs import replace
 
+from lockdoctor.commands.check.notify.deduplication import Claim, RecordStore, list_topics
 from lockdoctor.commands.check.notify.payloads import alerts_json
-from lockdoctor.commands.check.notify.record import Claim, RecordStore, list_topics
 from lockdoctor.core.analysis.accepted_findings import Acceptance
 from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
 from lockdoctor.core.locks.alarms import ClusterAlarm

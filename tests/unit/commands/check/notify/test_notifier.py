@@ -15,8 +15,8 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.commands.check.health import ClusterChecks
-from lockdoctor.commands.check.notify.destinations import parse_destination
-from lockdoctor.commands.check.notify.sender import Notifier
+from lockdoctor.commands.check.notify.delivery import parse_destination
+from lockdoctor.commands.check.notify.notifier import Notifier
 from lockdoctor.commands.check.reporter import CheckReporter
 from tests.support.factories.checks import a_check_result, a_healthy_lock, a_leak, some_clusters
 from tests.support.http_sink import Sink, http_sink

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.config.user_flags import redact_command_line
+from lockdoctor.config.redaction import redact_command_line
 
 
 @pytest.mark.parametrize(
