@@ -99,8 +99,8 @@ def select_sources(flags: object) -> ProcessFlags:
 PROCESSES_HELP = """\b
 With the source of the service, from anywhere:
      lockdoctor scan /my-lock/ --source .
-In Go and Python, this names the calls that can acquire a lock of that name and
-not release it. Otherwise it names the lines that mention the name.
+In Go and Python, this names the calls that can acquire a lock of that name
+and not release it. Otherwise it names the lines that mention the name.
 
 \b
 etcd does not record which client holds a lease. Try these in order:

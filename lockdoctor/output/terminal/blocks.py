@@ -74,7 +74,8 @@ class StepList(Struct, frozen=True):
         for step in self.steps:
             label = f"{INDENT}{step.label}:"
             if step.text:
-                padded = label.ljust(label_width)
+                # On a narrow terminal, the text needs the room more than the alignment does.
+                padded = label.ljust(label_width) if text_width >= MIN_TEXT_WIDTH else f"{label} "
                 yield from LabeledText(padded, step.text).__rich_console__(console, options)
             elif cell_len(step.command) <= text_width:
                 yield Segment(f"{label.ljust(label_width)}{step.command}")
