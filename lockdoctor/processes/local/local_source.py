@@ -232,7 +232,7 @@ def _add_replies(process: LocalProcess, replies: SeenReplies) -> LocalProcess:
         process,
         replies=replies,
         is_candidate=process.is_candidate and not replies.new,
-        is_proxy=process.program in KNOWN_PROXIES,
+        is_proxy=process.is_proxy or process.program in KNOWN_PROXIES,
     )
 
 
