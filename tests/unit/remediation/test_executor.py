@@ -396,7 +396,7 @@ def test_idle_sessions_are_revoked_only_with_force() -> None:
     run_remediation_scenario(scenario)
 
 
-def test_possibly_leaked_session_is_planned_only_when_named() -> None:
+def test_session_that_gave_up_and_is_used_again_is_not_planned_even_when_named() -> None:
     """A pool legitimately keeps the session of a waiter that gave up."""
 
     async def scenario(fixture: RemediationFixture) -> None:
@@ -413,6 +413,6 @@ def test_possibly_leaked_session_is_planned_only_when_named() -> None:
         named = await fixture.plan(sessions=True, leases=(session,))
 
         assert plan.targets == ()
-        assert [target.lease_id for target in named.targets] == [session]
+        assert named.refused[0].reasons == (NotJudged(VerdictKind.IDLE_SESSION),)
 
     run_remediation_scenario(scenario)

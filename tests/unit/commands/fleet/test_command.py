@@ -90,5 +90,5 @@ def test_invalid_history_url_error_hides_password(capsys: pytest.CaptureFixture[
 
     assert main(["fleet"]) == 2
     stderr = capsys.readouterr().err
-    assert "lockdoctor.toml line 2: The history URL is invalid" in stderr
+    assert "lockdoctor.toml line 2: The history is neither a path nor a valid URL" in stderr
     assert "heim" not in stderr

@@ -14,6 +14,7 @@ import pytest
 from lockdoctor.cli.main import main
 from lockdoctor.commands.manual.explain import SYNONYMS
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.output.lock_facts import FACT_COLUMNS
 from lockdoctor.output.status import STATUS_KINDS
 from lockdoctor.output.verdict_docs import VERDICT_DOC_PATHS, load_explanations
 from tests.project.docs.pages import Page
@@ -86,6 +87,7 @@ def test_status_is_explained_with_its_verdicts(capsys):
 def test_every_column_of_the_lock_table_is_explained(capsys):
     source = (ROOT / "lockdoctor/output/terminal/table.py").read_text()
     titles = set(re.findall(r'[cC]olumn\("([A-Z ]+)"', source))
+    titles |= {column.heading.upper() for column in FACT_COLUMNS}
     assert {"TTL HISTORY", "WAITERS"} <= titles
     for title in titles | {"DELETES", "ROLE", "WAITER", "WAITING"}:
         terms, _ = explained(capsys, *title.split())

@@ -118,7 +118,7 @@ def test_continuous_scan_counts_from_the_handover_across_its_intervals():
 
     leaked = {
         state.report.ended_at - START: lock.verdict.kind is VerdictKind.LEAKED_LOCK
-        for state in observed(setup, 320)  # the limit is 100s, and an interval 60s
+        for state in observed(setup, 320)  # the limit is 100s, and an interval 300s
         for lock in (state.report.all_locks if state.report else ())
         if lock.lock.name == second
     }
