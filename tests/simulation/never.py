@@ -83,6 +83,7 @@ SELDOM: frozenset[Sentence] = frozenset(
         keys.LeasesLeftBehind,
         held.ReportedBefore,
         RepeatedValue,
+        notes.UnleasedLockNames,
     }
 )
 """

@@ -166,7 +166,7 @@ KILLS = [
 
 @pytest.mark.slow
 @pytest.mark.parametrize(("action", "step", "moment", "is_deleted"), KILLS)
-def test_sigkill_at_any_step_journals_unknown_or_nothing(
+def test_sigkill_at_any_step_journals_unknown(
     action: Action,
     step: str,
     moment: str,
@@ -203,13 +203,10 @@ def test_sigkill_at_any_step_journals_unknown_or_nothing(
     assert killed.returncode == -signal.SIGKILL
     entries = FileJournal(journal).entries()
     assert (hold.key not in run(keys_under(etcd, prefix))) is is_deleted
-    if step == "grant":  # only a keyless lease was created, and it expires
-        assert entries == ()
-    else:
-        (entry,) = entries
-        assert (entry.outcome, entry.result) == (None, Result.UNKNOWN)
-        assert [key.key for key in entry.possibly_deleted_keys] == [hold.key]
-        assert entry.intent.keys[0].create_revision == hold.create_revision
+    (entry,) = entries
+    assert (entry.outcome, entry.result) == (None, Result.UNKNOWN)
+    assert [key.key for key in entry.possibly_deleted_keys] == [hold.key]
+    assert entry.intent.keys[0].create_revision == hold.create_revision
 
 
 @pytest.fixture

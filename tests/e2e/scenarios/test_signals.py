@@ -292,10 +292,8 @@ def test_second_signal_during_a_write_journals_unknown_outcome(
     completed = signal_at_gate(running, gate, signal.SIGINT, times=2)
 
     assert completed.status == 130
-    is_early = marker == b"Lease/LeaseGrant"  # an unused lease just expires
-    assert [target["result"] for target in completed.targets] == ([] if is_early else ["unknown"])
-    written = [line.get("result") for line in operator.lines]
-    assert written == ([] if is_early else [None, "unknown"])
+    assert [target["result"] for target in completed.targets] == ["unknown"]
+    assert [line.get("result") for line in operator.lines] == [None, "unknown"]
 
 
 @pytest.mark.slow

@@ -255,7 +255,8 @@ def test_swap_before_quarantine_grants_no_lease(pair: Pair) -> None:
     pair.swap_at(b"Lease/LeaseTimeToLive")
     completed = pair.operator.here("--format=json", *ALL, "--how=quarantine")
 
-    assert (completed.status, completed.stdout, pair.operator.lines) == (3, "", [])
+    assert completed.status == 3
+    assert [line.get("result") for line in pair.operator.lines] == [None, "failed"]
     pair.assert_mismatch_error(completed.stderr)
     assert (contents(pair.ours), contents(pair.theirs)) == before
 

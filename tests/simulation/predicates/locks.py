@@ -446,6 +446,14 @@ def _cycle_note(claim: Claim) -> bool | None:
     return any(map(is_cycle, claim.moments))
 
 
+@holds(notes.UnleasedLockNames)
+def _unleased_lock_names(claim: Claim) -> bool | None:
+    """Return whether the key that the note names was without a lease during the run."""
+    key = claim.said.first.keys[0].key
+    lives = ((claim.truth.key_at(key, at), at) for at in claim.moments)
+    return any(life is not None and not life.lease_at(at) for life, at in lives)
+
+
 @holds(notes.EmptyPrefix)
 def _empty_prefix(claim: Claim) -> bool | None:
     """Return whether the prefix was empty at some point during the run."""
