@@ -156,7 +156,7 @@ def test_search_that_runs_out_of_time_has_read_the_program_first_and_says_so(tmp
     assert not find_mentions(tmp_path, [PAYOUTS])[PAYOUTS].is_cut_short
 
 
-PIECES = st.sampled_from([b"/locks/", b"abc", b"abd", b"/", b"7", b'"', b" ", b"\n", b"{", b"\xff"])
+PIECES = st.sampled_from([b"/locks/", b"abc", b"abx", b"/", b"7", b'"', b" ", b"\n", b"{", b"\xff"])
 TEXTS = st.lists(PIECES, max_size=5).map(b"".join)
 
 
