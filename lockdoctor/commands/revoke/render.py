@@ -245,13 +245,14 @@ def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
     """Yield one table row per hold of a target. Only the first shows the age and the deletions."""
     for index, hold in enumerate(target.approved_holds):
         held_s = None if index else target.held_at_least_s
+        # The waiters of a lock that is one key write none, and neither does Vitess's TryLock.
+        is_counted = hold.has_queue and (hold.waiters or not hold.has_keyless_callers)
         yield _Row(
             lock=display_name(hold.lock.name),
             status=hold_status(hold, target),
             lease=hex_id(target.lease_id) if target.lease_id else EMPTY_CELL,
             held=lower_bound(held_s) if held_s else EMPTY_CELL,
-            # The waiters of a lock that is one key write none.
-            waiters=f"{hold.waiters:,}" if hold.has_queue else "?",
+            waiters=f"{hold.waiters:,}" if is_counted else "?",
             deletes="(same lease)" if index else _describe_deletions(target, plan),
         )
 

@@ -48,6 +48,26 @@ def test_waiter_count_is_unknown_for_a_configured_single_key_recipe(tmp_path, ca
     assert " ? " in row
 
 
+@pytest.mark.parametrize(
+    ("name", "waiters", "cell"),
+    [
+        ("/vt/keyspaces/shop", 0, "?"),
+        ("/vt/keyspaces/shop", 1, "1"),
+        ("/vt/internal/named_locks/copy", 0, "0"),  # it has no TryLock
+    ],
+)
+def test_waiter_count_is_unknown_for_a_vitess_lock_that_shows_none(incident, name, waiters, cell):
+    for _ in range(1 + waiters):
+        lease = incident.cluster.session(15)
+        incident.cluster.put(f"{name}/locks/{lease}".encode(), b"{}", lease)
+
+    plan = incident.run(f"revoke {name} --force --plan plan.json")
+    saved = incident.run("revoke --from-plan plan.json")
+
+    assert f" {cell}  1 key" in plan
+    assert f" {waiters or '?'}  1 key" in saved
+
+
 def test_next_holder_is_reported_as_a_possible_waiter() -> None:
 
     async def scenario(fixture: RemediationFixture) -> None:
