@@ -98,8 +98,10 @@ _STATUS_BY_FLAG_VALUE = {
 }
 """The values of --verdict that select only the suspected leaks with a certain STATUS."""
 
-_MAY_BE_DATA = frozenset({Doubt.NAME_ONLY, Doubt.NOT_A_LOCK})
-"""No message suggests --yes for a key with one of these doubts."""
+_NEEDS_PERSON = frozenset(
+    {Doubt.NAME_ONLY, Doubt.NOT_A_LOCK, Doubt.MAY_HAVE_WAITED, Doubt.FOREIGN_LIMIT}
+)
+"""No message suggests --yes for a key with one of these doubts: it may be data, or a waiter."""
 
 
 def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selection:
@@ -417,27 +419,37 @@ def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_pref
     if plan.offered and all(target.expires_by for target in plan.offered):
         return f"{text} To be asked about a holder that is not kept alive, use a terminal."
     if plan.offered and build_selection(run.flags).is_named:
-        return f"{text} {_explain_how_to_confirm(plan)}"
+        return f"{text} {_explain_how_to_confirm(run.flags, plan)}"
     if plan.offered:
         return f"{text} Unconfirmed leaks need a terminal; --yes skips them unless you select them."
     if run.flags.dry_run:
         return text
     prefix = " and --prefix" if has_implied_prefixes else ""
-    return f"{text} To execute the plan, run this on a terminal, or add --yes{prefix}."
+    yes = _format_yes_flags(run.flags, plan)
+    return f"{text} To execute the plan, run this on a terminal, or add {yes}{prefix}."
 
 
-def _explain_how_to_confirm(plan: RevokePlan) -> str:
+def _explain_how_to_confirm(flags: RevokeFlags, plan: RevokePlan) -> str:
     """Say how to free named locks that are only offered."""
     text = "To confirm, run `revoke` on a terminal"
     holds = [hold for target in plan.offered for hold in target.approved_holds]
     is_selectable = all(
-        hold.status in {SUSPECT, BLOCKING} and _MAY_BE_DATA.isdisjoint(hold.doubts)
+        hold.status in {SUSPECT, BLOCKING} and _NEEDS_PERSON.isdisjoint(hold.doubts)
         for hold in holds
     )
     if plan.targets or not (holds and is_selectable):
         return f"{text}."
     statuses = sorted({f"--verdict {hold.status}" for hold in holds})
-    return f"{text}, or add {' '.join(statuses)} --yes."
+    return f"{text}, or add {' '.join(statuses)} {_format_yes_flags(flags, plan)}."
+
+
+def _format_yes_flags(flags: RevokeFlags, plan: RevokePlan) -> str:
+    """Return the flags that skip the prompt. --yes alone would end the sessions the plan keeps."""
+    is_kept = any(
+        target.is_session_shared and target.action is Action.RELEASE
+        for target in (*plan.targets, *plan.offered)
+    )
+    return "--how release --yes" if is_kept and not (flags.how or flags.from_plan) else "--yes"
 
 
 async def _execute_and_verify(

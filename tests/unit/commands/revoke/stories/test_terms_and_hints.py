@@ -1,10 +1,11 @@
 """`revoke` speaks of what the user has, and its hints work."""
 
 import re
+from pathlib import Path
 
 import pytest
 
-from tests.support.commands.incident import unwrapped
+from tests.support.commands.incident import put, unwrapped
 
 JOB = "/my-lock/job1"
 
@@ -38,5 +39,40 @@ def test_hint_in_a_pipe_leaves_a_lock_by_its_name_to_a_person(incident):
     incident.cluster.put(JOB.encode(), b"worker-1", incident.cluster.session(15))
 
     screen = unwrapped(incident.run(f"revoke {JOB}"))
+
+    assert ("on a terminal" in screen, "--yes" in screen) == (True, False)
+
+
+@pytest.mark.parametrize("is_shared", [False, True])
+@pytest.mark.parametrize("command", ["revoke /l/a", "revoke /l/a --force"])
+def test_hint_in_a_pipe_keeps_the_lease_if_the_plan_does(incident, command, is_shared):
+    holder = incident.lock("/l/a")
+    if is_shared:
+        incident.job("/l/b", holder)
+
+    screen = unwrapped(incident.run(command))
+    flags = re.search(r"or add (.*--yes)", screen)[1]
+    incident.run(f"{command} {flags}")
+
+    assert incident.cluster.key_names == set()
+    assert ("lease stays" in screen, holder in incident.cluster.lease_ids) == (is_shared, is_shared)
+
+
+def test_hint_in_a_pipe_has_no_yes_for_a_key_that_only_a_doubted_file_makes_a_lock(incident):
+    Path("lockdoctor.toml").write_text(
+        '[connection]\nendpoints = ["a:2379"]\n[[prefix]]\nprefix = "/l/"\nkind = "lock"\n'
+    )
+    put(incident, "/l/job")
+
+    screens = [incident.run(f"revoke /l/job --endpoints {host}:2379") for host in "ba"]
+
+    assert ["--yes" in screen for screen in screens] == [False, True]
+
+
+def test_hint_in_a_pipe_has_no_yes_for_a_key_that_may_be_waiting(incident):
+    waiter = "/lock/stock/7c9e6679-7425-40de-944b-e07fc1f90ae7"
+    put(incident, "/lock/stock/3f2b8c1e-9a4d-4e6f-8b7a-1c2d3e4f5a6b", waiter)
+
+    screen = unwrapped(incident.run(f"revoke {waiter} --kind lock"))
 
     assert ("on a terminal" in screen, "--yes" in screen) == (True, False)
