@@ -76,3 +76,22 @@ def test_hint_in_a_pipe_has_no_yes_for_a_key_that_may_be_waiting(incident):
     screen = unwrapped(incident.run(f"revoke {waiter} --kind lock"))
 
     assert ("on a terminal" in screen, "--yes" in screen) == (True, False)
+
+
+@pytest.mark.parametrize(("name", "is_doubted"), [("/l/leader", True), ("/l/orders", False)])
+def test_prompt_repeats_that_a_name_suggests_a_leader(incident, name, is_doubted):
+    cluster = incident.cluster
+    incident.lock(name)
+
+    def give_up():  # and keep the session, which rules out a leader under any other name
+        lease = incident.lock(name)
+        cluster.at(cluster.clock.now() + 1.5, lambda: incident.unlock(name, lease))
+
+    for second in range(1, 60):
+        cluster.at(cluster.clock.now() + second, give_up)
+
+    screens = [unwrapped(incident.run(line, "\n")) for line in ("scan /l/", "revoke -p /l/")]
+
+    assert "Press Enter" in screens[1]
+    assert ("suggests a leader" in screens[0]) is is_doubted
+    assert ("healthy leader" in screens[1]) is is_doubted
