@@ -63,10 +63,15 @@ def apply_flags(family: Family, flags: InitFlags) -> Family:
     Return one lock with the table that the flags ask for, less what its own table says already.
 
     Raises:
-        ConfigError: The flags contradict each other, or would make a lock of a possible waiter.
+        ConfigError: The limit would have no effect, or a possible waiter would become a lock.
     """
     if flags.max_hold_s and flags.kind not in {None, Kind.LOCK}:
         raise ConfigError(f"--max-hold does nothing beside --kind {flags.kind.value}. Drop one.")
+    if not (flags.kind or family.is_lock):
+        raise ConfigError(
+            f"--max-hold does nothing for {brief_name(family.subject)}, because the config file"
+            f' gives it kind = "{family.settings["kind"].value}". If it is a job, add --kind lock.'
+        )
     needs_kind = flags.kind is Kind.LOCK or not (flags.kind or is_named_like_lock(family.subject))
     if may_wait(family) and needs_kind:
         raise ConfigError(f"Cannot declare {brief_name(family.subject)} a lock. {MAY_BE_WAITER}")

@@ -16,6 +16,7 @@ from functools import cached_property
 from pathlib import Path
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.toml_text import format_table
@@ -123,8 +124,11 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
             for number in numbers:
                 value = format_duration(family.table["max_hold_s"]).encode()
                 lines[number - 1] = _MAX_HOLD.sub(rb'\1"%b"' % value, lines[number - 1])
-            if not numbers:
-                blocks.append(format_table(family, self.cluster))
+            rest = family.table.copy()
+            if numbers:
+                del rest["max_hold_s"]
+            if rest:
+                blocks.append(format_table(replace(family, table=rest), self.cluster))
         addition = "\n".join((*blocks, *comments))
         if addition and self.content:
             addition = ("\n" if self.text.endswith("\n") else "\n\n") + addition

@@ -66,6 +66,29 @@ def test_flag_changes_the_limit_of_an_existing_table(incident):
     assert FILE.read_text() == text.replace("6h", "90m")
 
 
+def test_flags_change_the_limit_of_a_table_and_add_the_kind_that_it_lacks(incident):
+    FILE.write_text('[[lock]]\nname = "/lock/job"\nmax_hold = "6h"\n')
+    put(incident, "/lock/job")
+
+    incident.run("init /lock/job --kind lock --max-hold 90m --write --window 0")
+
+    assert tables() == {"/lock/job": {"kind": Kind.LOCK, **JOB}}
+
+
+@pytest.mark.parametrize("kind", ["election", "registration"])
+@pytest.mark.parametrize("table", [PREFIX, '[[lock]]\npattern = "/locks/*"\n'])
+def test_limit_under_an_inherited_kind_is_written_only_with_kind_lock(incident, table, kind):
+    FILE.write_text(text := f'{table}kind = "{kind}"\n')
+    incident.lock("/locks/a")
+    line = "init /locks/a --max-hold 90m --write --window 0"
+
+    screen = unwrapped(incident.run(line))
+    assert (incident.status, FILE.read_text(), "--kind lock" in screen) == (2, text, True)
+
+    incident.run(f"{line} --kind lock")
+    assert tables()["/locks/a"] == {"kind": Kind.LOCK, **JOB}
+
+
 @pytest.mark.parametrize(
     "arguments",
     [
