@@ -10,7 +10,7 @@ from lockdoctor.core.locks.locks import Lock, LockKey, Seniority
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.configured_kinds import Neighbor
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
-from lockdoctor.core.locks.recipes.hand_made import possible_queue_of
+from lockdoctor.core.locks.recipes.hand_made import cuts_possible_queue
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 from lockdoctor.errors import AccessDeniedError
 
@@ -67,9 +67,8 @@ async def read_later_keys(
     directories = {
         prefix[: prefix.rfind(b"/") + 1]
         for prefix, locks in scanned.items()
-        if possible_queue_of(prefix) != prefix
         for lock in locks
-        if lock.seniority is Seniority.OLDEST
+        if lock.seniority is Seniority.OLDEST and cuts_possible_queue(prefix, lock.name)
     }
     later: set[bytes] = set()
     for directory in sorted(directories):

@@ -116,9 +116,20 @@ def recognize_hand_made(
 
 def possible_queue_of(name: bytes) -> bytes:
     """Return a name with * for its last segment, if any part of that is random."""
-    directory, slash, last = name.rpartition(b"/")
-    is_random = not all(word.isalpha() for word in _RANDOM.findall(last))
-    return directory + slash + b"*" if is_random else name
+    directory, slash, _ = name.rpartition(b"/")
+    return name if _find_random_id(name) is None else directory + slash + b"*"
+
+
+def cuts_possible_queue(prefix: bytes, name: bytes) -> bool:
+    """Return whether a prefix of a name reaches into its random ID, and so hides its queue."""
+    start = _find_random_id(name)
+    return start is not None and len(prefix) > start
+
+
+def _find_random_id(name: bytes) -> int | None:
+    """Return the index at which a random part of a name's last segment begins; None without one."""
+    words = _RANDOM.finditer(name, name.rfind(b"/") + 1)
+    return next((word.start() for word in words if not word[0].isalpha()), None)
 
 
 def list_holds(locks: Iterable[Lock]) -> frozenset[Hold]:

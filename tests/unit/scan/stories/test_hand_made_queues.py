@@ -86,6 +86,18 @@ def test_command_that_reads_one_key_knows_its_place(stuck, command):
     assert "within its limit" not in screen
 
 
+@pytest.mark.parametrize(("key", "left"), [(QUEUE[0], QUEUE[1:]), (QUEUE[1], QUEUE)])
+def test_prefix_that_ends_inside_an_id_frees_only_the_oldest_key(incident, key, left):
+    prefix = key[: len("/lock/stock/") + 4]
+    join(incident, *QUEUE)
+    incident.run(f"check {prefix}")
+    incident.cluster.clock.advance(LIMIT_S + 10)
+
+    incident.run(f"revoke --prefix {prefix} --yes")
+
+    assert keys_of(incident) == set(left)
+
+
 def test_show_of_a_later_key_reuses_the_proof_of_a_scan(incident):
     Path("lockdoctor.toml").unlink()
     join(incident, *QUEUE)

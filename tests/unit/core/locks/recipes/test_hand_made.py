@@ -5,6 +5,7 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.core.locks.recipes.hand_made import (
+    cuts_possible_queue,
     is_named_like_leader,
     is_named_like_lock,
     possible_queue_of,
@@ -53,6 +54,14 @@ def test_random_ids_share_a_possible_queue(uuid, lease):
 )
 def test_ordinary_name_is_no_part_of_a_queue(name):
     assert possible_queue_of(name) == name
+    assert not cuts_possible_queue(name, name)
+
+
+@given(st.uuids(), st.sampled_from(["/lock/a/", "/app/lock-", "lock:"]), st.integers(0, 50))
+def test_prefix_cuts_a_queue_once_it_reaches_into_the_id(uuid, constant, length):
+    name = f"{constant}{uuid}".encode()
+
+    assert cuts_possible_queue(name[:length], name) is (length > len(constant))
 
 
 @given(
