@@ -164,7 +164,11 @@ class HoldAgeCalculator:
 
     def _find_beginning(self, key: LockKey, lock: Lock) -> HoldStart | None:
         """Return when and at which revision the hold began, if the watch saw that."""
-        if lock.seniority is Seniority.OLDEST:  # it may have waited until the last older key went
+        # It may have waited until the last older key went. If it was the oldest from the start,
+        # the older keys in its directory are no part of its queue.
+        if lock.seniority is Seniority.OLDEST and self.find_holder_at_start(lock) is None:
+            if self.activity.idle.has_gap:  # that key may have gone while the watch missed events
+                return None
             handovers = (
                 HoldStart(end.seen_at, end.revision)
                 for end in self._ends_by_possible_queue.get(possible_queue_of(lock.name), ())

@@ -139,6 +139,20 @@ def test_continuous_scan_counts_from_the_handover_across_its_intervals():
     assert {is_leaked for at, is_leaked in leaked.items() if at > 237} == {True}
 
 
+def test_end_of_an_older_key_that_is_no_lock_does_not_date_the_hold():
+    worker, lock = (b"/l/%b-%b" % (name, QUEUE[0][-36:].encode()) for name in (b"worker", b"lock"))
+
+    def setup(cluster):
+        for key in (worker, lock):
+            cluster.put(key, b"", cluster.session(15))
+        cluster.at(START + 5, lambda: cluster.delete(worker))
+
+    reports = observed(setup, 10)[-1].report.all_locks
+
+    (report,) = (report for report in reports if report.lock.name == lock)
+    assert (report.verdict.kind, report.age.at_most_s) == (VerdictKind.UNDETERMINED, None)
+
+
 def test_key_that_becomes_the_oldest_during_a_scan_starts_its_hold_then(stuck):
     cluster = stuck.cluster
     cluster.at(cluster.now + 3, lambda: cluster.delete(QUEUE[0].encode()))
@@ -157,6 +171,17 @@ def test_wait_that_the_watch_saw_is_no_part_of_the_hold(incident, freed_at_s, is
 
     for line in (f"scan /lock/ {limit}", "check /lock/ --max-hold 30s"):
         assert (statuses(incident, line)[-1] == "leaked") is is_leaked
+
+
+def test_handover_that_the_watch_missed_starts_no_hold_early(incident):
+    cluster = incident.cluster
+    Path("lockdoctor.toml").write_text('[[lock]]\nname = "/lock/slow"\nmax_hold = "59s"\n')
+    join(incident, QUEUE[0], "/lock/slow")  # the scan lasts until that lock reaches its limit
+    cluster.at(cluster.now + 2, lambda: join(incident, QUEUE[1]))
+    cluster.at(cluster.now + 50, lambda: (cluster.delete(QUEUE[0].encode()), cluster.compact()))
+
+    for line in ("scan /lock/ --window 60s", "check /lock/"):
+        assert statuses(incident, f"{line} --max-hold 30s")[-1] != "leaked"
 
 
 def test_wait_overrules_a_run_that_took_the_key_for_a_holder(incident):
