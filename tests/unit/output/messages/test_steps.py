@@ -23,6 +23,7 @@ from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.golden.approved import incidents
 from tests.golden.approved.incidents import LIMIT, NOW, sampled, scanned, take
 from tests.support.factories.output import page
+from tests.support.factories.report_examples import a_deadlock
 from tests.support.output.screen import report_messages
 
 LEADER = b"/leader/scheduler"
@@ -214,3 +215,15 @@ def test_huge_lock_name_gives_a_short_report_that_selects_the_lease(details):
 
     assert len(page(scan_parts(report, View(details=details)))) < 3000
     assert int(release.command.split()[-1], 16) == report.lock_groups[0].lock.holder.lease_id
+
+
+@pytest.mark.parametrize(
+    ("named", "limits"), [({b"/my-lock/a"}, ""), ((), " --max-hold 5m")], ids=["show", "scan"]
+)
+def test_limit_for_one_lock_is_not_carried_to_the_others_of_its_deadlock(named, limits):
+    flags = UserFlags(limits=("--max-hold", "5m"), policy=Policy(named_locks=frozenset(named)))
+
+    steps = next_steps(replace(a_deadlock(), user_flags=flags))
+
+    commands = {step.label: step.command for step in steps}
+    assert commands["If they are healthy"] == f"lockdoctor init /my-lock/a/ /my-lock/b/{limits}"
