@@ -49,8 +49,13 @@ class Origin(NamedTuple):
     @property
     def is_canceled_on_return(self) -> bool:
         """Whether this call returns a cancel function, which its function defers."""
-        cancel = OpeningCall(self.node, self.function, 1).target
-        return f"defer {node_text(cancel)}()" in node_text(self.function.node)
+        cancel = node_text(OpeningCall(self.node, self.function, 1).target)
+        # A `defer` in a literal runs when the literal returns, so that must be deferred too.
+        return any(
+            _is_defer(call.parent) and _is_defer(step.node)
+            for call in self.function.find_calls(cancel)
+            if (step := self.function.find_step(call))
+        )
 
     def comes_before(self, call: Node) -> bool:
         """Return whether this step is made before a call, in its function or one around it."""
@@ -59,9 +64,12 @@ class Origin(NamedTuple):
     @property
     def is_request(self) -> bool:
         """Whether this is the context of an HTTP or gRPC request, which its client can cancel."""
-        kinds = list(self.function.outermost.parameters.values())
+        top = self.function.outermost
+        kinds = list(top.parameters.values())
         if self.node.type == "call_expression":
             text = node_text(self.node)
+            for literal in top.enclosing_literals(self.node):  # the handler may be one of them
+                kinds += literal.parameters.values()
             is_http = any("http.Request" in kind for kind in kinds) or ".Request." in text
             return is_http and REQUEST_CONTEXT.fullmatch(text) is not None
         is_rpc = len(kinds) > 1 and re.fullmatch(r"\*(?!http\.)[\w.]+Request", kinds[1]) is not None
@@ -120,6 +128,10 @@ def _find_last_value(declared: Node, use: Node, function: Function) -> Node | No
         ):
             return value
     return None
+
+
+def _is_defer(node: Node | None) -> bool:
+    return node is not None and node.type == "defer_statement"
 
 
 def _argument(call: Node, position: int) -> Node | None:
@@ -206,7 +218,7 @@ def find_done_wait(context: Node, call: Node, function: Function) -> Node | None
     file, release = function.file, function.find_step(call)
     if release is None:
         return None
-    is_deferred = release.node is not None and release.node.type == "defer_statement"
+    is_deferred = _is_defer(release.node)
     for done in function.find_calls(f"{node_text(context)}.Done"):
         step, waited = function.find_step(done), get_field(done, "function", "operand")
         if step is None or waited is None or not node_text(done.parent).startswith("<-"):

@@ -51,11 +51,14 @@ def check_unlock_contexts(package: Package) -> Iterator[Finding]:
         if lock is None or not arguments or called_name(call) not in RELEASE_METHODS:
             continue
         scope = _find_deferring_function(function)
-        # The function around a literal may close the session, unless it has returned by then.
-        closers = {scope} if _find_former_owner(package, scope) else {scope, scope.outermost}
+        acquire = _find_acquire(package, lock, scope)
+        # The function that locks may close the session, unless it has returned by then. One that
+        # is further out, such as `main` around a handler, may not do so for a long time.
+        closers = {scope}
+        if acquire is not None and not _find_former_owner(package, scope):
+            closers.add(scope.file.enclosing_function(acquire) or scope)
         if any(_closes_session(lock, closer, package) for closer in closers):
             continue
-        acquire = _find_acquire(package, lock, scope)
         if found := _explain_end(package, OpeningCall(call, scope), arguments[0], acquire):
             yield _report(scope, call, *found, arguments[0])
 

@@ -69,3 +69,15 @@ func closedAroundTheLiteral(ctx context.Context, client *clientv3.Client) error 
 	}
 	return retry(func() error { return m.Unlock(ctx) })
 }
+
+func canceledByTheLiteral(m *concurrency.Mutex) (func(), error) {
+	ctx, cancel := context.WithCancel(context.Background())
+	if err := m.Lock(ctx); err != nil {
+		cancel()
+		return nil, err
+	}
+	return func() {
+		defer cancel()
+		m.Unlock(ctx)
+	}, nil
+}
