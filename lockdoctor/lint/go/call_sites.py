@@ -97,7 +97,8 @@ class OpeningCall:
             opened = self.source.place
             opens = called_name(self.source.call) in ("NewSession", "KeepAlive")
             related = (*related, Related(opened, Role.OPENED if opens else Role.ACQUIRED))
-        file, name = self.function.file, node_text(get_field(self.call, "function"))
+        file, body = self.function.file, self.function.node
+        name = node_text(get_field(self.call, "function"))
         return Finding(
             rule=rule,
             severity=severity,
@@ -105,7 +106,7 @@ class OpeningCall:
             cause=why,
             call=" ".join(name.split()),
             function=self.function.name,
-            is_in_literal=self.function.node.type == "func_literal",
+            literal_line=body.start_point[0] + 1 if body.type == "func_literal" else None,
             source=line_at(file.source, self.call.start_byte - self.call.start_point[1]),
             width=len(name.split("\n", 1)[0]),
             related=related,

@@ -227,6 +227,7 @@ class LockCallers:
             for found in self.analysis.findings
             if found.rule in SESSION_LEAK_RULES
             if (found.place.file, found.function) == (leak.place.file, leak.function)
+            if found.literal_line in (None, leak.literal_line)
         )
         return next(reported, leak)
 

@@ -33,5 +33,13 @@ func main() {
 		defer mutex.Unlock(context.Background())
 		work(r.Context())
 	})
+	// Fixing this handler does not fix the first one, so its finding must not hide that.
+	http.HandleFunc("/own-session", func(w http.ResponseWriter, r *http.Request) {
+		own, err := concurrency.NewSession(client) // want repeated-session
+		if err != nil {
+			return
+		}
+		log.Print(own.Lease())
+	})
 	log.Print(http.ListenAndServe(":8080", nil))
 }
