@@ -97,6 +97,14 @@ def test_call_that_fits_any_name_hides_no_mention_and_stays(java, unlock, tmp_pa
     assert ("mention" in code, "Settlement.java:2" in code) == (bool(java), bool(java))
 
 
+def test_shared_session_stays_protected_if_the_name_comes_from_another_file(tmp_path):
+    go = ANY_NAME.replace("UNLOCK", "defer m.Unlock(context.Background())")
+
+    report, _ = scan(tmp_path, {"pay.go": go, "app.yaml": "lock: /locks/payouts\n"})
+
+    assert added(report) == [CodeCallers, SharedSession, CodeMentions]
+
+
 def test_healthy_lock_is_not_searched_for(tmp_path):
     lock = a_healthy_lock()
 
