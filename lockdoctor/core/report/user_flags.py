@@ -94,6 +94,10 @@ class UserFlags(Struct, frozen=True):
         """
         return replace(self, limits=())
 
+    def for_several_locks(self) -> UserFlags:
+        """Return the flags for a prefix or a cycle: no limits, if those were given for one lock."""
+        return self.for_other_keys() if self.policy and self.policy.named_locks else self
+
     def without(self, flag: str) -> UserFlags:
         """Return the flags without `flag` and its value, for a command that does not accept it."""
         arguments = self.lockdoctor  # the flags for lockdoctor commands, as opposed to etcdctl's

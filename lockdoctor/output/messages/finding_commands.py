@@ -159,8 +159,9 @@ def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> Suggeste
     breaker = first_evidence([verdict], CheapestBreak)
     if breaker is None or _may_depose_leader(verdict):
         return SuggestedCommand(label, (), is_revoke=True)
+    user_flags = user_flags.for_several_locks()
     if (name := _find_lock_to_release(verdict, breaker)) is not None:
-        line = revoke_command(user_flags, [name], {"--how": "release"})
+        line = revoke_command(user_flags.for_lock(name), [name], {"--how": "release"})
     else:
         prefixes = _prefix_if_keys_are_hidden(finding.lock, breaker.lease)
         line = revoke_command(user_flags, [breaker.lease], prefixes=prefixes)

@@ -30,7 +30,6 @@ from lockdoctor.core.model.verdict import (
 )
 from lockdoctor.core.report.findings import Finding, find_busiest_lock
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, names_leaking_line
@@ -358,7 +357,7 @@ def _declare_cycle(finding: Finding, report: Report) -> Step | None:
         return None
     # Only a scan of all these locks sees the cycle. Their queues are under `name/`.
     prefixes = sorted({edge.waits_for + b"/" for edge in cycle.ring})
-    command = commands.init_command(prefixes, _flags_for_prefixes(report))
+    command = commands.init_command(prefixes, report.user_flags.for_several_locks())
     return Step("If they are healthy", command, "asks about each")
 
 
@@ -400,11 +399,4 @@ def rescan_command(
     if prefixes is None:
         are_from_config = report.prefixes[1:] and not report.user_flags.prefixes
         prefixes = () if are_from_config else report.prefixes
-    return commands.scan_command(prefixes, _flags_for_prefixes(report), flags)
-
-
-def _flags_for_prefixes(report: Report) -> UserFlags:
-    """Return the user's flags without the limits, if those were given for a lock by name."""
-    user_flags = report.user_flags
-    is_named = user_flags.policy and user_flags.policy.named_locks
-    return user_flags.for_other_keys() if is_named else user_flags
+    return commands.scan_command(prefixes, report.user_flags.for_several_locks(), flags)

@@ -223,7 +223,9 @@ def leaked_sessions(count: int = 5) -> Verdict:
     return replace(verdict, lock=None, key=None)
 
 
-def a_deadlock(first: bytes = b"/my-lock/a", second: bytes = b"/my-lock/b") -> Report:
+def a_deadlock(
+    first: bytes = b"/my-lock/a", second: bytes = b"/my-lock/b", *, breaker_keys: int = 2
+) -> Report:
     """Build a report with two deadlocked locks and a third stuck behind them."""
     ring = (
         CycleEdge(LeaseId(0xB2), first, LeaseId(0xB1), is_holder=True),
@@ -238,7 +240,11 @@ def a_deadlock(first: bytes = b"/my-lock/a", second: bytes = b"/my-lock/b") -> R
         lock=locks[0],
         severity=Severity.CRITICAL,
         leases=(LeaseId(0xB1), LeaseId(0xB2)),
-        evidence=(WaitCycle(ring, 2, 45.2), CheapestBreak(LeaseId(0xB1), 2, 1), Blocks(3, 1)),
+        evidence=(
+            WaitCycle(ring, 2, 45.2),
+            CheapestBreak(LeaseId(0xB1), breaker_keys, 1),
+            Blocks(3, 1),
+        ),
         remedy=Advice.END_NAMED_SESSION,
     )
     stuck = a_verdict(

@@ -227,3 +227,15 @@ def test_limit_for_one_lock_is_not_carried_to_the_others_of_its_deadlock(named, 
 
     commands = {step.label: step.command for step in steps}
     assert commands["If they are healthy"] == f"lockdoctor init /my-lock/a/ /my-lock/b/{limits}"
+    assert commands["Break it"] == f"lockdoctor revoke {0xB1:016x}{limits}"
+
+
+def test_flag_that_lost_to_a_table_is_left_out_when_a_deadlock_is_broken_by_name():
+    job = Rule(prefix=b"/my-lock/a", scope=Scope.NAME, limits=Limits(max_hold_s=3600.0))
+    policy = Policy(rules=(job,), overrides=Limits(max_hold_s=300.0))
+    flags = UserFlags(limits=("--max-hold", "5m"), policy=policy)
+
+    steps = next_steps(replace(a_deadlock(breaker_keys=3), user_flags=flags))
+
+    commands = {step.label: step.command for step in steps}
+    assert commands["Break it"] == "lockdoctor revoke /my-lock/a --how release"
