@@ -136,7 +136,7 @@ REASON_TEXTS: Mapping[CoverageGapReason | NoSampleReason, str] = {
         "they match no lock recipe and look like data. If one is a lock, name it: lockdoctor show"
         " --kind lock KEY"
     ),
-    CoverageGapReason.NOT_READ_AGAIN: "the second read failed",
+    CoverageGapReason.NOT_READ_AGAIN: "the second read did not finish",
     CoverageGapReason.NOT_REQUESTED: "--no-sessions was given",
     CoverageGapReason.NOT_ALL_READ: "not all leases were sampled",
     CoverageGapReason.COMPACTED: "etcd compacted revisions that the watch had not delivered",
