@@ -2,12 +2,14 @@
 
 from __future__ import annotations
 
+import os
 import subprocess
 import sys
 from pathlib import Path
 
 import pytest
 
+from lockdoctor.history.database.paths import find_foreign_sidecar
 from lockdoctor.history.location import resolve_scan_history
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import open_history
@@ -72,6 +74,22 @@ def test_second_open_in_same_process_keeps_wal_in_use(again: str, tmp_path: Path
         subprocess.run([sys.executable, "-c", f"from pathlib import Path; {other}"], check=True)
 
         assert Path(f"{path}-wal").exists()
+
+
+def test_journal_that_another_run_deletes_meanwhile_is_no_conflict(tmp_path, monkeypatch) -> None:
+    path, journal = tmp_path / "history.sqlite3", tmp_path / "history.sqlite3-journal"
+    journal.touch()
+    real_stat = os.stat
+
+    def stat_then_delete(name, **options):
+        status = real_stat(name, **options)
+        journal.unlink(missing_ok=True)
+        return status
+
+    with monkeypatch.context() as patch:
+        patch.setattr(Path, "stat", stat_then_delete)
+        assert find_foreign_sidecar(path) is None
+    assert not journal.exists()
 
 
 @pytest.mark.slow
