@@ -1,4 +1,4 @@
-# For other projects: docs/lint.md has the lines of their .pre-commit-config.yaml.
+# For other projects: docs/guides/lint.md has the lines of their .pre-commit-config.yaml.
 - id: lockdoctor-lint
   name: lockdoctor lint
   description: Find the code that leaks sessions and locks of etcd.

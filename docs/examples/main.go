@@ -1,6 +1,6 @@
 // Command orders saves one order a second under an etcd lock.
 //
-// It has a bug: see docs/tutorial.md.
+// It has a bug: see docs/guides/tutorial.md.
 package main
 
 import (

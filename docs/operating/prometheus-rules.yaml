@@ -65,7 +65,7 @@ groups:
         annotations:
           summary: "lockdoctor on {{ $labels.instance }} could not reload its config"
           description: The previous config is still in effect. The server's log says what is wrong.
-          runbook_url: "https://example.org/lockdoctor/docs/serve.md#reloading"
+          runbook_url: "https://example.org/lockdoctor/docs/guides/serve.md#reloading"
 
       # etcd is unreachable, a request was denied, or the check timed out.
       - alert: EtcdLockCheckUnknown

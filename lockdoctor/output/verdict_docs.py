@@ -1,4 +1,4 @@
-"""Load the sections of docs/verdicts.md, lint.md and glossary.md, which ship in the package."""
+"""Load the sections of verdicts.md, lint-rules.md and glossary.md, which ship in the package."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ _PACKAGE = Path(__file__).parents[1]
 VERDICT_DOC_PATHS = (_PACKAGE / "verdicts.md", _PACKAGE.parent / "docs" / "verdicts.md")
 """The paths of the verdict docs: in an installed package, then in a source checkout."""
 
-LINT_DOC_PATHS = (_PACKAGE / "lint.md", _PACKAGE.parent / "docs" / "lint.md")
-GLOSSARY_PATHS = (_PACKAGE / "glossary.md", _PACKAGE.parent / "docs" / "glossary.md")
+LINT_DOC_PATHS = (_PACKAGE / "lint-rules.md", _PACKAGE.parent / "docs/reference/lint-rules.md")
+GLOSSARY_PATHS = (_PACKAGE / "glossary.md", _PACKAGE.parent / "docs/reference/glossary.md")
 
 _SECTION = re.compile(r"^## (\S+)\n(.*?)(?=^## |\Z)", re.MULTILINE | re.DOTALL)
 _MEANING = re.compile(r"\*\*Meaning\.\*\* (.+?\.)(?:\s|$)", re.DOTALL)

@@ -40,7 +40,7 @@ from tests.simulation.predicates.registry import PREDICATES
 from tests.simulation.world import FAULTS
 from tests.support.paths import ROOT
 
-DOC_PATH = ROOT / "docs" / "accuracy.md"
+DOC_PATH = ROOT / "docs/concepts/accuracy.md"
 BEGIN, END = "<!-- made by `python -m tests.simulation` -->\n", "<!-- end -->\n"
 BATCH_SIZE = 20
 MIN_CHECKS = 20
@@ -73,7 +73,7 @@ def untested_pairs(tally: Tally) -> list[str]:
 
 
 def summary_lines(tally: Tally) -> Iterator[str]:
-    """Yield the measured figures, as they appear in docs/accuracy.md."""
+    """Yield the measured figures, as they appear in docs/concepts/accuracy.md."""
     yield (
         f"{tally.worlds:,} simulated clusters, {tally.runs:,} runs of lockdoctor,"
         f" {sum(tally.checked.values()):,} statements checked"
@@ -109,7 +109,7 @@ def table(tally: Tally) -> Iterator[str]:
 
 
 def write(lines: list[str]) -> None:
-    """Replace the generated section of docs/accuracy.md."""
+    """Replace the generated section of docs/concepts/accuracy.md."""
     before, _, rest = DOC_PATH.read_text().partition(BEGIN)
     DOC_PATH.write_text(before + BEGIN + "".join(lines) + END + rest.partition(END)[2])
 
@@ -139,7 +139,7 @@ def main() -> int:
     parser.add_argument("--processes", type=int, default=2)
     parser.add_argument("--first", type=int, help="the first seed; default: a random one")
     parser.add_argument("--minutes", type=float, help="stop after this long")
-    parser.add_argument("--write", action="store_true", help="update docs/accuracy.md")
+    parser.add_argument("--write", action="store_true", help="update docs/concepts/accuracy.md")
     options = parser.parse_args()
     first, minutes = options.first, options.minutes
     if first is None:

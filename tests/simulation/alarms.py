@@ -33,7 +33,7 @@ LASTING_S = HOUR_S + 2 * CRON_S
 """A leak counts if checks could see it for an hour, were it never reported."""
 LATE_S = 30 * MINUTE_S
 RECURRING_FROM = 4
-DOC_PATH = ROOT / "docs" / "accuracy.md"
+DOC_PATH = ROOT / "docs/concepts/accuracy.md"
 BEGIN, END = "<!-- made by `python -m tests.simulation.alarms` -->\n", "<!-- end of alarms -->\n"
 
 

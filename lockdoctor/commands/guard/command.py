@@ -25,7 +25,7 @@ def guard(flags: GuardFlags) -> int:
     each leftover for a third of its TTL to see whether it is still kept alive.
     Processes that the command left running are not stopped. The report goes to
     stderr; with -o json it goes to stdout, and the command's output to stderr.
-    See docs/guard.md for CI examples.
+    See docs/guides/guard.md for CI examples.
     """
     from lockdoctor.commands.guard.runner import run_guard  # loads grpc
 

@@ -52,7 +52,7 @@ def explain(flags: ExplainFlags, format_flags: FormatFlags) -> int:
     Explain a status, verdict, column or lint rule.
 
     For a verdict or rule, prints what it means, how it is detected and how to
-    fix it. The text is that of docs/verdicts.md, lint.md and glossary.md.
+    fix it. The text is the same as in the manual.
     """
     from lockdoctor.commands.manual.explain import run_explain  # loads rich
 

@@ -43,7 +43,7 @@ def schema(flags: SchemaFlags) -> int:
     """
     Print the JSON schema of a command's output.
 
-    Every command that supports --format json has one. See docs/json.md.
+    Every command that supports --format json has one. See docs/reference/json.md.
     """
     from lockdoctor.output.json.schemas import SCHEMA_BY_COMMAND, schema_names, schema_text
 

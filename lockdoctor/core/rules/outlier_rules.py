@@ -5,7 +5,7 @@ From etcd alone, a leak, a long job and a leader look the same at first. Only a 
 to be released before anyone reported it shows what is normal for a lock. Even so, history excuses
 only a hold that nobody waits for: a restart that ends a leak looks just like the end of a job.
 
-The thresholds come from the simulation that docs/accuracy.md describes.
+The thresholds come from the simulation that docs/concepts/accuracy.md describes.
 """
 
 from __future__ import annotations

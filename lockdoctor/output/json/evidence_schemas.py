@@ -1,4 +1,4 @@
-"""Derive the evidence schemas, and so docs/evidence.md, from the classes and evidence.json."""
+"""Derive the evidence schemas, and so evidence.md, from the classes and evidence.json."""
 
 from __future__ import annotations
 

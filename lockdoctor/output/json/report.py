@@ -1,7 +1,7 @@
 """
 Write a report as one JSON document.
 
-report.schema.json describes the fields, and docs/json.md says which of them are stable.
+report.schema.json describes the fields, and docs/reference/json.md says which of them are stable.
 
 The document is pure ASCII. Keys appear both as escaped text and as exact base64, lease IDs in hex
 as etcdctl prints them, and durations in seconds. null means unknown.

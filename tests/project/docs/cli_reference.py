@@ -1,4 +1,4 @@
-"""Generates docs/cli.md from the pages of `lockdoctor man`."""
+"""Generates docs/reference/cli.md from the pages of `lockdoctor man`."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ writes this page.
 
 
 def markdown(pages: Iterable[ManPage]) -> str:
-    """Return the content of docs/cli.md."""
+    """Return the content of docs/reference/cli.md."""
     program, *others = pages
     topics = [page for page in others if page.is_topic]
     commands = [page for page in others if not page.is_topic]

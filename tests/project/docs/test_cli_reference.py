@@ -1,4 +1,4 @@
-"""Checks docs/cli.md against the help text. Regenerate it with `pytest FILE --update`."""
+"""Checks docs/reference/cli.md against the help text. Regenerate it with `pytest FILE --update`."""
 
 from __future__ import annotations
 
@@ -9,7 +9,7 @@ from lockdoctor.commands.manual.man_pages import build_man_pages
 from tests.project.docs.cli_reference import markdown
 from tests.support.paths import ROOT
 
-REFERENCE = ROOT / "docs" / "cli.md"
+REFERENCE = ROOT / "docs/reference/cli.md"
 
 
 def test_cli_reference_is_up_to_date(pytestconfig: pytest.Config) -> None:

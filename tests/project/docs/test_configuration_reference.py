@@ -1,4 +1,4 @@
-"""docs/configuration.md lists each key of lockdoctor.toml in exactly the tables that take it."""
+"""configuration.md lists each key of lockdoctor.toml in exactly the tables that take it."""
 
 from __future__ import annotations
 
@@ -11,7 +11,7 @@ from lockdoctor.core.locks.recipes.declaration import MATCHING_FIELDS, PRODUCT_F
 from tests.project.docs.pages import SPAN, Page
 from tests.support.paths import ROOT
 
-PAGE = Page(ROOT / "docs" / "configuration.md")
+PAGE = Page(ROOT / "docs/reference/configuration.md")
 KEY_TABLE = re.compile(r"^\| key \| where \|.*\n.*\n((?:\|.*\n)+)", re.MULTILINE)
 TABLES = {
     "connection": ("[connection]", file._CONNECTION),

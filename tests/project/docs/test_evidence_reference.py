@@ -1,4 +1,4 @@
-"""Checks docs/evidence.md against the JSON schema. Regenerate it with `pytest FILE --update`."""
+"""Checks evidence.md against the JSON schema. Regenerate it with `pytest FILE --update`."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ import pytest
 from lockdoctor.output.json.schemas import schema_text
 from tests.support.paths import ROOT
 
-REFERENCE = ROOT / "docs" / "evidence.md"
+REFERENCE = ROOT / "docs/reference/evidence.md"
 
 HEAD = """# Evidence
 

@@ -20,7 +20,7 @@ from tests.support.go_programs import NoGoError, apply_fix, build
 from tests.support.paths import ROOT
 from tests.support.terminal import on_terminal
 
-TUTORIAL = Page(ROOT / "docs" / "tutorial.md")
+TUTORIAL = Page(ROOT / "docs/guides/tutorial.md")
 EXAMPLES = ROOT / "docs" / "examples"
 (FIX,) = re.findall("Fix: (.*?) restart", " ".join(TUTORIAL.path.read_text().split()))
 

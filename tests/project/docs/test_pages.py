@@ -57,6 +57,19 @@ def test_operating_page_keeps_an_anchor_for_each_verdict() -> None:
     assert {"etcd-has-raised-an-alarm", "the-check-is-unknown", "the-check-does-not-run"} <= anchors
 
 
+@pytest.mark.parametrize(
+    ("page", "heading"),
+    [
+        ("runbook.md", "etcd-has-raised-an-alarm"),
+        ("runbook.md", "the-check-is-unknown"),
+        ("runbook.md", "the-check-does-not-run"),
+        ("serve.md", "reloading"),
+    ],
+)
+def test_link_of_a_released_alert_resolves(page: str, heading: str) -> None:
+    assert heading in Page(ROOT / "docs" / page).anchors()
+
+
 def test_arguments_extracts_only_lockdoctor_invocations() -> None:
     line = (
         "A=1 lockdoctor scan --prefix '/a b/' | jq . && sudo -u lockdoctor /x/lockdoctor demo  # x"

@@ -251,8 +251,8 @@ def test_parsed_job_exposes_its_flags(words: list[str]) -> None:
 
 
 def test_operating_page_links_every_example_file() -> None:
-    page = (ROOT / "docs/operating.md").read_text()
+    page = (ROOT / "docs/guides/checks.md").read_text()
     files = [path for path in (ROOT / "docs/operating").rglob("*") if path.is_file()]
 
     assert files
-    assert [file for file in files if f"({file.relative_to(ROOT / 'docs')})" not in page] == []
+    assert [file for file in files if f"(../{file.relative_to(ROOT / 'docs')})" not in page] == []

@@ -15,7 +15,7 @@ RECIPE = re.compile(r"MAILTO=([\w-]+)@\S+\n\S+ \* \* \* \* \S+lockdoctor (check 
 
 def test_team_hears_nothing_of_another_teams_session_leak(tmp_path):
     cluster, jobs = Locks(FakeClock()), {}
-    for reader, line in RECIPE.findall((ROOT / "docs/monitoring.md").read_text("utf-8")):
+    for reader, line in RECIPE.findall((ROOT / "docs/guides/monitoring.md").read_text("utf-8")):
         flags = main._parse(shlex.split(line)).keywords["flags"]
         (prefix,) = flags.text_prefixes
         jobs[reader] = CronJob(tmp_path, cluster, reader, prefix.encode())

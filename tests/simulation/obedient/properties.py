@@ -14,7 +14,7 @@ from tests.simulation.truth import KeyLife
 
 CRON_S = 300.0
 BLOCKING_S, SUSPECT_S = 600.0, 3600.0
-"""When `check` must warn of a hold with waiters, and of one without. See docs/operating.md."""
+"""When `check` must warn of a hold with waiters, and of one without. See docs/guides/checks.md."""
 
 UNRECOGNIZED = f"{PREFIX}jobs/nightly"
 """A leaked lock that nothing identifies as one."""

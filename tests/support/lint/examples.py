@@ -1,4 +1,4 @@
-"""The bad and good example of each rule in docs/lint.md."""
+"""The bad and good example of each rule in docs/reference/lint-rules.md."""
 
 from __future__ import annotations
 
@@ -21,7 +21,7 @@ PACKAGES = {
 
 
 class Example(NamedTuple):
-    """The code of one rule in docs/lint.md, before or after its fix."""
+    """The code of one rule in docs/reference/lint-rules.md, before or after its fix."""
 
     rule: str
     is_bad: bool

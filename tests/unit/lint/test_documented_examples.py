@@ -1,4 +1,4 @@
-"""The examples in docs/lint.md: each bad one leaks, and each good one does not."""
+"""The examples in docs/reference/lint-rules.md: each bad one leaks, and each good one does not."""
 
 from __future__ import annotations
 
@@ -52,12 +52,12 @@ def test_fix_of_a_rule_leaves_only_the_note_that_the_docs_mention(example: Examp
 
 def list_fixed_examples() -> Iterator[Any]:
     """Yield the docs' code as source files: every Python snippet, and Go outside the rules."""
-    for page in sorted((ROOT / "docs").glob("*.md")):
+    for page in sorted((ROOT / "docs").rglob("*.md")):
         for number, (language, code) in enumerate(FENCED.findall(page.read_text())):
             name = f"{page.stem}/{number}"
             if language == "python":
                 yield pytest.param(Source("a.py", f"import etcd3\n{code}".encode()), id=name)
-            elif page.stem != "lint" and code.startswith("func ") and "// never" not in code:
+            elif page.stem != "lint-rules" and code.startswith("func ") and "// never" not in code:
                 yield pytest.param(
                     Source("a.go", Example("", False, code).source.encode()), id=name
                 )

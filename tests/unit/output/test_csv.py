@@ -28,7 +28,7 @@ NAMED = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"\\": b"\\"}
 
 
 def raw(field: str) -> bytes:
-    """Decode an escaped name as docs/json.md describes."""
+    """Decode an escaped name as docs/reference/json.md describes."""
 
     def unescape(match: re.Match[bytes]) -> bytes:
         if match[4]:
@@ -105,7 +105,7 @@ def test_history_and_journal_have_a_row_per_run_and_entry() -> None:
     ],
 )
 def test_columns_match_the_docs(command: str, columns: tuple[str, ...]) -> None:
-    page = (ROOT / "docs" / "json.md").read_text(encoding="utf-8")
+    page = (ROOT / "docs/reference/json.md").read_text(encoding="utf-8")
     _, section = page.split("\n## CSV\n")
     (row,) = (line for line in section.splitlines() if line.startswith(f"| `{command}` |"))
 

@@ -165,7 +165,7 @@ def test_only_planned_keys_are_touched(
     Release and quarantine touch only the planned holds.
 
     A revoke also deletes the lease's other planned keys, and any key attached after the last
-    recheck began. docs/revoking.md describes that race.
+    recheck began. docs/guides/revoking.md describes that race.
     """
 
     async def scenario(fixture: RemediationFixture) -> None:

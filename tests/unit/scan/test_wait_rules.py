@@ -71,7 +71,7 @@ def test_verbose_logs_once_why_a_scan_outlasts_its_leases(tmp_path, caplog):
 
 
 def test_architecture_lists_the_rules_in_their_order():
-    text = (ROOT / "docs/architecture.md").read_text()
+    text = (ROOT / "docs/development/architecture.md").read_text()
     positions = [text.index(f"`{rule.__name__}`") for rule in WAIT_RULES]
 
     assert positions == sorted(positions)

@@ -1,4 +1,4 @@
-// Command examples runs the examples of docs/lint.md against an etcd, and prints what each leaves behind.
+// Command examples runs the examples of docs/reference/lint-rules.md against an etcd, and prints what each leaves behind.
 //
 // tests/support/lint/examples.py adds a file for each example. All run at once, each below a prefix of its own.
 package main
