@@ -14,15 +14,15 @@ from lockdoctor.config.connection import (
     settings_from_flags,
 )
 from lockdoctor.config.file import Config
-from lockdoctor.config.rules import UNNAMED_CLUSTER
-from lockdoctor.core.locks.policy import Rule
+from lockdoctor.config.tables import UNNAMED_CLUSTER
+from lockdoctor.core.locks.policy import ConfigTable
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.cluster import ConnectionFlags
 
 
 def select_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> Config:
     """Return the config with the [[lock]] tables of the cluster that a run reads."""
-    if not config.cluster_rules:
+    if not config.cluster_tables:
         return config
     return config.for_cluster(*identify_cluster(config, flags, environ))
 
@@ -103,11 +103,11 @@ def find_file_doubt(
     return FileDoubt.OTHER_ADDRESSES if is_unknown else None
 
 
-def list_undoubted_rules(config: Config, doubt: FileDoubt) -> tuple[Rule, ...]:
+def list_undoubted_tables(config: Config, doubt: FileDoubt) -> tuple[ConfigTable, ...]:
     """Return the tables of a doubted file that are meant for any cluster that it does not name."""
     if doubt is FileDoubt.REUSED_ADDRESS or _has_address(config.connection):
         return ()
-    return config.cluster_rules.get(UNNAMED_CLUSTER, ())
+    return config.cluster_tables.get(UNNAMED_CLUSTER, ())
 
 
 def is_unknown_address(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> bool:

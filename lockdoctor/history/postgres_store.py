@@ -22,7 +22,7 @@ from lockdoctor.history.database.postgres import PostgresConnection, connect
 from lockdoctor.history.database.queries import sql
 from lockdoctor.history.postgres_retention import delete_expired_runs
 from lockdoctor.history.records import alert_records
-from lockdoctor.history.records.verdict_cache import load_cached_verdicts
+from lockdoctor.history.records.cache_rows import load_cached_verdicts
 from lockdoctor.history.retention import DEFAULT_KEEP_S
 
 RESTART_S = 10.0

@@ -9,10 +9,10 @@ from collections.abc import Iterator
 
 from msgspec.structs import replace
 
-from lockdoctor.lint.findings import Finding, LintReport
+from lockdoctor.lint.findings import LintReport, Violation
 
 
-def fingerprint_findings(report: LintReport) -> Iterator[tuple[Finding, str]]:
+def fingerprint_findings(report: LintReport) -> Iterator[tuple[Violation, str]]:
     """
     Yield each finding with a fingerprint that survives unrelated edits, ignored findings last.
 

@@ -36,7 +36,7 @@ from lockdoctor.lint.go.edits import (
     returns_at_once,
     starts_line,
 )
-from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.module_locks import ModuleLocks
 from lockdoctor.lint.go.packages import Package
 from lockdoctor.lint.go.release_calls import format_detached, format_release, is_same_release
@@ -66,7 +66,7 @@ _NOT_WHILE_USED = "Do not defer Close here: the session would end as {function} 
 _NOT_WHILE_HELD = "Do not defer Close here: that would release the lock as {function} returns."
 
 
-def fix_lock_leak(hold: Hold, leaks: Sequence[PathEnd]) -> Fix:
+def fix_lock_leak(hold: CriticalSection, leaks: Sequence[PathEnd]) -> Fix:
     """Return the fix for the paths that leave a lock held."""
     if not (hold.is_released or hold.is_handed_on) and _may_outlive(hold.resource, hold):
         return Fix(
@@ -108,7 +108,7 @@ def fix_canceled_release(context: Node, function: Function) -> Fix:
     return _add_import_advice(Fix(f"Release the lock with `{code}`, plus a timeout."), function)
 
 
-def fix_parked_lock(hold: Hold, parked: Sequence[PathEnd]) -> Fix:
+def fix_parked_lock(hold: CriticalSection, parked: Sequence[PathEnd]) -> Fix:
     """Return the fix for a lock that is held at `select {}`, where no deferred call runs."""
     session = hold.own_session
     code = _format_close(session) if session and _serves_one_lock(session) else format_release(hold)
@@ -130,7 +130,9 @@ def _serves_one_lock(session: Resource) -> bool:
     return len(users) == 1 and not keeps_keys_alive(session)
 
 
-def _defer_release(hold: Hold, leaks: Sequence[PathEnd], code: str, check: Node) -> Fix | None:
+def _defer_release(
+    hold: CriticalSection, leaks: Sequence[PathEnd], code: str, check: Node
+) -> Fix | None:
     """Return a fix that defers the release, if the lock stays in the function until it returns."""
     stays_held = any(
         end.fate is not Fate.CLOSED and end not in leaks and end.step.exit_kind not in _ABRUPT
@@ -168,7 +170,7 @@ def _defer_release(hold: Hold, leaks: Sequence[PathEnd], code: str, check: Node)
 _ABRUPT = (ExitKind.EXIT, ExitKind.PANIC)
 
 
-def _is_acquired_after(hold: Hold, check: Node) -> bool:
+def _is_acquired_after(hold: CriticalSection, check: Node) -> bool:
     """Return whether no result, such as `ok` or a nil handle, can still mean "not acquired"."""
     source = hold.function.file.source
     tested = source[hold.call.end_byte : check.end_byte].decode(errors="replace")
@@ -184,7 +186,7 @@ def _is_acquired_after(hold: Hold, check: Node) -> bool:
     return True
 
 
-def _is_held_at(hold: Hold, exit_step: FlowStep) -> bool:
+def _is_held_at(hold: CriticalSection, exit_step: FlowStep) -> bool:
     """Return whether an exit is reached only with the lock: not with `!ok`, or a nil handle."""
     if any(end.step is exit_step for end in hold.busy_ends):
         return False
@@ -239,7 +241,7 @@ def _leaves_work_running(opening: OpeningCall, leaks: Iterable[PathEnd]) -> bool
     return any(end.step in running for end in leaks)
 
 
-def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:
+def _may_outlive(opening: OpeningCall, hold: CriticalSection | None) -> bool:
     """Return whether something that a function never releases may be meant to stay held."""
     function, step = opening.function, (hold.resource if hold else opening).step
     if function.is_main or function.serves_request:
@@ -254,7 +256,7 @@ def _may_outlive(opening: OpeningCall, hold: Hold | None) -> bool:
     )
 
 
-def _works_while_held(hold: Hold, after: Sequence[FlowStep]) -> bool:
+def _works_while_held(hold: CriticalSection, after: Sequence[FlowStep]) -> bool:
     """Return whether a function works on its way to an exit at which it still has the lock."""
     working = [step for step in after if does_work(step.node, hold.function.file)]
     reached = [*working, *steps_after(working)]
@@ -294,7 +296,10 @@ def fix_session_leak(
 
 
 def _fix_local_session(
-    session: Resource, holds: Sequence[Hold], ends: Sequence[PathEnd], leaks: Sequence[PathEnd]
+    session: Resource,
+    holds: Sequence[CriticalSection],
+    ends: Sequence[PathEnd],
+    leaks: Sequence[PathEnd],
 ) -> Fix:
     """Return the fix for a session that its function is not seen to hand on."""
     function = session.function
@@ -327,7 +332,7 @@ def _calls_orphan(locks: ModuleLocks, function: Function) -> bool:
     return any(".Orphan(" in node_text(user.node) for user in (function, *callees))
 
 
-def _is_owner_unknown(session: Resource, holds: Sequence[Hold]) -> bool:
+def _is_owner_unknown(session: Resource, holds: Sequence[CriticalSection]) -> bool:
     """Return whether a session that is never closed may serve something beyond its function."""
     function, name = session.function, node_text(session.target)
     if function.is_main:

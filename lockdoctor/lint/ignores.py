@@ -5,7 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterable
 
-from lockdoctor.lint.findings import Cause, Finding, Ignored, Place, Rule, Severity, line_at
+from lockdoctor.lint.findings import Cause, Ignored, LintRule, Place, Severity, Violation, line_at
 
 _IGNORE_DIRECTIVE = rb"[ \t]*lockdoctor:[ \t]*ignore(?:\[([^\]\n]*)\])?[ \t]*([^\r\n]*)"
 
@@ -16,8 +16,8 @@ _IGNORE_COMMENTS = {
 
 
 def apply_ignores(
-    path: str, source: bytes, findings: Iterable[Finding]
-) -> tuple[list[Finding], list[Ignored]]:
+    path: str, source: bytes, findings: Iterable[Violation]
+) -> tuple[list[Violation], list[Ignored]]:
     """
     Split a file's findings into those that remain and those that its comments suppress.
 
@@ -49,7 +49,7 @@ def apply_ignores(
 
 def _validate_comment(rules: Iterable[str], reason: str, *, is_used: bool) -> Cause | None:
     """Return what is wrong with an ignore comment, or None if it is valid."""
-    if not set(rules) <= {rule.value for rule in Rule}:
+    if not set(rules) <= {rule.value for rule in LintRule}:
         return Cause.UNKNOWN_RULE
     if not reason:
         return Cause.NO_REASON
@@ -58,12 +58,12 @@ def _validate_comment(rules: Iterable[str], reason: str, *, is_used: bool) -> Ca
 
 def _invalid_comment_finding(
     path: str, source: bytes, comment: re.Match[bytes], line: int, why: Cause
-) -> Finding:
+) -> Violation:
     start = source.rfind(b"\n", 0, comment.start()) + 1
     text = line_at(source, start)
     column = len(source[start : comment.start()].decode(errors="replace")) + 1
-    return Finding(
-        rule=Rule.INVALID_IGNORE,
+    return Violation(
+        rule=LintRule.INVALID_IGNORE,
         severity=Severity.WARNING,
         place=Place(path, line, column),
         cause=why,

@@ -13,7 +13,7 @@ from lockdoctor.core.inference.deadlines import is_usable
 from lockdoctor.core.locks.leases import LeaseSample
 
 if TYPE_CHECKING:
-    from lockdoctor.core.inference.renewals import RenewalTrace
+    from lockdoctor.core.inference.ttl_resets import RenewalTrace
 
 BARS = "▁▂▃▄▅▆▇█"
 GAP = "·"

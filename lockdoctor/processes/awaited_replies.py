@@ -6,7 +6,7 @@ import logging
 import math
 from collections.abc import Iterator
 
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.report import Report
 from lockdoctor.processes.correlate import find_live_leases

@@ -17,10 +17,10 @@ from lockdoctor.errors import NO_RESPONSE_ERRORS, ClusterError, JournalError, Wr
 from lockdoctor.remediation.context import RemediationContext, read_keys
 from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.approval import find_key_changes
-from lockdoctor.remediation.plan.journal_entry import Intent, Outcome
+from lockdoctor.remediation.plan.journal_entry import Intent, OutcomeLine
 from lockdoctor.remediation.plan.model import ActionResult, AnyTarget, Target
 from lockdoctor.remediation.plan.refusals import (
-    Change,
+    Drift,
     Failure,
     FailureKind,
     FailureReason,
@@ -69,7 +69,7 @@ class GuardedWriter(Generic[_T]):
     def build_result(
         self,
         result: Result,
-        changed: tuple[Change, ...] = (),
+        changed: tuple[Drift, ...] = (),
         failure: FailureReason | None = None,
     ) -> ActionResult[_T]:
         """Build the action's result, with the timing of the writes so far."""
@@ -175,7 +175,7 @@ class GuardedWriter(Generic[_T]):
         context.journal.write(intent)
         result = replace(await act(), entry_id=intent.entry_id)
         is_partial = result.result is Result.PARTLY and isinstance(self.target, Target)
-        outcome = Outcome(
+        outcome = OutcomeLine(
             entry_id=intent.entry_id,
             at=context.clock.now(),
             result=result.result,

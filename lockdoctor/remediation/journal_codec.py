@@ -14,7 +14,7 @@ from lockdoctor.output.json.values import Json, lease_id_json, parse_lease_json
 from lockdoctor.remediation.plan.journal_entry import (
     Intent,
     Line,
-    Outcome,
+    OutcomeLine,
     is_value_truncated,
     truncate_line,
 )
@@ -101,7 +101,7 @@ def _parse_line(fields: Json) -> Line:
         fields["at"], Annotated[datetime, msgspec.Meta(tz=True)]
     ).timestamp()
     if fields["line"] != "intent":
-        return msgspec.convert(fields, Outcome)
+        return msgspec.convert(fields, OutcomeLine)
     fields["cluster_id"] = int(fields["cluster_id"], 16)
     fields["new_lease"] = parse_lease_json(fields["new_lease"]) or None
     for record in (fields, *fields["keys"]):

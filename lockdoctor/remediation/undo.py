@@ -16,7 +16,7 @@ from lockdoctor.remediation.guarded_writer import GuardedWriter, make_moved_chec
 from lockdoctor.remediation.plan.approval import find_key_changes
 from lockdoctor.remediation.plan.journal_entry import Entry, Intent
 from lockdoctor.remediation.plan.model import ActionResult
-from lockdoctor.remediation.plan.refusals import Change, Failure, FailureKind, KeyGone, KeyRewritten
+from lockdoctor.remediation.plan.refusals import Drift, Failure, FailureKind, KeyGone, KeyRewritten
 
 
 async def undo_quarantine(
@@ -60,7 +60,7 @@ async def undo_quarantine(
 
 def _find_changes_since_quarantine(
     entry: Entry, current_keys: Mapping[bytes, LockKey]
-) -> Iterator[Change]:
+) -> Iterator[Drift]:
     """Yield a change for each key that is neither still quarantined nor back on its old lease."""
     for original in entry.intent.keys:
         current = current_keys.get(original.key)
@@ -74,7 +74,7 @@ async def _move_keys_back(
     context: RemediationContext,
     entry: Entry,
     keys: tuple[LockKey, ...],
-    changed: tuple[Change, ...],
+    changed: tuple[Drift, ...],
 ) -> ActionResult[Entry]:
     """
     Journal an undo, and move the quarantined keys back to their original lease.

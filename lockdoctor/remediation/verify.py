@@ -8,7 +8,7 @@ from dataclasses import dataclass, field
 from msgspec.structs import replace
 
 from lockdoctor.core.inference.leadership import Leadership
-from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import FailedSample, LeadershipProbe, Sample

@@ -15,7 +15,7 @@ from lockdoctor.config.clusters import (
     find_file_doubt,
     is_unknown_address,
     list_addresses,
-    list_undoubted_rules,
+    list_undoubted_tables,
 )
 from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.core.formatting import safe
@@ -77,7 +77,7 @@ def find_cluster_doubt(run: Run[SetupFlags], report: Report) -> ClusterDoubt:
         is_reused=not reused.isdisjoint(run.history_addresses),
     )
     doubt = NO_DOUBT
-    if file_doubt or (config.cluster_rules and is_unknown_address(config, flags, os.environ)):
+    if file_doubt or (config.cluster_tables and is_unknown_address(config, flags, os.environ)):
         names = [name for name, values in config.clusters.items() if is_alias(values)]
         policies = {
             name: config.for_cluster(name).build_policy(limits) for name in names or config.clusters
@@ -85,7 +85,7 @@ def find_cluster_doubt(run: Run[SetupFlags], report: Report) -> ClusterDoubt:
         doubt = ClusterDoubt(candidates=policies)
     if file_doubt is None:
         return doubt
-    trusted = Policy(overrides=limits), Policy(rules=list_undoubted_rules(config, file_doubt))
+    trusted = Policy(overrides=limits), Policy(tables=list_undoubted_tables(config, file_doubt))
     return replace(
         doubt,
         refusal=ForeignLimit(str(config.file), file_doubt is FileDoubt.REUSED_ADDRESS),

@@ -10,14 +10,14 @@ from datetime import datetime, timezone
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.accepted_findings import apply_acceptances
-from lockdoctor.core.analysis.across_runs.carry_over import (
-    advance_prior_runs,
-    backdate_holds,
-    merge_prior_runs,
-)
 from lockdoctor.core.analysis.across_runs.history_record import (
     build_run_record,
     list_reported_holds,
+)
+from lockdoctor.core.analysis.across_runs.intervals import (
+    advance_prior_runs,
+    backdate_holds,
+    merge_prior_runs,
 )
 from lockdoctor.core.analysis.across_runs.recurring import add_ended_holds
 from lockdoctor.core.analysis.follow_up import (
@@ -56,17 +56,20 @@ class RunHistory:
     """
 
     def __init__(
-        self, history: History | None, request: ScanRequest, carried_over: PriorRuns | None = None
+        self,
+        history: History | None,
+        request: ScanRequest,
+        earlier_intervals: PriorRuns | None = None,
     ) -> None:
         """
         Prepare access without reading anything yet.
 
         Args:
             history: None neither reads nor stores anything.
-            carried_over: What the previous intervals of a continuous scan saw. The history may not
-                have stored it.
+            earlier_intervals: What the previous intervals of a continuous scan saw. The history
+                may not have stored it.
         """
-        self.prior_runs = carried_over
+        self.prior_runs = earlier_intervals
         """What earlier runs saw, without their samples; None if it has not been loaded."""
         self.expiries_before: str | None = None
         self.expiries_after: str | None = None
@@ -124,8 +127,8 @@ class RunHistory:
         )
         # In a continuous scan, `prior_runs` already has what the previous intervals saw. Keep their
         # holds apart, so that this run is stored with the time when each was first seen.
-        carried_over = self.prior_runs or NO_PRIOR_RUNS
-        self._carried_holds = carried_over.holds
+        earlier_intervals = self.prior_runs or NO_PRIOR_RUNS
+        self._carried_holds = earlier_intervals.holds
         try:
             stored = self._history.load_prior_runs(query)
         except HistoryError as error:
@@ -133,7 +136,7 @@ class RunHistory:
             return {}
         if stored.is_address_shared:
             self._note_failure(Part.HISTORY, HistoryError(SHARED_ADDRESS))
-        self.prior_runs = merge_prior_runs(replace(stored, samples={}), carried_over)
+        self.prior_runs = merge_prior_runs(replace(stored, samples={}), earlier_intervals)
         self._raft_index = status.raft_index
         continuous_since = find_log_continuous_since(status.raft_index, stored.recent)
         if continuous_since is None:  # beside older samples, the reset TTLs would prove keepalives

@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
-from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
 from lockdoctor.core.rules.deadlock_rules import compute_min_stood_s

@@ -188,7 +188,7 @@ def prepare_run(
     """
     whole_config, config = config, select_cluster(config, flags, os.environ)
     if isinstance(flags, LockFlags):
-        select_prefixes(flags, config.rules)  # report bad usage before asking for a password
+        select_prefixes(flags, config.tables)  # report bad usage before asking for a password
     policy = config.build_policy(flags.limits())
     return Run(
         flags=flags,
@@ -210,7 +210,7 @@ def prepare_interactive_run(
     """
     is_table = getattr(flags, "format", None) == OutputFormat.TABLE
     is_person = is_table and sys.stdin.isatty() and sys.stdout.isatty()
-    if flags.selects_keys or list_configured_prefixes(config.rules) or not is_person:
+    if flags.selects_keys or list_configured_prefixes(config.tables) or not is_person:
         return prepare_run(flags, mode, config)
     print_message(f"{verb} all keys, because no prefix was given.")
     return prepare_run(dataclasses.replace(flags, all_keys=True), mode, config)
@@ -222,7 +222,7 @@ def build_scan_request(run: Run[LockFlags]) -> ScanRequest:
     window_s: float | None = getattr(flags, "window", None)
     default_window_s = DEFAULT_WINDOW_S if mode.has_window else 0.0
     return ScanRequest(
-        prefixes=select_prefixes(flags, run.config.rules),
+        prefixes=select_prefixes(flags, run.config.tables),
         policy=run.policy,
         window_s=default_window_s if window_s is None else window_s,
         mode=mode,

@@ -15,7 +15,7 @@ from msgspec import Struct
 from lockdoctor.core.inference.sample_schedule import ROUND_TRIP_S
 from lockdoctor.core.locks.locks import LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.rules.lock_rules import MIN_RENEWALS_TO_SUSPECT
+from lockdoctor.core.rules.orphaned_leases import MIN_RENEWALS_TO_SUSPECT
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 
 WHOLE_HOLD_WAIT_S = 10.0

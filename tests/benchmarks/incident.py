@@ -20,7 +20,7 @@ from concurrent.futures import ThreadPoolExecutor
 from contextlib import contextmanager
 from pathlib import Path
 
-from lockdoctor.core.rules.lock_rules import MIN_RENEWALS_TO_SUSPECT
+from lockdoctor.core.rules.orphaned_leases import MIN_RENEWALS_TO_SUSPECT
 from tests.benchmarks.scans import LOCKDOCTOR
 from tests.benchmarks.usage import BenchError, measured
 from tests.support.etcd.servers import EtcdServer

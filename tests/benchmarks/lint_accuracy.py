@@ -19,7 +19,7 @@ from typing import NamedTuple
 
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import Finding
+from lockdoctor.lint.findings import Violation
 from lockdoctor.lint.go.syntax import parse_go
 from lockdoctor.lint.linter import lint_paths
 
@@ -102,7 +102,7 @@ def lint_checkouts(checkouts: Path) -> Iterator[Report]:
                 yield Report(*location, finding.rule.value)
 
 
-def _lint_directories(directories: Iterable[Path]) -> Iterator[Finding]:
+def _lint_directories(directories: Iterable[Path]) -> Iterator[Violation]:
     """Yield the findings in each existing directory, excluding its subdirectories."""
     for directory in filter(Path.is_dir, directories):
         for finding in lint_paths([directory]).findings:
@@ -110,7 +110,7 @@ def _lint_directories(directories: Iterable[Path]) -> Iterator[Finding]:
                 yield finding
 
 
-def _shape(finding: Finding) -> str:
+def _shape(finding: Violation) -> str:
     """Hash the enclosing function's syntax without names and values, so that copies match."""
     source = Path(finding.place.file).read_bytes()
     lines = source.splitlines(keepends=True)

@@ -25,8 +25,8 @@ from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold, select_kept
 from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.core.rules.outlier_rules import (
     BLOCKING_WARNS_AFTER_S,
-    compute_excused_age_s,
     compute_suspect_warning_age_s,
+    compute_usual_max_s,
     subtract_slack,
 )
 from tests.simulation.companies import MINUTE_S, SPAN_S, LockUse, Use
@@ -202,8 +202,8 @@ class _Checks:
         if blocking_s >= 0 or not self._past:
             return True
         prior_runs = PriorRuns(records={_MUTEX.id: HoldRecord(tuple(self._past))})
-        excused_s = compute_excused_age_s(_MUTEX, age, prior_runs)
-        return age.at_least_s >= compute_suspect_warning_age_s(thresholds, excused_s)
+        usual_max_s = compute_usual_max_s(_MUTEX, age, prior_runs)
+        return age.at_least_s >= compute_suspect_warning_age_s(thresholds, usual_max_s)
 
     def _store(self, number: int, check: int) -> None:
         seen = self._open.pop(number)

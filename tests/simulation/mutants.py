@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis import hold_age
-from lockdoctor.core.inference import holds, renewals
+from lockdoctor.core.inference import holds, ttl_resets
 from lockdoctor.core.inference.deadlines import count_min_renewals
 from lockdoctor.core.inference.holds import hold_age_bounds
 from lockdoctor.core.inference.leadership import Leadership
@@ -18,7 +18,7 @@ from lockdoctor.core.locks.locks import Basis, Kind, Lock
 from lockdoctor.core.locks.policy import Policy, Thresholds
 from lockdoctor.core.locks.recipes import grouping
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
-from lockdoctor.core.rules import lock_rules
+from lockdoctor.core.rules import lock_rules, orphaned_leases
 from lockdoctor.core.rules.lock_context import LockContext
 from lockdoctor.remediation.plan.queued_key import QueuedKey
 from tests.simulation.predicates.reasons import REASON
@@ -43,20 +43,20 @@ def _flipped_comparison(patch: pytest.MonkeyPatch) -> None:
     def one_more(*args: Any) -> int:
         return count_min_renewals(*args) + 1
 
-    patch.setattr(renewals, "count_min_renewals", one_more)
+    patch.setattr(ttl_resets, "count_min_renewals", one_more)
 
 
 def _no_term_check(patch: pytest.MonkeyPatch) -> None:
     def always(*_: object) -> bool:
         return True
 
-    add = renewals.TraceBuilder.add
+    add = ttl_resets.TraceBuilder.add
 
     def under_one_term(self: Any, sample: Any) -> None:
         add(self, replace(sample, raft_term=2) if isinstance(sample, LeaseSample) else sample)
 
     patch.setattr(Leadership, "is_steady", always)
-    patch.setattr(renewals.TraceBuilder, "add", under_one_term)
+    patch.setattr(ttl_resets.TraceBuilder, "add", under_one_term)
 
 
 def _age_without_rounding(patch: pytest.MonkeyPatch) -> None:
@@ -102,11 +102,11 @@ def _cleared_without_reason(patch: pytest.MonkeyPatch) -> None:
             kind, Severity.OK, evidence, Advice.NOTHING, confidence=confidence
         )
 
-    patch.setattr(lock_rules, "_build_leak_verdict", healthy)
+    patch.setattr(orphaned_leases, "_build_leak_verdict", healthy)
 
 
 def _no_leak_rules(patch: pytest.MonkeyPatch) -> None:
-    patch.setattr(lock_rules, "_build_leak_verdict", lambda *_, **__: None)
+    patch.setattr(orphaned_leases, "_build_leak_verdict", lambda *_, **__: None)
 
 
 def _always_overdue(patch: pytest.MonkeyPatch) -> None:

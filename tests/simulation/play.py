@@ -18,7 +18,7 @@ from lockdoctor.core.interfaces import LeaseList, MemberStatus, StopRequest
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
 from lockdoctor.core.locks.locks import KeySnapshot, Kind, LockKey
-from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
 from lockdoctor.core.locks.recipes.plain_keys import MayMatter
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.model.hold_lengths import PastHold
@@ -280,15 +280,17 @@ def policy_of(world: World, look: RunSpec) -> Policy:
     """Return the policy that the operator configured for one run."""
     configured = {k: v for k, v in asdict(world.limits[look.limits]).items() if v is not None}
     overrides = Limits(**configured)  # type: ignore[typeddict-item]  # the same names
-    treatment = RemediationRule(
+    treatment = TreatSettings(
         how=Action.RELEASE, min_held_s=MIN_HELD_S, min_runs=2, max_per_run=9, max_per_day=9
     )
-    rules = [Rule(PREFIX, {}, treatment if world.treats else None)]
+    tables = [ConfigTable(PREFIX, {}, treatment if world.treats else None)]
     if world.kinds_stated:
         for client in world.clients:
             client_limits = Limits(kind=_kind(client))
-            rules.append(Rule(_configured_prefix(client), client_limits, rules[0].remediation))
-    return Policy(rules=tuple(rules), overrides=overrides, is_alerting=not look.window_s)
+            tables.append(
+                ConfigTable(_configured_prefix(client), client_limits, tables[0].remediation)
+            )
+    return Policy(tables=tuple(tables), overrides=overrides, is_alerting=not look.window_s)
 
 
 def request_of(world: World, look: RunSpec) -> ScanRequest:

@@ -95,5 +95,5 @@ def test_generated_record_matches_record_stored_by_serve(tmp_path: Path, seed: i
     assert real.released == generated.released
     assert real.hours == generated.hours
     assert real.longest_s == pytest.approx(generated.longest_s, abs=LATE_S)
-    assert real.excused_s == pytest.approx(generated.excused_s, abs=2 * LATE_S)
+    assert real.usual_max_s == pytest.approx(generated.usual_max_s, abs=2 * LATE_S)
     assert generated.longest_s > RUN_S

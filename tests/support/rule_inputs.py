@@ -8,7 +8,7 @@ import textwrap
 from functools import cache
 
 from lockdoctor.core.inference.holds import HoldAge
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.locks import Lock, LockKey
 from lockdoctor.core.rules import lock_context
 

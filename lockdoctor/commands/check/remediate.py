@@ -12,7 +12,7 @@ from lockdoctor.commands.check.options import CheckFlags
 from lockdoctor.commands.check.reporter import error_text
 from lockdoctor.core.formatting import printable
 from lockdoctor.core.interfaces import StopRequest
-from lockdoctor.core.locks.policy import MIN_RUNS, Policy, Rule
+from lockdoctor.core.locks.policy import MIN_RUNS, ConfigTable, Policy
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.safe_writes import require_writable
@@ -37,25 +37,25 @@ def prepare_remediation(run: Run[CheckFlags]) -> Run[CheckFlags]:
         ConfigError: No prefix allows --treat.
         FileRefusedError: The journal is a file that lockdoctor did not write.
     """
-    if not any(rule.remediation for rule in run.policy.rules):
+    if not any(table.remediation for table in run.policy.tables):
         raise ConfigError(
             "--treat needs a [[prefix]] with `treat` in lockdoctor.toml, and there is none."
         )
-    policy = replace(run.policy, rules=tuple(map(_enforce_min_runs, run.policy.rules)))
+    policy = replace(run.policy, tables=tuple(map(_enforce_min_runs, run.policy.tables)))
     with contextlib.suppress(OSError):  # reported later, with the result of the check
         require_writable(journal_path(run.flags.journal, os.environ), JOURNAL)
     return dataclasses.replace(run, policy=policy)
 
 
-def _enforce_min_runs(rule: Rule) -> Rule:
-    """Raise a rule's `treat_min_runs` to MIN_RUNS, with a warning, if it is lower."""
-    if rule.remediation is None or rule.remediation.min_runs >= MIN_RUNS:
-        return rule
+def _enforce_min_runs(table: ConfigTable) -> ConfigTable:
+    """Raise a table's `treat_min_runs` to MIN_RUNS, with a warning, if it is lower."""
+    if table.remediation is None or table.remediation.min_runs >= MIN_RUNS:
+        return table
     print_message(
-        f"treat_min_runs for {printable(rule.prefix)} is raised to {MIN_RUNS}, because one check is"
-        f" not enough evidence. Set it to {MIN_RUNS} in lockdoctor.toml."
+        f"treat_min_runs for {printable(table.prefix)} is raised to {MIN_RUNS}, because one check"
+        f" is not enough evidence. Set it to {MIN_RUNS} in lockdoctor.toml."
     )
-    return replace(rule, remediation=replace(rule.remediation, min_runs=MIN_RUNS))
+    return replace(table, remediation=replace(table.remediation, min_runs=MIN_RUNS))
 
 
 def remediate_leaks(run: Run[CheckFlags], report: Report) -> tuple[UnattendedResult, bool]:
@@ -94,10 +94,10 @@ def remediate_leaks(run: Run[CheckFlags], report: Report) -> tuple[UnattendedRes
 
 def _missing_limit_error(policy: Policy) -> str | None:
     """Return an error message if a prefix has `treat` but no hold limit, otherwise None."""
-    for rule in policy.rules:
-        if rule.remediation and policy.thresholds_for(rule.prefix).configured_limit_s is None:
+    for table in policy.tables:
+        if table.remediation and policy.thresholds_for(table.prefix).configured_limit_s is None:
             return (
-                f"no leak under {printable(rule.prefix)} can be confirmed without a limit. Set"
+                f"no leak under {printable(table.prefix)} can be confirmed without a limit. Set"
                 " max_hold in its [[prefix]], or pass --max-hold"
             )
     return None

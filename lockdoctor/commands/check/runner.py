@@ -112,7 +112,7 @@ class _Check:
         """Check up to --parallel clusters at a time. A failure affects only its own cluster."""
         clusters = split_by_cluster(self._flags, config)
         # A mistake that every cluster would meet is one failure, that of the job.
-        select_prefixes(self._flags, config.rules)
+        select_prefixes(self._flags, config.tables)
         resolve_scan_history(self._flags, os.environ, config)
         self._reporter = self._reporter.with_config(self._flags, config)
         stop, slots = _BroadcastStop(), asyncio.Semaphore(self._flags.parallel)

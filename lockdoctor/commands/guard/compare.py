@@ -20,7 +20,7 @@ from lockdoctor.commands.guard.leftovers import (
     leftover_sort_key,
 )
 from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
-from lockdoctor.core.inference.renewals import Traces
+from lockdoctor.core.inference.ttl_resets import Traces
 from lockdoctor.core.inference.watch_events import KeyPut, WatchEvent, WatchGap, WatchProgress
 from lockdoctor.core.interfaces import Clock, Cluster, Progress, ScanProgress
 from lockdoctor.core.locks.leases import FailedSample, LeadershipProbe, LeaseId, LeaseSample, Sample

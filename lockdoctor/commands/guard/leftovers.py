@@ -12,7 +12,7 @@ from msgspec import Struct
 from lockdoctor.core.evidence.code import LeakingCode
 from lockdoctor.core.evidence.coverage import CoverageGap
 from lockdoctor.core.evidence.process_data import SessionOpener
-from lockdoctor.core.inference.renewals import RenewalTrace, Traces
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, Traces
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, Kind, Lock, LockKey, Recipe
 

@@ -144,7 +144,7 @@ def _prepare_etcd(
     config = load_config(flags)
     if not flags.start_etcd:
         config = select_cluster(config, flags, os.environ)
-        request = _build_request(flags, config, select_prefixes(flags, config.rules))
+        request = _build_request(flags, config, select_prefixes(flags, config.tables))
         yield resolve_connection_settings(flags, config, os.environ), request, dict(os.environ)
         return
     if flags.endpoints or flags.cluster or flags.discovery_srv:

@@ -14,7 +14,7 @@ from lockdoctor.commands.init.family import LEADER, Family
 from lockdoctor.commands.init.patterns import find_overridden_table, split_by_name
 from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog, show
 from lockdoctor.commands.init.toml_text import format_doubt, format_table, list_table_lines
-from lockdoctor.config.rules import merge_rules
+from lockdoctor.config.tables import merge_tables
 from lockdoctor.core.formatting import brief_name, count, safe
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.locks import Kind
@@ -29,8 +29,8 @@ def confine(tables: Sequence[Family], policy: Policy, dialog: Dialog) -> Iterato
     for family in tables:
         overridden = None
         if family.scope is Scope.PATTERN:
-            others = (other.new_rule for other in tables if other is not family)
-            extended = replace(policy, rules=merge_rules((*policy.rules, *others)))
+            others = (other.new_table for other in tables if other is not family)
+            extended = replace(policy, tables=merge_tables((*policy.tables, *others)))
             overridden = find_overridden_table(family, extended)
         if overridden:
             other = brief_name(overridden.prefix) if overridden.prefix else "all keys"
@@ -139,7 +139,7 @@ def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:
         yield f"A hold that blocks others will then warn after {limit}, not {old}."
     else:
         yield f"A hold will then be reported after {limit}, whether or not it blocks others."
-    if any(rule.remediation for rule in family.rules):
+    if any(table.remediation for table in family.tables):
         yield "`check --treat` may free a longer hold, unattended."
     if max_wait_s is not None and max_wait_s < limit_s:
         yield f"Waits over {format_duration(max_wait_s)} still warn, because of max_wait."

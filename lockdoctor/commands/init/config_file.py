@@ -21,7 +21,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.toml_text import format_table
 from lockdoctor.config.file import parse_config
-from lockdoctor.config.rules import find_lock_tables
+from lockdoctor.config.tables import find_lock_tables
 from lockdoctor.config.toml_lines import find_line
 from lockdoctor.config.toml_reader import TomlTable, parse_toml
 from lockdoctor.core.formatting import safe
@@ -104,7 +104,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
 
     def _find_own_tables(self, family: Family) -> list[TomlTable]:
         is_there = family.has_own_table  # spares a search for each new table
-        return find_lock_tables(self._root, family.new_rule, self.cluster) if is_there else []
+        return find_lock_tables(self._root, family.new_table, self.cluster) if is_there else []
 
     @cached_property
     def _root(self) -> TomlTable:

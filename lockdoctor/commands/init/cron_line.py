@@ -97,7 +97,7 @@ def list_cron_instructions(
     program = [*find_program(), "check"]
     file = list(format_flags([("config", config.file and config.file.absolute())]))
     scope = file  # a prefix that is added to the file makes no new job
-    if set(prefixes) != set(outermost_prefixes(list_configured_prefixes(config.rules))):
+    if set(prefixes) != set(outermost_prefixes(list_configured_prefixes(config.tables))):
         scope = [*(word for prefix in prefixes for word in _prefix_words(prefix)), *file]
     command = shlex.join([*program, *scope, *_list_check_flags(flags, config, connection, history)])
 

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
-from lockdoctor.commands.init.family import Doubt, Family, estimate_s
+from lockdoctor.commands.init.family import Family, ReasonToAsk, estimate_s
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import (
     at_least,
@@ -51,9 +51,9 @@ def list_facts(family: Family) -> Iterator[str]:
 
 def _list_suspicions(family: Family) -> Iterator[str]:
     suspect = family.suspect
-    if family.doubt is Doubt.DEADLOCK:
+    if family.doubt is ReasonToAsk.DEADLOCK:
         yield "It is part of a deadlock, unless the holders are leaders or long jobs."
-    elif family.doubt is Doubt.LEAKS_SESSIONS:
+    elif family.doubt is ReasonToAsk.LEAKS_SESSIONS:
         yield "Its waiters give up and leave their sessions open, so it is probably leaked."
     elif suspect and not family.long_holds and (family.released or suspect.gave_up_count):
         yield "It may be leaked."
@@ -97,7 +97,7 @@ def _list_holds(holds: Sequence[PastHold]) -> str:
 
 def explain_limit(family: Family) -> str:
     """Say which holds a proposed limit comes from."""
-    longest = max((hold for hold in family.holds if hold.is_example), key=estimate_s)
+    longest = max((hold for hold in family.holds if hold.is_healthy), key=estimate_s)
     holds = count(family.released, "released hold")
     return f"From {holds} in {at_least(family.history_s)}. The longest: {format_length(longest)}."
 

@@ -9,7 +9,7 @@ from msgspec import Struct, field
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.name_pattern import WILDCARD
-from lockdoctor.core.locks.policy import Limits, Rule, Scope, Thresholds, inherit_limits
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Scope, Thresholds, inherit_limits
 from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import MIN_REGULAR_RELEASES, LockReport
@@ -18,7 +18,7 @@ from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 LEADER = Limits(kind=Kind.ELECTION)
 
 
-class Doubt(enum.Enum):
+class ReasonToAsk(enum.Enum):
     """Why only a person can declare or limit a family. The value is shown in its row."""
 
     DEADLOCK = "deadlock"
@@ -59,11 +59,11 @@ class Family(Struct, frozen=True, kw_only=True):
     """It is a leased key in no known layout, which may not be a lock at all."""
 
     # What lockdoctor.toml says now.
-    rules: tuple[Rule, ...] = ()
+    tables: tuple[ConfigTable, ...] = ()
     settings: Limits = field(default_factory=Limits)
 
     # What `init` makes of it.
-    doubt: Doubt | None = None
+    doubt: ReasonToAsk | None = None
     suggested_s: float | None = None
     """With a doubt, the limit that Enter accepts for a job."""
     also_matches: tuple[bytes, ...] = ()
@@ -74,9 +74,9 @@ class Family(Struct, frozen=True, kw_only=True):
     """The comment above that table, or why it gets none."""
 
     @property
-    def new_rule(self) -> Rule:
+    def new_table(self) -> ConfigTable:
         """Its new table as the config reader will see it."""
-        return Rule(self.subject, self.table, scope=self.scope)
+        return ConfigTable(self.subject, self.table, scope=self.scope)
 
     @property
     def limit_s(self) -> float | None:
@@ -86,12 +86,14 @@ class Family(Struct, frozen=True, kw_only=True):
     @property
     def own_settings(self) -> Limits:
         """What its [[lock]] tables say, without the [[prefix]]."""
-        return inherit_limits(None, tuple(r for r in self.rules if r.scope is not Scope.PREFIX))
+        return inherit_limits(None, tuple(r for r in self.tables if r.scope is not Scope.PREFIX))
 
     @property
     def has_own_table(self) -> bool:
         """Whether lockdoctor.toml has a [[lock]] with its very name or pattern."""
-        return any((rule.scope, rule.prefix) == (self.scope, self.subject) for rule in self.rules)
+        return any(
+            (table.scope, table.prefix) == (self.scope, self.subject) for table in self.tables
+        )
 
     @property
     def is_lock(self) -> bool:
@@ -137,10 +139,10 @@ class Family(Struct, frozen=True, kw_only=True):
     @property
     def may_be_leader(self) -> bool:
         """False for brief holds, and for one of many locks that the same code keeps releasing."""
-        if self.doubt in {Doubt.HELD_LONGER, Doubt.OVER_LIMIT, Doubt.DEADLOCK}:
+        if self.doubt in {ReasonToAsk.HELD_LONGER, ReasonToAsk.OVER_LIMIT, ReasonToAsk.DEADLOCK}:
             is_alone = len({hold.lock for hold in self.holds}) == 1
             return is_alone or self._released_in_history < MIN_REGULAR_RELEASES
-        return self.doubt not in {Doubt.COVERS_OTHERS, Doubt.OTHER_CLUSTER}
+        return self.doubt not in {ReasonToAsk.COVERS_OTHERS, ReasonToAsk.OTHER_CLUSTER}
 
 
 def is_long(hold: PastHold, limit_s: float | None = None) -> bool:

@@ -61,7 +61,7 @@ def find_families(
         is_flagged_key = has_flag and is_one_key and not policy.kind_of(name)
         if is_named_key or is_flagged_key or lock.basis is Basis.NAME:
             plain.add(name)
-        if lock.kind is Kind.LOCK or is_named_key or has_flag or settings.lock_rules:
+        if lock.kind is Kind.LOCK or is_named_key or has_flag or settings.lock_tables:
             only = name if name == answered or _stands_out(seen, prefix, settings) else None
             groups[prefix, _find_pattern(name, prefix, settings), only, id(settings)].append(name)
 
@@ -71,7 +71,7 @@ def find_families(
     families = []
     for (prefix, pattern, only, _), names in groups.items():
         settings = policy.settings_for(names[0])
-        scopes = {rule.prefix: rule.scope for rule in settings.lock_rules}
+        scopes = {table.prefix: table.scope for table in settings.lock_tables}
         is_alone = only or WILDCARD in names[0] or Scope.NAME in scopes.values()
         is_pattern = (sizes[pattern] > 1 or pattern in scopes) and not is_alone
         known = filter(None, map(records.get, {family_of(ids[name]) for name in names}))
@@ -91,7 +91,7 @@ def find_families(
             history_s=min(age_s, followed_s[prefix]),
             is_singled_out=only is not None,
             is_plain_key=plain.issuperset(names),
-            rules=settings.rules,
+            tables=settings.tables,
             settings=settings.limits,
         )
         families.append(family)
@@ -103,13 +103,13 @@ def _stands_out(lock: LockReport | None, prefix: bytes, settings: LockSettings) 
     if not (lock and lock.leak) or settings.thresholds.configured_limit_s is None:
         return False
     is_named = prefix.rstrip(b"/") == lock.lock.name.rstrip(b"/")
-    has_table = any(rule.scope is Scope.NAME and rule.concerns_holds for rule in settings.rules)
+    has_table = any(table.scope is Scope.NAME and table.concerns_holds for table in settings.tables)
     return is_named or (lock.may_be_leader and not has_table)
 
 
 def _find_pattern(name: bytes, prefix: bytes, settings: LockSettings) -> bytes:
     """Return a name with * for its IDs. Those in the prefix stay, to affect no lock outside it."""
-    fixed = max(len(prefix), len(settings.prefix_rule.prefix) if settings.prefix_rule else 0)
+    fixed = max(len(prefix), len(settings.prefix_table.prefix) if settings.prefix_table else 0)
     return name[:fixed] + family_pattern(name[fixed:]) if can_be_pattern(name) else name
 
 

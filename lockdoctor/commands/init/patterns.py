@@ -16,7 +16,7 @@ from lockdoctor.commands.init.family import Family, can_be_pattern
 from lockdoctor.commands.init.grouping import select_holds
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.name_pattern import WILDCARD, compile_name_pattern
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
 from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
@@ -25,31 +25,31 @@ _FILLER = b"\x00\xff"
 """What a * stands for in an example. No table is expected to name it."""
 
 
-def find_overridden_table(family: Family, policy: Policy) -> Rule | None:
+def find_overridden_table(family: Family, policy: Policy) -> ConfigTable | None:
     """Return a table of other locks whose kind or limit the family's new table would change."""
     if family.scope is not Scope.PATTERN:
         return None
-    own = policy.settings_for(min(family.names)).rules  # these are meant to lose
-    extended = replace(policy, rules=(*policy.rules, family.new_rule))
-    for rule in policy.rules:
-        if rule.concerns_holds and rule not in own:
-            name = _build_example(family.subject, rule)
+    own = policy.settings_for(min(family.names)).tables  # these are meant to lose
+    extended = replace(policy, tables=(*policy.tables, family.new_table))
+    for table in policy.tables:
+        if table.concerns_holds and table not in own:
+            name = _build_example(family.subject, table)
             before, after = policy.settings_for(name), extended.thresholds_for(name)
             old = before.thresholds.kind, before.thresholds.configured_limit_s
-            if rule in before.rules and old != (after.kind, after.configured_limit_s):
-                return rule
+            if table in before.tables and old != (after.kind, after.configured_limit_s):
+                return table
     return None
 
 
-def _build_example(pattern: bytes, rule: Rule) -> bytes:
+def _build_example(pattern: bytes, table: ConfigTable) -> bytes:
     """Return the most general name that a pattern and a table both match, if any name does."""
     # Each path segment is a list of fixed parts. Any text may lie between two of them.
     ours = [segment.split(WILDCARD) for segment in pattern.split(b"/")]
     theirs = [
-        segment.split(WILDCARD) if rule.scope is Scope.PATTERN else [segment]
-        for segment in rule.prefix.split(b"/")
+        segment.split(WILDCARD) if table.scope is Scope.PATTERN else [segment]
+        for segment in table.prefix.split(b"/")
     ]
-    if rule.scope is Scope.PREFIX:  # anything may follow, in this segment and in deeper ones
+    if table.scope is Scope.PREFIX:  # anything may follow, in this segment and in deeper ones
         theirs[-1].append(b"")
     return b"/".join(map(_merge_segments, ours, chain(theirs, repeat([b"", b""]))))
 

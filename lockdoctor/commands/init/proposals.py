@@ -13,13 +13,13 @@ from collections.abc import Iterable
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.facts import explain_limit
-from lockdoctor.commands.init.family import Doubt, Family, estimate_s, is_long
+from lockdoctor.commands.init.family import Family, ReasonToAsk, estimate_s, is_long
 from lockdoctor.commands.init.patterns import find_overridden_table
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.durations import DAY_S, HOUR_S, MINUTE_S, format_duration
 from lockdoctor.core.locks.name_pattern import compile_name_pattern
 from lockdoctor.core.locks.policy import Limits, Policy, Scope, Thresholds
-from lockdoctor.core.model.hold_lengths import MIN_EXAMPLES, PastHold
+from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS, PastHold
 from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 
 MIN_LIMIT_S = BLOCKING_WARNS_AFTER_S
@@ -60,7 +60,8 @@ def propose_all(
         if others or is_other_cluster:  # a limit is then only a suggestion
             proposed[index] = replace(
                 family,
-                doubt=family.doubt or (Doubt.COVERS_OTHERS if others else Doubt.OTHER_CLUSTER),
+                doubt=family.doubt
+                or (ReasonToAsk.COVERS_OTHERS if others else ReasonToAsk.OTHER_CLUSTER),
                 suggested_s=family.table.get("max_hold_s", family.suggested_s),
                 also_matches=others,
                 table=Limits(),
@@ -70,7 +71,9 @@ def propose_all(
 
 def _is_exposed(family: Family) -> bool:
     """Return whether it neither has nor gets a [[lock]] that would win over another's pattern."""
-    has_table = family.is_settled and any(rule.scope is not Scope.PREFIX for rule in family.rules)
+    has_table = family.is_settled and any(
+        table.scope is not Scope.PREFIX for table in family.tables
+    )
     return not (has_table or family.table)
 
 
@@ -79,7 +82,7 @@ def propose(family: Family, policy: Policy) -> Family:
     # Only a lock's own limit excuses its part in a cycle; that of a [[prefix]] does not.
     own_limit_s = Thresholds(**family.own_settings).configured_limit_s
     if family.is_lock and any(lock.held_s >= (own_limit_s or 0.0) for lock in family.deadlocked):
-        return _leave_to_person(family, Doubt.DEADLOCK, own_limit_s)
+        return _leave_to_person(family, ReasonToAsk.DEADLOCK, own_limit_s)
     has_other_finding = any(lock.has_finding and not lock.leak for lock in family.held)
     if doubt := _find_doubt(family, has_other_finding=has_other_finding):
         return _leave_to_person(family, doubt, family.limit_s)
@@ -93,22 +96,22 @@ def propose(family: Family, policy: Policy) -> Family:
     return _limit_brief_holds(family, policy)
 
 
-def _find_doubt(family: Family, *, has_other_finding: bool) -> Doubt | None:
+def _find_doubt(family: Family, *, has_other_finding: bool) -> ReasonToAsk | None:
     """Return the first reason why the family could be a leader, a long job or a leak."""
     if not family.is_settled and any(lock.leaks_sessions for lock in family.held):
-        return Doubt.LEAKS_SESSIONS
+        return ReasonToAsk.LEAKS_SESSIONS
     if family.long_holds:
-        return Doubt.LONG_HOLDS
+        return ReasonToAsk.LONG_HOLDS
     if family.is_settled:
-        return Doubt.OVER_LIMIT if family.is_singled_out else None
+        return ReasonToAsk.OVER_LIMIT if family.is_singled_out else None
     is_unclassified = bool(family.held) and family.held[0].is_undetermined and not family.released
     may_warn = is_unclassified or family.held_s >= MIN_LIMIT_S
     if not family.suspect and (has_other_finding or not may_warn):
         return None  # no answer would change what a check reports
-    return Doubt.HELD_LONGER if family.released else Doubt.NEVER_RELEASED
+    return ReasonToAsk.HELD_LONGER if family.released else ReasonToAsk.NEVER_RELEASED
 
 
-def _leave_to_person(family: Family, doubt: Doubt, current_s: float | None) -> Family:
+def _leave_to_person(family: Family, doubt: ReasonToAsk, current_s: float | None) -> Family:
     limit_s = suggest_limit_s(family.holds, current_s)
     # Enter must never turn the hold that the person just called a job into a confirmed leak.
     is_usable = limit_s is not None and family.held_s < limit_s
@@ -117,17 +120,19 @@ def _leave_to_person(family: Family, doubt: Doubt, current_s: float | None) -> F
 
 def _limit_brief_holds(family: Family, policy: Policy) -> Family:
     """Return a family of brief holds with its limit, unless the default warnings serve better."""
-    examples = [hold for hold in family.holds if hold.is_example and hold.is_measured]
-    if len(examples) < MIN_EXAMPLES:
+    healthy = [hold for hold in family.holds if hold.is_healthy and hold.is_measured]
+    if len(healthy) < MIN_HEALTHY_HOLDS:
         return replace(family, reason="none; too few measured holds")
     if family.history_s < DAY_S:  # it has not seen the nightly jobs
         return replace(family, reason="none yet; needs a day of checks")
     longest_s = max(map(estimate_s, family.holds))
-    limit_s = _round_up(max(UNASKED_FACTOR * longest_s, *(hold.longest_s for hold in examples)))
+    limit_s = _round_up(max(UNASKED_FACTOR * longest_s, *(hold.longest_s for hold in healthy)))
     if limit_s > MAX_UNASKED_LIMIT_S or family.has_long_siblings:
         return replace(family, reason="none; the defaults fit")
     limited = replace(family, table=Limits(max_hold_s=limit_s), reason=explain_limit(family))
-    if any(rule.concerns_holds for rule in family.rules) or find_overridden_table(limited, policy):
+    if any(table.concerns_holds for table in family.tables) or find_overridden_table(
+        limited, policy
+    ):
         return replace(family, reason="none; would override a table")
     return limited
 

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.init.answers import MAY_BE_WAITER, apply_answer, may_wait
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.facts import format_age, list_facts
-from lockdoctor.commands.init.family import Doubt, Family
+from lockdoctor.commands.init.family import Family, ReasonToAsk
 from lockdoctor.commands.init.patterns import widen
 from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog
 from lockdoctor.core.formatting import brief_name, safe
@@ -49,7 +49,7 @@ def ask_for_tables(
     left_to_warn: set[bytes] = set()  # such as a leak, which no pattern may silence
 
     def is_covered(family: Family) -> bool:
-        has_table = any(rule.scope is Scope.NAME for rule in family.rules)
+        has_table = any(table.scope is Scope.NAME for table in family.tables)
         return not has_table and any(family.names <= names for names in accepted)
 
     for family in families:
@@ -79,7 +79,7 @@ def _ask_about(dialog: Dialog, family: Family) -> Family | None:
     choice = _ask_kind(dialog, family)
     if choice in _KINDS:
         return apply_answer(family, Limits(kind=_KINDS[choice]))
-    if choice == "s" or (choice == "k" and family.doubt is Doubt.DEADLOCK):
+    if choice == "s" or (choice == "k" and family.doubt is ReasonToAsk.DEADLOCK):
         return None  # a limit would excuse a real deadlock
     if may_wait(family) and not is_named_like_lock(family.subject):
         dialog.say(MAY_BE_WAITER)
@@ -95,7 +95,7 @@ def _ask_about(dialog: Dialog, family: Family) -> Family | None:
 
 
 def _ask_kind(dialog: Dialog, family: Family) -> str:
-    leak = "a deadlock" if family.doubt is Doubt.DEADLOCK else "a leak"
+    leak = "a deadlock" if family.doubt is ReasonToAsk.DEADLOCK else "a leak"
     choices = {"j": "a job", "l": "a leader", "k": leak, "n": "not a lock", "s": "not sure"}
     if not family.may_be_leader:
         del choices["l"]

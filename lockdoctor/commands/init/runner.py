@@ -68,7 +68,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
     may_write = flags.write or is_interactive
     out = sys.stdout if may_write else sys.stderr  # otherwise, standard output is the TOML
     file, config = _open_config(flags, may_write=may_write)
-    configured = outermost_prefixes(list_configured_prefixes(config.rules))
+    configured = outermost_prefixes(list_configured_prefixes(config.tables))
     if not (flags.selects_keys or configured):
         flags = dataclasses.replace(flags, prefix=["/"])
 

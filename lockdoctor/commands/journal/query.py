@@ -49,7 +49,7 @@ from lockdoctor.output.messages.suggested_commands import build_command
 from lockdoctor.output.terminal.layout import Indented, NoWrapText, indented
 from lockdoctor.output.terminal.table import GUTTER, MIN_NAME_WIDTH, Column, PlainTable
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
-from lockdoctor.remediation.plan.journal_entry import Entry, Intent, Outcome, is_value_truncated
+from lockdoctor.remediation.plan.journal_entry import Entry, Intent, OutcomeLine, is_value_truncated
 from lockdoctor.remediation.plan.messages import RESULT_MESSAGES
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.terminal import write_output, write_result
@@ -274,7 +274,7 @@ def _entry_to_json(entry: Entry, *, with_values: bool) -> Json:
     }
 
 
-def _outcome_to_json(outcome: Outcome | None) -> Json | None:
+def _outcome_to_json(outcome: OutcomeLine | None) -> Json | None:
     if outcome is None:
         return None
     return {

@@ -17,7 +17,14 @@ from lockdoctor.core.formatting import safe
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.inputs import LINT_BASELINE, read_text
 from lockdoctor.lint.baseline import fingerprint_findings
-from lockdoctor.lint.findings import SESSION_LEAK_RULES, Finding, LintReport, Place, Rule, Severity
+from lockdoctor.lint.findings import (
+    SESSION_LEAK_RULES,
+    LintReport,
+    LintRule,
+    Place,
+    Severity,
+    Violation,
+)
 from lockdoctor.lint.messages import (
     ROLE_LABELS,
     describe_gaps,
@@ -29,7 +36,7 @@ from lockdoctor.output.json.values import Json, dump_json, write_list
 from lockdoctor.output.terminal.layout import Indented, NoWrapText
 from lockdoctor.output.verdict_docs import LINT_DOC_PATHS, load_explanations
 
-_LEAK_RULES = SESSION_LEAK_RULES | {Rule.LEASE_NOT_REVOKED, Rule.KEEP_ALIVE_NOT_STOPPED}
+_LEAK_RULES = SESSION_LEAK_RULES | {LintRule.LEASE_NOT_REVOKED, LintRule.KEEP_ALIVE_NOT_STOPPED}
 _STYLES = {Severity.ERROR: "bold red", Severity.WARNING: "bold yellow", Severity.NOTE: "bold cyan"}
 
 
@@ -55,7 +62,7 @@ def render_lint_report(report: LintReport, *, wraps: bool = False) -> Iterator[R
         yield Text(f"For an explanation and an example fix: lockdoctor explain {rule}", "dim")
 
 
-def _render_finding(finding: Finding, *, wraps: bool) -> Iterator[RenderableType]:
+def _render_finding(finding: Violation, *, wraps: bool) -> Iterator[RenderableType]:
     """Yield a finding's message, its underlined source line, the fix and related locations."""
     place = finding.place
     severity = (f"{finding.severity.value}: ", _STYLES[finding.severity])
@@ -131,7 +138,7 @@ def write_lint_json(report: LintReport, out: TextIO) -> None:
     write_list("findings", findings, out, **counts, unread=unread, **gaps)
 
 
-def _finding_json(finding: Finding) -> Json:
+def _finding_json(finding: Violation) -> Json:
     return {
         "rule": finding.rule.value,
         "severity": finding.severity.value,
@@ -184,12 +191,12 @@ def write_sarif(report: LintReport, out: TextIO) -> None:
     )
 
 
-def _sarif_result(finding: Finding, fingerprint: str, ignore_reason: str | None) -> Json:
+def _sarif_result(finding: Violation, fingerprint: str, ignore_reason: str | None) -> Json:
     location = _sarif_location(finding.place)
     location["physicalLocation"]["region"]["endColumn"] = finding.place.column + finding.width
     result: Json = {
         "ruleId": finding.rule.value,
-        "ruleIndex": list(Rule).index(finding.rule),
+        "ruleIndex": list(LintRule).index(finding.rule),
         "level": finding.severity.value,
         "message": {"text": f"{format_message(finding)} {format_fix(finding)}"},
         "locations": [location],

@@ -196,10 +196,10 @@ def build_revoke_scan_request(
             mode=run.mode,
             may_follow_up=may_follow_up,
         )
-    has_prefix = flags.selects_keys or list_configured_prefixes(config.rules)
+    has_prefix = flags.selects_keys or list_configured_prefixes(config.tables)
     only_sessions = selection.sessions and not (selection.is_named or has_prefix)
     return ScanRequest(
-        prefixes=() if only_sessions else select_prefixes(flags, config.rules),
+        prefixes=() if only_sessions else select_prefixes(flags, config.tables),
         policy=policy,
         window_s=window_s,
         addresses=run.history_addresses,

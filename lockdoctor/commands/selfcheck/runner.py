@@ -48,7 +48,7 @@ def run_selfcheck(
 ) -> ExitStatus:
     """Check everything that a scan needs, and print the results."""
     config = load_config(connection)
-    scan_prefixes = select_prefixes(targets, config.rules)
+    scan_prefixes = select_prefixes(targets, config.tables)
     settings = resolve_connection_settings(connection, config, os.environ)
     reads_metrics = metrics.reads_metrics()
     clock = SystemClock()

@@ -10,9 +10,9 @@ from typing import TypeVar
 
 from msgspec.structs import replace
 
+from lockdoctor.commands.serve.hold_bars import LockHistory, read_lock_history
 from lockdoctor.commands.serve.monitors import ClusterSource, ViewerTracker
 from lockdoctor.commands.serve.options import ServeFlags
-from lockdoctor.commands.serve.previous_holds import LockHistory, read_lock_history
 from lockdoctor.commands.serve.reload import ServerSetup
 from lockdoctor.commands.serve.web_config import WebConfig, read_web_config
 from lockdoctor.config.file import Config, find_config, is_pipe

@@ -12,7 +12,7 @@ from dataclasses import dataclass, field
 from msgspec import Struct
 
 from lockdoctor.commands.serve.board import Board
-from lockdoctor.commands.serve.previous_holds import LockHistory
+from lockdoctor.commands.serve.hold_bars import LockHistory
 from lockdoctor.core.analysis.live_events import LiveState
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.interfaces import Clock, StopRequest

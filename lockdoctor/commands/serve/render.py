@@ -12,8 +12,8 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.health import Health
 from lockdoctor.commands.fleet.render import ALL_CLUSTERS, fleet_sections
 from lockdoctor.commands.serve.ended_findings import ended_section
+from lockdoctor.commands.serve.hold_bars import LockHistory, holds_section
 from lockdoctor.commands.serve.metrics import NO_REPORT, as_check_result
-from lockdoctor.commands.serve.previous_holds import LockHistory, holds_section
 from lockdoctor.core.analysis.live_events import LiveState, LockEvent
 from lockdoctor.core.formatting import (
     count,

@@ -44,7 +44,7 @@ from lockdoctor.core.report.findings import CachedLocks, LockReport, expand_lock
 from lockdoctor.core.report.notes import CycleNote, find_shared_names, find_unapplied_kinds
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.deadlock_rules import analyze_waits, unify_foreign_holder_verdicts
-from lockdoctor.core.rules.leak_context import add_leak_context, find_locks_that_leak_sessions
+from lockdoctor.core.rules.program_facts import add_program_facts, find_locks_that_leak_sessions
 from lockdoctor.core.rules.renewal_evidence import is_renewed
 from lockdoctor.core.rules.session_rules import report_session
 
@@ -69,7 +69,7 @@ def analyze(data: ScanData) -> Report:
     locks = _analyze_locks(data, analyzers)
     gaps = [*data.coverage_gaps, *_report_unread_leases(data.unread)]
     gaps += (gap for analyzer in analyzers.values() for gap in analyzer.list_coverage_gaps())
-    reports = add_leak_context(locks.reports, session_leaks, data.policy)
+    reports = add_program_facts(locks.reports, session_leaks, data.policy)
     reports = (add_family_history(report, data.ended_at) for report in reports)
     ranked = sorted(repeat_lock_facts(reports, data.prior_runs.follow_up), key=rank_lock)
     ranked = recall_sharing(ranked, data.prior_runs.shared)

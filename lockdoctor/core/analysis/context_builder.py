@@ -18,8 +18,8 @@ from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S, gone_since
 from lockdoctor.core.inference.earlier_waiters import EarlierWaiters, find_recent_revision
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity, QueueActivityIndex
-from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.inference.sample_schedule import needed_window_s
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, NoSampleReason, is_quarantine_lease
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, Recipe, Renewal
 from lockdoctor.core.locks.policy import Thresholds
@@ -34,8 +34,9 @@ from lockdoctor.core.rules.lock_context import (
     ProgressContext,
     QueueContext,
 )
-from lockdoctor.core.rules.lock_rules import HELD_BY_DESIGN, MIN_RENEWALS_TO_SUSPECT
-from lockdoctor.core.rules.outlier_rules import compute_excused_age_s
+from lockdoctor.core.rules.lock_rules import HELD_BY_DESIGN
+from lockdoctor.core.rules.orphaned_leases import MIN_RENEWALS_TO_SUSPECT
+from lockdoctor.core.rules.outlier_rules import compute_usual_max_s
 from lockdoctor.core.rules.renewal_evidence import assess_waiters, is_renewed
 from lockdoctor.core.rules.session_rules import summarize_exited_creators
 
@@ -208,7 +209,7 @@ class LockContextBuilder:
         waiter_runs = count_runs_with_expiring_waiters(prior_runs, lock.id) if lock.waiters else 0
         return HistoryContext(
             record=record,
-            excused_s=compute_excused_age_s(lock, hold.age, prior_runs),
+            usual_max_s=compute_usual_max_s(lock, hold.age, prior_runs),
             span_s=self.prefix.latest.asked_at - record.since_at if record else 0.0,
             flagged=prior_runs.flagged,  # holds that were reported as leaked, suspect or blocking
             expiring_waiter_runs=waiter_runs,

@@ -17,8 +17,8 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 
 from lockdoctor.core.analysis.context_builder import LockContextBuilder, count_needed_renewals
 from lockdoctor.core.inference.deadlines import is_expired_unrevoked
-from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.inference.sample_schedule import is_overdue, needed_window_s
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseSample, Sample
 from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey, Renewal
 from lockdoctor.core.model.hold_lengths import family_of

@@ -20,9 +20,9 @@ from lockdoctor.core.analysis.session_analysis import analyze_keyless_leases
 from lockdoctor.core.evidence.keys import SessionsGrew
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.inference.holds import find_aging_since
-from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.core.inference.sample_schedule import ASSUME_STEADY_LEADER, is_overdue
 from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, build_trace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.model.recent_runs import REUSED_FOR_S, FollowUp, HoldFacts, RecentRun, RunFacts

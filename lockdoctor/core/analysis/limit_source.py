@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.core.evidence.holds import LimitSource
-from lockdoctor.core.locks.policy import Policy, Rule, Scope, Thresholds
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope, Thresholds
 
 
 def find_limit_source(policy: Policy, name: bytes) -> LimitSource | None:
@@ -18,9 +18,9 @@ def find_limit_source(policy: Policy, name: bytes) -> LimitSource | None:
     if limit_s is None:
         return None
     tables = [
-        (_table_name(rule), own_s)
-        for rule in reversed(settings.rules)
-        if (own_s := Thresholds(**rule.limits).configured_limit_s) is not None
+        (_table_name(table), own_s)
+        for table in reversed(settings.tables)
+        if (own_s := Thresholds(**table.limits).configured_limit_s) is not None
     ]
     flag = "--max-hold" if "max_hold_s" in policy.overrides else "--critical-hold"
     flag_s = Thresholds(**policy.overrides).configured_limit_s
@@ -36,5 +36,5 @@ def find_limit_source(policy: Policy, name: bytes) -> LimitSource | None:
     return LimitSource(winner, *max(losers, key=lambda loser: loser[1]))
 
 
-def _table_name(rule: Rule) -> str:
-    return "[[prefix]]" if rule.scope is Scope.PREFIX else "[[lock]]"
+def _table_name(table: ConfigTable) -> str:
+    return "[[prefix]]" if table.scope is Scope.PREFIX else "[[lock]]"

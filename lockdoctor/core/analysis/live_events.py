@@ -19,7 +19,7 @@ from lockdoctor.core.evidence.cluster_changes import (
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.inference.hold_end import has_expired
 from lockdoctor.core.inference.queue_activity import KeyMove, Move, Queues, apply_event
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Lock, LockId

@@ -187,7 +187,7 @@ class PrefixAnalyzer:
             activity=context.queue.activity,
             waited_s=context.queue.waited_s,
             traces=self.data.traces,
-            excused_s=context.excused_s,
+            usual_max_s=context.usual_max_s,
             is_reported=has_reached_warning(context, verdicts, self.data.policy),
             record=context.history.record,
             blocking_for_s=context.queue.blocking_for_s,

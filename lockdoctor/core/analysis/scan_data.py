@@ -18,8 +18,8 @@ from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.process_data import SessionOpener
 from lockdoctor.core.inference.earlier_waiters import EarlierWaiters
 from lockdoctor.core.inference.leadership import Leadership
-from lockdoctor.core.inference.renewals import RenewalTrace, Traces
 from lockdoctor.core.inference.sample_schedule import is_overdue
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, Traces
 from lockdoctor.core.inference.watch_events import WatchEvent
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, NoSampleReason, Sample
 from lockdoctor.core.locks.locks import Hold, KeySnapshot, Lock, LockId, LockKey

@@ -70,7 +70,7 @@ def _find_unleased(locks: Sequence[Lock], policy: Policy) -> list[Lock]:
 def _is_declared(name: bytes, policy: Policy) -> bool:
     """Return whether a [[lock]] table calls a name a lock. A pattern's limit may reach data."""
     return any(
-        rule.limits.get("kind") is Kind.LOCK
-        or (rule.scope is Scope.NAME and "max_hold_s" in rule.limits)
-        for rule in policy.settings_for(name).lock_rules
+        table.limits.get("kind") is Kind.LOCK
+        or (table.scope is Scope.NAME and "max_hold_s" in table.limits)
+        for table in policy.settings_for(name).lock_tables
     )

@@ -11,18 +11,18 @@ from collections.abc import Collection, Iterable, Iterator
 
 from lockdoctor.core.analysis.similar_names import NameIndex, are_similar, split_words
 from lockdoctor.core.locks.name_pattern import WILDCARD
-from lockdoctor.core.locks.policy import Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.report.notes import LEASE_ID_SUFFIX, Note, UnmatchedTable
 
 
 def find_unmatched_tables(names: Iterable[bytes], policy: Policy) -> Iterator[UnmatchedTable]:
     """Yield a note for each [[lock]] that looks like a mistake, given the scanned locks' names."""
-    tables = [rule for rule in policy.rules if rule.scope is not Scope.PREFIX]
+    tables = [table for table in policy.tables if table.scope is not Scope.PREFIX]
     if not tables:
         return
     scanned = set(names)
-    matched = {id(rule) for name in scanned for rule in policy.settings_for(name).lock_rules}
+    matched = {id(table) for name in scanned for table in policy.settings_for(name).lock_tables}
     tables = [table for table in tables if id(table) not in matched]
     index = NameIndex(scanned if tables else ())
     for table in tables:
@@ -30,7 +30,7 @@ def find_unmatched_tables(names: Iterable[bytes], policy: Policy) -> Iterator[Un
         missed = sorted(
             name
             for name in index.find_similar(meant)
-            if not _is_another_lock(name, table, policy.settings_for(name).lock_rules)
+            if not _is_another_lock(name, table, policy.settings_for(name).lock_tables)
         )
         is_odd_name = table.scope is Scope.NAME and (not meant or WILDCARD in meant)
         if missed or is_odd_name:
@@ -49,11 +49,11 @@ def is_misspelling(written: bytes, actual: bytes) -> bool:
     return not is_sibling and are_similar(split_words(written), split_words(actual))
 
 
-def _is_another_lock(name: bytes, table: Rule, own_tables: Collection[Rule]) -> bool:
+def _is_another_lock(name: bytes, table: ConfigTable, own_tables: Collection[ConfigTable]) -> bool:
     """Return whether a similar name is known not to be the one that a table was meant for."""
     # Whoever wrote a table for this lock, or one for each spelling, knows them apart.
-    if any(rule.scope is Scope.NAME for rule in own_tables):
+    if any(own.scope is Scope.NAME for own in own_tables):
         return True
     if table.scope is Scope.PATTERN:
-        return bool(NameIndex(rule.prefix for rule in own_tables).find_similar(table.prefix))
+        return bool(NameIndex(own.prefix for own in own_tables).find_similar(table.prefix))
     return WILDCARD not in table.prefix and family_pattern(name) == family_pattern(table.prefix)

@@ -45,14 +45,14 @@ class ReleasedAfter(Evidence, frozen=True, tag="released-after"):
     """This lock, or one whose name differs only by an ID, was released after similar holds."""
 
     longest_s: float
-    """The proven length of the third-longest hold that set an example."""
+    """The proven length of the third-longest healthy hold."""
 
     def sentence(self) -> str:
         return f"It has been released after 3 holds of {lower_bound(self.longest_s)} before."
 
 
 class UsualLength(Evidence, frozen=True, tag="usual-length"):
-    """Bounds on the median length of the family's latest holds that set an example."""
+    """Bounds on the median length of the family's latest healthy holds."""
 
     at_least_s: float
     at_most_s: float

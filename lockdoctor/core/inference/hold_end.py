@@ -5,8 +5,8 @@ from __future__ import annotations
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.queue import EndingDetail
-from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.inference.sample_schedule import is_overdue
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseNotFound
 
 MAX_REVOKE_DELAY_S = 3.0

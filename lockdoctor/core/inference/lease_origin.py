@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterable
 from msgspec import Struct
 
 from lockdoctor.core.evidence.keys import SessionsAlike
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 
 MEMBER_BITS_MASK = 0x7FFF

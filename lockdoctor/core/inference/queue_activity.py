@@ -19,7 +19,7 @@ from lockdoctor.core.inference.hold_end import (
     decide_ending,
     has_expired,
 )
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, Lock, LockKey

@@ -18,7 +18,7 @@ from lockdoctor.core.inference.deadlines import (
     is_expired_unrevoked,
 )
 from lockdoctor.core.inference.leadership import Leadership
-from lockdoctor.core.inference.renewals import RenewalTrace, TraceBuilder, build_trace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, TraceBuilder, build_trace
 from lockdoctor.core.locks.leases import LeaseNotFound, LeaseSample, Sample
 
 ROUND_TRIP_S = 0.25

@@ -1,4 +1,4 @@
-"""The policy: which limits, kinds and remediation rules apply under each prefix."""
+"""The policy: which limits, kinds and remediation settings apply under each prefix."""
 
 from __future__ import annotations
 
@@ -118,7 +118,7 @@ MIN_RUNS = 2
 """The lowest `min_runs` allowed: one run is too little evidence for unattended remediation."""
 
 
-class RemediationRule(Struct, frozen=True, kw_only=True):
+class TreatSettings(Struct, frozen=True, kw_only=True):
     """When and how leaked locks under one prefix may be remediated unattended."""
 
     how: Action
@@ -134,20 +134,20 @@ class RemediationRule(Struct, frozen=True, kw_only=True):
 
 
 class Scope(enum.Enum):
-    """What a rule applies to. The value is the rule's key in lockdoctor.toml."""
+    """What a table applies to. The value is the table's key in lockdoctor.toml."""
 
     PREFIX = "prefix"
     NAME = "name"
     PATTERN = "pattern"
 
 
-class Rule(Struct, frozen=True):
+class ConfigTable(Struct, frozen=True):
     """The limits that a [[prefix]] or [[lock]] table sets. The prefix b"" matches every key."""
 
     prefix: bytes
     """For a [[lock]] table, its name or pattern, which adds nothing to the scan."""
     limits: Limits
-    remediation: RemediationRule | None = None
+    remediation: TreatSettings | None = None
     scope: Scope = Scope.PREFIX
 
     @property
@@ -163,25 +163,25 @@ class LockSettings(NamedTuple):
     thresholds: Thresholds
     limits: Limits
     """Those of the thresholds that are configured rather than defaults."""
-    prefix_rule: Rule | None
-    lock_rules: tuple[Rule, ...]
+    prefix_table: ConfigTable | None
+    lock_tables: tuple[ConfigTable, ...]
     """The [[lock]] tables, least specific first."""
 
     @property
-    def rules(self) -> tuple[Rule, ...]:
+    def tables(self) -> tuple[ConfigTable, ...]:
         """All of its tables, least specific first."""
-        return (self.prefix_rule, *self.lock_rules) if self.prefix_rule else self.lock_rules
+        return (self.prefix_table, *self.lock_tables) if self.prefix_table else self.lock_tables
 
 
 class Policy(Struct, frozen=True, kw_only=True, dict=True):
     """
-    The configured rules and the flags, and which of them applies to a lock.
+    The configured tables and the flags, and which of them applies to a lock.
 
     Of the [[prefix]] tables only the longest match applies. Flags override its individual limits,
     and [[lock]] tables override both: one flag must not undo what is declared for a single lock.
     """
 
-    rules: tuple[Rule, ...] = ()
+    tables: tuple[ConfigTable, ...] = ()
     overrides: Limits = field(default_factory=Limits)
     """The limit flags."""
     is_alerting: bool = False
@@ -214,33 +214,37 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     def name_for_key(self, key: LockKey) -> bytes:
         """Return the name whose settings a foreign key gets: its declared lock's, or its own."""
         name = self.recipes.match_key(key)[1]
-        return name if self.settings_for(name).lock_rules else key.key
+        return name if self.settings_for(name).lock_tables else key.key
 
     def settings_for(self, name: bytes) -> LockSettings:
         """Return a lock's settings. Locks that match the same tables share one object."""
-        if not self.rules:  # fast path: most users have no rules, and this runs often per lock
+        if not self.tables:  # fast path: most users have no tables, and this runs often per lock
             return self._default_settings
         path = name + b"/"  # see is_under_prefix
-        under = (self._prefix_rules.get(path[:size]) for size in self._prefix_sizes)
-        prefix_rule = next(filter(None, under), None)
-        lock_rules = [self._pattern_rules[index] for index in self._patterns.find(name)]
-        if name in self._name_rules:
-            lock_rules.append(self._name_rules[name])
+        under = (self._prefix_tables.get(path[:size]) for size in self._prefix_sizes)
+        prefix_table = next(filter(None, under), None)
+        lock_tables = [self._pattern_tables[index] for index in self._patterns.find(name)]
+        if name in self._name_tables:
+            lock_tables.append(self._name_tables[name])
         is_named = name in self.named_locks
-        key = (is_named, id(prefix_rule), *map(id, lock_rules))
+        key = (is_named, id(prefix_table), *map(id, lock_tables))
         if key not in self._settings:
-            self._settings[key] = self._resolve(prefix_rule, tuple(lock_rules), is_named=is_named)
+            self._settings[key] = self._resolve(prefix_table, tuple(lock_tables), is_named=is_named)
         return self._settings[key]
 
     def _resolve(
-        self, prefix_rule: Rule | None, lock_rules: tuple[Rule, ...], *, is_named: bool
+        self,
+        prefix_table: ConfigTable | None,
+        lock_tables: tuple[ConfigTable, ...],
+        *,
+        is_named: bool,
     ) -> LockSettings:
         """Combine a lock's tables with the flags."""
-        from_file = inherit_limits(prefix_rule, lock_rules)
+        from_file = inherit_limits(prefix_table, lock_tables)
         limits = from_file | self.overrides
         if not is_named:
             flags_limit_s = Thresholds(**limits).configured_limit_s or 0.0
-            declared = inherit_limits(None, lock_rules)
+            declared = inherit_limits(None, lock_tables)
             limits |= declared
             if "critical_hold_s" in declared and "max_hold_s" not in from_file:
                 limits.pop("max_hold_s", None)  # the table's critical_hold is the lock's limit
@@ -251,7 +255,7 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         if from_file.get("kind") is Kind.ELECTION:
             limits["kind"] = Kind.ELECTION
         thresholds = Thresholds(is_alerting=self.is_alerting, **limits)
-        return LockSettings(thresholds, limits, prefix_rule, lock_rules)
+        return LockSettings(thresholds, limits, prefix_table, lock_tables)
 
     @cached_property
     def _settings(self) -> dict[tuple[int, ...], LockSettings]:
@@ -262,27 +266,29 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         return self._resolve(None, (), is_named=False)
 
     @cached_property
-    def _prefix_rules(self) -> dict[bytes, Rule]:
-        return {rule.prefix: rule for rule in reversed(self.rules) if rule.scope is Scope.PREFIX}
+    def _prefix_tables(self) -> dict[bytes, ConfigTable]:
+        return {
+            table.prefix: table for table in reversed(self.tables) if table.scope is Scope.PREFIX
+        }
 
     @cached_property
     def _prefix_sizes(self) -> list[int]:
         """The lengths of the prefixes, longest first."""
-        return sorted(set(map(len, self._prefix_rules)), reverse=True)
+        return sorted(set(map(len, self._prefix_tables)), reverse=True)
 
     @cached_property
-    def _name_rules(self) -> dict[bytes, Rule]:
-        return {rule.prefix: rule for rule in self.rules if rule.scope is Scope.NAME}
+    def _name_tables(self) -> dict[bytes, ConfigTable]:
+        return {table.prefix: table for table in self.tables if table.scope is Scope.NAME}
 
     @cached_property
-    def _pattern_rules(self) -> list[Rule]:
+    def _pattern_tables(self) -> list[ConfigTable]:
         """The [[lock]] patterns. Those with more fixed characters are more specific, and last."""
-        rules = [rule for rule in self.rules if rule.scope is Scope.PATTERN]
-        return sorted(rules, key=lambda rule: len(rule.prefix.replace(WILDCARD, b"")))
+        tables = [table for table in self.tables if table.scope is Scope.PATTERN]
+        return sorted(tables, key=lambda table: len(table.prefix.replace(WILDCARD, b"")))
 
     @cached_property
     def _patterns(self) -> PatternSet:
-        return PatternSet([rule.prefix for rule in self._pattern_rules])
+        return PatternSet([table.prefix for table in self._pattern_tables])
 
     @cached_property
     def for_check(self) -> Policy:
@@ -298,7 +304,7 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def configures_kinds(self) -> bool:
-        """Return whether a flag or any rule configures a kind."""
+        """Return whether a flag or any table configures a kind."""
         return self.flag_kind is not None or bool(self._configured_prefixes)
 
     def may_matter(self, key: bytes) -> bool:
@@ -310,9 +316,9 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     @cached_property
     def _configured_prefixes(self) -> tuple[bytes, ...]:
         return tuple(
-            rule.prefix.partition(WILDCARD)[0] if rule.scope is Scope.PATTERN else rule.prefix
-            for rule in self.rules
-            if "kind" in rule.limits
+            table.prefix.partition(WILDCARD)[0] if table.scope is Scope.PATTERN else table.prefix
+            for table in self.tables
+            if "kind" in table.limits
         )
 
     def kind_of(self, name: bytes) -> Kind | None:
@@ -322,7 +328,7 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     def specific_kind_of(self, name: bytes) -> Kind | None:
         """Return a lock's kind if --kind or a [[lock]] sets it, rather than only a [[prefix]]."""
         settings = self.settings_for(name)
-        is_declared = any("kind" in rule.limits for rule in settings.lock_rules)
+        is_declared = any("kind" in table.limits for table in settings.lock_tables)
         return settings.thresholds.kind if is_declared else self.flag_kind
 
     def has_limit(self, name: bytes) -> bool:
@@ -338,23 +344,25 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         if self.flag_kind is not None and key in self.named_keys:
             return True
         # A [[lock]] does not count: Terraform names its lock after the data key that it guards.
-        return key in self._prefix_rules and "kind" in self._prefix_rules[key].limits
+        return key in self._prefix_tables and "kind" in self._prefix_tables[key].limits
 
     def is_configured_by_flag(self, name: bytes) -> bool:
         """Return whether a lock's kind comes only from --kind, which applies to every key."""
         settings = self.settings_for(name)
-        from_file = inherit_limits(settings.prefix_rule, settings.lock_rules)
+        from_file = inherit_limits(settings.prefix_table, settings.lock_tables)
         return settings.thresholds.kind is not from_file.get("kind")
 
 
-def inherit_limits(prefix_rule: Rule | None, lock_rules: tuple[Rule, ...]) -> Limits:
+def inherit_limits(
+    prefix_table: ConfigTable | None, lock_tables: tuple[ConfigTable, ...]
+) -> Limits:
     """Merge the limits of a lock's tables. Each overrides those before it."""
-    limits = prefix_rule.limits.copy() if prefix_rule else Limits()
-    for rule in lock_rules:
-        limits |= rule.limits
+    limits = prefix_table.limits.copy() if prefix_table else Limits()
+    for table in lock_tables:
+        limits |= table.limits
         if limits.get("critical_hold_s", math.inf) < limits.get("max_hold_s", 0.0):
             # The table's own limit wins over an inherited one that contradicts it.
-            if "max_hold_s" in rule.limits:
+            if "max_hold_s" in table.limits:
                 del limits["critical_hold_s"]
             else:
                 del limits["max_hold_s"]

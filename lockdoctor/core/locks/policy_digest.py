@@ -33,13 +33,13 @@ def policy_digest(policy: Policy) -> str:
     #
     #     ([(b'/jobs/', [('kind', <Kind.LOCK: 'lock'>), ('max_hold_s', 300.0)])], [], True)
     #
-    # That is the rules, the flags' limits, and whether a mere suspicion is a finding. User-defined
+    # That is the tables, the flags' limits, and whether a mere suspicion is a finding. User-defined
     # recipes follow. Never change a name in it; give a new limit or condition a new name.
-    rules = ", ".join(
-        f"({_SCOPE_MARKS[rule.scope]}{rule.prefix!r}, {_format_limits(rule.limits)})"
-        for rule in policy.rules
+    tables = ", ".join(
+        f"({_SCOPE_MARKS[table.scope]}{table.prefix!r}, {_format_limits(table.limits)})"
+        for table in policy.tables
     )
-    text = f"([{rules}], {_format_limits(policy.overrides)}, {not policy.is_alerting})"
+    text = f"([{tables}], {_format_limits(policy.overrides)}, {not policy.is_alerting})"
     if policy.recipes.user_defined:
         text += _format_tuple(map(_format_recipe, policy.recipes.user_defined))
     return hashlib.sha256(text.encode()).hexdigest()[:16]

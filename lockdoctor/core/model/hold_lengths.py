@@ -23,19 +23,19 @@ MAX_WATCH_JITTER_S = 1.0
 MAX_BOUNDS_GAP_S = HOUR_S
 """Bounds that are further apart than this measure the pauses between runs, not the hold."""
 
-MAX_EXAMPLE_S = 3 * HOUR_S
+MAX_HEALTHY_HOLD_S = 3 * HOUR_S
 """
-A longer hold sets no example, even if it was released.
+A longer hold does not count as healthy, even if it was released.
 
 A session that never unlocked often releases the lock by accident, days later, when it next uses it.
 So does a leader at each deploy. Jobs this long need a max_hold.
 """
 
-MIN_EXAMPLES = 3
-"""How many examples show that a lock guards jobs. One or two can be deploys or revoked leaks."""
+MIN_HEALTHY_HOLDS = 3
+"""How many healthy holds show that a lock guards jobs. Fewer can be deploys or revoked leaks."""
 
-EXCUSE_FACTOR = 2
-"""A hold that nobody waits for is excused up to this multiple of the third-longest example."""
+USUAL_MAX_FACTOR = 2
+"""A hold that nobody waits for is usual up to this multiple of the third-longest healthy one."""
 
 RECURRENCE_WINDOW_S = 7 * DAY_S
 """How far back the reported holds of a family are counted."""
@@ -114,10 +114,10 @@ class PastHold(Struct, frozen=True, kw_only=True):
         return self.at_least_s, self.longest_s
 
     @property
-    def is_example(self) -> bool:
+    def is_healthy(self) -> bool:
         """Whether it shows how long the lock's jobs take."""
         # A reported hold may be a leak: a restart looks like Close, and `etcdctl del` like Unlock.
-        is_short = self.at_most_s is not None and self.at_most_s < MAX_EXAMPLE_S
+        is_short = self.at_most_s is not None and self.at_most_s < MAX_HEALTHY_HOLD_S
         return self.ending is Ending.RELEASED and is_short and not self.was_reported
 
 
@@ -167,23 +167,25 @@ class HoldRecord(Struct, frozen=True, dict=True):
         return max((past.longest_s for past in holds), default=0.0)
 
     @cached_property
-    def examples(self) -> tuple[float, ...]:
-        """The proven lengths of the holds that set an example, longest first."""
-        lengths_s = (past.at_least_s for past in self.holds if past.is_example)
+    def healthy_lengths_s(self) -> tuple[float, ...]:
+        """The proven lengths of the healthy holds, longest first."""
+        lengths_s = (past.at_least_s for past in self.holds if past.is_healthy)
         return tuple(sorted(lengths_s, reverse=True))
 
     @property
-    def excused_s(self) -> float:
-        """The age up to which the examples excuse a hold without waiters; 0 with too few."""
-        has_enough = len(self.examples) >= MIN_EXAMPLES
-        return EXCUSE_FACTOR * self.examples[MIN_EXAMPLES - 1] if has_enough else 0.0
+    def usual_max_s(self) -> float:
+        """The age up to which a hold without waiters is usual; 0 with too few healthy holds."""
+        has_enough = len(self.healthy_lengths_s) >= MIN_HEALTHY_HOLDS
+        return (
+            USUAL_MAX_FACTOR * self.healthy_lengths_s[MIN_HEALTHY_HOLDS - 1] if has_enough else 0.0
+        )
 
     @cached_property
     def usual(self) -> UsualLength | None:
-        """Bounds on the median length of the latest examples; None if too little was measured."""
+        """Bounds on the median length of the latest healthy holds; None if too few were timed."""
         # Only the latest holds are all kept. The older ones are the extremes of their weeks.
-        latest = [past for past in self.holds if past.is_example][-KEPT_LATEST:]
-        if len(latest) < MIN_EXAMPLES:
+        latest = [past for past in self.holds if past.is_healthy][-KEPT_LATEST:]
+        if len(latest) < MIN_HEALTHY_HOLDS:
             return None
         least_s, greatest_s = zip(*(past.length_bounds_s for past in latest), strict=True)
         usual = UsualLength(median(least_s), median(greatest_s))
@@ -271,7 +273,7 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     for alike in by_week.values():
         by_length = sorted(alike, key=lambda past: past.at_least_s)
         kept += [alike[0], by_length[0], max(alike, key=lambda past: past.longest_s)]
-        kept += [past for past in by_length if past.is_example][-MIN_EXAMPLES:]
+        kept += [past for past in by_length if past.is_healthy][-MIN_HEALTHY_HOLDS:]
     counts = dict.fromkeys((past.hold for past in kept), 0)
     for alike in by_week.values():
         counted_in = alike[0].hold

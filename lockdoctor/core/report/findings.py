@@ -18,7 +18,7 @@ from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Seniority
 from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
-from lockdoctor.core.model.hold_lengths import MIN_EXAMPLES, MIN_HOLDS
+from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS, MIN_HOLDS
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
@@ -33,7 +33,7 @@ if TYPE_CHECKING:
     from lockdoctor.core.inference.holds import HoldAge, WriteRate
     from lockdoctor.core.inference.lease_origin import LeaseOrigin
     from lockdoctor.core.inference.queue_activity import QueueActivity
-    from lockdoctor.core.inference.renewals import RenewalTrace
+    from lockdoctor.core.inference.ttl_resets import RenewalTrace
     from lockdoctor.core.locks.locks import Lock
     from lockdoctor.core.model.hold_lengths import HoldBounds, HoldRecord
 
@@ -58,8 +58,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """The traces of all leases in the run. Every report shares this one mapping."""
     record: HoldRecord | None = None
     """The previous holds of the lock's family; None if the history has none."""
-    excused_s: float = 0.0
-    """The age up to which the family's examples excuse this hold; 0 if they do not."""
+    usual_max_s: float = 0.0
+    """The age up to which this hold is usual for its family; 0 if no age is."""
     is_reported: bool = False
     """The hold has reached the point at which `check` warns, whichever command this is."""
     blocking_for_s: float = 0.0
@@ -143,7 +143,9 @@ class LockReport(Struct, frozen=True, kw_only=True):
         is_declared = self.is_declared_job or self.lock.kind_is_configured
         if self.leak is None or self.leaks_sessions or is_declared:
             return False
-        has_usual_length = self.record is not None and len(self.record.examples) >= MIN_EXAMPLES
+        has_usual_length = (
+            self.record is not None and len(self.record.healthy_lengths_s) >= MIN_HEALTHY_HOLDS
+        )
         return not has_usual_length and self.family_releases < MIN_REGULAR_RELEASES
 
     @property

@@ -196,7 +196,7 @@ class _WaitAnalyzer:
         A flag or a [[prefix]] is set for many locks, and says nothing about how long these two run.
         """
         report = self.reports[lock]
-        own = inherit_limits(None, self.policy.settings_for(lock.name).lock_rules)
+        own = inherit_limits(None, self.policy.settings_for(lock.name).lock_tables)
         limits_s = (Thresholds(**own).configured_limit_s, report.max_hold_s)
         return all(limit_s is not None and report.held_s < limit_s for limit_s in limits_s)
 

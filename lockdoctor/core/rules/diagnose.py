@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
-from lockdoctor.core.rules import lease_rules, lock_rules
+from lockdoctor.core.rules import lease_rules, lock_rules, orphaned_leases
 from lockdoctor.core.rules.lock_context import LockContext, Rule
 
 STATE_RULES: tuple[Rule, ...] = (
@@ -12,9 +12,9 @@ STATE_RULES: tuple[Rule, ...] = (
     lease_rules.detect_dangling_holder,
     lease_rules.detect_overdue_lease,
     lease_rules.classify_quarantined,
-    lock_rules.detect_leaked_lock,
+    orphaned_leases.detect_leaked_lock,
     lease_rules.detect_reset_by_elections,
-    lock_rules.detect_likely_leak,
+    orphaned_leases.detect_likely_leak,
     lease_rules.classify_slow_lease,
     lock_rules.detect_expiring,
     # The four reasons for which a lock with ordinary keepalives is called healthy:
@@ -22,7 +22,7 @@ STATE_RULES: tuple[Rule, ...] = (
     lock_rules.clear_if_held_by_design,
     lock_rules.clear_if_within_limit,
     lock_rules.clear_if_usual_length,
-    lock_rules.detect_suspected_leak,
+    orphaned_leases.detect_suspected_leak,
     lock_rules.report_undetermined,
 )
 """The first rule that returns a verdict decides the lock's state. The last one always does."""

@@ -24,12 +24,12 @@ from lockdoctor.core.inference.deadlines import (
     infer_last_refresh,
     is_usable,
 )
-from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.inference.sample_schedule import (
     LATE_RENEWAL_FRACTION,
     is_overdue,
     overdue_after_s,
 )
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, is_quarantine_lease
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Renewal
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind

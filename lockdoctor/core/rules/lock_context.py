@@ -30,8 +30,8 @@ from lockdoctor.core.evidence.queue import (
 )
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
-from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.inference.sample_schedule import overdue_after_s
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NoSampleReason
 from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockKey, Recipe, Seniority
 from lockdoctor.core.locks.policy import Thresholds
@@ -140,8 +140,8 @@ class HistoryContext(NamedTuple):
 
     record: HoldRecord | None = None
     """The previous holds of the lock's family; None if no run saw one end."""
-    excused_s: float = 0.0
-    """The age up to which the family's examples excuse this hold, if nobody waits for it."""
+    usual_max_s: float = 0.0
+    """The age up to which this hold is usual for its family, if nobody waits for it."""
     span_s: float = 0.0
     """How far back that record goes."""
     flagged: Container[Hold] = frozenset()
@@ -217,9 +217,9 @@ class LockContext(NamedTuple):
         return age.at_least_s + self.hold.unconfirmed_s < young_s
 
     @property
-    def excused_s(self) -> float:
+    def usual_max_s(self) -> float:
         """The age up to which history excuses this hold; 0 once it has blocked anyone."""
-        return 0.0 if self.has_blocked else self.history.excused_s
+        return 0.0 if self.has_blocked else self.history.usual_max_s
 
     @property
     def is_recovering(self) -> bool:

@@ -1,31 +1,24 @@
 """
-The rules for a single lock: leaked, suspected, eternal, blocked, healthy or undetermined.
+The rules for a single lock, except for leaks: eternal, stalled, blocked, healthy or undetermined.
 
 Each rule returns its verdict, or None if it does not apply. `diagnose` sets their order.
 """
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable
-
-from msgspec.structs import replace
 
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import (
-    FarBeyondPast,
-    KeptOut,
     PageFailed,
     PageUnchanged,
     ProgressStopped,
-    WarnsAfter,
     WithinLimit,
 )
 from lockdoctor.core.evidence.keys import ByDesign, NoLease
 from lockdoctor.core.evidence.queue import (
     EndingDetail,
     HoldEnded,
-    NoHandOver,
     OnlyWaits,
     SameCandidate,
 )
@@ -37,11 +30,8 @@ from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict,
 from lockdoctor.core.report.duplicate_candidates import find_duplicates, is_value_shared_by_all
 from lockdoctor.core.rules.lock_context import LockContext
 from lockdoctor.core.rules.outlier_rules import (
-    compute_warning_age_s,
     detect_expiry_driven_queue,
-    detect_history_outlier,
     detect_long_blocking,
-    is_old_suspect,
     match_family_holds,
     match_released_holds,
 )
@@ -50,9 +40,6 @@ from lockdoctor.core.rules.undetermined_rules import explain_undetermined
 
 HELD_BY_DESIGN = (Kind.ELECTION, Kind.REGISTRATION)
 """The kinds that are held for as long as their process lives, so age alone proves no leak."""
-
-MIN_RENEWALS_TO_SUSPECT = 2
-"""How many keepalives a scan must prove before it suspects a lock that has no configured limit."""
 
 SLOW_EXPIRY_S = 60.0
 """A lease that expires within Go's default TTL is just waited for, as after any restart."""
@@ -182,122 +169,6 @@ def detect_duplicate_candidate(context: LockContext, _: Verdict) -> Verdict | No
         confidence=Confidence.LIKELY,
         key=duplicates[0],
     )
-
-
-def detect_leaked_lock(context: LockContext) -> Verdict | None:
-    """Report a hold that is kept alive and has lasted longer than the configured limit."""
-    if not (context.is_kept_alive and context.can_leak_by_age and _count_keepalives(context)):
-        return None
-    if context.hold.age is None or not _is_over_limit(context) or context.may_be_waiting:
-        return None
-    critical_s = context.thresholds.critical_hold_s
-    is_past_critical = critical_s is not None and context.hold.age.at_least_s >= critical_s
-    # Callers with a timeout come and go between two checks, so the queue can be empty just now.
-    is_wanted = context.is_blocking or context.queue.gave_up_recently
-    never_released = NoHandOver(context.hold.age.at_least_s)
-    return context.build_verdict(
-        VerdictKind.LEAKED_LOCK,
-        Severity.CRITICAL if is_wanted or is_past_critical else Severity.WARNING,
-        [
-            *context.hold_evidence(),
-            *context.renewal_evidence(),
-            never_released,
-            *context.queue_evidence(),
-            *context.abandoned_key_evidence(),
-            *context.other_keys_evidence(),
-            *([context.limit_source] if context.limit_source else []),
-        ],
-        Advice.FREE_AND_FIX,
-        reason=never_released,
-    )
-
-
-def _is_over_limit(context: LockContext) -> bool:
-    limit_s = context.thresholds.configured_limit_s
-    return limit_s is not None and context.held_at_least_s >= limit_s
-
-
-def detect_likely_leak(context: LockContext) -> Verdict | None:
-    """Report a likely leak: a hold that is kept alive far longer than any in the lock's history."""
-    if context.thresholds.configured_limit_s is not None or not _is_never_released(context):
-        return None
-    outlier = None if context.may_be_waiting else detect_history_outlier(context)
-    return _build_leak_verdict(context, [], Severity.WARNING, outlier) if outlier else None
-
-
-def detect_suspected_leak(context: LockContext) -> Verdict | None:
-    """
-    Report a possible leak: a lock that is kept alive, never released, and cleared by no rule.
-
-    The verdict is the same in every command; only its severity differs. A person who runs a scan
-    wants to know now. `check` and `serve` wait until the hold is old, because most such holds are
-    jobs in progress. A hold that has a limit is left to that limit, unless it blocks others. One
-    that is over its limit gets here only if it may be a waiter, and may be a lock of its own too.
-    """
-    thresholds = context.thresholds
-    awaits_limit = thresholds.configured_limit_s is not None and not _is_over_limit(context)
-    if not _is_never_released(context) or (awaits_limit and not context.has_blocked):
-        return None
-    evidence: list[Evidence] = []
-    if context.queue.blocking_for_s and not context.is_blocking:
-        # No waiter is blocked in this run, but this hold blocked one earlier.
-        evidence.append(KeptOut(context.queue.blocking_for_s))
-    if detect_long_blocking(context):
-        # detect_blocked_queue reports this hold in every command, so do not warn twice.
-        return _build_leak_verdict(context, [], Severity.OK)
-    if is_old_suspect(context) or not thresholds.is_alerting:
-        return _build_leak_verdict(context, evidence, Severity.WARNING)
-    # Too young for an alert: say at what age it will warn, unless that is never (infinity).
-    if math.isfinite(age_s := compute_warning_age_s(context)):
-        evidence.append(WarnsAfter(age_s))
-    return _build_leak_verdict(context, evidence, Severity.OK)
-
-
-def _is_never_released(context: LockContext) -> bool:
-    """Return whether the current hold is kept alive, and so has not been released."""
-    if not (context.is_kept_alive and context.can_leak_by_age and context.hold.age):
-        return False
-    # A check samples once per run, so the one keepalive that it proves spans a whole interval.
-    # With a limit, a scan waits for only one.
-    needs_one = context.thresholds.is_alerting or context.thresholds.configured_limit_s is not None
-    return _count_keepalives(context) >= (1 if needs_one else MIN_RENEWALS_TO_SUSPECT)
-
-
-def _count_keepalives(context: LockContext) -> int:
-    """Count the proven keepalives of this hold. A rewrite on a fresh lease is one, too."""
-    return context.hold.renewals + context.hold.rewrites
-
-
-def _build_leak_verdict(
-    context: LockContext,
-    leading_evidence: list[Evidence],
-    severity: Severity,
-    outlier: FarBeyondPast | None = None,
-) -> Verdict:
-    """Build a suspected leak: likely if the hold is an outlier, and otherwise possible."""
-    never_released = NoHandOver(context.held_at_least_s)
-    advice = Advice.ASK_HOLDER if _is_over_limit(context) else Advice.SCAN_AGAIN_PAST_LIMIT
-    if context.thresholds.configured_limit_s is None:
-        advice = Advice.STATE_LIMIT
-    verdict = context.build_verdict(
-        VerdictKind.SUSPECTED_LEAK,
-        severity,
-        [
-            *filter(None, [outlier]),
-            *leading_evidence,
-            *context.renewal_evidence(),
-            never_released,
-            *context.queue_evidence(),
-            *context.hold_evidence(),
-            *([context.hold.opener_ended] if context.hold.opener_ended else []),
-            *context.abandoned_key_evidence(),
-            *context.other_keys_evidence(),
-        ],
-        advice,
-        confidence=Confidence.LIKELY if outlier else Confidence.POSSIBLE,
-        reason=outlier or never_released,
-    )
-    return replace(verdict, has_blocked=context.has_blocked)
 
 
 def detect_expiring(context: LockContext) -> Verdict | None:

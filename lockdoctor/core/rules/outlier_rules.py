@@ -23,7 +23,7 @@ from lockdoctor.core.inference.queue_activity import WatchedEnd
 from lockdoctor.core.locks.durations import DAY_S, HOUR_S, MINUTE_S
 from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.locks.policy import Policy, Thresholds
-from lockdoctor.core.model.hold_lengths import EXCUSE_FACTOR, MAX_BOUNDS_GAP_S, HoldRecord
+from lockdoctor.core.model.hold_lengths import MAX_BOUNDS_GAP_S, USUAL_MAX_FACTOR, HoldRecord
 from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.core.model.verdict import Verdict, VerdictKind
 from lockdoctor.core.rules.lock_context import SIMILAR_FACTOR, LockContext
@@ -80,15 +80,15 @@ LEAK_WITH_PROFILE = OutlierThreshold(
 """When a leak is likely if a profile also shows that the session's creator has exited."""
 
 
-def compute_excused_age_s(lock: Lock, age: HoldAge | None, prior_runs: PriorRuns) -> float:
-    """Return the age up to which its family's examples excuse a hold without waiters, or 0."""
+def compute_usual_max_s(lock: Lock, age: HoldAge | None, prior_runs: PriorRuns) -> float:
+    """Return the age up to which a hold without waiters is usual for its family, or 0."""
     record, holder = prior_runs.records.get(lock.id), lock.holder
     if record is None or holder is None or age is None or age.at_most_s is None:
         return 0.0
     # The family can learn during this hold, which must not take back a warning.
     if holder.hold in prior_runs.reported:
         return 0.0
-    return record.excused_s if age.at_most_s - age.at_least_s <= MAX_BOUNDS_GAP_S else 0.0
+    return record.usual_max_s if age.at_most_s - age.at_least_s <= MAX_BOUNDS_GAP_S else 0.0
 
 
 def subtract_slack(warning_s: float) -> float:
@@ -97,13 +97,13 @@ def subtract_slack(warning_s: float) -> float:
 
 
 def compute_suspect_warning_age_s(
-    thresholds: Thresholds, excused_s: float, *, with_slack: bool = True
+    thresholds: Thresholds, usual_max_s: float, *, with_slack: bool = True
 ) -> float:
     """Return the age at which `check` warns about a lock that blocks nobody."""
     if thresholds.configured_limit_s is not None:
         return thresholds.configured_limit_s
     after_s = thresholds.suspect_after_s
-    return max(subtract_slack(after_s) if with_slack else after_s, excused_s)
+    return max(subtract_slack(after_s) if with_slack else after_s, usual_max_s)
 
 
 def _compute_max_blocking_s(thresholds: Thresholds, *, with_slack: bool) -> float:
@@ -123,7 +123,7 @@ def _is_long_blocking(thresholds: Thresholds, blocking_s: float, *, with_slack: 
 def compute_warning_age_s(context: LockContext) -> float:
     """Return the age that reports give for this hold's warning; infinity if it will never warn."""
     thresholds = context.thresholds
-    age_s = compute_suspect_warning_age_s(thresholds, context.excused_s, with_slack=False)
+    age_s = compute_suspect_warning_age_s(thresholds, context.usual_max_s, with_slack=False)
     if not context.has_blocked:
         return age_s
     blocking_began_at_age_s = context.held_at_least_s - context.queue.blocking_for_s
@@ -131,25 +131,25 @@ def compute_warning_age_s(context: LockContext) -> float:
     return min(age_s, blocking_began_at_age_s + max_blocking_s)
 
 
-def select_reporting_policy(policy: Policy, held_s: float, excused_s: float) -> Policy:
+def select_reporting_policy(policy: Policy, held_s: float, usual_max_s: float) -> Policy:
     """
     Return the policy that decides whether a hold is stored as reported.
 
     Someone who tries `scan --max-hold 30s` on a job of usual length must not make `check` warn
-    about it. Any other hold that they saw as leaked may end by a restart, and must set no example.
+    about it. Any other hold that they saw as leaked may end by a restart, and is not healthy.
     """
-    return policy.for_check if held_s < excused_s else policy
+    return policy.for_check if held_s < usual_max_s else policy
 
 
 def has_reached_warning(context: LockContext, verdicts: Iterable[Verdict], policy: Policy) -> bool:
     """Return whether `check` would warn about the current hold, given this run's verdicts."""
-    held_s, excused_s = context.held_at_least_s, context.history.excused_s
-    reporting = select_reporting_policy(policy, held_s, excused_s)
+    held_s, usual_max_s = context.held_at_least_s, context.history.usual_max_s
+    reporting = select_reporting_policy(policy, held_s, usual_max_s)
     if reporting is not policy and not is_past_warning_age(
         reporting.thresholds_for(context.lock.name),
         kept_alive_s=held_s,
         blocking_s=context.queue.blocking_for_s,
-        excused_s=context.excused_s,
+        usual_max_s=context.usual_max_s,
     ):
         return False
     is_long = _is_long_blocking(context.thresholds, context.queue.blocking_for_s, with_slack=True)
@@ -163,7 +163,7 @@ def has_reached_warning(context: LockContext, verdicts: Iterable[Verdict], polic
 
 
 def is_past_warning_age(
-    thresholds: Thresholds, *, kept_alive_s: float, blocking_s: float, excused_s: float
+    thresholds: Thresholds, *, kept_alive_s: float, blocking_s: float, usual_max_s: float
 ) -> bool:
     """
     Return whether `check` would have warned about a lock's hold by the time it was this old.
@@ -174,13 +174,13 @@ def is_past_warning_age(
     """
     if _is_long_blocking(thresholds, blocking_s, with_slack=True):
         return True
-    age_s = compute_suspect_warning_age_s(thresholds, 0.0 if blocking_s else excused_s)
+    age_s = compute_suspect_warning_age_s(thresholds, 0.0 if blocking_s else usual_max_s)
     return kept_alive_s > 0 and kept_alive_s >= age_s
 
 
 def is_old_suspect(context: LockContext) -> bool:
     """Return whether a hold is old enough for `check` to warn even if it blocks nobody."""
-    age_s = compute_suspect_warning_age_s(context.thresholds, context.excused_s)
+    age_s = compute_suspect_warning_age_s(context.thresholds, context.usual_max_s)
     return context.held_at_least_s >= age_s
 
 
@@ -190,9 +190,9 @@ def match_released_holds(context: LockContext) -> ReleasedAfter | None:
 
     This needs an upper bound on the age. A leak that no run has seen for a week is "held 41s+" too.
     """
-    age, excused_s = context.hold.age, context.excused_s
-    is_usual = age is not None and age.at_most_s is not None and age.at_most_s < excused_s
-    return ReleasedAfter(excused_s / EXCUSE_FACTOR) if is_usual else None
+    age, usual_max_s = context.hold.age, context.usual_max_s
+    is_usual = age is not None and age.at_most_s is not None and age.at_most_s < usual_max_s
+    return ReleasedAfter(usual_max_s / USUAL_MAX_FACTOR) if is_usual else None
 
 
 def match_family_holds(context: LockContext) -> SimilarReleased | None:
@@ -233,14 +233,14 @@ def detect_history_outlier(context: LockContext) -> FarBeyondPast | None:
 
 
 def list_verdict_change_ages_s(
-    thresholds: Thresholds, record: HoldRecord | None, excused_s: float
+    thresholds: Thresholds, record: HoldRecord | None, usual_max_s: float
 ) -> Iterator[float]:
     """Yield the hold ages at which these rules can change the verdict on an uncontended lock."""
     # The age at which `check` starts to warn about a suspected leak.
-    yield compute_suspect_warning_age_s(thresholds, excused_s)
+    yield compute_suspect_warning_age_s(thresholds, usual_max_s)
     if record is not None:
         # The age at which the hold stops being usual, then those at which a leak becomes likely.
-        yield excused_s
+        yield usual_max_s
         yield LEAK_BY_HISTORY.age_s(record)
         yield LEAK_WITH_PROFILE.age_s(record)
 

@@ -17,12 +17,12 @@ from lockdoctor.core.evidence.renewals import (
     Unobservable,
 )
 from lockdoctor.core.formatting import round_duration
-from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.inference.sample_schedule import (
     is_overdue,
     overdue_after_s,
     renewal_visible_within_s,
 )
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId, NoSampleReason
 from lockdoctor.core.locks.locks import Lock, Renewal
 from lockdoctor.core.model.verdict import Advice, Remedy, UndeterminedReason, WatchLonger

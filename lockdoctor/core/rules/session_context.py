@@ -6,8 +6,8 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.inference.sample_schedule import is_overdue
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.model.prior_runs import KeylessCount
 from lockdoctor.core.rules.renewal_evidence import is_renewed
 

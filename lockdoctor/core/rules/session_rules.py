@@ -38,7 +38,7 @@ from lockdoctor.core.model.verdict import (
     VerdictKind,
 )
 from lockdoctor.core.report.findings import SessionReport
-from lockdoctor.core.rules.leak_context import find_locks_that_leak_sessions
+from lockdoctor.core.rules.program_facts import find_locks_that_leak_sessions
 from lockdoctor.core.rules.renewal_evidence import (
     describe_missing_renewal,
     describe_renewals,

@@ -9,13 +9,13 @@ from tree_sitter import Node
 
 from lockdoctor.lint.findings import (
     Cause,
-    Finding,
     Fix,
+    LintRule,
     Place,
     Related,
     Role,
-    Rule,
     Severity,
+    Violation,
     line_at,
 )
 from lockdoctor.lint.go.control_flow import FlowStep
@@ -86,12 +86,12 @@ class OpeningCall:
 
     def make_finding(
         self,
-        rule: Rule,
+        rule: LintRule,
         severity: Severity,
         why: Cause,
         related: tuple[Related, ...] = (),
         fix: Fix | None = None,
-    ) -> Finding:
+    ) -> Violation:
         """Build a finding at this call. For a helper, the etcd call becomes a related location."""
         if self.source is not None:
             opened = self.source.place
@@ -99,7 +99,7 @@ class OpeningCall:
             related = (*related, Related(opened, Role.OPENED if opens else Role.ACQUIRED))
         file, body = self.function.file, self.function.node
         name = node_text(get_field(self.call, "function"))
-        return Finding(
+        return Violation(
             rule=rule,
             severity=severity,
             place=self.place,

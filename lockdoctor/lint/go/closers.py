@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import Cause, Finding, Rule, Severity
+from lockdoctor.lint.findings import Cause, LintRule, Severity, Violation
 from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.dataflow import HandleSource, PathWalker, strongest_effect
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
@@ -97,7 +97,7 @@ def _is_in_new_session(use: Node, file: GoFile) -> bool:
 
 def check_closer(
     package: Package, function: Function, handles: set[Handle], severity: Severity
-) -> Iterator[Finding]:
+) -> Iterator[Violation]:
     """Yield a finding if a method skips closing the session when releasing the lock fails."""
     receiver_handles = {
         Handle(function.receiver, f".{handle.path.rpartition('.')[2]}", handle.kind)
@@ -122,7 +122,9 @@ def check_closer(
         ):
             release = OpeningCall(failed, function)
             related = release.related_exits([end.step])
-            yield release.make_finding(Rule.SESSION_NOT_CLOSED, severity, Cause.SKIPPED, related)
+            yield release.make_finding(
+                LintRule.SESSION_NOT_CLOSED, severity, Cause.SKIPPED, related
+            )
             return
 
 

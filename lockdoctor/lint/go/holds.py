@@ -63,7 +63,7 @@ class Helper:
     """A function that returns with a lock held, which its caller must release."""
 
     function: Function
-    hold: Hold
+    hold: CriticalSection
     """The acquisition inside it."""
     releases: tuple[Release, ...]
     """The ways to release the lock, the intended one first. Roots are as the helper names them."""
@@ -97,7 +97,7 @@ class Helper:
 
 
 @dataclass(eq=False)
-class Hold:
+class CriticalSection:
     """One call that acquires a lock, and what becomes of the lock in the calling function."""
 
     package: Package
@@ -460,10 +460,10 @@ def _is_shared(constructor: OpeningCall) -> bool | None:
     return is_reused or function.file.enclosing_function(call) is not function
 
 
-def follow_acquisition(package: Package, acquisition: Acquisition) -> Hold:
+def follow_acquisition(package: Package, acquisition: Acquisition) -> CriticalSection:
     """Return the hold that begins at a call of Lock, TryLock or Campaign."""
     call, function = acquisition.opening.call, acquisition.opening.function
     lock = split_access_path(get_field(call, "function", "operand"))
     method = "Resign" if acquisition.kind == "Election" else "Unlock"
     releases = (Release(Handle(*lock, "lock"), method),) if lock else ()
-    return Hold(package, Resource(call, function, kind="lock"), acquisition, releases)
+    return CriticalSection(package, Resource(call, function, kind="lock"), acquisition, releases)

@@ -9,7 +9,7 @@ from functools import cached_property
 from tree_sitter import Node
 
 from lockdoctor.lint.go.edits import find_statement
-from lockdoctor.lint.go.holds import Helper, Hold, Release, follow_acquisition
+from lockdoctor.lint.go.holds import CriticalSection, Helper, Release, follow_acquisition
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.packages import find_acquisitions
 from lockdoctor.lint.go.releases import (
@@ -39,14 +39,14 @@ class ModuleLocks:
     """Every acquisition of an etcd lock in a module, and the helpers that they go through."""
 
     module: Module
-    holds: list[Hold] = field(default_factory=list)
+    holds: list[CriticalSection] = field(default_factory=list)
     helpers: dict[Function, Helper] = field(default_factory=dict)
 
-    def is_in_helper(self, hold: Hold) -> bool:
+    def is_in_helper(self, hold: CriticalSection) -> bool:
         """Return whether a hold goes on in the callers of its function."""
         return hold.function.outermost in self.helpers and hold.is_kept
 
-    def holds_in(self, function: Function) -> list[Hold]:
+    def holds_in(self, function: Function) -> list[CriticalSection]:
         """Return the acquisitions in a function, without those in its literals."""
         return self._by_function.get(function, [])
 
@@ -56,8 +56,8 @@ class ModuleLocks:
         return {helper.function for hold in self.holds for helper in hold.helpers}
 
     @cached_property
-    def _by_function(self) -> dict[Function, list[Hold]]:
-        by_function: dict[Function, list[Hold]] = {}
+    def _by_function(self) -> dict[Function, list[CriticalSection]]:
+        by_function: dict[Function, list[CriticalSection]] = {}
         for hold in sorted(self.holds, key=lambda hold: hold.call.start_byte):
             by_function.setdefault(hold.function, []).append(hold)
         return by_function
@@ -94,7 +94,7 @@ def find_module_locks(module: Module) -> ModuleLocks:
     return locks
 
 
-def _find_helper(hold: Hold) -> Helper | None:
+def _find_helper(hold: CriticalSection) -> Helper | None:
     """Return the top-level function around an acquisition as a helper, if it is one."""
     function = hold.function.outermost
     if RELEASE_NAME.search(function.name) or (hold.releases and not hold.is_kept):
@@ -116,7 +116,7 @@ def _is_callable(way: Release) -> bool:
     return bool(way.method) or way.handle.kind == "cancel"
 
 
-def _find_returned_handles(hold: Hold) -> Iterator[Release]:
+def _find_returned_handles(hold: CriticalSection) -> Iterator[Release]:
     """Yield the results of a function through which its caller can release the lock."""
     function, types = hold.function, hold.package.module.types
     ends = [end for end in hold.ends if not end.is_error]
@@ -131,7 +131,7 @@ def _find_returned_handles(hold: Hold) -> Iterator[Release]:
             yield way
 
 
-def _find_retried_handles(hold: Hold) -> Iterator[Release]:
+def _find_retried_handles(hold: CriticalSection) -> Iterator[Release]:
     """Yield the results of a function that acquires its lock in a callback, as for a retry."""
     function, types = hold.function.outermost, hold.package.module.types
     is_callback = hold.function.node.parent and hold.function.node.parent.type == "argument_list"
@@ -144,7 +144,7 @@ def _find_retried_handles(hold: Hold) -> Iterator[Release]:
             yield way
 
 
-def _find_paired_handles(hold: Hold) -> Iterator[Release]:
+def _find_paired_handles(hold: CriticalSection) -> Iterator[Release]:
     """Yield the counterpart of a function such as `Lock`: a method, a parameter or a function."""
     function, package = hold.function.outermost, hold.package
     types = package.module.types
@@ -166,7 +166,7 @@ def _find_paired_handles(hold: Hold) -> Iterator[Release]:
         yield Release(Handle("", name, "cancel"), "", counterparts[name].node)
 
 
-def _release_by_type(hold: Hold, root: str, owner: GoType | None) -> Release:
+def _release_by_type(hold: CriticalSection, root: str, owner: GoType | None) -> Release:
     """Return how a value of some type releases the lock. The method is empty if it has none."""
     method = find_release_method(hold.package, owner, hold.function.name)
     if owner is not None and owner.etcd_name == "Session" and hold.shares_session is not False:
@@ -187,7 +187,9 @@ def _find_signature(types: TypeResolver, owner: GoType | None, method: str) -> N
     return member.node or member.owner.node
 
 
-def _follow_call(module: Module, caller: Function, call: Node, helpers: tuple[Helper, ...]) -> Hold:
+def _follow_call(
+    module: Module, caller: Function, call: Node, helpers: tuple[Helper, ...]
+) -> CriticalSection:
     """Return the hold that begins at a call of a helper."""
     helper = helpers[0]
     releases = tuple(
@@ -207,7 +209,7 @@ def _follow_call(module: Module, caller: Function, call: Node, helpers: tuple[He
         caller_handles=returned,
         result_types=tuple(results),
     )
-    return Hold(
+    return CriticalSection(
         module.package_of(caller.file), resource, helper.hold.acquisition, releases, helpers
     )
 

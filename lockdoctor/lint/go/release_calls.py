@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from tree_sitter import Node
 
-from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.packages import RELEASE_METHODS
 from lockdoctor.lint.go.scopes import GoFile
 from lockdoctor.lint.go.syntax import (
@@ -16,7 +16,7 @@ from lockdoctor.lint.go.syntax import (
 )
 
 
-def format_release(hold: Hold) -> str:
+def format_release(hold: CriticalSection) -> str:
     """Return the Go call that releases a lock; empty if its arguments are unknown."""
     if not hold.releases:
         return ""
@@ -34,7 +34,7 @@ def format_release(hold: Hold) -> str:
     return code if code.isprintable() else ""  # a line break would be printed as an escape
 
 
-def _format_arguments(hold: Hold) -> list[str] | None:
+def _format_arguments(hold: CriticalSection) -> list[str] | None:
     """Return the arguments for a release: a live context, and what the acquiring call was given."""
     way = hold.releases[0]
     if way.signature is None:
@@ -52,7 +52,7 @@ def _format_arguments(hold: Hold) -> list[str] | None:
     return arguments
 
 
-def _find_key(hold: Hold, position: int) -> str:
+def _find_key(hold: CriticalSection, position: int) -> str:
     """Return an argument of the acquiring call that the function's own release gets too."""
     keys = {
         node_text(argument)
@@ -64,7 +64,7 @@ def _find_key(hold: Hold, position: int) -> str:
     return keys.pop() if len(keys) == 1 else ""
 
 
-def _live_context(hold: Hold) -> str:
+def _live_context(hold: CriticalSection) -> str:
     """Return a context for a release, which is not canceled even if the function's own is."""
     kinds = hold.function.parameters
     contexts = [name for name in hold.function.parameter_names if kinds[name] == "context.Context"]
@@ -82,7 +82,7 @@ def format_detached(context: str, file: GoFile) -> str:
     return f"context.WithoutCancel({context})"
 
 
-def is_same_release(hold: Hold, call: Node, code: str) -> bool:
+def is_same_release(hold: CriticalSection, call: Node, code: str) -> bool:
     """Return whether a call differs from `code` only in its context, and not in a lock's name."""
     given, wanted = list_arguments(call), _format_arguments(hold) or []
     return (

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import Cause, Finding, Related, Role, Rule, Severity
+from lockdoctor.lint.findings import Cause, LintRule, Related, Role, Severity, Violation
 from lockdoctor.lint.go.call_sites import OpeningCall, find_session_context, node_position
 from lockdoctor.lint.go.contexts import find_context_canceled_on_return, trace_context
 from lockdoctor.lint.go.control_flow import reachable_steps
@@ -32,7 +32,7 @@ _MAY_STOP = re.compile(
 """Marks code that may make or end a context or a client. Any `f()` may be a cancel function."""
 
 
-def check_session_closes(package: Package) -> Iterator[Finding]:
+def check_session_closes(package: Package) -> Iterator[Violation]:
     """Yield a finding for each `Close` of a session whose own context has a deadline."""
     for session in find_sessions(package):
         function = session.function
@@ -42,7 +42,7 @@ def check_session_closes(package: Package) -> Iterator[Finding]:
             continue
         related = (Related(node_position(function.file, deadline), Role.DEADLINE),)
         for close in function.find_calls(f"{node_text(session.target)}.Close"):
-            rule, why = Rule.CANCELED_RELEASE, Cause.SESSION_TIMED_OUT
+            rule, why = LintRule.CANCELED_RELEASE, Cause.SESSION_TIMED_OUT
             yield OpeningCall(close, function).make_finding(rule, Severity.WARNING, why, related)
 
 
@@ -53,7 +53,7 @@ _SETUP_METHOD = re.compile(r"Put|Txn|If|Then|Else|Commit|Get|Delete|Store|Lock|U
 _BLOCKING_NODES = frozenset({"for_statement", "select_statement", "receive_statement"})
 
 
-def check_early_cancellation(package: Package) -> Iterator[Finding]:
+def check_early_cancellation(package: Package) -> Iterator[Violation]:
     """Yield a finding for each session or keepalive whose context ends while it is needed."""
     for session in find_sessions(package):
         yield from _check_session_context(package, session)
@@ -65,7 +65,7 @@ def check_early_cancellation(package: Package) -> Iterator[Finding]:
             yield _ends_early_finding(keepalive, Cause.RENEWAL, context_call)
 
 
-def _check_session_context(package: Package, session: Resource) -> Iterator[Finding]:
+def _check_session_context(package: Package, session: Resource) -> Iterator[Violation]:
     """Yield a finding if a session outlives the function, but its context may not."""
     function, context = session.function, node_text(find_session_context(session.call))
     context_call = find_context_canceled_on_return(function, context)
@@ -123,15 +123,15 @@ def _works_after(function: Function, call: Node) -> bool:
     return False
 
 
-def _ends_early_finding(resource: Resource, why: Cause, context_call: Node | None) -> Finding:
+def _ends_early_finding(resource: Resource, why: Cause, context_call: Node | None) -> Violation:
     file = resource.function.file
     related = (
         () if context_call is None else (Related(node_position(file, context_call), Role.DEADLINE),)
     )
-    return resource.make_finding(Rule.SESSION_ENDS_EARLY, Severity.WARNING, why, related)
+    return resource.make_finding(LintRule.SESSION_ENDS_EARLY, Severity.WARNING, why, related)
 
 
-def check_require_leader(package: Package) -> Iterator[Finding]:
+def check_require_leader(package: Package) -> Iterator[Violation]:
     """
     Yield a finding for each loop that replaces a lease whose `WithRequireLeader` channel closed.
 
@@ -147,7 +147,7 @@ def check_require_leader(package: Package) -> Iterator[Finding]:
         context = list_arguments(keepalive.call)[0]
         context = find_defining_call(function, node_text(context)) or context
         if file.etcd_function_name(context) == "WithRequireLeader" and _is_repeated(keepalive):
-            rule = Rule.KEEP_ALIVE_NOT_STOPPED
+            rule = LintRule.KEEP_ALIVE_NOT_STOPPED
             yield keepalive.make_finding(rule, Severity.WARNING, Cause.REQUIRES_LEADER)
 
 

@@ -10,13 +10,13 @@ from tree_sitter import Node
 
 from lockdoctor.lint.findings import (
     Cause,
-    Finding,
+    LintRule,
     NotAnalyzed,
     Place,
     Related,
     Role,
-    Rule,
     Severity,
+    Violation,
 )
 from lockdoctor.lint.fixes import fix_lock_leak, fix_parked_lock
 from lockdoctor.lint.go.call_sites import OpeningCall, node_position
@@ -24,7 +24,7 @@ from lockdoctor.lint.go.contexts import find_context_canceled_on_return
 from lockdoctor.lint.go.control_flow import ExitKind, steps_after
 from lockdoctor.lint.go.dataflow import strongest_effect
 from lockdoctor.lint.go.edits import find_loop, find_variables
-from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.module_locks import ModuleLocks
 from lockdoctor.lint.go.packages import (
     Acquisition,
@@ -47,9 +47,9 @@ _RELEASES_OTHERWISE = re.compile(r"\.(Close|Orphan|Revoke|Delete)\(")
 """Closing the session or deleting the key releases a lock without the Mutex."""
 
 
-def check_hold(locks: ModuleLocks, hold: Hold) -> Finding | NotAnalyzed | None:
+def check_hold(locks: ModuleLocks, hold: CriticalSection) -> Violation | NotAnalyzed | None:
     """Return the finding for a lock that some path leaves held, or why its fate is unknown."""
-    function, resource, rule = hold.function, hold.resource, Rule.LOCK_NOT_RELEASED
+    function, resource, rule = hold.function, hold.resource, LintRule.LOCK_NOT_RELEASED
     if hold.helpers and hold.ends_by_itself and _is_canceled_on_return(hold):
         return _explain_gap(locks, hold)  # the helper's session probably ends with that context
     # A leader that returns usually takes its process, or the owner of its session, with it.
@@ -73,7 +73,7 @@ def check_hold(locks: ModuleLocks, hold: Hold) -> Finding | NotAnalyzed | None:
     return finding or _check_never_released(locks, hold) or _explain_gap(locks, hold)
 
 
-def _explain_gap(locks: ModuleLocks, hold: Hold) -> NotAnalyzed | None:
+def _explain_gap(locks: ModuleLocks, hold: CriticalSection) -> NotAnalyzed | None:
     """Return why a lock without a finding may still leak; None if every path releases it."""
     function, place = hold.function, hold.place
     keeps_on_error = any(end.is_error and hold.is_unreleased(end) for end in hold.ends)
@@ -96,19 +96,21 @@ def _explain_gap(locks: ModuleLocks, hold: Hold) -> NotAnalyzed | None:
     )
 
 
-def _report_leaks(hold: Hold, leaks: list[PathEnd], severity: Severity, why: Cause) -> Finding:
+def _report_leaks(
+    hold: CriticalSection, leaks: list[PathEnd], severity: Severity, why: Cause
+) -> Violation:
     exits = hold.resource.related_exits(end.step for end in leaks)
     fix = fix_lock_leak(hold, leaks)
-    return hold.resource.make_finding(Rule.LOCK_NOT_RELEASED, severity, why, exits, fix)
+    return hold.resource.make_finding(LintRule.LOCK_NOT_RELEASED, severity, why, exits, fix)
 
 
-def _is_canceled_on_return(hold: Hold) -> bool:
+def _is_canceled_on_return(hold: CriticalSection) -> bool:
     """Return whether a helper gets a context that its caller cancels when it returns."""
     arguments = map(node_text, list_arguments(hold.call))
     return any(find_context_canceled_on_return(hold.function, name) for name in arguments)
 
 
-def _is_for_one_iteration(hold: Hold, carried: PathEnd) -> bool:
+def _is_for_one_iteration(hold: CriticalSection, carried: PathEnd) -> bool:
     """Return whether a lock that a path carries into the next iteration should have ended."""
     loop, function = find_loop(hold.call, hold.function), hold.function
     if loop is None or not hold.is_released or hold.is_handed_on or hold.resource.unknown_results:
@@ -134,9 +136,9 @@ def _is_for_one_iteration(hold: Hold, carried: PathEnd) -> bool:
     return bool(releases) and hold.must_release
 
 
-def _check_kept_lock(hold: Hold) -> Finding | None:
+def _check_kept_lock(hold: CriticalSection) -> Violation | None:
     """Return a warning if a lock can never be released: it is held at `select {}`, or dropped."""
-    resource, rule = hold.resource, Rule.LOCK_NOT_RELEASED
+    resource, rule = hold.resource, LintRule.LOCK_NOT_RELEASED
     parked = [end for end in hold.ends if _parks_with_lock(end)]
     if parked and hold.acquisition.kind != "Election":  # a leader is meant to keep its key
         related = resource.related_exits([end.step for end in parked], Role.PARKS)
@@ -150,7 +152,7 @@ def _check_kept_lock(hold: Hold) -> Finding | None:
     return None
 
 
-def _check_never_released(locks: ModuleLocks, hold: Hold) -> Finding | None:
+def _check_never_released(locks: ModuleLocks, hold: CriticalSection) -> Violation | None:
     """Return a finding if no path releases a lock that cannot be for the life of the process."""
     function = hold.function
     held = [end for end in hold.ends if end.step.exit_kind is ExitKind.RETURN]
@@ -170,7 +172,7 @@ def _check_never_released(locks: ModuleLocks, hold: Hold) -> Finding | None:
     return None
 
 
-def _is_named_by_parameter(hold: Hold) -> bool:
+def _is_named_by_parameter(hold: CriticalSection) -> bool:
     """Return whether a function has one lock for each value of a parameter: `"stock/" + sku`."""
     function = hold.function
     made = [find_defining_call(function, handle.root) for handle in hold.handles]
@@ -227,7 +229,7 @@ def _find_dropping_delete(package: Package, stored_ends: list[PathEnd]) -> Place
 _KEEPS_LEASE = ("WithLease(", "WithIgnoreLease(")
 
 
-def check_lease_kept(package: Package) -> Iterator[Finding]:
+def check_lease_kept(package: Package) -> Iterator[Violation]:
     """Yield a finding for each Put that detaches a lock's key from its lease."""
     for name, key_index in (("Put", 1), ("OpPut", 0)):
         for function, call in find_calls(package, name):
@@ -242,7 +244,7 @@ def check_lease_kept(package: Package) -> Iterator[Finding]:
                 option in options for option in _KEEPS_LEASE
             ):
                 put = OpeningCall(call, function)
-                yield put.make_finding(Rule.KEY_LOSES_LEASE, Severity.ERROR, Cause.DEFAULT)
+                yield put.make_finding(LintRule.KEY_LOSES_LEASE, Severity.ERROR, Cause.DEFAULT)
 
 
 def _is_lock_key(key: Node, function: Function, package: Package) -> bool:
@@ -254,7 +256,7 @@ def _is_lock_key(key: Node, function: Function, package: Package) -> bool:
     return bool(infer_etcd_type(lock, function, package))
 
 
-def check_nested_names(package: Package) -> Iterator[Finding]:
+def check_nested_names(package: Package) -> Iterator[Violation]:
     """
     Yield a finding for each lock whose name is a parent of another lock's name.
 
@@ -270,21 +272,23 @@ def check_nested_names(package: Package) -> Iterator[Finding]:
         if index < len(names) and names[index].startswith(f"{name}/"):
             related = (Related(locks_by_name[names[index]].place, Role.OTHER_NAME),)
             yield lock.make_finding(
-                Rule.NESTED_LOCK_NAMES, Severity.WARNING, Cause.DEFAULT, related
+                LintRule.NESTED_LOCK_NAMES, Severity.WARNING, Cause.DEFAULT, related
             )
 
 
-def check_ignored_errors(package: Package) -> Iterator[Finding]:
+def check_ignored_errors(package: Package) -> Iterator[Violation]:
     """Yield a finding for each Lock, TryLock, Campaign or NewSession whose error is discarded."""
     for acquisition in find_acquisitions(package):
         # A Locker has no error to check: it panics instead.
         if acquisition.kind != "Locker" and _is_error_ignored(acquisition.opening.call):
             yield acquisition.opening.make_finding(
-                Rule.IGNORED_LOCK_ERROR, Severity.ERROR, Cause.DEFAULT
+                LintRule.IGNORED_LOCK_ERROR, Severity.ERROR, Cause.DEFAULT
             )
     for session in find_sessions(package):
         if _is_error_ignored(session.call):
-            yield session.make_finding(Rule.IGNORED_LOCK_ERROR, Severity.WARNING, Cause.DISCARDED)
+            yield session.make_finding(
+                LintRule.IGNORED_LOCK_ERROR, Severity.WARNING, Cause.DISCARDED
+            )
 
 
 def _is_error_ignored(call: Node) -> bool:
@@ -299,16 +303,16 @@ def _is_error_ignored(call: Node) -> bool:
     return parent == get_field(statement, "right") and node_text(targets[-1]) == "_"
 
 
-def check_optional_rules(package: Package) -> Iterator[Finding]:
+def check_optional_rules(package: Package) -> Iterator[Violation]:
     """Yield the optional notes: a lock without a deadline, or a session that nobody watches."""
     for acquisition in find_acquisitions(package):
         opening = acquisition.opening
         if acquisition.kind == "Mutex" and is_never_canceled(
             acquisition.context, opening.function, package
         ):
-            yield opening.make_finding(Rule.LOCK_WITHOUT_DEADLINE, Severity.NOTE, Cause.DEFAULT)
+            yield opening.make_finding(LintRule.LOCK_WITHOUT_DEADLINE, Severity.NOTE, Cause.DEFAULT)
         if acquisition.session.isidentifier() and not _is_session_watched(package, acquisition):
-            yield opening.make_finding(Rule.LOST_LOCK_NOT_WATCHED, Severity.NOTE, Cause.DEFAULT)
+            yield opening.make_finding(LintRule.LOST_LOCK_NOT_WATCHED, Severity.NOTE, Cause.DEFAULT)
 
 
 def _is_session_watched(package: Package, acquisition: Acquisition) -> bool:

@@ -11,7 +11,7 @@ from typing import cast
 
 from msgspec import Struct
 
-from lockdoctor.lint.findings import Cause, Finding, Place, Related, Role, Rule, Severity
+from lockdoctor.lint.findings import Cause, LintRule, Place, Related, Role, Severity, Violation
 
 USES_ETCD = re.compile(rb"^\s*(?:import|from)\s+etcd3(?:gw)?\b", re.MULTILINE)
 _CLIENT = re.compile(r"etcd3(gw)?\b")
@@ -20,7 +20,7 @@ _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
 
 
-def check_python(path: str, source: bytes) -> tuple[list[Finding], dict[Place, bool]]:
+def check_python(path: str, source: bytes) -> tuple[list[Violation], dict[Place, bool]]:
     """
     Return the findings in one Python file, and whether each of its locks was followed.
 
@@ -29,7 +29,7 @@ def check_python(path: str, source: bytes) -> tuple[list[Finding], dict[Place, b
     """
     tree = ast.parse(source)
     constructors, lines = _find_lock_constructors(tree), source.splitlines()
-    findings: list[Finding] = []
+    findings: list[Violation] = []
     followed = {node.context_expr for node in ast.walk(tree) if isinstance(node, ast.withitem)}
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):
@@ -53,17 +53,17 @@ class _Scope(Struct, frozen=True):
     def finding(
         self,
         call: ast.Call,
-        rule: Rule,
+        rule: LintRule,
         severity: Severity,
         why: Cause,
         exits: Sequence[ast.stmt] = (),
-    ) -> Finding:
+    ) -> Violation:
         """Build a finding at a call, with up to three leaking `exits` as related locations."""
         line = self.lines[call.lineno - 1]
         column = len(line[: call.col_offset].decode(errors="replace")) + 1
         name = ast.unparse(call.func)
         places = (Place(self.path, statement.lineno) for statement in exits[:3])
-        return Finding(
+        return Violation(
             rule=rule,
             severity=severity,
             place=Place(self.path, call.lineno, column),
@@ -95,13 +95,13 @@ def _find_lock_constructors(tree: ast.Module) -> set[ast.expr]:
 
 def _check_with_blocks(
     scope: _Scope, function: _Function, constructors: set[ast.expr]
-) -> Iterator[Finding]:
+) -> Iterator[Violation]:
     """Yield a warning for each `with` on a lock, whose block runs even if `acquire` fails."""
     for node in _walk_body(function):
         if isinstance(node, ast.With) and "is_acquired" not in ast.unparse(node):
             for call in (item.context_expr for item in node.items):
                 if isinstance(call, ast.Call) and call in constructors:
-                    rule, severity = Rule.IGNORED_LOCK_ERROR, Severity.WARNING
+                    rule, severity = LintRule.IGNORED_LOCK_ERROR, Severity.WARNING
                     yield scope.finding(call, rule, severity, Cause.ENTERED)
 
 
@@ -138,7 +138,7 @@ class _LockTracker:
     leaks: list[ast.stmt] = field(default_factory=list)
     """The statements that can leave the function while the lock is held."""
 
-    def analyze(self) -> Iterator[Finding]:
+    def analyze(self) -> Iterator[Violation]:
         """Yield findings for an ignored `acquire` result, and for exits without a release."""
         calls = list(self._method_calls())
         acquired = [call for method, call in calls if method == "acquire"]
@@ -151,7 +151,7 @@ class _LockTracker:
         for call in acquired:
             if call in statements and not is_checked and "timeout=None" not in ast.unparse(call):
                 yield self.scope.finding(
-                    call, Rule.IGNORED_LOCK_ERROR, Severity.ERROR, Cause.RESULT
+                    call, LintRule.IGNORED_LOCK_ERROR, Severity.ERROR, Cause.RESULT
                 )
         if self._escapes():
             return
@@ -159,7 +159,7 @@ class _LockTracker:
             self.leaks.append(self.function.body[-1])
         if self.leaks and self.acquire_call is not None:
             severity = Severity.WARNING  # these clients send no keepalives, so the lease expires
-            rule, why = Rule.LOCK_NOT_RELEASED, Cause.EXPIRES
+            rule, why = LintRule.LOCK_NOT_RELEASED, Cause.EXPIRES
             yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks)
 
     def _method_calls(self, inside: ast.AST | None = None) -> Iterator[tuple[str, ast.Call]]:

@@ -9,7 +9,16 @@ from functools import cached_property
 
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import Cause, Finding, Fix, NotAnalyzed, Related, Role, Rule, Severity
+from lockdoctor.lint.findings import (
+    Cause,
+    Fix,
+    LintRule,
+    NotAnalyzed,
+    Related,
+    Role,
+    Severity,
+    Violation,
+)
 from lockdoctor.lint.fixes import find_unlock, fix_session_leak, fix_unowned_session
 from lockdoctor.lint.go.closers import check_closer, closes_previous, find_closers
 from lockdoctor.lint.go.control_flow import ExitKind
@@ -46,7 +55,7 @@ class OwnershipAnalysis:
 
     package: Package
     locks: ModuleLocks
-    findings: list[Finding] = field(default_factory=list)
+    findings: list[Violation] = field(default_factory=list)
     not_followed: list[NotAnalyzed] = field(default_factory=list)
     """The sessions and leases whose fate is unknown, for example because they escape."""
     sessions: list[Resource] = field(default_factory=list)
@@ -63,7 +72,7 @@ class OwnershipAnalysis:
         reported = {finding.place for finding in self.findings}
         for lease in leases:
             finding = lease.make_finding(
-                Rule.KEEP_ALIVE_NOT_STOPPED, Severity.WARNING, Cause.DISCARDED
+                LintRule.KEEP_ALIVE_NOT_STOPPED, Severity.WARNING, Cause.DISCARDED
             )
             if _is_channel_unread(lease) and finding.place not in reported:
                 self.findings.append(finding)
@@ -125,7 +134,7 @@ class OwnershipAnalysis:
         leaks = [end for end in leaks if not _is_after_cancellation(end)]
         failed = [end for end in leaks if end.state.failed_call and not end.state.is_locked]
         if reported := leaks if is_done else failed:
-            rule = Rule.LOCK_ERROR_LEAVES_SESSION if failed else Rule.SESSION_NOT_CLOSED
+            rule = LintRule.LOCK_ERROR_LEAVES_SESSION if failed else LintRule.SESSION_NOT_CLOSED
             fix = fix_session_leak(self.locks, resource, ends, reported)
             exits = resource.related_exits(end.step for end in reported)
             self._report(resource, Cause.UNTIL_CONTEXT, Severity.WARNING, exits, rule, fix)
@@ -139,7 +148,7 @@ class OwnershipAnalysis:
             return False
         if not is_repeated(self.locks.module, lease):
             return False
-        rule = Rule.KEEP_ALIVE_NOT_STOPPED
+        rule = LintRule.KEEP_ALIVE_NOT_STOPPED
         self.findings.append(lease.make_finding(rule, Severity.WARNING, Cause.EACH_CALL))
         return True
 
@@ -158,7 +167,7 @@ class OwnershipAnalysis:
             reopened = [end for end in reopened if not end.is_deferred]
         if reopened and not closes_previous(self._package_of(resource), resource):
             why = Cause.DEFERRED_IN_LOOP if reopened[0].is_deferred else Cause.NEXT_ITERATION
-            self._report(resource, why, Severity.ERROR, rule=Rule.REPEATED_SESSION)
+            self._report(resource, why, Severity.ERROR, rule=LintRule.REPEATED_SESSION)
         elif leaks := harmful or self._find_leaks_on_failure(resource, by_fate[Fate.STORED]):
             self._report_leaks(resource, ends, leaks)
             self._check_release_too(resource, by_fate[Fate.STORED])
@@ -304,12 +313,12 @@ class OwnershipAnalysis:
             else [end for end in leaks if end.step.exit_kind is not ExitKind.EXIT]
         )
         severity = Severity.ERROR if lasting else Severity.NOTE
-        rule = Rule.SESSION_NOT_CLOSED
+        rule = LintRule.SESSION_NOT_CLOSED
         why = Cause.RETURNS if lasting else Cause.EXITS
         if lasting and function.serves_request:
-            rule, why = Rule.REPEATED_SESSION, Cause.REQUEST
+            rule, why = LintRule.REPEATED_SESSION, Cause.REQUEST
         elif lasting and all(end.state.failed_call for end in lasting):
-            rule = Rule.LOCK_ERROR_LEAVES_SESSION
+            rule = LintRule.LOCK_ERROR_LEAVES_SESSION
         elif lasting and self._is_registration(resource, ends):
             severity = Severity.WARNING
         exits = [end.step for end in lasting or leaks]
@@ -357,13 +366,13 @@ class OwnershipAnalysis:
         why: Cause,
         severity: Severity,
         related: tuple[Related, ...] = (),
-        rule: Rule = Rule.SESSION_NOT_CLOSED,
+        rule: LintRule = LintRule.SESSION_NOT_CLOSED,
         fix: Fix | None = None,
     ) -> None:
         """Add a finding. For a lease, a lease rule is used."""
         if resource.kind == "lease":
             is_granted = resource.source is None and resource.function.file.has_call("Grant")
-            rule = Rule.LEASE_NOT_REVOKED if is_granted else Rule.KEEP_ALIVE_NOT_STOPPED
+            rule = LintRule.LEASE_NOT_REVOKED if is_granted else LintRule.KEEP_ALIVE_NOT_STOPPED
             why, resource = Cause.DEFAULT, resource if is_granted else resource.origin
         self.findings.append(resource.make_finding(rule, severity, why, related, fix))
 

@@ -7,7 +7,16 @@ from collections.abc import Iterator
 
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import Cause, Finding, Fix, NotAnalyzed, Related, Role, Rule, Severity
+from lockdoctor.lint.findings import (
+    Cause,
+    Fix,
+    LintRule,
+    NotAnalyzed,
+    Related,
+    Role,
+    Severity,
+    Violation,
+)
 from lockdoctor.lint.fixes import fix_canceled_release, fix_unowned_session
 from lockdoctor.lint.go.call_sites import OpeningCall, find_option, node_position
 from lockdoctor.lint.go.contexts import (
@@ -23,7 +32,7 @@ from lockdoctor.lint.go.contexts import (
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import strongest_effect
 from lockdoctor.lint.go.edits import find_statement, first_line
-from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.module_locks import ModuleLocks
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
@@ -44,7 +53,7 @@ from lockdoctor.lint.go.uses import Effect, classify_use, outlives_function
 _CONSTRUCTOR_NAME = re.compile(r"(?i)new|create|make|build|open")
 
 
-def check_unlock_contexts(package: Package) -> Iterator[Finding]:
+def check_unlock_contexts(package: Package) -> Iterator[Violation]:
     """Yield a finding for each Unlock or Resign whose own function shows that its context ends."""
     for function, call in package.lock_calls:
         lock, arguments = get_field(call, "function", "operand"), list_arguments(call)
@@ -108,7 +117,9 @@ def _closes_session(lock: Node, function: Function, package: Package) -> bool:
     )
 
 
-def check_release_context(module: Module, hold: Hold) -> Iterator[Finding | NotAnalyzed]:
+def check_release_context(
+    module: Module, hold: CriticalSection
+) -> Iterator[Violation | NotAnalyzed]:
     """Yield a finding if a lock's release depends on a context that the caller can end first."""
     function, client_context = hold.function, _find_callers_client_context(module, hold)
     if client_context is not None:
@@ -139,14 +150,14 @@ def check_release_context(module: Module, hold: Hold) -> Iterator[Finding | NotA
 
 def _report(
     function: Function, call: Node, why: Cause, origin: Origin, context: Node | None = None
-) -> Finding:
+) -> Violation:
     related = (Related(node_position(origin.function.file, origin.node), Role.DEADLINE),)
     fix = None if context is None else fix_canceled_release(context, function)
     release = OpeningCall(call, function)
-    return release.make_finding(Rule.CANCELED_RELEASE, Severity.WARNING, why, related, fix)
+    return release.make_finding(LintRule.CANCELED_RELEASE, Severity.WARNING, why, related, fix)
 
 
-def _find_callers_client_context(module: Module, hold: Hold) -> Node | None:
+def _find_callers_client_context(module: Module, hold: CriticalSection) -> Node | None:
     """Return the context that a session inherits from its client, if that is the caller's."""
     call = hold.own_session.call if hold.own_session else None
     if not list_arguments(call) or find_option(call, "WithContext"):
@@ -155,17 +166,17 @@ def _find_callers_client_context(module: Module, hold: Hold) -> Node | None:
     return context if _find_parameter(module, context, hold) else None
 
 
-def _find_parameter(module: Module, context: Node | None, hold: Hold) -> Origin | None:
+def _find_parameter(module: Module, context: Node | None, hold: CriticalSection) -> Origin | None:
     """Return the parameter that a context is derived from, if any."""
     origins = trace_context(module, context, hold.function)
     return next((origin for origin in origins if origin.parameter is not None), None)
 
 
-def _find_session_closes(hold: Hold) -> list[Node]:
+def _find_session_closes(hold: CriticalSection) -> list[Node]:
     return hold.function.outermost.find_calls(f"{hold.acquisition.session}.Close")
 
 
-def _is_closed_anyway(hold: Hold) -> bool:
+def _is_closed_anyway(hold: CriticalSection) -> bool:
     """Return whether the lock's session may be closed too, which releases the lock."""
     package, function = hold.package, hold.function
     if not hold.helpers:
@@ -189,7 +200,7 @@ def _is_closed_anyway(hold: Hold) -> bool:
     )
 
 
-def _find_release_contexts(module: Module, hold: Hold) -> Iterator[tuple[Node, Node]]:
+def _find_release_contexts(module: Module, hold: CriticalSection) -> Iterator[tuple[Node, Node]]:
     """Yield each call that releases a lock, with the context that etcd's client then gets."""
     function = hold.function
     closers = [end.closed_by or end.step.node for end in hold.ends if end.fate is Fate.CLOSED]
@@ -228,7 +239,7 @@ def _explain_end(
     return None if wait is None else (Cause.DONE, Origin(function, wait))
 
 
-def check_failed_attempt(hold: Hold) -> Iterator[Finding]:
+def check_failed_attempt(hold: CriticalSection) -> Iterator[Violation]:
     """Yield a finding if a new lock object is dropped with its session when Lock fails."""
     function, helper = hold.function, hold.helpers[0] if hold.helpers else None
     if helper is None or not hold.releases or function.is_main or hold.ends_by_itself:
@@ -257,11 +268,11 @@ def check_failed_attempt(hold: Hold) -> Iterator[Finding]:
             f"Close the session that {called_name(made)} opened if {called_name(hold.call)} fails."
             f" Only {hold.release_name} closes it, and this path does not call that."
         )
-        related, rule = hold.resource.related_exits(exits), Rule.LOCK_ERROR_LEAVES_SESSION
+        related, rule = hold.resource.related_exits(exits), LintRule.LOCK_ERROR_LEAVES_SESSION
         yield hold.resource.make_finding(rule, Severity.ERROR, Cause.NEW_OBJECT, related, fix)
 
 
-def check_deferred_closes(locks: ModuleLocks, package: Package) -> Iterator[Finding]:
+def check_deferred_closes(locks: ModuleLocks, package: Package) -> Iterator[Violation]:
     """Yield a finding for each deferred `Close` that ends a lock that its function hands out."""
     for session in find_sessions(package):
         function, file = session.function, session.function.file
@@ -278,7 +289,7 @@ def check_deferred_closes(locks: ModuleLocks, package: Package) -> Iterator[Find
             fix = Fix(f"Remove the `defer` at line {first_line(statement)}. {advice}")
             related = (Related(node_position(file, statement), Role.CLOSED),)
             yield session.make_finding(
-                Rule.SESSION_ENDS_EARLY, Severity.ERROR, Cause.CLOSED, related, fix
+                LintRule.SESSION_ENDS_EARLY, Severity.ERROR, Cause.CLOSED, related, fix
             )
 
 

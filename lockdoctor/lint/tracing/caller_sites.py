@@ -11,8 +11,8 @@ from itertools import islice
 from tree_sitter import Node
 
 from lockdoctor.lint.engine import Analysis
-from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Place, Rule
-from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, LintRule, Place, Violation
+from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
 from lockdoctor.lint.lock_names.name_flow import NameFlow
@@ -31,7 +31,7 @@ class LockCallers:
     analysis: Analysis
 
     @cached_property
-    def sites(self) -> list[Hold]:
+    def sites(self) -> list[CriticalSection]:
         """Every acquisition that is part of a program, in helpers too."""
         holds = (hold for hold in self.analysis.locks.holds if not hold.function.file.is_test)
         return sorted(holds, key=lambda hold: hold.place)
@@ -55,7 +55,7 @@ class LockCallers:
                     leak=self._find_leak(site),
                 )
         for found in self.analysis.findings:
-            if found.rule is Rule.LOCK_NOT_RELEASED and found.place.file.endswith(".py"):
+            if found.rule is LintRule.LOCK_NOT_RELEASED and found.place.file.endswith(".py"):
                 yield CallerSite(
                     place=found.place,
                     function=found.function,
@@ -64,20 +64,20 @@ class LockCallers:
                     leak=LockLeak(found, found),
                 )
 
-    def _has_callers(self, site: Hold) -> bool:
+    def _has_callers(self, site: CriticalSection) -> bool:
         """Return whether a call is in a helper whose callers, if it has any, are sites too."""
         locks, helper = self.analysis.locks, site.function.outermost
         return locks.is_in_helper(site) and (
             helper in locks.called_helpers or self.is_followed(helper)
         )
 
-    def _is_checked(self, site: Hold) -> bool:
+    def _is_checked(self, site: CriticalSection) -> bool:
         is_ignored = site.place in self._ignored_places
         # A helper outside the directory of --source gets no findings. Its callers do.
         default = self.analysis.locks.is_in_helper(site)
         return self.analysis.lock_calls.get(site.place, default) and not is_ignored
 
-    def find_names(self, site: Hold, flow: NameFlow) -> Names:
+    def find_names(self, site: CriticalSection, flow: NameFlow) -> Names:
         """Return the names that a call can lock, through any of its helpers."""
         chains = list(islice(self._list_chains(site), _MAX_CHAINS + 1))
         names = [
@@ -135,14 +135,14 @@ class LockCallers:
         return {site.call for site in self.sites}
 
     @cached_property
-    def _sites_by_helper(self) -> dict[Function, list[Hold]]:
-        by_helper: dict[Function, list[Hold]] = {}
+    def _sites_by_helper(self) -> dict[Function, list[CriticalSection]]:
+        by_helper: dict[Function, list[CriticalSection]] = {}
         for site in self.sites:
             by_helper.setdefault(site.function.outermost, []).append(site)
         return by_helper
 
     @cached_property
-    def _findings(self) -> dict[tuple[Place, Rule], Finding]:
+    def _findings(self) -> dict[tuple[Place, LintRule], Violation]:
         findings = (*self.analysis.findings, *self.analysis.superseded)
         return {(finding.place, finding.rule): finding for finding in findings}
 
@@ -151,7 +151,7 @@ class LockCallers:
         ignored = (entry.finding for entry in self.analysis.ignored)
         return {finding.place for finding in ignored if finding.rule in SESSION_LEAK_RULES}
 
-    def _list_chains(self, *outer: Hold) -> Iterator[tuple[Hold, ...]]:
+    def _list_chains(self, *outer: CriticalSection) -> Iterator[tuple[CriticalSection, ...]]:
         """Yield each way from a call through its helpers to etcd's own Lock."""
         if not outer[-1].helpers:
             yield outer
@@ -159,23 +159,23 @@ class LockCallers:
             if site not in outer:
                 yield from self._list_chains(*outer, site)
 
-    def _list_links(self, site: Hold) -> list[Hold]:
+    def _list_links(self, site: CriticalSection) -> list[CriticalSection]:
         """Return a call, and each acquisition in the helpers that it goes through."""
-        links, todo = dict[Hold, None](), [site]
+        links, todo = dict[CriticalSection, None](), [site]
         while todo:
             if (link := todo.pop()) not in links:
                 links[link] = None
                 todo += reversed(self._list_inner(link))
         return list(links)
 
-    def _list_inner(self, site: Hold) -> list[Hold]:
+    def _list_inner(self, site: CriticalSection) -> list[CriticalSection]:
         return [
             inner
             for helper in site.helpers
             for inner in self._sites_by_helper.get(helper.function, ())
         ]
 
-    def _runs_once(self, site: Hold) -> bool:
+    def _runs_once(self, site: CriticalSection) -> bool:
         """Return whether a call is the only one, and is made once, as by a leader at startup."""
         if sum(not self.analysis.locks.is_in_helper(other) for other in self.sites) > 1:
             return False
@@ -191,22 +191,22 @@ class LockCallers:
             function, node = callers[0][0].outermost, callers[0][1]
         return False
 
-    def _find_leak(self, site: Hold) -> LockLeak | None:
+    def _find_leak(self, site: CriticalSection) -> LockLeak | None:
         """Return the finding that can leave a call's lock held: its own, or else a helper's."""
         links = self._list_links(site)
         for link in links:
-            found = self._findings.get((link.place, Rule.LOCK_NOT_RELEASED))
+            found = self._findings.get((link.place, LintRule.LOCK_NOT_RELEASED))
             if not link.releases and link.own_session:
                 # After `NewMutex(s, name).Lock(ctx)`, only closing the session releases the lock.
                 place = link.own_session.place
-                found = self._findings.get((place, Rule.SESSION_NOT_CLOSED))
-                found = found or self._findings.get((place, Rule.REPEATED_SESSION))
+                found = self._findings.get((place, LintRule.SESSION_NOT_CLOSED))
+                found = found or self._findings.get((place, LintRule.REPEATED_SESSION))
             if found is not None:
                 return LockLeak(found, self._find_fix(found), is_in_helper=link is not site)
         failed_releases = [
             found
             for found in self.analysis.findings
-            if found.rule is Rule.CANCELED_RELEASE or found.cause is Cause.SKIPPED
+            if found.rule is LintRule.CANCELED_RELEASE or found.cause is Cause.SKIPPED
         ]
         helper_files = {link.place.file for link in links if link is not site}
         for found in failed_releases:
@@ -218,7 +218,7 @@ class LockCallers:
                 return LockLeak(found, found, is_in_helper=True)
         return None
 
-    def _find_fix(self, leak: Finding) -> Finding:
+    def _find_fix(self, leak: Violation) -> Violation:
         """Return the finding that lint reports for a leak, so that both print the same fix."""
         if leak not in self.analysis.superseded:
             return leak
@@ -232,7 +232,7 @@ class LockCallers:
         return next(reported, leak)
 
 
-def _is_in(finding: Finding, site: Hold) -> bool:
+def _is_in(finding: Violation, site: CriticalSection) -> bool:
     """Return whether a finding is in the top-level function that contains a call."""
     node = site.function.outermost.node
     is_inside = node.start_point[0] < finding.place.line <= node.end_point[0] + 1

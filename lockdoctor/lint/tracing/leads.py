@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import MAX_CANDIDATES, CodePlace
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
-from lockdoctor.lint.findings import Cause, Finding, Role, Rule
+from lockdoctor.lint.findings import Cause, LintRule, Role, Violation
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern, concatenate, constant
 from lockdoctor.lint.messages import format_fix
 from lockdoctor.lint.tracing.session_map import CallerSite, LockLeak, SessionSite
@@ -62,7 +62,7 @@ class NameMatches:
         # A leak in a helper is the same for all its callers, so that of a caller says more.
         leaking.sort(key=lambda pair: (-pair[0].known_chars, pair[1].is_in_helper))
         best, leak = leaking[0]
-        site, first_callers = best.site, dict[Finding, CallerSite]()
+        site, first_callers = best.site, dict[Violation, CallerSite]()
         for match, found in leaking:
             first_callers.setdefault(found.cause, match.site)
         # A call that spells out more of the name, but was not followed, may well be the real leak.
@@ -115,11 +115,11 @@ class NameMatches:
         return is_spelled_out and not (match.site.has_other_backends or self._is_namespaced)
 
 
-def find_session_lead(leaks: Iterable[Finding]) -> CodeLead | None:
+def find_session_lead(leaks: Iterable[Violation]) -> CodeLead | None:
     """Name the call that can leave sessions open; first one that does so again and again."""
-    repeated = {Rule.REPEATED_SESSION, Rule.LOCK_ERROR_LEAVES_SESSION}
+    repeated = {LintRule.REPEATED_SESSION, LintRule.LOCK_ERROR_LEAVES_SESSION}
     fitting = sorted(
-        (leak for leak in leaks if leak.rule is not Rule.LOCK_NOT_RELEASED),
+        (leak for leak in leaks if leak.rule is not LintRule.LOCK_NOT_RELEASED),
         key=lambda leak: leak.rule not in repeated,
     )
     if not fitting:
@@ -134,7 +134,7 @@ def _add_namespace(pattern: NamePattern) -> NamePattern:
     return concatenate((ANY_NAME, constant("/"), pattern))
 
 
-def _make_lead(place: CodePlace, leak: Finding, problem: str) -> CodeLead:
+def _make_lead(place: CodePlace, leak: Violation, problem: str) -> CodeLead:
     after_line, add = leak.fix.single_line or (None, None)
     return CodeLead(
         file=place.file,
@@ -152,7 +152,7 @@ def _make_lead(place: CodePlace, leak: Finding, problem: str) -> CodeLead:
 def _describe_lock_leak(leak: LockLeak, release: str) -> str:
     """Say how a function leaves its lock held, as the rest of a sentence."""
     finding = leak.cause
-    if finding.rule is Rule.CANCELED_RELEASE:
+    if finding.rule is LintRule.CANCELED_RELEASE:
         where = "" if leak.is_in_helper else f" at line {finding.place.line}"
         return f"releases it{where} with a context that may have ended"
     continues = _name_lines(finding, Role.CONTINUES)
@@ -169,9 +169,9 @@ def _describe_lock_leak(leak: LockLeak, release: str) -> str:
     )
 
 
-def _describe_session_leak(leak: Finding) -> str:
+def _describe_session_leak(leak: Violation) -> str:
     """Say how a function leaves its session open, as the rest of a sentence."""
-    if leak.rule is Rule.LOCK_ERROR_LEAVES_SESSION:
+    if leak.rule is LintRule.LOCK_ERROR_LEAVES_SESSION:
         return "leaves it open if Lock fails"
     if leak.cause in {Cause.NEXT_ITERATION, Cause.DEFERRED_IN_LOOP}:
         return "does not close it before the next iteration"
@@ -180,17 +180,17 @@ def _describe_session_leak(leak: Finding) -> str:
     return "can leave it open"
 
 
-def _name_lines(finding: Finding, role: Role) -> str:
+def _name_lines(finding: Violation, role: Role) -> str:
     """Return " at line 37 or 41" for a finding's related places in its file; "" without any."""
     places = (related.place for related in finding.related if related.role is role)
     lines = [str(place.line) for place in places if place.file == finding.place.file]
     return f" at line {' or '.join(lines)}" if lines else ""
 
 
-def _place_of(call: CallerSite | SessionSite | Finding) -> CodePlace:
+def _place_of(call: CallerSite | SessionSite | Violation) -> CodePlace:
     return CodePlace(call.place.file, call.place.line, call.function)
 
 
-def list_places(calls: Sequence[CallerSite | SessionSite | Finding]) -> tuple[CodePlace, ...]:
+def list_places(calls: Sequence[CallerSite | SessionSite | Violation]) -> tuple[CodePlace, ...]:
     """Return the places of as many calls as a report lists."""
     return tuple(map(_place_of, calls[:MAX_CANDIDATES]))

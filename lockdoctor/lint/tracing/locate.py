@@ -10,7 +10,7 @@ from pathlib import Path, PurePosixPath
 
 from lockdoctor.core.evidence.code import CodeDoubt, CodePlace
 from lockdoctor.core.evidence.process_data import Frame
-from lockdoctor.lint.findings import Finding
+from lockdoctor.lint.findings import Violation
 from lockdoctor.lint.tracing.session_map import CallerSite, FileOutline, SessionMap, SessionSite
 
 _CLOSURE = re.compile(r"\.(?:func|gowrap|deferwrap)\d+")
@@ -30,7 +30,7 @@ class Program:
 
     sites: tuple[SessionSite, ...]
     callers: tuple[CallerSite, ...]
-    other_leaks: tuple[Finding, ...]
+    other_leaks: tuple[Violation, ...]
     files: Mapping[str, FileOutline]
     _sites_by_frame: dict[Frame, list[SessionSite]] = field(default_factory=dict)
 

@@ -7,7 +7,7 @@ from typing import NamedTuple
 
 from msgspec import Struct
 
-from lockdoctor.lint.findings import Finding, Place
+from lockdoctor.lint.findings import Place, Violation
 from lockdoctor.lint.lock_names.name_patterns import NamePattern
 
 
@@ -33,7 +33,7 @@ class SessionSite(Struct, frozen=True, kw_only=True):
     """For a call of a lock helper: what releases the lock, such as `Release`."""
     is_in_helper: bool = False
     """Whether the function returns with the lock held, to callers that are sites themselves."""
-    leaks: tuple[Finding, ...] = ()
+    leaks: tuple[Violation, ...] = ()
     """The findings that explain why the session stays open, those on the session first."""
 
     @property
@@ -45,8 +45,8 @@ class SessionSite(Struct, frozen=True, kw_only=True):
 class LockLeak(NamedTuple):
     """Why a call can leave its lock held."""
 
-    cause: Finding
-    fixed_by: Finding
+    cause: Violation
+    fixed_by: Violation
     """The finding whose fix to print: `cause`, or the one on the session that covers it."""
     is_in_helper: bool = False
 
@@ -92,9 +92,9 @@ class SessionMap(Struct, frozen=True, kw_only=True):
 
     sites: tuple[SessionSite, ...] = ()
     callers: tuple[CallerSite, ...] = ()
-    other_leaks: tuple[Finding, ...] = ()
+    other_leaks: tuple[Violation, ...] = ()
     """Findings in functions that create no session, such as a lock on a shared session."""
-    leaks: tuple[Finding, ...] = ()
+    leaks: tuple[Violation, ...] = ()
     """All the findings that can explain an open session."""
     files: Mapping[str, FileOutline] = {}
     """By path: the files of every `package main`, and of those that use sessions or locks."""

@@ -8,10 +8,10 @@ from collections.abc import Collection, Iterable, Iterator, Sequence
 from msgspec.structs import replace
 from tree_sitter import Node
 
-from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, Finding, Rule
+from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, LintRule, Violation
 from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.dataflow import RELEASE_CALL
-from lockdoctor.lint.go.holds import Hold
+from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.packages import Package
 from lockdoctor.lint.go.resources import Resource, find_release_handles, trace_paths
 from lockdoctor.lint.go.scopes import FUNCTION_NODES, Function, GoFile
@@ -61,10 +61,10 @@ def find_session_sites(callers: LockCallers) -> list[SessionSite]:
 
 
 def _describe_helper_call(
-    call: Hold,
+    call: CriticalSection,
     names: tuple[NamePattern, ...],
-    leaks: Sequence[Finding],
-    ignored: Collection[Finding],
+    leaks: Sequence[Violation],
+    ignored: Collection[Violation],
 ) -> SessionSite:
     """Describe a call of a lock helper whose session begins and ends with the lock."""
     findings = tuple(leak for leak in leaks if leak.place == call.place)
@@ -88,8 +88,8 @@ def _describe_helper_call(
 def _describe_sessions(
     package: Package,
     sessions: Sequence[Resource],
-    leaks: Sequence[Finding],
-    ignored: Collection[Finding],
+    leaks: Sequence[Violation],
+    ignored: Collection[Violation],
     flow: NameFlow,
 ) -> Iterator[SessionSite]:
     """
@@ -164,7 +164,7 @@ def _find_open_lines(session: OpeningCall) -> range:
     return range(first, _line_range(session.function.node).stop)
 
 
-def _select_findings(session: Resource, leaks: Iterable[Finding]) -> tuple[Finding, ...]:
+def _select_findings(session: Resource, leaks: Iterable[Violation]) -> tuple[Violation, ...]:
     """Return the findings at a session's call, then those on the locks acquired after it."""
     place, lines = session.place, _find_open_lines(session)
     findings = [
@@ -172,7 +172,7 @@ def _select_findings(session: Resource, leaks: Iterable[Finding]) -> tuple[Findi
         for finding in leaks
         if finding.place.file == place.file and finding.cause is not Cause.EXITS
         if finding.place == place
-        or (finding.rule is Rule.LOCK_NOT_RELEASED and finding.place.line in lines)
+        or (finding.rule is LintRule.LOCK_NOT_RELEASED and finding.place.line in lines)
     ]
     return tuple(sorted(findings, key=lambda finding: finding.place != place))
 

@@ -23,7 +23,7 @@ from lockdoctor.core.evidence.code import (
     StillRunning,
 )
 from lockdoctor.core.evidence.process_data import Frame, SessionOpener
-from lockdoctor.lint.findings import Cause, Finding, Role, Rule
+from lockdoctor.lint.findings import Cause, LintRule, Role, Violation
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, concatenate
 from lockdoctor.lint.messages import format_fix
 from lockdoctor.lint.tracing.leads import list_places
@@ -93,9 +93,11 @@ class SessionTracer:
             return site.escapes and not site.leaks
         return site.escapes or site.lock_escapes
 
-    def _find_leaks(self, site: SessionSite) -> list[Finding]:
+    def _find_leaks(self, site: SessionSite) -> list[Violation]:
         """Return a site's findings that fit: a session that lost its wait holds no lock."""
-        other = Rule.LOCK_NOT_RELEASED if self.lock is None else Rule.LOCK_ERROR_LEAVES_SESSION
+        other = (
+            LintRule.LOCK_NOT_RELEASED if self.lock is None else LintRule.LOCK_ERROR_LEAVES_SESSION
+        )
         fitting = [leak for leak in site.leaks if leak.rule is not other]
         # A helper's caller that skips the release leaves a session that still has its key.
         return fitting or (list(site.leaks) if self.lock is None and not site.release else [])
@@ -205,7 +207,7 @@ class SessionTracer:
         leaks = [] if why is CodeDoubt.NO_CALL else [*leaks, *self.program.other_leaks]
         return _list_candidates(why, leaks, handed_on)
 
-    def _blame(self, site: SessionSite, leak: Finding, creator: CreatorState) -> LeakingCode:
+    def _blame(self, site: SessionSite, leak: Violation, creator: CreatorState) -> LeakingCode:
         is_once = leak.cause in {Cause.RETURNS, Cause.PARKS}
         never_releases = leak.cause is Cause.PARKS or not site.can_release
         may_be_for_life = self.lock is not None and is_once and never_releases
@@ -217,7 +219,7 @@ def trace_leftover(program: Program, opener: SessionOpener | None) -> LeakingCod
     seen = program.find_open_sites(opener.origin or opener.frames, at_call=True) if opener else []
     if site := next((site for site, _ in seen if site.leaks), None):
         return _describe_leak(site.leaks[0], site, CreatorState.RETURNED)
-    leaks: list[tuple[SessionSite | None, Finding]] = [
+    leaks: list[tuple[SessionSite | None, Violation]] = [
         *((site, site.leaks[0]) for site in program.sites if site.leaks),
         *((None, leak) for leak in program.other_leaks),
     ]
@@ -227,7 +229,7 @@ def trace_leftover(program: Program, opener: SessionOpener | None) -> LeakingCod
 
 
 def _describe_leak(
-    leak: Finding,
+    leak: Violation,
     site: SessionSite | None,
     creator: CreatorState,
     *,
@@ -235,7 +237,7 @@ def _describe_leak(
 ) -> LeakingCode:
     """Turn a finding into evidence about one session, with the missing line if one fixes it."""
     after_line, add = leak.fix.single_line or (None, None)
-    release = site.release if site and leak.rule is Rule.LOCK_NOT_RELEASED else ""
+    release = site.release if site and leak.rule is LintRule.LOCK_NOT_RELEASED else ""
     exits = [related.place for related in leak.related if release and related.role is Role.LEAVES]
     return LeakingCode(
         file=leak.place.file,
@@ -253,12 +255,12 @@ def _describe_leak(
     )
 
 
-def _can_return(site: SessionSite, leak: Finding) -> bool:
+def _can_return(site: SessionSite, leak: Violation) -> bool:
     """Return whether a function can have returned, with this leak, in a process that still runs."""
     return leak.cause is not Cause.PARKS and (site.function != "main" or site.is_closure)
 
 
 def _list_candidates(
-    why: CodeDoubt, leaks: Sequence[Finding], handed_on: Sequence[SessionSite] = ()
+    why: CodeDoubt, leaks: Sequence[Violation], handed_on: Sequence[SessionSite] = ()
 ) -> CodeUndecided:
     return CodeUndecided(why, list_places(handed_on), list_places(leaks), len(leaks))

@@ -13,7 +13,7 @@ from typing import NamedTuple
 
 from lockdoctor.core.evidence.holds import UsualLength
 from lockdoctor.core.formatting import clock_time, count, duration, format_time, lower_bound
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.output.html.builder import Markup, tag

@@ -20,7 +20,7 @@ from msgspec.structs import asdict
 from lockdoctor.core.evidence.coverage import CoverageGap, part_text, reason_text
 from lockdoctor.core.formatting import printable, safe
 from lockdoctor.core.inference.deadlines import is_usable
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample, padded_hex_id
 from lockdoctor.core.locks.locks import Lock, LockKey
 from lockdoctor.core.model.hold_lengths import HoldBounds

@@ -91,7 +91,7 @@ class Intent(
     """Where it was written, since clusters can share an ID. Earlier releases left them out."""
 
 
-class Outcome(
+class OutcomeLine(
     Struct, frozen=True, kw_only=True, tag="outcome", tag_field="line", rename=_STORED_NAMES
 ):
     """The journal line that is written after an action, with its result."""
@@ -108,7 +108,7 @@ class Outcome(
     """For a partial result, the keys that are known to have been deleted; otherwise None."""
 
 
-Line: TypeAlias = Intent | Outcome
+Line: TypeAlias = Intent | OutcomeLine
 """One line of the journal. Each line is written separately."""
 
 
@@ -116,7 +116,7 @@ class Entry(Struct, frozen=True):
     """One action in the journal: its intent, and its outcome if one was recorded."""
 
     intent: Intent
-    outcome: Outcome | None
+    outcome: OutcomeLine | None
 
     @property
     def result(self) -> Result:

@@ -17,12 +17,12 @@ from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, 
 
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S, gone_since, is_expired_unrevoked
 from lockdoctor.core.inference.leadership import Leadership, LeadershipBuilder
-from lockdoctor.core.inference.renewals import build_trace
 from lockdoctor.core.inference.sample_schedule import (
     BATCH_WINDOW_S,
     ROUND_TRIP_S,
     next_sample_at,
 )
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.interfaces import Clock, Cluster, LeaseList, SamplingProgress, StopRequest
 from lockdoctor.core.locks.leases import (
     FailedSample,
@@ -150,7 +150,7 @@ class LeaseSampler:
     def unsampled_leases(self) -> Iterable[LeaseId]:
         """The awaited leases that have no sample yet."""
         # A continuous scan can report from the previous interval's samples in the meantime.
-        if self._resampling and self._resampling.has_carry_over:
+        if self._resampling and self._resampling.has_previous_interval:
             return ()
         return (lease_id for lease_id in self._queue.awaited if lease_id not in self.samples)
 

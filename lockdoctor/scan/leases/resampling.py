@@ -24,7 +24,7 @@ RECENT_CHARTED_SAMPLES = 60
 class Resampling(Struct, frozen=True):
     """The sampling policy of a continuous scan, which lasts for its whole window."""
 
-    has_carry_over: bool
+    has_previous_interval: bool
     """Whether the previous interval's samples suffice for a report, so that none is awaited."""
 
     def next_sample_at(self, last: LeaseSample, tracked_count: int) -> float:

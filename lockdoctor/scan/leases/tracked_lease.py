@@ -8,12 +8,12 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
-from lockdoctor.core.inference.renewals import TraceBuilder
 from lockdoctor.core.inference.sample_schedule import (
     ASSUME_STEADY_LEADER,
     estimate_decided_at,
     next_sample_at,
 )
+from lockdoctor.core.inference.ttl_resets import TraceBuilder
 from lockdoctor.core.locks.leases import Sample
 
 

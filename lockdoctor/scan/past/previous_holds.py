@@ -9,7 +9,7 @@ from itertools import islice
 from lockdoctor.core.analysis.scan_data import PrefixData
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import PastUnread, UnreadReason
-from lockdoctor.core.inference.previous_holds import PreviousHoldsSearch
+from lockdoctor.core.inference.holds_in_revisions import PreviousHoldsSearch
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.interfaces import Clock, Cluster
 from lockdoctor.core.locks.locks import KeySnapshot, Kind, Lock, LockId, LockKey, Recipe

@@ -108,7 +108,7 @@ def test_answer_about_one_lock_adds_no_prefix_and_no_cron_line(etcd, leader, pre
 
     screen = run_in_process(["init", f"{leader}/", "--window=0", "--write", where])["stdout"]
 
-    assert read_config(config).rules == ()
+    assert read_config(config).tables == ()
     assert "*/5" not in screen
     assert f"--config {shlex.quote(str(config))}" in screen
     assert f"lockdoctor init /elsewhere/ {prefix.decode()} " in screen
@@ -120,7 +120,7 @@ def test_first_setup_gets_its_prefix_even_if_that_is_a_lock(etcd, leader, config
     run_in_process(["scan", *args])
 
     assert "*/5" in run_in_process(["init", *args, "--write"])["stdout"]
-    assert [rule.prefix.decode() for rule in read_config(config).rules] == [f"{leader}/"]
+    assert [table.prefix.decode() for table in read_config(config).tables] == [f"{leader}/"]
 
 
 def test_missing_config_file_is_created(etcd: EtcdServer, leader: str, tmp_path: Path) -> None:

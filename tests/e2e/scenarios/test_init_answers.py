@@ -181,7 +181,7 @@ def test_new_file_has_the_connection_and_the_prefixes_of_the_cron_line(team):
     screen = team.init("--write", *(f"/answers-{'x' * 40}/{n}/" for n in range(30)))
     config = read_config(team.file)
 
-    assert (config.connection, len(config.rules)) == ({"endpoints": (team.endpoint,)}, 31)
+    assert (config.connection, len(config.tables)) == ({"endpoints": (team.endpoint,)}, 31)
     assert f" check --config {os.path.abspath(team.file)} --changes " in screen  # noqa: PTH100
 
 

@@ -16,7 +16,7 @@ import pytest
 
 from lockdoctor.core.evidence.process_data import GoroutineCounts
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.lint.findings import Rule
+from lockdoctor.lint.findings import LintRule
 from lockdoctor.lint.linter import lint_paths
 from lockdoctor.processes.pprof.pprof_parser import parse_dump
 from tests.support.commands.scan import Scanned, run_in_process, scan
@@ -114,7 +114,7 @@ def test_linter_and_scan_report_the_same_source_line(
     history = f"--history={tmp_path / 'history'}"
     source = SOURCES / "story"
     rules = {entry.rule: entry for entry in lint_paths([source]).findings}
-    opened = rules[Rule.REPEATED_SESSION]
+    opened = rules[LintRule.REPEATED_SESSION]
     lock = f"{prefix.decode()}orders"
     ended = threading.Event()
 

@@ -10,7 +10,7 @@ from pathlib import Path
 
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import LockId, Recipe
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.core.model.run_record import ForceReleasedHold
 from lockdoctor.core.report.report import Report
@@ -219,9 +219,9 @@ def mixed_locks(cluster: FakeCluster) -> None:
 
 
 MIX_POLICY = Policy(
-    rules=(
-        Rule(prefix=b"/mix/billing", limits=Limits(max_hold_s=60.0)),
-        Rule(prefix=b"/mix/shard-", limits=Limits(max_hold_s=3600.0)),
+    tables=(
+        ConfigTable(prefix=b"/mix/billing", limits=Limits(max_hold_s=60.0)),
+        ConfigTable(prefix=b"/mix/shard-", limits=Limits(max_hold_s=3600.0)),
     )
 )
 

@@ -6,7 +6,7 @@ import re
 from pathlib import Path
 
 from lockdoctor.config import file
-from lockdoctor.config.rules import LOCK_KEYS, PREFIX_KEYS
+from lockdoctor.config.tables import LOCK_KEYS, PREFIX_KEYS
 from lockdoctor.core.locks.recipes.declaration import MATCHING_FIELDS, PRODUCT_FIELDS
 from tests.project.docs.pages import SPAN, Page
 from tests.support.paths import ROOT
@@ -49,5 +49,5 @@ def test_example_is_valid_and_has_no_idle_setting(tmp_path: Path) -> None:
 
     config = file.read_config(path)
 
-    assert config.rules
+    assert config.tables
     assert config.warnings == ()

@@ -16,7 +16,7 @@ from jsonschema import Draft202012Validator
 
 from lockdoctor.cli import main
 from lockdoctor.config import file as config
-from lockdoctor.config import rules
+from lockdoctor.config import tables
 from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.recipes.declaration import MATCHING_FIELDS, PRODUCT_FIELDS
 from lockdoctor.options.formats import OutputFormat
@@ -234,7 +234,7 @@ def test_example_config_parses_and_mentions_every_key() -> None:
     file = OPERATING / "lockdoctor.toml"
     read = read_config(file)
 
-    keys = {*config._CONNECTION, *rules._PREFIX, *config._ACCEPT, *config._NOTIFY}
+    keys = {*config._CONNECTION, *tables._PREFIX, *config._ACCEPT, *config._NOTIFY}
     keys |= {"history", "pattern", *MATCHING_FIELDS, *PRODUCT_FIELDS}
     written = set(re.findall(r"^(?:# )?(\w+) =", file.read_text(), re.MULTILINE))
     assert written >= keys

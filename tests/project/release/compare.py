@@ -20,13 +20,14 @@ from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
 
+from tests.support.lint.healthy_lengths_s import examples
+
 from lockdoctor.commands.demo.clients import LockClient, Mutex
 from lockdoctor.etcd.local_server import find_etcd
 from tests.e2e.verdict_table.cases import CASES
 from tests.e2e.verdict_table.harness import Bench, Machine, open_bench, scan_continuously
 from tests.e2e.verdict_table.launcher import Result, start_launcher
 from tests.project.release.outcomes import format_differences, read_outcome
-from tests.support.lint.examples import examples
 from tests.support.lock_clients import find_etcdctl
 from tests.support.paths import CLIENTS, ROOT, TESTS
 from tests.support.releases import PREVIOUS, NoCommitError, unpack_release

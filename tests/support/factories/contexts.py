@@ -10,7 +10,7 @@ from lockdoctor.core.evidence.queue import EndingDetail
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
-from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, build_trace
 from lockdoctor.core.locks.leases import LeadershipProbe
 from lockdoctor.core.locks.locks import Kind, Lock, Recipe
 from lockdoctor.core.locks.policy import Thresholds

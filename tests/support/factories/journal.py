@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.remediation.plan.journal_entry import Actor, EntryId, Intent, Outcome, Reason
+from lockdoctor.remediation.plan.journal_entry import Actor, EntryId, Intent, OutcomeLine, Reason
 
 _BYTES = st.binary(max_size=20)
 _TEXT = st.text(max_size=20)  # with escape sequences, line breaks and lone surrogates
@@ -45,7 +45,7 @@ INTENTS = st.builds(
     treated_under=st.none() | _BYTES,
 )
 OUTCOMES = st.builds(
-    Outcome,
+    OutcomeLine,
     entry_id=_IDS,
     at=_MOMENTS,
     result=st.sampled_from(Result),

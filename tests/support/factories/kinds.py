@@ -23,4 +23,4 @@ _SUBJECTS = [
 ]
 
 EVIDENCE_KINDS = _kinds(Evidence, *_SUBJECTS) - {Evidence}
-REASON_KINDS = _kinds(reasons.RefusalReason, reasons) - {reasons.RefusalReason, reasons.Change}
+REASON_KINDS = _kinds(reasons.RefusalReason, reasons) - {reasons.RefusalReason, reasons.Drift}

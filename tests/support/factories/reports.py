@@ -12,11 +12,11 @@ from lockdoctor.core.evidence.holds import Held, KeptOut
 from lockdoctor.core.evidence.keys import Keyless
 from lockdoctor.core.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, Waiters
 from lockdoctor.core.evidence.renewals import Renewed
-from lockdoctor.core.inference import renewals
+from lockdoctor.core.inference import ttl_resets
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
@@ -24,7 +24,7 @@ from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
 from lockdoctor.core.model.verdict import Advice, Confidence, Remedy, Severity, Verdict, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport, SessionReport
 from lockdoctor.core.report.report import ClusterInfo, Report
-from lockdoctor.remediation.plan.journal_entry import Actor, EntryId, Intent, Outcome, Reason
+from lockdoctor.remediation.plan.journal_entry import Actor, EntryId, Intent, OutcomeLine, Reason
 
 NOON = 1_767_268_800.0
 """2026-01-01 12:00:00 UTC."""
@@ -116,7 +116,7 @@ def a_trace(
         for at, left in points
     ]
     leadership = Leadership({}, (), {}, assumes_confirmed=True)
-    return renewals.build_trace(LeaseId(lease_id), list(samples or built), leadership)
+    return ttl_resets.build_trace(LeaseId(lease_id), list(samples or built), leadership)
 
 
 def a_verdict(
@@ -262,9 +262,9 @@ def an_intent(entry_id: str = "e1", action: Action = Action.REVOKE, **fields: An
     return Intent(entry_id=EntryId(entry_id), action=action, **defaults | fields)
 
 
-def an_outcome(entry_id: str = "e1", result: Result = Result.DONE, **fields: Any) -> Outcome:
+def an_outcome(entry_id: str = "e1", result: Result = Result.DONE, **fields: Any) -> OutcomeLine:
     defaults: dict[str, Any] = {"at": NOON + 1, "detail": "The lease is gone.", "took_s": 0.25}
-    return Outcome(entry_id=EntryId(entry_id), result=result, **defaults | fields)
+    return OutcomeLine(entry_id=EntryId(entry_id), result=result, **defaults | fields)
 
 
 def with_alarms(report: Report, *alarms: ClusterAlarm) -> Report:

@@ -9,12 +9,12 @@ from lockdoctor.core.evidence.queue import EndingDetail, SimilarReleased, Waiter
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
-from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import NO_LEASE, QUARANTINE_MARK
 from lockdoctor.core.locks.locks import Kind, Recipe, Renewal
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.report.findings import Finding
-from lockdoctor.core.rules import lease_rules, lock_rules
+from lockdoctor.core.rules import lease_rules, lock_rules, orphaned_leases
 from lockdoctor.core.rules.diagnose import STATE_RULES, diagnose
 from lockdoctor.core.rules.lock_context import DanglingKey
 from tests.support.factories.contexts import (
@@ -71,7 +71,7 @@ EXAMPLES = {
     lease_rules.classify_quarantined: [
         a_lock_context(trace=a_trace((0.0, 44), lease_id=QUARANTINE_MARK << 32 | 1))
     ],
-    lock_rules.detect_leaked_lock: [a_lock_context(thresholds=Thresholds(max_hold_s=30.0))],
+    orphaned_leases.detect_leaked_lock: [a_lock_context(thresholds=Thresholds(max_hold_s=30.0))],
     lease_rules.detect_reset_by_elections: [
         a_lock_context(
             trace=_sampled((0.0, 17, 2), (31.0, 29, 3)),
@@ -79,7 +79,7 @@ EXAMPLES = {
             renewals_of_hold=0,
         )
     ],
-    lock_rules.detect_likely_leak: [
+    orphaned_leases.detect_likely_leak: [
         a_lock_context(**OUTLIER),
         a_lock_context(**OUTLIER, blocking_for_s=90.0),
     ],
@@ -104,10 +104,10 @@ EXAMPLES = {
         a_lock_context(age=YOUNG, thresholds=Thresholds(max_hold_s=30.0))
     ],
     lock_rules.clear_if_usual_length: [
-        a_lock_context(age=YOUNG, excused_s=60.0),
+        a_lock_context(age=YOUNG, usual_max_s=60.0),
         a_lock_context(age=YOUNG, similar=SimilarReleased(8, 2.0)),
     ],
-    lock_rules.detect_suspected_leak: [
+    orphaned_leases.detect_suspected_leak: [
         a_lock_context(),
         a_lock_context(CONTENDED),
         a_lock_context(blocking_for_s=30.0),

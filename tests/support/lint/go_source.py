@@ -5,7 +5,7 @@ from __future__ import annotations
 from string import Template
 
 from lockdoctor.lint.engine import lint_sources
-from lockdoctor.lint.findings import Finding
+from lockdoctor.lint.findings import Violation
 from lockdoctor.lint.source_files import Source
 
 HEAD = """package app
@@ -38,7 +38,7 @@ def go(code: str, **parts: str) -> str:
     return "".join(f"{line}\n" for line in lines if line)
 
 
-def lint(code: str, head: str = HEAD, *, notes: bool = False) -> list[Finding]:
+def lint(code: str, head: str = HEAD, *, notes: bool = False) -> list[Violation]:
     """Lint one file that consists of `head` and `code`."""
     return list(lint_sources([Source("app/a.go", (head + code).encode())], notes=notes).findings)
 

@@ -12,7 +12,7 @@ from lockdoctor.commands.check.health import CheckResult, FailedCheck
 from lockdoctor.commands.check.job import Job
 from lockdoctor.commands.check.metrics import MetricLimits
 from lockdoctor.core.analysis.accepted_findings import apply_acceptances
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
 from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.errors import ClusterError, OutputError
 from lockdoctor.history.sqlite_store import open_history
@@ -64,24 +64,24 @@ class FullDisk(io.StringIO):
 
 
 class CronJob:
-    """One crontab line. Change `rules` or `acceptances` to edit its config file."""
+    """One crontab line. Change `tables` or `acceptances` to edit its config file."""
 
     def __init__(self, directory, cluster=None, name="job", prefix=b"/l/", label="prod"):
         self.cluster = cluster or Locks(FakeClock())
         self.job, self.prefix, self.label = a_job(directory, name), prefix, label
-        self.rules, self.acceptances = {}, ()
+        self.tables, self.acceptances = {}, ()
         self.scans_sessions = False
 
     def set_limits(self, name: bytes, **limits) -> None:
         """Write a lock's [[lock]] table."""
-        self.rules[name] = Rule(name, Limits(**limits), scope=Scope.NAME)
+        self.tables[name] = ConfigTable(name, Limits(**limits), scope=Scope.NAME)
 
     def check(self):
         """Check the cluster now."""
         clock = self.cluster.clock
         request = ScanRequest(
             prefixes=(self.prefix,),
-            policy=Policy(rules=tuple(self.rules.values()), is_alerting=True),
+            policy=Policy(tables=tuple(self.tables.values()), is_alerting=True),
             window_s=0.0,
             scans_sessions=self.scans_sessions,
             mode=ScanMode.CHECK,

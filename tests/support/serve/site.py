@@ -10,8 +10,8 @@ from collections.abc import AsyncIterator, Iterable, Sequence
 from pathlib import Path
 from typing import NamedTuple, final
 
+from lockdoctor.commands.serve.hold_bars import LockHistory
 from lockdoctor.commands.serve.monitors import ClusterSource, ViewerTracker
-from lockdoctor.commands.serve.previous_holds import LockHistory
 from lockdoctor.commands.serve.public_url import parse_public_url
 from lockdoctor.commands.serve.reload import Reloader, ServerSetup
 from lockdoctor.commands.serve.server import listen, serve

@@ -12,7 +12,7 @@ from lockdoctor.config.file import find_config, read_config
 from lockdoctor.core.analysis.accepted_findings import Acceptance
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import RemediationRule, Rule
+from lockdoctor.core.locks.policy import ConfigTable, TreatSettings
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.errors import ConfigError
@@ -136,8 +136,8 @@ def test_full_config_is_parsed_with_paths_relative_to_file(tmp_path: Path) -> No
         "command_timeout_s": 90,
     }
     assert config.cluster("test") == {"endpoints": ("127.0.0.1:12379",)}
-    assert config.rules == (
-        Rule(
+    assert config.tables == (
+        ConfigTable(
             b"/jobs/",
             {
                 "kind": Kind.LOCK,
@@ -149,8 +149,8 @@ def test_full_config_is_parsed_with_paths_relative_to_file(tmp_path: Path) -> No
                 "pile_up": 200,
             },
         ),
-        Rule(b"\xff\x00", {"kind": Kind.IGNORE}),
-        Rule(b"", {"max_hold_s": 5400}),
+        ConfigTable(b"\xff\x00", {"kind": Kind.IGNORE}),
+        ConfigTable(b"", {"max_hold_s": 5400}),
     )
     end_of_year = date(2026, 12, 31)
     assert config.acceptances == (
@@ -382,13 +382,13 @@ treat_min_held = "30m"
 
 
 def test_remediation_rule_is_opt_in_and_has_defaults(tmp_path: Path) -> None:
-    (rule,) = read_config(a_file(tmp_path, REMEDIATION_CONFIG)).rules
+    (table,) = read_config(a_file(tmp_path, REMEDIATION_CONFIG)).tables
     more = "treat_min_runs = 2\ntreat_max_per_run = 4\ntreat_max_per_day = 9\n"
-    (busy,) = read_config(a_file(tmp_path, REMEDIATION_CONFIG + more)).rules
-    (other,) = read_config(a_file(tmp_path, '[[prefix]]\nprefix = "/jobs/"\n')).rules
+    (busy,) = read_config(a_file(tmp_path, REMEDIATION_CONFIG + more)).tables
+    (other,) = read_config(a_file(tmp_path, '[[prefix]]\nprefix = "/jobs/"\n')).tables
 
-    assert rule == Rule(b"/jobs/", {}, RemediationRule(how=Action.RELEASE, min_held_s=1800.0))
-    assert busy.remediation == RemediationRule(
+    assert table == ConfigTable(b"/jobs/", {}, TreatSettings(how=Action.RELEASE, min_held_s=1800.0))
+    assert busy.remediation == TreatSettings(
         how=Action.RELEASE, min_held_s=1800.0, min_runs=2, max_per_run=4, max_per_day=9
     )
     assert other.remediation is None

@@ -40,7 +40,7 @@ ZEROS = ['"0"', '"0s"', '"0.0h"', "0"]
 def test_zero_limit_of_prefix_is_skipped_with_warning(read, key, zero):
     progress = 'progress = "/p/"' if key == "max_stall" else ""
     config = read(f'[[prefix]]\nprefix = "/a/"\n{key} = {zero}\n{progress}\n')
-    assert f"{key}_s" not in config.rules[0].limits
+    assert f"{key}_s" not in config.tables[0].limits
     (warning,) = config.warnings
     assert f"line 3: {key} is skipped" in warning
 
@@ -56,7 +56,7 @@ def test_zero_limit_of_lock_is_rejected(read, key, zero):
 @pytest.mark.parametrize("zero", ZEROS)
 def test_zero_max_wait_is_kept(read, table, zero):
     config = read(f'{table} = "/a/"\nmax_wait = {zero}\n')
-    assert (config.rules[0].limits, config.warnings) == ({"max_wait_s": 0.0}, ())
+    assert (config.tables[0].limits, config.warnings) == ({"max_wait_s": 0.0}, ())
 
 
 def test_recipe_with_star_is_skipped_with_warning(read):
@@ -102,8 +102,8 @@ def test_empty_pattern_or_pattern_with_name_is_rejected(read, keys):
 
 
 def test_millisecond_limit_is_accepted(read):
-    (rule,) = read('[[prefix]]\nprefix = "/a/"\nmax_hold = "1ms"\n').rules
-    assert rule.limits == {"max_hold_s": 0.001}
+    (table,) = read('[[prefix]]\nprefix = "/a/"\nmax_hold = "1ms"\n').tables
+    assert table.limits == {"max_hold_s": 0.001}
 
 
 @pytest.mark.parametrize(
@@ -129,7 +129,7 @@ def test_most_specific_suspect_after_applies(read, top, default_s):
         b"/own/job": 300,
         b"/own/leader": math.inf,
     }
-    policy = Policy(rules=config.rules)
+    policy = Policy(tables=config.tables)
     assert {name: policy.thresholds_for(name).suspect_after_s for name in expected} == expected
 
 

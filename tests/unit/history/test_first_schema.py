@@ -12,7 +12,7 @@ import pytest
 
 from lockdoctor.cli.main import main
 from lockdoctor.core.inference.leadership import Leadership
-from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, LockId, Recipe
 from lockdoctor.core.model.prior_runs import ClockAnchor, PriorRuns

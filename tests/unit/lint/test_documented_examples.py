@@ -9,15 +9,15 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
+from tests.support.lint.healthy_lengths_s import Example, build_examples, examples
 
 from lockdoctor.lint.engine import lint_sources
-from lockdoctor.lint.findings import OPTIONAL_RULES, Rule
+from lockdoctor.lint.findings import OPTIONAL_RULES, LintRule
 from lockdoctor.lint.source_files import Source
 from lockdoctor.output.verdict_docs import LINT_DOC_PATHS, load_explanations
 from tests.project.docs.pages import FENCED
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import NoGoError
-from tests.support.lint.examples import Example, build_examples, examples
 from tests.support.paths import ROOT
 
 EXAMPLES = examples()
@@ -27,7 +27,7 @@ FIXES = [example for example in FUNCTIONS if not example.is_bad]
 
 def test_docs_have_a_section_per_rule_in_order() -> None:
     assert [section.heading for section in load_explanations(LINT_DOC_PATHS)] == [
-        rule.value for rule in Rule
+        rule.value for rule in LintRule
     ]
 
 
@@ -46,7 +46,7 @@ def test_fix_of_a_rule_leaves_only_the_note_that_the_docs_mention(example: Examp
     """Watching the session takes more lines than most fixes, so only its own rule shows it."""
     report = lint_sources([Source("a.go", example.source.encode())], notes=True)
 
-    assert {finding.rule for finding in report.findings} <= {Rule.LOST_LOCK_NOT_WATCHED}
+    assert {finding.rule for finding in report.findings} <= {LintRule.LOST_LOCK_NOT_WATCHED}
     assert not report.syntax_errors
 
 

@@ -7,11 +7,16 @@ import os
 import pytest
 
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Rule
+from lockdoctor.core.locks.policy import ConfigTable
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.cluster import PrefixFlags, select_prefixes
 
-RULES = (Rule(b"/a/", {}), Rule(b"", {}), Rule(b"/i/", {"kind": Kind.IGNORE}), Rule(b"\xff", {}))
+RULES = (
+    ConfigTable(b"/a/", {}),
+    ConfigTable(b"", {}),
+    ConfigTable(b"/i/", {"kind": Kind.IGNORE}),
+    ConfigTable(b"\xff", {}),
+)
 
 
 def test_text_and_hex_prefixes_become_bytes_in_order() -> None:
@@ -69,6 +74,6 @@ def test_missing_empty_conflicting_or_invalid_prefix_is_rejected(
     flags: PrefixFlags, complaint: str
 ) -> None:
     with pytest.raises(ConfigError) as raised:
-        select_prefixes(flags, (Rule(b"", {}),))
+        select_prefixes(flags, (ConfigTable(b"", {}),))
 
     assert str(raised.value).startswith(complaint)

@@ -17,7 +17,7 @@ from lockdoctor.errors import (
     WrongClusterError,
 )
 from lockdoctor.remediation.executor import ExecutionOptions
-from lockdoctor.remediation.plan.journal_entry import Intent, Outcome
+from lockdoctor.remediation.plan.journal_entry import Intent, OutcomeLine
 from lockdoctor.remediation.plan.model import ActionResult, Selection, Target
 from lockdoctor.remediation.plan.refusals import Failure, FailureKind
 from tests.support.factories.remediation import (
@@ -437,7 +437,7 @@ def test_journal_records_intent_before_the_write_and_outcome_after() -> None:
 
         intent, outcome = fixture.journal.lines
         assert isinstance(intent, Intent)
-        assert isinstance(outcome, Outcome)
+        assert isinstance(outcome, OutcomeLine)
         assert lines_at == [1]
         assert intent.entry_id == outcome.entry_id == treated.entry_id
         assert (intent.action, intent.lease_id, intent.granted_ttl_s) == (Action.REVOKE, leaked, 9)

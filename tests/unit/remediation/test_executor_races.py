@@ -10,7 +10,7 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.refusals import (
-    Change,
+    Drift,
     HolderChanged,
     KeyAdded,
     KeyGone,
@@ -78,7 +78,7 @@ def elect(fixture: RemediationFixture, _: LeaseId) -> None:
 
 Race = Callable[[RemediationFixture, LeaseId], None]
 
-RACES: dict[Race, set[type[Change]]] = {
+RACES: dict[Race, set[type[Drift]]] = {
     release: {KeyGone, HolderChanged},
     release_to_waiter: {KeyGone, HolderChanged},
     lock_again: {KeyRecreated},

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.remediation.plan.journal_entry import Entry
@@ -40,11 +40,11 @@ MAIL = b"/l/mail"
 def a_policy(**treatment: Any) -> Policy:
     rule_fields = {"how": Action.RELEASE, "min_held_s": MAX_HOLD_S, "min_runs": 1, **treatment}
     return Policy(
-        rules=(
-            Rule(
+        tables=(
+            ConfigTable(
                 PREFIX,
                 Limits(max_hold_s=MAX_HOLD_S, kind=Kind.LOCK),
-                RemediationRule(**rule_fields),
+                TreatSettings(**rule_fields),
             ),
         )
     )

@@ -9,7 +9,7 @@ import pytest
 
 from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.config.file import Config
-from lockdoctor.core.locks.policy import Rule, Thresholds
+from lockdoctor.core.locks.policy import ConfigTable, Thresholds
 from lockdoctor.errors import ConfigError
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.run import ScanFlags
@@ -22,7 +22,7 @@ FILE = Config(
     file=Path("lockdoctor.toml"),
     connection=ConnectionValues(endpoints=("file:1",), cacert="file.pem"),
     clusters={"prod": PROD},
-    rules=(Rule(b"/jobs/", {"max_hold_s": 60, "max_wait_s": 61}),),
+    tables=(ConfigTable(b"/jobs/", {"max_hold_s": 60, "max_wait_s": 61}),),
 )
 ENVIRON = {"ETCDCTL_ENDPOINTS": "env:1", "ETCDCTL_DIAL_TIMEOUT": "3s"}
 

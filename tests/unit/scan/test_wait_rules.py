@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from lockdoctor.core.inference.sample_schedule import ROUND_TRIP_S
 from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.locks.policy import Limits, Policy
-from lockdoctor.core.rules.lock_rules import MIN_RENEWALS_TO_SUSPECT
+from lockdoctor.core.rules.orphaned_leases import MIN_RENEWALS_TO_SUSPECT
 from lockdoctor.scan import wait_rules
 from lockdoctor.scan.wait_rules import WAIT_RULES, WHOLE_HOLD_WAIT_S, Outlook, find_reason_to_wait
 from tests.support.paths import ROOT

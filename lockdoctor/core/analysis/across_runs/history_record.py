@@ -108,16 +108,16 @@ def _was_reported(ended: WatchedEnd, held_s: float, lock: Lock, data: ScanData) 
     if lock.kind is not Kind.LOCK or not lock.queue_is_whole:
         return False
     record = prior_runs.records.get(lock.id)
-    excused_s = record.excused_s if record else 0.0
+    usual_max_s = record.usual_max_s if record else 0.0
     blocking_since = prior_runs.blocking_since.get(hold, ended.seen_at)
     # A pooled session has thousands of brief holds, which need no costly trace.
     trace = data.traces.get(ended.key.lease_id) if held_s > MAX_BRIEF_HOLD_S else None
     is_kept_alive = trace is not None and trace.renewals_since(ended.seen_at - held_s) > 0
     return is_past_warning_age(
-        select_reporting_policy(data.policy, held_s, excused_s).thresholds_for(lock.name),
+        select_reporting_policy(data.policy, held_s, usual_max_s).thresholds_for(lock.name),
         kept_alive_s=held_s if is_kept_alive else 0.0,
         blocking_s=max(ended.blocked_s, ended.seen_at - blocking_since),
-        excused_s=excused_s,
+        usual_max_s=usual_max_s,
     )
 
 

@@ -138,12 +138,12 @@ def _build_entry(
         return None
     # An entry has no place for waiters that gave up. And a suspect that is old enough to warn is OK
     # only while a pile-up reports it instead, which can change at any time.
-    is_old = age.at_least_s >= compute_suspect_warning_age_s(limits, report.excused_s)
+    is_old = age.at_least_s >= compute_suspect_warning_age_s(limits, report.usual_max_s)
     awaits_keepalive = verdict.kind is VerdictKind.UNDETERMINED and report.max_hold_s is not None
     if report.is_blocking or (is_old and report.lock.kind is Kind.LOCK and not awaits_keepalive):
         return None
     # An entry has no place for the excuse, which still delays this suspect's warning.
-    if verdict.kind is VerdictKind.SUSPECTED_LEAK and age.at_least_s < report.excused_s:
+    if verdict.kind is VerdictKind.SUSPECTED_LEAK and age.at_least_s < report.usual_max_s:
         return None
     held_since = prefix.latest.asked_at - age.at_least_s
     # The future times at which the verdict could change. The entry is valid until the first.
@@ -188,7 +188,7 @@ def _list_change_times(
         limits.limit_s,  # the configured maximum hold, or the default
         limits.critical_hold_s,
         # When a suspect warns, or exceeds its history.
-        *list_verdict_change_ages_s(limits, report.record, report.excused_s),
+        *list_verdict_change_ages_s(limits, report.record, report.usual_max_s),
     ]
     for limit_s in thresholds_s:
         if limit_s is not None:

@@ -15,7 +15,7 @@ from lockdoctor.commands.check.metrics import METRIC_NAMES
 from lockdoctor.commands.check.options import CheckFlags, StatusFlags
 from lockdoctor.commands.check.runner import parse_metric_limits
 from lockdoctor.config.file import Config
-from lockdoctor.core.locks.policy import Rule
+from lockdoctor.core.locks.policy import ConfigTable
 from lockdoctor.errors import ConfigError
 from lockdoctor.scan.prepare import build_scan_request, prepare_run
 from lockdoctor.scan.request import ScanMode
@@ -187,7 +187,7 @@ def test_second_range_for_same_metric_is_rejected() -> None:
 
 
 def test_request_samples_configured_prefixes_once_without_default_limit() -> None:
-    config = Config(rules=(Rule(b"/jobs/", {"max_hold_s": 60.0}), Rule(b"/x/", {})))
+    config = Config(tables=(ConfigTable(b"/jobs/", {"max_hold_s": 60.0}), ConfigTable(b"/x/", {})))
     request = build_scan_request(prepare_run(CheckFlags(), ScanMode.CHECK, config))
 
     assert (request.mode, request.window_s, request.scans_sessions) == (ScanMode.CHECK, 0.0, True)

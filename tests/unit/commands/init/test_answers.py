@@ -22,8 +22,10 @@ def incident(tmp_path, capfd):
 
 
 def tables():
-    rules = read_config(FILE).rules
-    return {rule.prefix.decode(): rule.limits for rule in rules if rule.scope is not Scope.PREFIX}
+    tables = read_config(FILE).tables
+    return {
+        table.prefix.decode(): table.limits for table in tables if table.scope is not Scope.PREFIX
+    }
 
 
 def put(incident, key):

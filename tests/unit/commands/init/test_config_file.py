@@ -12,11 +12,11 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.init.changes import comment_out_doubts
 from lockdoctor.commands.init.config_file import ConfigFile
-from lockdoctor.commands.init.family import LEADER, Doubt, Family
+from lockdoctor.commands.init.family import LEADER, Family, ReasonToAsk
 from lockdoctor.commands.init.toml_text import format_beginning
 from lockdoctor.config.file import Config, parse_config, read_config
 from lockdoctor.config.toml_reader import parse_toml
-from lockdoctor.core.locks.policy import Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
 from lockdoctor.files.inputs import CONFIG, decode
 
@@ -35,7 +35,7 @@ def add_table(path: Path, seen: bytes) -> None:
     file.write(file.compose([TABLE]))
 
 
-@given(NAMES, st.sampled_from(Doubt))
+@given(NAMES, st.sampled_from(ReasonToAsk))
 def test_any_name_gives_one_rule_for_that_lock_and_a_comment_gives_none(name, doubt):
     family = Family(subject=name, names=frozenset({name}))
     question = replace(family, doubt=doubt, suggested_s=60.0, also_matches=(name,))
@@ -47,7 +47,7 @@ def test_any_name_gives_one_rule_for_that_lock_and_a_comment_gives_none(name, do
     comments = comment_out(b"")
     content = ConfigFile(path=PATH, content=b"").compose([replace(family, table=LEADER)], comments)
 
-    assert parse(content).rules == (Rule(name, LEADER, scope=Scope.NAME),)
+    assert parse(content).tables == (ConfigTable(name, LEADER, scope=Scope.NAME),)
     assert (len(comments), comment_out(content)) == (1, [])
 
 
@@ -58,7 +58,7 @@ def test_beginning_of_a_new_file_reads_back_as_it_was_given(prefixes, text):
     config = parse(format_beginning(connection, Path("/h.db"), prefixes).encode())
 
     assert (config.connection, config.history) == (connection, Path("/h.db"))
-    assert [rule.prefix for rule in config.rules] == prefixes
+    assert [table.prefix for table in config.tables] == prefixes
 
 
 SETTINGS = st.sampled_from(
@@ -91,8 +91,8 @@ def test_answer_is_refused_or_takes_effect_on_its_cluster_alone(tables, line_end
         before = parse(content)
     except ConfigError:
         return
-    rules = before.for_cluster(cluster or "").build_policy({}).settings_for(b"/l").rules
-    table = Family(subject=b"/l", names=frozenset({b"/l"}), rules=rules, table=limits)
+    own = before.for_cluster(cluster or "").build_policy({}).settings_for(b"/l").tables
+    table = Family(subject=b"/l", names=frozenset({b"/l"}), tables=own, table=limits)
     try:
         after = parse(ConfigFile(path=PATH, content=content, cluster=cluster).compose([table]))
     except FileRefusedError:
@@ -101,7 +101,7 @@ def test_answer_is_refused_or_takes_effect_on_its_cluster_alone(tables, line_end
     settings = after.for_cluster(cluster or "").build_policy({}).settings_for(b"/l")
 
     assert limits.items() <= settings.limits.items()
-    assert cluster is None or after.for_cluster("b").rules == before.for_cluster("b").rules
+    assert cluster is None or after.for_cluster("b").tables == before.for_cluster("b").tables
 
 
 @pytest.mark.parametrize(
@@ -124,7 +124,7 @@ def test_appending_keeps_every_byte_the_mode_and_a_symlink(tmp_path, existing):
 
     assert content.startswith(existing)
     assert (file.stat().st_mode & 0o777, link.is_symlink()) == (0o640, True)
-    assert len(read_config(file).rules) == 1
+    assert len(read_config(file).tables) == 1
     assert (
         len({line[len(line.rstrip(b"\r\n")) :] for line in content.splitlines(keepends=True)}) == 1
     )

@@ -9,38 +9,38 @@ from hypothesis import strategies as st
 from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.patterns import find_overridden_table
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 
 LONG = {"max_hold_s": 21600.0}
 
 
-def pattern(text: bytes, limits=None) -> Rule:
-    return Rule(text, limits or {"max_hold_s": 600.0}, scope=Scope.PATTERN)
+def pattern(text: bytes, limits=None) -> ConfigTable:
+    return ConfigTable(text, limits or {"max_hold_s": 600.0}, scope=Scope.PATTERN)
 
 
-def a_family(rule: Rule, member: bytes) -> Family:
+def a_family(table: ConfigTable, member: bytes) -> Family:
     names = frozenset({member})
-    return Family(subject=rule.prefix, scope=rule.scope, names=names, table=rule.limits)
+    return Family(subject=table.prefix, scope=table.scope, names=names, table=table.limits)
 
 
 @pytest.mark.parametrize(
     ("table", "is_overridden"),
     [
-        (Rule(b"/locks/export", LONG), True),
-        (Rule(b"/locks/export/", LONG), True),
-        (Rule(b"/locks/export/all", LONG), False),
-        (Rule(b"/locks/export", {"max_ttl_s": 1.0}), False),
-        (Rule(b"/locks/", LONG), False),  # the family's own
-        (Rule(b"/locks/export", LONG, scope=Scope.NAME), False),
-        (Rule(b"/locks/export", {"critical_hold_s": 21600.0}, scope=Scope.NAME), True),
-        (Rule(b"/locks/export", {"kind": Kind.LOCK}, scope=Scope.NAME), True),
+        (ConfigTable(b"/locks/export", LONG), True),
+        (ConfigTable(b"/locks/export/", LONG), True),
+        (ConfigTable(b"/locks/export/all", LONG), False),
+        (ConfigTable(b"/locks/export", {"max_ttl_s": 1.0}), False),
+        (ConfigTable(b"/locks/", LONG), False),  # the family's own
+        (ConfigTable(b"/locks/export", LONG, scope=Scope.NAME), False),
+        (ConfigTable(b"/locks/export", {"critical_hold_s": 21600.0}, scope=Scope.NAME), True),
+        (ConfigTable(b"/locks/export", {"kind": Kind.LOCK}, scope=Scope.NAME), True),
         (pattern(b"/*/*rt", LONG), True),
         (pattern(b"/locks/*rt", LONG), False),
     ],
 )
 def test_table_is_overridden_unless_it_wins_or_lies_elsewhere(table, is_overridden):
     family = a_family(pattern(b"/locks/*"), b"/locks/17")
-    found = find_overridden_table(family, Policy(rules=(table,)))
+    found = find_overridden_table(family, Policy(tables=(table,)))
 
     assert found == (table if is_overridden else None)
 
@@ -51,12 +51,16 @@ TEXTS = st.text("ab/*", min_size=1, max_size=4).map(str.encode)
 
 @given(TEXTS, TEXTS, st.sampled_from(Scope))
 def test_no_change_to_a_lock_of_another_table_goes_unnoticed(ours, theirs, scope):
-    new, table, member = pattern(ours), Rule(theirs, LONG, scope=scope), ours.replace(b"*", b"1")
-    before, after = Policy(rules=(table,)), Policy(rules=(table, new))
+    new, table, member = (
+        pattern(ours),
+        ConfigTable(theirs, LONG, scope=scope),
+        ours.replace(b"*", b"1"),
+    )
+    before, after = Policy(tables=(table,)), Policy(tables=(table, new))
     is_changed = any(
-        before.settings_for(name).rules and after.thresholds_for(name).max_hold_s == 600
+        before.settings_for(name).tables and after.thresholds_for(name).max_hold_s == 600
         for name in NAMES
     )
 
-    if is_changed and not before.settings_for(member).rules:
+    if is_changed and not before.settings_for(member).tables:
         assert find_overridden_table(a_family(new, member), before) == table

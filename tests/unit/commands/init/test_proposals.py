@@ -10,12 +10,12 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.commands.init.family import Doubt, Family
+from lockdoctor.commands.init.family import Family, ReasonToAsk
 from lockdoctor.commands.init.grouping import find_families, measure_history_s
 from lockdoctor.commands.init.proposals import propose, propose_all, suggest_limit_s
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.locks import Kind, LockId, Recipe
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
 from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold, family_of
 from lockdoctor.core.report.findings import LockReport
 from tests.support.factories.checks import a_healthy_lock, a_suspect
@@ -44,7 +44,7 @@ def a_family(holds: Iterable[PastHold], *held: LockReport, history_s: float = 7 
     return Family(subject=b"/my-lock/orders", holds=ordered, held=held, history_s=history_s)
 
 
-def outcome(family: Family) -> tuple[Doubt | None, float | None]:
+def outcome(family: Family) -> tuple[ReasonToAsk | None, float | None]:
     """Return the doubt and the suggestion, or else the limit to write. A doubt gets no table."""
     proposed = propose(family, Policy())
     assert not (proposed.doubt and proposed.table)
@@ -70,11 +70,15 @@ SUSPECT = a_suspect(b"/my-lock/orders", held_s=2 * HOUR_S)
 YOUNG = a_suspect(b"/my-lock/orders", held_s=45.0)
 BRIEF, JOBS = jobs(99, 0.1), reported(41, 44, 47)
 FORCED = reported(300, 400, ending=Ending.FORCE_RELEASED)
-LONG, HELD = Doubt.LONG_HOLDS, Doubt.HELD_LONGER
+LONG, HELD = ReasonToAsk.LONG_HOLDS, ReasonToAsk.HELD_LONGER
 
 QUESTIONS = {
-    "leader or leak": (a_family([], SUSPECT), Doubt.NEVER_RELEASED, None),
-    "crashes": (a_family(jobs(9, 30.0, ending=Ending.EXPIRED), YOUNG), Doubt.NEVER_RELEASED, None),
+    "leader or leak": (a_family([], SUSPECT), ReasonToAsk.NEVER_RELEASED, None),
+    "crashes": (
+        a_family(jobs(9, 30.0, ending=Ending.EXPIRED), YOUNG),
+        ReasonToAsk.NEVER_RELEASED,
+        None,
+    ),
     "reported jobs": (a_family(JOBS), LONG, 120),
     "jobs that end unseen": (a_family(reported(41, 44, ending=Ending.UNKNOWN)), LONG, 90),
     "the first job": (a_family(reported(20)), LONG, 40),
@@ -90,7 +94,7 @@ QUESTIONS = {
     "a young suspect": (a_family(BRIEF, YOUNG), HELD, 10),
     "session leak": (
         a_family(BRIEF, replace(SUSPECT, leaks_sessions=True)),
-        Doubt.LEAKS_SESSIONS,
+        ReasonToAsk.LEAKS_SESSIONS,
         None,
     ),
 }
@@ -98,7 +102,7 @@ QUESTIONS = {
 
 @pytest.mark.parametrize(("family", "doubt", "minutes"), QUESTIONS.values(), ids=QUESTIONS)
 def test_person_is_asked_and_enter_accepts_no_limit_from_an_open_hold_or_an_outlier(
-    family: Family, doubt: Doubt, minutes: int | None
+    family: Family, doubt: ReasonToAsk, minutes: int | None
 ) -> None:
     assert outcome(family) == (doubt, minutes and minutes * MINUTE_S)
 
@@ -112,7 +116,7 @@ def test_person_is_asked_and_enter_accepts_no_limit_from_an_open_hold_or_an_outl
     ],
 )
 def test_family_with_a_table_is_asked_about_only_after_a_hold_over_its_limit(
-    limits: Limits, doubt: Doubt | None, limit_s: float | None
+    limits: Limits, doubt: ReasonToAsk | None, limit_s: float | None
 ) -> None:
     assert outcome(replace(a_family(JOBS), settings=limits)) == (doubt, limit_s)
 
@@ -178,7 +182,7 @@ def test_history_counts_only_the_time_between_close_runs_over_the_prefix() -> No
 
 
 def survey(
-    *held: LockReport, busy: Iterable[bytes] = (), prefix: bytes = b"/my-lock/", rules: Any = ()
+    *held: LockReport, busy: Iterable[bytes] = (), prefix: bytes = b"/my-lock/", tables: Any = ()
 ) -> dict[bytes, Family]:
     """Return the proposals by subject. Each `busy` lock has a week of brief holds."""
     holds: dict[LockId, list[PastHold]] = {}
@@ -186,7 +190,7 @@ def survey(
         lock = LockId(name, Recipe.GO_MUTEX)
         holds.setdefault(family_of(lock), []).extend(jobs(20, 1.0, lock=lock))
     records = {family: HoldRecord(tuple(past)) for family, past in holds.items()}
-    report, policy = a_report(*held, prefixes=(prefix,)), Policy(rules=tuple(rules))
+    report, policy = a_report(*held, prefixes=(prefix,)), Policy(tables=tuple(tables))
     families = find_families(report, records, a_week_of_checks(NOON), policy)
     return {family.subject: family for family in propose_all(families, policy)}
 
@@ -209,26 +213,26 @@ def test_table_is_a_pattern_only_for_several_names_and_stays_within_the_prefix(
 
 
 @pytest.mark.parametrize(
-    ("rules", "doubt"),
+    ("tables", "doubt"),
     [
-        ([], Doubt.COVERS_OTHERS),
-        ([Rule(b"/my-lock/leader", Limits(kind=Kind.ELECTION), scope=Scope.NAME)], None),
+        ([], ReasonToAsk.COVERS_OTHERS),
+        ([ConfigTable(b"/my-lock/leader", Limits(kind=Kind.ELECTION), scope=Scope.NAME)], None),
     ],
 )
 def test_pattern_that_also_matches_an_undeclared_leader_is_left_to_a_person(
-    rules: list[Rule], doubt: Doubt | None
+    tables: list[ConfigTable], doubt: ReasonToAsk | None
 ) -> None:
     leader = a_suspect(b"/my-lock/leader")
-    proposals = survey(leader, busy=[b"/my-lock/1", b"/my-lock/2"], rules=rules)
+    proposals = survey(leader, busy=[b"/my-lock/1", b"/my-lock/2"], tables=tables)
 
     assert proposals[b"/my-lock/*"].doubt is doubt
 
 
 def test_leader_under_a_limited_prefix_is_asked_about_and_the_jobs_are_left_alone() -> None:
-    rules = [Rule(b"/my-lock/", Limits(max_hold_s=60.0))]
-    proposals = survey(a_suspect(b"/my-lock/leader"), busy=ORDERS, rules=rules)
+    tables = [ConfigTable(b"/my-lock/", Limits(max_hold_s=60.0))]
+    proposals = survey(a_suspect(b"/my-lock/leader"), busy=ORDERS, tables=tables)
 
-    assert proposals[b"/my-lock/leader"].doubt is Doubt.OVER_LIMIT
+    assert proposals[b"/my-lock/leader"].doubt is ReasonToAsk.OVER_LIMIT
     assert proposals[b"/my-lock/t/*/orders/*"].table == {}
 
 
@@ -252,14 +256,14 @@ def test_member_of_a_regularly_released_family_is_not_offered_as_a_leader() -> N
 def test_limit_without_a_question_overrides_no_setting(
     limits: Limits, limit_s: float | None
 ) -> None:
-    proposals = survey(busy=[b"/my-lock/sync"], rules=[Rule(b"/my-lock/", limits)])
+    proposals = survey(busy=[b"/my-lock/sync"], tables=[ConfigTable(b"/my-lock/", limits)])
 
     assert proposals[b"/my-lock/sync"].table.get("max_hold_s") == limit_s
 
 
 def test_second_name_of_a_family_gives_a_pattern_although_the_first_has_a_table() -> None:
-    rules = [Rule(b"/my-lock/day-1", Limits(max_hold_s=HOUR_S), scope=Scope.NAME)]
-    proposals = survey(busy=[b"/my-lock/day-1", b"/my-lock/day-2"], rules=rules)
+    tables = [ConfigTable(b"/my-lock/day-1", Limits(max_hold_s=HOUR_S), scope=Scope.NAME)]
+    proposals = survey(busy=[b"/my-lock/day-1", b"/my-lock/day-2"], tables=tables)
 
     assert set(proposals) == {b"/my-lock/day-1", b"/my-lock/day-*"}
 

@@ -9,12 +9,12 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.config_file import ConfigFile
-from lockdoctor.commands.init.family import LEADER, Doubt, Family
+from lockdoctor.commands.init.family import LEADER, Family, ReasonToAsk
 from lockdoctor.commands.init.questions import ask_for_tables
 from lockdoctor.commands.init.screen import Dialog
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
 
-QUESTION = Family(subject=b"/a", suggested_s=3600.0, doubt=Doubt.NEVER_RELEASED)
+QUESTION = Family(subject=b"/a", suggested_s=3600.0, doubt=ReasonToAsk.NEVER_RELEASED)
 
 
 def ask(typed, families, longest_s=None):

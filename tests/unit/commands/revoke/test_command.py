@@ -19,7 +19,7 @@ from lockdoctor.commands.revoke.runner import (
 from lockdoctor.config.file import Config
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.policy import Rule
+from lockdoctor.core.locks.policy import ConfigTable
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.inputs import PLAN as PLAN_FILE
@@ -145,10 +145,10 @@ def test_scan_needs_a_prefix_unless_only_sessions_are_selected() -> None:
         return request
 
     sessions = scanned(NO_PREFIX, Selection(sessions=True))
-    rules = Config(rules=(Rule(b"/jobs/", {}),))
+    tables = Config(tables=(ConfigTable(b"/jobs/", {}),))
 
     assert (sessions.prefixes, sessions.scans_sessions, sessions.mode.value) == ((), True, "revoke")
-    assert scanned(NO_PREFIX, Selection(), rules).prefixes == (b"/jobs/",)
+    assert scanned(NO_PREFIX, Selection(), tables).prefixes == (b"/jobs/",)
     assert not scanned(WITH_PREFIX, Selection()).scans_sessions
     with pytest.raises(ConfigError, match="No prefix given"):
         build_revoke_scan_request(prepare_run(NO_PREFIX, ScanMode.REVOKE, config), Selection())

@@ -5,7 +5,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.commands.serve.previous_holds import LockHistory
+from lockdoctor.commands.serve.hold_bars import LockHistory
 from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.core.model.hold_lengths import HoldRecord

@@ -9,7 +9,7 @@ from urllib.parse import quote
 import pytest
 
 from lockdoctor.commands.check.health import Health
-from lockdoctor.commands.serve.previous_holds import LockHistory
+from lockdoctor.commands.serve.hold_bars import LockHistory
 from lockdoctor.commands.serve.render import NO_HISTORY
 from lockdoctor.core.locks.locks import Hold
 from tests.support.factories.live_states import an_event

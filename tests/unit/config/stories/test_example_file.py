@@ -5,7 +5,7 @@ import re
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.config import rules
+from lockdoctor.config import tables
 from lockdoctor.config.file import parse_config
 from lockdoctor.config.toml_reader import parse_toml
 from tests.support.paths import ROOT
@@ -70,5 +70,5 @@ def test_another_value_gives_another_report(tmp_path, key, value):
 
 
 def test_no_limit_is_left_out_and_none_is_without_effect():
-    assert {*OTHER_VALUES, *WITH_OWN_TESTS} == {*rules._PREFIX, *rules.TOP}
+    assert {*OTHER_VALUES, *WITH_OWN_TESTS} == {*tables._PREFIX, *tables.TOP}
     assert parse_config(parse_toml(FILE, TEXT)).warnings == ()

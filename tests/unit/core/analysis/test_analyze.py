@@ -21,7 +21,7 @@ from lockdoctor.core.inference.watch_events import (
 )
 from lockdoctor.core.locks.leases import NO_LEASE, LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Hold, Kind, LockId, LockKey, Recipe
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.model.cached_verdicts import CachedVerdict, CacheUpdate
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorFinding
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
@@ -240,7 +240,7 @@ def test_suspected_leak_whose_holder_waits_is_ok_when_alerting() -> None:
 
 
 def test_ignored_keys_are_counted_but_not_analyzed() -> None:
-    policy = Policy(rules=(Rule(b"/l/", Limits(kind=Kind.IGNORE)),))
+    policy = Policy(tables=(ConfigTable(b"/l/", Limits(kind=Kind.IGNORE)),))
     report = analyze(scan_data_of([HOLDER], policy=policy))
 
     assert report.all_locks == ()

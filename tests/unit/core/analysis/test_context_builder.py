@@ -21,7 +21,7 @@ from lockdoctor.core.inference.sample_schedule import needed_window_s
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, NoSampleReason, Sample
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey, Recipe, Renewal
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Thresholds
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Thresholds
 from lockdoctor.core.locks.progress_page import PageSample
 from lockdoctor.core.locks.recipes.declaration import parse_user_recipe
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
@@ -129,7 +129,7 @@ def test_context_of_an_unchanged_contended_lock_has_age_wait_and_renewals() -> N
 
 
 def test_max_hold_rule_shortens_the_needed_window_to_one_renewal() -> None:
-    policy = Policy(rules=(Rule(b"/l/q", Limits(max_hold_s=7.0)),))
+    policy = Policy(tables=(ConfigTable(b"/l/q", Limits(max_hold_s=7.0)),))
     context = context_of(scan_data_of([HOLDER], policy=policy))
 
     assert context.thresholds.configured_limit_s == 7.0
@@ -494,7 +494,7 @@ def test_context_has_the_progress_source_configured_for_its_lock() -> None:
     prior_runs = replace(NO_PRIOR_RUNS, progress_unchanged_since={("p", "c"): -100.0})
     results = []
     for limits in (Limits(progress=b"/jobs/"), Limits(progress_url="http://p/"), Limits()):
-        data = scan_data_of([HOLDER], policy=Policy(rules=(Rule(b"/l/q", limits),)))
+        data = scan_data_of([HOLDER], policy=Policy(tables=(ConfigTable(b"/l/q", limits),)))
         progress = {b"/jobs/": ProgressSample(40.0, 100)}
         context = context_of(
             replace(
@@ -624,9 +624,12 @@ def test_waiter_blocked_by_a_previous_hold_adds_no_blocking_time() -> None:
 
 def test_foreign_holder_uses_its_own_hold_limits_and_the_queues_max_wait() -> None:
     inner = Limits(max_hold_s=50.0, critical_hold_s=60.0, max_wait_s=70.0)
-    rules = (Rule(b"/l/q", Limits(max_hold_s=5.0, max_wait_s=7.0)), Rule(b"/l/q/in", inner))
+    tables = (
+        ConfigTable(b"/l/q", Limits(max_hold_s=5.0, max_wait_s=7.0)),
+        ConfigTable(b"/l/q/in", inner),
+    )
     outside = a_key(lock=b"/l/q/in", lease_id=LEASE, create_revision=5)
-    limits = context_of(scan_data_of([outside, WAITER], policy=Policy(rules=rules))).thresholds
+    limits = context_of(scan_data_of([outside, WAITER], policy=Policy(tables=tables))).thresholds
 
     assert (limits.max_hold_s, limits.critical_hold_s, limits.max_wait_s) == (50.0, 60.0, 7.0)
 
@@ -667,8 +670,8 @@ def test_key_age_is_not_hold_age_if_the_name_ends_in_a_lease_id() -> None:
     [
         (Policy(), math.inf),
         (Policy(overrides={"max_ttl_s": 60.0}), 60.0),
-        (Policy(rules=(Rule(b"/l/", {"max_ttl_s": 600.0}),)), 600.0),
-        (Policy(rules=(Rule(b"/l/", {"max_hold_s": 60.0}),)), math.inf),
+        (Policy(tables=(ConfigTable(b"/l/", {"max_ttl_s": 600.0}),)), 600.0),
+        (Policy(tables=(ConfigTable(b"/l/", {"max_hold_s": 60.0}),)), math.inf),
     ],
 )
 def test_ttl_that_is_long_by_design_is_limited_only_if_configured(

@@ -22,7 +22,7 @@ from lockdoctor.core.analysis.analyze import analyze
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
 from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.core.report.report import Report
 from lockdoctor.history.sqlite_store import open_history
@@ -184,12 +184,12 @@ async def play(kind: str, random: Random, history: Path) -> None:
     """Scan a random cluster several times, sometimes replacing its data in between."""
     clock, stop, (window_s, suspects) = FakeClock(), StopRequest(), RUNS[kind]
     cluster = mixture(random, clock)
-    rules = tuple(Rule(prefix, random.choice(LIMITS)) for prefix in PREFIXES)
+    tables = tuple(ConfigTable(prefix, random.choice(LIMITS)) for prefix in PREFIXES)
     # A pattern for every tenth lock, a name for one, and a name that misses one by its slash.
     for subject, scope in (b"*7", Scope.PATTERN), (b"012", Scope.NAME), (b"013/", Scope.NAME):
-        rules += (Rule(PREFIXES[0] + subject, random.choice(LIMITS), scope=scope),)
+        tables += (ConfigTable(PREFIXES[0] + subject, random.choice(LIMITS), scope=scope),)
     request = replace(
-        ONE_LOOK, policy=Policy(rules=rules, is_alerting=not suspects), window_s=window_s
+        ONE_LOOK, policy=Policy(tables=tables, is_alerting=not suspects), window_s=window_s
     )
     request = replace(
         request, uses_verdict_cache=kind == "check", prefixes=(random.choice([b"/l/", b""]),)

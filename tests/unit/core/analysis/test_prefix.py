@@ -10,7 +10,7 @@ from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Pa
 from lockdoctor.core.inference.watch_events import GapReason, KeyDeleted, KeyPut, WatchGap
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.locks.recipes.declaration import parse_user_recipe
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.model.verdict import VerdictKind
@@ -30,7 +30,7 @@ def test_fully_read_prefix_has_no_coverage_gaps() -> None:
 
 
 def test_ignored_keys_are_a_coverage_gap_but_not_a_failure() -> None:
-    policy = Policy(rules=(Rule(b"/l/", Limits(kind=Kind.IGNORE)),))
+    policy = Policy(tables=(ConfigTable(b"/l/", Limits(kind=Kind.IGNORE)),))
 
     assert coverage_gaps(scan_data_of([HOLDER], policy=policy)) == [
         CoverageGap(what=Part.KEYS, count=1, why=CoverageGapReason.IGNORED)

@@ -9,7 +9,7 @@ from lockdoctor.core.analysis import similar_names
 from lockdoctor.core.analysis.similar_names import NameIndex, are_similar, split_words
 from lockdoctor.core.analysis.unmatched_tables import find_unmatched_tables
 from lockdoctor.core.locks.name_pattern import PatternSet, compile_name_pattern
-from lockdoctor.core.locks.policy import Policy, Rule, Scope, is_under_prefix
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope, is_under_prefix
 from tests.support.effort import examples
 
 LONG = "abcdefghijklmnopqrstuvwx"
@@ -45,13 +45,16 @@ def test_index_finds_the_same_similar_names_as_a_comparison_of_each(seed):
 @given(st.integers(0, 9999))
 def test_lock_gets_the_same_tables_as_from_a_comparison_of_each(seed):
     texts = draw_names(seed, 60)
-    patterns, policy = PatternSet(texts), Policy(rules=tuple(Rule(text, {}) for text in texts))
+    patterns, policy = (
+        PatternSet(texts),
+        Policy(tables=tuple(ConfigTable(text, {}) for text in texts)),
+    )
 
     for name in draw_names(seed + 1, 20):
         matching = [n for n, text in enumerate(texts) if compile_name_pattern(text).fullmatch(name)]
         prefix = max((text for text in texts if is_under_prefix(name, text)), key=len, default=None)
-        rule = policy.settings_for(name).prefix_rule
-        assert (patterns.find(name), rule and rule.prefix) == (matching, prefix)
+        table = policy.settings_for(name).prefix_table
+        assert (patterns.find(name), table and table.prefix) == (matching, prefix)
 
 
 def test_comparisons_grow_with_the_number_of_tables_and_not_with_its_square(monkeypatch):
@@ -59,8 +62,8 @@ def test_comparisons_grow_with_the_number_of_tables_and_not_with_its_square(monk
     monkeypatch.setattr(similar_names, "are_similar", lambda *words: compared.append(words))
     random = Random(0)  # noqa: S311
     names = [b"/locks/job-" + bytes(random.choices(LONG.encode(), k=8)) for _ in range(900)]
-    rules = [Rule(name, {}, scope=Scope.NAME) for name in names[:300]]
-    rules += [Rule(name + b"-*", {}, scope=Scope.PATTERN) for name in names[300:600]]
+    tables = [ConfigTable(name, {}, scope=Scope.NAME) for name in names[:300]]
+    tables += [ConfigTable(name + b"-*", {}, scope=Scope.PATTERN) for name in names[300:600]]
 
-    assert list(find_unmatched_tables(names[600:], Policy(rules=tuple(rules)))) == []
+    assert list(find_unmatched_tables(names[600:], Policy(tables=tuple(tables)))) == []
     assert len(compared) < 20 * 300

@@ -7,16 +7,18 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.unmatched_tables import find_unmatched_tables
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 from lockdoctor.core.report.notes import UnmatchedTable
 from tests.support.scan.scans import REQUEST, leak, scanned
 
 NAME, PATTERN = Scope.NAME, Scope.PATTERN
 
 
-def unmatched(names, *tables):
-    rules = tuple(Rule(written, {"kind": Kind.ELECTION}, scope=scope) for scope, written in tables)
-    return list(find_unmatched_tables(names, Policy(rules=rules)))
+def unmatched(names, *subjects):
+    tables = tuple(
+        ConfigTable(written, {"kind": Kind.ELECTION}, scope=scope) for scope, written in subjects
+    )
+    return list(find_unmatched_tables(names, Policy(tables=tables)))
 
 
 @pytest.mark.parametrize(
@@ -94,7 +96,9 @@ def test_extra_slash_is_always_reported(name, others):
 
 
 def test_scan_reports_the_near_miss_and_the_warnings_of_the_file():
-    policy = Policy(rules=(Rule(b"/l/orders/", {}, scope=NAME),), warnings=("line 3: skipped",))
+    policy = Policy(
+        tables=(ConfigTable(b"/l/orders/", {}, scope=NAME),), warnings=("line 3: skipped",)
+    )
 
     report = scanned(leak, replace(REQUEST, policy=policy))
 

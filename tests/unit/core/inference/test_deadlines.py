@@ -10,8 +10,8 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.evidence.renewals import Expired, ListedNotFound
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S, expired_for_s, gone_since
-from lockdoctor.core.inference.renewals import RenewalTrace
 from lockdoctor.core.inference.sample_schedule import next_sample_at
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, Sample
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.core.rules.lease_rules import analyze_expiry

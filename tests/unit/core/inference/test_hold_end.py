@@ -7,7 +7,7 @@ import pytest
 from lockdoctor.core.evidence.queue import Ending, EndingDetail
 from lockdoctor.core.inference.hold_end import EndFacts, decide_ending
 from lockdoctor.core.inference.leadership import Leadership
-from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import LeaseNotFound
 from tests.support.factories.contexts import NEVER_RENEWED
 from tests.support.simulated_lease import LEASE, kept_alive

@@ -15,7 +15,7 @@ from lockdoctor.core.inference.lease_origin import (
     group_by_origin,
     period_at_most_s,
 )
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 from tests.support.factories.reports import NOON, a_trace
 

@@ -5,13 +5,13 @@ from __future__ import annotations
 from hypothesis import example, given
 from hypothesis import strategies as st
 
-from lockdoctor.core.inference.renewals import build_trace
 from lockdoctor.core.inference.sample_schedule import (
     ASSUME_STEADY_LEADER,
     is_overdue,
     needed_window_s,
     next_sample_at,
 )
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import LeaseNotFound, LeaseSample, Sample
 from tests.support.effort import examples
 from tests.support.simulated_lease import LEASE, SimulatedLease, kept_alive

@@ -13,9 +13,9 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.inference.deadlines import CLOCK_DRIFT
 from lockdoctor.core.inference.leadership import Leadership
-from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.inference.sample_spans import fold_into_spans
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, build_trace
 from lockdoctor.core.locks.leases import LeadershipProbe, Sample
 from tests.support.factories.reports import NOON, a_lease_sample
 from tests.support.simulated_lease import LEASE, SimulatedLease, kept_alive

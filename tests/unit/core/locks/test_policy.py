@@ -5,12 +5,12 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope, Thresholds
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope, Thresholds
 
 
-def a_policy(*rules: tuple[bytes, Limits], **overrides: object) -> Policy:
+def a_policy(*tables: tuple[bytes, Limits], **overrides: object) -> Policy:
     return Policy(
-        rules=tuple(Rule(prefix, limits) for prefix, limits in rules),
+        tables=tuple(ConfigTable(prefix, limits) for prefix, limits in tables),
         overrides=Limits(**overrides),  # type: ignore[typeddict-item]  # names pass through
     )
 
@@ -74,7 +74,7 @@ def test_non_utf8_prefix_matches() -> None:
 def test_default_hold_threshold_is_not_a_configured_limit(
     limits: Limits, stated_s: float | None, limit_s: float
 ) -> None:
-    for policy in (Policy(rules=(Rule(b"/a/", limits),)), Policy(overrides=limits)):
+    for policy in (Policy(tables=(ConfigTable(b"/a/", limits),)), Policy(overrides=limits)):
         thresholds = policy.thresholds_for(b"/a/x")
 
         assert (thresholds.configured_limit_s, thresholds.limit_s) == (stated_s, limit_s)
@@ -84,8 +84,8 @@ JOB = b"/jobs/export"
 
 
 def declaring(limits: Limits, flags: Limits, **fields: object) -> Thresholds:
-    rules = (Rule(JOB, limits, scope=Scope.NAME),)
-    return Policy(rules=rules, overrides=flags, **fields).thresholds_for(JOB)  # type: ignore[arg-type]
+    tables = (ConfigTable(JOB, limits, scope=Scope.NAME),)
+    return Policy(tables=tables, overrides=flags, **fields).thresholds_for(JOB)  # type: ignore[arg-type]
 
 
 @pytest.mark.parametrize("key", ["max_hold_s", "critical_hold_s"])
@@ -116,8 +116,8 @@ def test_flag_sets_the_limits_that_a_lock_table_leaves_open() -> None:
 @pytest.mark.parametrize("scope", Scope)
 @pytest.mark.parametrize("named", [set(), {JOB}])
 def test_no_flag_overrides_an_election(scope, named) -> None:
-    rules = (Rule(JOB, {"kind": Kind.ELECTION}, scope=scope),)
-    policy = Policy(rules=rules, overrides={"kind": Kind.LOCK}, named_locks=named)
+    tables = (ConfigTable(JOB, {"kind": Kind.ELECTION}, scope=scope),)
+    policy = Policy(tables=tables, overrides={"kind": Kind.LOCK}, named_locks=named)
 
     assert policy.kind_of(JOB) is Kind.ELECTION
     assert not policy.is_configured_by_flag(JOB)
@@ -132,13 +132,13 @@ def test_write_honors_a_flag_that_calls_a_declared_lock_an_election(is_writing, 
 
 def test_name_overrides_narrow_pattern_overrides_wide_pattern_overrides_prefix() -> None:
     policy = Policy(
-        rules=(
-            Rule(b"/t/7/billing", {"max_hold_s": 1}, scope=Scope.NAME),
-            Rule(b"/t/*/billing", {"max_hold_s": 2, "max_wait_s": 2}, scope=Scope.PATTERN),
-            Rule(
+        tables=(
+            ConfigTable(b"/t/7/billing", {"max_hold_s": 1}, scope=Scope.NAME),
+            ConfigTable(b"/t/*/billing", {"max_hold_s": 2, "max_wait_s": 2}, scope=Scope.PATTERN),
+            ConfigTable(
                 b"/t/*/*", {"max_hold_s": 3, "max_wait_s": 3, "max_ttl_s": 3}, scope=Scope.PATTERN
             ),
-            Rule(b"/t/", {"max_hold_s": 4, "max_ttl_s": 4, "pile_up": 4}),
+            ConfigTable(b"/t/", {"max_hold_s": 4, "max_ttl_s": 4, "pile_up": 4}),
         )
     )
 
@@ -150,7 +150,7 @@ def test_name_overrides_narrow_pattern_overrides_wide_pattern_overrides_prefix()
 
 
 def test_kind_of_pattern_reaches_keys_without_lease() -> None:
-    policy = Policy(rules=(Rule(b"/t/*/lock", {"kind": Kind.LOCK}, scope=Scope.PATTERN),))
+    policy = Policy(tables=(ConfigTable(b"/t/*/lock", {"kind": Kind.LOCK}, scope=Scope.PATTERN),))
 
     assert policy.may_matter(b"/t/7/lock")
     assert not policy.may_matter(b"/other/7/lock")

@@ -7,7 +7,7 @@ from typing import Any, cast
 import pytest
 
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.locks.policy_digest import policy_digest
 from lockdoctor.core.locks.recipes.declaration import MATCHING_FIELDS, parse_user_recipe
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
@@ -36,11 +36,11 @@ AGENTS: dict[str, Any] = {
 }
 
 
-def a_policy(*rules: Rule, own: tuple[dict[str, Any], ...] = (), **fields: Any) -> Policy:
+def a_policy(*tables: ConfigTable, own: tuple[dict[str, Any], ...] = (), **fields: Any) -> Policy:
     registry = load_built_in_recipes().with_user_recipes(
         tuple(parse_user_recipe(table, ()) for table in own)
     )
-    return Policy(rules=rules, recipes=registry, **fields)
+    return Policy(tables=tables, recipes=registry, **fields)
 
 
 STORED = {
@@ -50,13 +50,15 @@ STORED = {
     "fbf83072298d00a6": a_policy(
         overrides=Limits(kind=Kind.ELECTION, max_ttl_s=0.0), is_alerting=True
     ),
-    "a2eb64f31067080c": a_policy(Rule(b"/a/", EVERY_LIMIT), Rule(b"", Limits(kind=Kind.IGNORE))),
+    "a2eb64f31067080c": a_policy(
+        ConfigTable(b"/a/", EVERY_LIMIT), ConfigTable(b"", Limits(kind=Kind.IGNORE))
+    ),
     "191ccf8d67e14657": a_policy(
-        Rule(b"/a/", Limits(max_stall_s=60.0, progress_url="http://user:password@host/"))
+        ConfigTable(b"/a/", Limits(max_stall_s=60.0, progress_url="http://user:password@host/"))
     ),
     "deb5bb2f9a0e81d1": a_policy(own=(JOBS,)),
     "21acc6324a79a713": a_policy(
-        Rule(b"/jobs/", EVERY_LIMIT), own=(JOBS, AGENTS), is_alerting=True
+        ConfigTable(b"/jobs/", EVERY_LIMIT), own=(JOBS, AGENTS), is_alerting=True
     ),
 }
 """Digests that existing histories contain. Never change one."""

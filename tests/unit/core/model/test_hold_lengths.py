@@ -41,7 +41,7 @@ def draw_holds(random: Random) -> list[PastHold]:
 def figures(record: HoldRecord) -> tuple[object, ...]:
     return (
         (record.released, min(record.hours, KEPT_HOURS), record.last_ended_at),
-        (record.excused_s, record.longest_s, record.examples[:3]),
+        (record.usual_max_s, record.longest_s, record.healthy_lengths_s[:3]),
         [past.hold for past in record.reported[-KEPT_REPORTED:]],
         [record.measure(ending) for ending in Ending],
     )

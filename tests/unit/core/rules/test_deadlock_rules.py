@@ -20,7 +20,7 @@ from lockdoctor.core.evidence.queue import (
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.core.locks.locks import KeySnapshot, Kind, Lock, LockKey
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorRuns
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, VerdictKind
@@ -162,8 +162,8 @@ def test_cycle_that_has_not_stood_is_only_a_note(first: list[list[LockKey]]) -> 
     assert report.blocking == ()
 
 
-def a_table(name: bytes, scope: Scope = Scope.NAME, **limits: float) -> Rule:
-    return Rule(name, Limits(**limits), scope=scope)
+def a_table(name: bytes, scope: Scope = Scope.NAME, **limits: float) -> ConfigTable:
+    return ConfigTable(name, Limits(**limits), scope=scope)
 
 
 JOB_A, JOB_B = a_table(b"/l/a", max_hold_s=46.0), a_table(b"/l/b", max_hold_s=46.0)
@@ -172,12 +172,12 @@ JOB_A, JOB_B = a_table(b"/l/a", max_hold_s=46.0), a_table(b"/l/b", max_hold_s=46
 @pytest.mark.parametrize(
     ("policy", "is_excused"),
     [
-        (Policy(rules=(JOB_A, JOB_B)), True),
-        (Policy(rules=(a_table(b"/l/*", Scope.PATTERN, critical_hold_s=46.0),)), True),
-        (Policy(rules=(JOB_A,)), False),
-        (Policy(rules=(JOB_A, a_table(b"/l/b", max_hold_s=45.0))), False),
-        (Policy(rules=(JOB_A,), overrides=Limits(max_hold_s=600.0)), False),
-        (Policy(rules=(JOB_A, a_table(b"/l/", Scope.PREFIX, max_hold_s=600.0))), False),
+        (Policy(tables=(JOB_A, JOB_B)), True),
+        (Policy(tables=(a_table(b"/l/*", Scope.PATTERN, critical_hold_s=46.0),)), True),
+        (Policy(tables=(JOB_A,)), False),
+        (Policy(tables=(JOB_A, a_table(b"/l/b", max_hold_s=45.0))), False),
+        (Policy(tables=(JOB_A,), overrides=Limits(max_hold_s=600.0)), False),
+        (Policy(tables=(JOB_A, a_table(b"/l/", Scope.PREFIX, max_hold_s=600.0))), False),
     ],
     ids=["both", "pattern", "one", "at its limit", "flag", "prefix"],
 )
@@ -191,14 +191,14 @@ def test_cycle_is_excused_only_while_each_hold_is_within_its_own_limit(
 
 
 def test_no_limit_excuses_a_session_that_waits_for_itself() -> None:
-    policy = Policy(rules=(JOB_A, a_table(b"/l/a/b", max_hold_s=600.0)))
+    policy = Policy(tables=(JOB_A, a_table(b"/l/a/b", max_hold_s=600.0)))
     report = a_run(a_queue(b"/l/a/b", 7, since=5), a_queue(b"/l/a", 7), policy=policy)
 
     assert report.findings[0].kind is VerdictKind.SELF_DEADLOCK
 
 
 def test_declared_leader_is_no_part_of_a_cycle() -> None:
-    policy = Policy(rules=(Rule(b"/l/a", Limits(kind=Kind.ELECTION), scope=Scope.NAME),))
+    policy = Policy(tables=(ConfigTable(b"/l/a", Limits(kind=Kind.ELECTION), scope=Scope.NAME),))
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), policy=policy)
 
     assert [finding.kind for finding in report.findings] == [VerdictKind.SUSPECTED_LEAK]

@@ -30,7 +30,7 @@ from lockdoctor.core.evidence.renewals import (
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
-from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, build_trace
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseNotFound, Sample
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
 from lockdoctor.core.locks.policy import Thresholds

@@ -24,8 +24,8 @@ from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import WatchedEnd
-from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
 from lockdoctor.core.inference.sample_schedule import LATE_RENEWAL_FRACTION
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, build_trace
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, Sample
 from lockdoctor.core.locks.locks import Kind, Renewal
 from lockdoctor.core.locks.policy import Thresholds

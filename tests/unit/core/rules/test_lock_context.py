@@ -12,7 +12,7 @@ from lockdoctor.core.evidence.keys import ForeignHolder, OtherKeys, OtherLeaseNa
 from lockdoctor.core.evidence.queue import GaveUp, Waiters, WaitersNotRenewed
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity
-from lockdoctor.core.inference.renewals import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NO_LEASE, Sample
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.rules.lock_context import MAX_OTHER_KEYS

@@ -31,7 +31,7 @@ from lockdoctor.core.evidence.renewals import LeaseEnded, ReadFailed, TermUnconf
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity
-from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseNotFound, NoSampleReason
 from lockdoctor.core.locks.locks import Basis, Kind, Recipe
 from lockdoctor.core.locks.policy import Thresholds

@@ -222,7 +222,7 @@ def test_lock_without_history_is_suspected_at_any_age(held_s, is_contended, is_s
 
 
 @pytest.mark.parametrize(
-    ("suspect_after_s", "excused_s", "warns_at_s", "slack_s"),
+    ("suspect_after_s", "usual_max_s", "warns_at_s", "slack_s"),
     [
         (HOUR, 0.0, HOUR, 30),
         (MINUTE, 0.0, MINUTE, 3),
@@ -231,14 +231,16 @@ def test_lock_without_history_is_suspected_at_any_age(held_s, is_contended, is_s
     ],
 )
 def test_check_warns_about_an_uncontended_hold_at_the_announced_age(
-    suspect_after_s, excused_s, warns_at_s, slack_s
+    suspect_after_s, usual_max_s, warns_at_s, slack_s
 ):
     limits = Thresholds(is_alerting=True, suspect_after_s=suspect_after_s)
-    before = a_case(warns_at_s - slack_s - 1, thresholds=limits, excused_s=excused_s)
+    before = a_case(warns_at_s - slack_s - 1, thresholds=limits, usual_max_s=usual_max_s)
 
     assert state(before) == QUIET_SUSPECT
     assert WarnsAfter(warns_at_s) in diagnose(before)[0].evidence
-    assert state(a_case(warns_at_s - slack_s, thresholds=limits, excused_s=excused_s)) == SUSPECT
+    assert (
+        state(a_case(warns_at_s - slack_s, thresholds=limits, usual_max_s=usual_max_s)) == SUSPECT
+    )
 
 
 def test_suspect_after_off_silences_only_locks_without_waiters():
@@ -255,7 +257,7 @@ def test_suspect_after_off_silences_only_locks_without_waiters():
         (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE, lock=CONTENDED), True),
         (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE), True),  # no waiter is queued right now
         (a_case(20 * MINUTE, blocking_for_s=10 * MINUTE - 31, lock=CONTENDED), False),
-        (a_case(30 * MINUTE, excused_s=DAY, blocking_for_s=10 * MINUTE), True),
+        (a_case(30 * MINUTE, usual_max_s=DAY, blocking_for_s=10 * MINUTE), True),
         (a_case(9 * HOUR), False),
     ],
 )
@@ -286,7 +288,7 @@ def test_blocking_lock_within_max_hold_is_not_an_alert():
 )
 def test_hold_is_usual_only_if_proven_under_the_usual_length(at_most_s, is_usual):
     age = HoldAge(at_least_s=43.0, at_most_s=at_most_s)
-    verdict = diagnose(a_case(age=age, excused_s=2 * MINUTE))[0]
+    verdict = diagnose(a_case(age=age, usual_max_s=2 * MINUTE))[0]
 
     assert (verdict.kind is VerdictKind.HEALTHY) is is_usual
     assert (ReleasedAfter(MINUTE) in verdict.evidence) is is_usual
@@ -298,7 +300,7 @@ def test_hold_is_usual_only_if_proven_under_the_usual_length(at_most_s, is_usual
 def test_usual_length_excuses_no_hold_that_anyone_has_waited_for(waiting):
     age = HoldAge(at_least_s=43.0, at_most_s=50.0)
 
-    assert state(a_case(age=age, excused_s=HOUR, **waiting)) == SUSPECT
+    assert state(a_case(age=age, usual_max_s=HOUR, **waiting)) == SUSPECT
 
 
 def test_holds_that_ended_without_a_release_do_not_make_a_hold_usual():

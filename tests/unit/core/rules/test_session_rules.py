@@ -21,8 +21,8 @@ from lockdoctor.core.evidence.renewals import (
 )
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.lease_origin import LeaseOrigin
-from lockdoctor.core.inference.renewals import build_trace
 from lockdoctor.core.inference.sessions import MIN_RUNS
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeylessCount, LeaseListDiff, PriorRuns

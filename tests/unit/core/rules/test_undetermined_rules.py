@@ -10,7 +10,7 @@ from lockdoctor.core.evidence.keys import Rewritten
 from lockdoctor.core.evidence.renewals import ReadFailed
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
-from lockdoctor.core.inference.renewals import build_trace
+from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseNotFound, NoSampleReason
 from lockdoctor.core.locks.locks import Basis, Kind
 from lockdoctor.core.locks.policy import Thresholds

@@ -136,7 +136,7 @@ def test_hold_older_than_history_has_no_upper_bound_and_sets_no_example(
     """It may have been a leader for weeks."""
     past = only_hold(path, run_at(1, 0), run_at(2, 0), run_at(3, listed=ALIVE))
 
-    assert (past.ending, past.at_most_s, past.is_example) == (Ending.RELEASED, None, False)
+    assert (past.ending, past.at_most_s, past.is_healthy) == (Ending.RELEASED, None, False)
 
 
 def test_waiter_that_left_and_run_on_other_prefixes_end_no_hold(path: HistoryLocation) -> None:
@@ -201,7 +201,7 @@ def test_reported_hold_sets_no_example_however_it_ended(
     ]
     past = only_hold(path, run_at(0), reported, *other_lease)
 
-    assert (past.ending, past.is_example) == (Ending.RELEASED, not was_reported)
+    assert (past.ending, past.is_healthy) == (Ending.RELEASED, not was_reported)
 
 
 def test_wait_time_is_not_counted_as_hold_time(path: HistoryLocation) -> None:
@@ -309,9 +309,9 @@ def test_long_holds_are_pruned_after_a_month(tmp_path: Path) -> None:
     after = record(path, clock=now)
 
     assert before is not None
-    assert (before.released, before.hours, before.excused_s) == (300, 6, 10_000.0)
+    assert (before.released, before.hours, before.usual_max_s) == (300, 6, 10_000.0)
     assert after is not None
-    assert (after.released, after.hours, after.excused_s) == (250, 5, 18.0)
+    assert (after.released, after.hours, after.usual_max_s) == (250, 5, 18.0)
 
 
 def test_record_limit_evicts_least_recently_updated_lock(

@@ -26,7 +26,7 @@ from lockdoctor.commands.watch.runner import write_events
 from lockdoctor.core.locks.actions import Result
 from lockdoctor.core.model.history_rows import Stored
 from lockdoctor.output.json.schemas import schema_names, schema_text
-from lockdoctor.remediation.plan.journal_entry import Entry, Intent, Outcome
+from lockdoctor.remediation.plan.journal_entry import Entry, Intent, OutcomeLine
 from lockdoctor.remediation.plan.model import (
     ActionResult,
     RestorePlan,
@@ -91,7 +91,7 @@ def test_documents_match_their_schemas(name: str, write: Callable[[TextIO], None
 
 @given(intent=INTENTS, outcome=st.none() | OUTCOMES, with_values=st.booleans())
 def test_any_journal_entry_matches_the_schema(
-    intent: Intent, outcome: Outcome | None, *, with_values: bool
+    intent: Intent, outcome: OutcomeLine | None, *, with_values: bool
 ) -> None:
     out = io.StringIO()
     write_entries([Entry(intent, outcome)], ["a note"], out, with_values=with_values)

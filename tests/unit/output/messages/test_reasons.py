@@ -11,7 +11,7 @@ from lockdoctor.core.evidence.keys import SessionsGrew, SessionsIdle
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.model.verdict import Confidence, UndeterminedReason, VerdictKind
 from lockdoctor.core.report.findings import Finding
-from lockdoctor.core.rules import lease_rules, lock_rules
+from lockdoctor.core.rules import lease_rules, lock_rules, orphaned_leases
 from lockdoctor.core.rules.diagnose import OTHER_RULES, STATE_RULES
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import finding_headline, finding_text
@@ -68,7 +68,7 @@ def test_rarely_renewed_key_is_not_said_to_be_just_written():
 
 
 def test_outlier_is_blocking_if_it_blocked_a_waiter_before_the_run():
-    rule = lock_rules.detect_likely_leak
+    rule = orphaned_leases.detect_likely_leak
     words = [verdict_status(apply_rule(rule, context).verdict) for context in EXAMPLES[rule]]
 
     assert words == ["suspect", "blocking"]

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.finding_details import finding_lines
 from lockdoctor.config.user_flags import build_user_flags
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
-from lockdoctor.core.locks.policy import Limits, Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.options.cluster import ConnectionFlags
@@ -138,9 +138,9 @@ def test_leader_over_a_limit_gets_the_hint_and_a_real_leak_comes_first():
 
 @pytest.mark.parametrize(("scope", "is_offered"), [(Scope.NAME, False), (Scope.PREFIX, True)])
 def test_lock_with_a_limit_in_its_own_table_is_not_offered_as_a_leader(scope, is_offered):
-    rule = Rule(prefix=incidents.ORDERS, scope=scope, limits=Limits(max_hold_s=300.0))
+    table = ConfigTable(prefix=incidents.ORDERS, scope=scope, limits=Limits(max_hold_s=300.0))
 
-    assert offers_a_leader(scanned(take, policy=Policy(rules=(rule,)))) is is_offered
+    assert offers_a_leader(scanned(take, policy=Policy(tables=(table,)))) is is_offered
 
 
 def test_leaks_of_one_family_share_their_commands():
@@ -231,8 +231,8 @@ def test_limit_for_one_lock_is_not_carried_to_the_others_of_its_deadlock(named, 
 
 
 def test_flag_that_lost_to_a_table_is_left_out_when_a_deadlock_is_broken_by_name():
-    job = Rule(prefix=b"/my-lock/a", scope=Scope.NAME, limits=Limits(max_hold_s=3600.0))
-    policy = Policy(rules=(job,), overrides=Limits(max_hold_s=300.0))
+    job = ConfigTable(prefix=b"/my-lock/a", scope=Scope.NAME, limits=Limits(max_hold_s=3600.0))
+    policy = Policy(tables=(job,), overrides=Limits(max_hold_s=300.0))
     flags = UserFlags(limits=("--max-hold", "5m"), policy=policy)
 
     steps = next_steps(replace(a_deadlock(breaker_keys=3), user_flags=flags))

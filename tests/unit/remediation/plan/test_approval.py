@@ -13,7 +13,7 @@ from lockdoctor.core.locks.locks import Lock, LockKey, Recipe
 from lockdoctor.remediation.plan.approval import CurrentState, find_target_changes
 from lockdoctor.remediation.plan.model import Target
 from lockdoctor.remediation.plan.refusals import (
-    Change,
+    Drift,
     HolderChanged,
     KeyAdded,
     KeyGone,
@@ -68,7 +68,7 @@ def one_key(**fields: Any) -> dict[bytes, LockKey]:
         ({"locks": [a_lock(b"/my-lock/other")]}, HolderChanged(ORDERS, None)),
     ],
 )
-def test_each_change_since_the_plan_is_detected(changed: dict[str, Any], expected: Change) -> None:
+def test_each_change_since_the_plan_is_detected(changed: dict[str, Any], expected: Drift) -> None:
     assert find_target_changes(a_target(), a_plan(), now(**changed)) == (expected,)
 
 

@@ -15,7 +15,7 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Basis, Kind
-from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
 from lockdoctor.core.model.verdict import Confidence, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.remediation.plan.journal_entry import Entry
@@ -45,12 +45,12 @@ PREFIX = b"/my-lock/"
 HELD_S = 1800.0
 
 
-def a_remediation_rule(**fields: Any) -> RemediationRule:
-    return RemediationRule(**{"how": Action.RELEASE, "min_held_s": HELD_S, **fields})
+def a_remediation_rule(**fields: Any) -> TreatSettings:
+    return TreatSettings(**{"how": Action.RELEASE, "min_held_s": HELD_S, **fields})
 
 
-def a_policy(treatment: RemediationRule | None, *others: Rule) -> Policy:
-    return Policy(rules=(Rule(PREFIX, {}, treatment), *others))
+def a_policy(treatment: TreatSettings | None, *others: ConfigTable) -> Policy:
+    return Policy(tables=(ConfigTable(PREFIX, {}, treatment), *others))
 
 
 def a_leak(
@@ -96,7 +96,7 @@ def test_leak_within_all_limits_is_chosen() -> None:
     (chosen,) = choice(a_leak()).chosen
 
     assert chosen.verdict.lock == a_lock().id
-    assert (chosen.prefix, chosen.rule) == (PREFIX, a_remediation_rule())
+    assert (chosen.prefix, chosen.table) == (PREFIX, a_remediation_rule())
 
 
 @pytest.mark.parametrize(
@@ -108,7 +108,7 @@ def test_lock_without_three_examples_is_skipped_unless_kind_is_configured(record
     """It may be a leader, whose holds also end now and then."""
     never = replace(a_leak(), record=record)
     now = replace(never, activity=replace(never.activity, releases=1))
-    configured = Policy(rules=(Rule(PREFIX, Limits(kind=Kind.LOCK), a_remediation_rule()),))
+    configured = Policy(tables=(ConfigTable(PREFIX, Limits(kind=Kind.LOCK), a_remediation_rule()),))
 
     assert why(choice(never)) == [RemediationSkipReason.NEVER_RELEASED]
     assert why(choice(now)) == [RemediationSkipReason.NEVER_RELEASED]
@@ -116,7 +116,7 @@ def test_lock_without_three_examples_is_skipped_unless_kind_is_configured(record
 
 
 def test_leak_without_a_remediation_rule_is_ignored() -> None:
-    strict = Rule(b"/my-lock/orders", {})
+    strict = ConfigTable(b"/my-lock/orders", {})
 
     assert choose_locks_to_release(a_report(a_leak()), Policy(), ()) == RemediationChoice((), ())
     assert choose_locks_to_release(a_report(a_leak()), a_policy(None), ()) == RemediationChoice(
@@ -313,7 +313,7 @@ def test_no_limit_is_ever_exceeded(
 
 
 def test_lock_that_the_policy_calls_a_leader_is_never_chosen():
-    policy = Policy(rules=(Rule(PREFIX, {"kind": Kind.ELECTION}, a_remediation_rule()),))
+    policy = Policy(tables=(ConfigTable(PREFIX, {"kind": Kind.ELECTION}, a_remediation_rule()),))
     report = a_report(a_leak())
 
     assert choose_locks_to_release(report, a_policy(a_remediation_rule()), (), {HOLDER}).chosen

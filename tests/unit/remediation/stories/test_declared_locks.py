@@ -14,7 +14,7 @@ from lockdoctor.commands.revoke.runner import build_revoke_scan_request
 from lockdoctor.config.file import Config
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Policy, RemediationRule, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope, TreatSettings
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.remediation.cautions import list_doubts
 from lockdoctor.remediation.plan.model import Doubt, LeftAlone, Selection
@@ -37,7 +37,7 @@ def revoke(table, *words, waiters=0):
 
     async def scenario():
         fixture = RemediationFixture()
-        fixture.config = Config(rules=(table,) if table else ())
+        fixture.config = Config(tables=(table,) if table else ())
         for name in (JOB, LEAK, *[JOB] * waiters):
             fixture.leak(name)
         return await fixture.command(*words)
@@ -53,13 +53,13 @@ def planned(table, *words):
 @pytest.mark.parametrize("limits", [LONG_JOB, {"critical_hold_s": 3600.0}, LEADER])
 @pytest.mark.parametrize(("subject", "scope"), [(JOB, Scope.NAME), (b"/l/ex*", Scope.PATTERN)])
 def test_flags_for_a_prefix_spare_a_declared_lock(subject, scope, limits):
-    table = Rule(subject, limits, scope=scope)
+    table = ConfigTable(subject, limits, scope=scope)
 
     assert planned(table, *BY_PREFIX, "--max-hold", "2s", "--kind", "lock") == {LEAK}
 
 
 def test_longer_flag_spares_a_lock_that_is_over_its_declared_limit():
-    table = Rule(JOB, {"max_hold_s": 2.0}, scope=Scope.NAME)
+    table = ConfigTable(JOB, {"max_hold_s": 2.0}, scope=Scope.NAME)
 
     assert planned(table, *BY_PREFIX) == {JOB}
     assert planned(table, *BY_PREFIX, "--max-hold", "1h") == set()
@@ -69,13 +69,15 @@ def test_longer_flag_spares_a_lock_that_is_over_its_declared_limit():
 def test_flag_overrides_the_limit_of_a_named_lock_but_not_its_election(limits, expected):
     words = JOB.decode(), "--max-hold", "2s", "--kind", "lock", "--yes"
 
-    assert planned(Rule(JOB, limits, scope=Scope.NAME), *words) == expected
+    assert planned(ConfigTable(JOB, limits, scope=Scope.NAME), *words) == expected
 
 
 @pytest.mark.parametrize("written", [b"/l/export/", b"/l/exprot", b"/l/ex*"])
 @pytest.mark.parametrize("selects", [BY_PREFIX, (JOB.decode(), LEAK.decode(), "--yes")])
 def test_nearly_declared_lock_is_refused_and_the_leak_is_not(written, selects):
-    plan, commands = revoke(Rule(written, LEADER, scope=Scope.NAME), *selects, "--max-hold", "2s")
+    plan, commands = revoke(
+        ConfigTable(written, LEADER, scope=Scope.NAME), *selects, "--max-hold", "2s"
+    )
 
     (refusal,) = plan.refused
     assert (refusal.lock, refusal.reasons) == (JOB, (NearlyDeclared(written),))
@@ -84,16 +86,17 @@ def test_nearly_declared_lock_is_refused_and_the_leak_is_not(written, selects):
 
 
 def test_force_revokes_a_nearly_declared_lock():
-    table = Rule(JOB + b"/", LEADER, scope=Scope.NAME)
+    table = ConfigTable(JOB + b"/", LEADER, scope=Scope.NAME)
 
     assert planned(table, JOB.decode(), "--force", "--yes") == {JOB}
 
 
 @pytest.mark.parametrize(
-    "rule", [Rule(JOB, LEADER, scope=Scope.NAME), Rule(b"/data/", {"kind": Kind.IGNORE})]
+    "rule",
+    [ConfigTable(JOB, LEADER, scope=Scope.NAME), ConfigTable(b"/data/", {"kind": Kind.IGNORE})],
 )
-def test_sessions_need_no_prefix_beside_a_table_that_selects_none(rule):
-    config = Config(rules=(rule,))
+def test_sessions_need_no_prefix_beside_a_table_that_selects_none(table):
+    config = Config(tables=(table,))
 
     assert (
         build_revoke_scan_request(
@@ -130,7 +133,7 @@ def test_blocking_hold_under_its_limit_is_only_listed_with_a_forced_command(word
 
 @pytest.mark.parametrize("words", [(), ("--verdict", "blocking", "--yes")])
 def test_named_blocking_hold_under_its_limit_needs_force(words):
-    plan, _ = revoke(Rule(JOB, LONG_JOB, scope=Scope.NAME), JOB.decode(), *words, waiters=1)
+    plan, _ = revoke(ConfigTable(JOB, LONG_JOB, scope=Scope.NAME), JOB.decode(), *words, waiters=1)
 
     assert (plan.targets, plan.offered) == ((), ())
     assert [refusal.reasons for refusal in plan.refused] == [(NotOverLimit(6 * 3600.0),)]
@@ -139,19 +142,19 @@ def test_named_blocking_hold_under_its_limit_needs_force(words):
 @pytest.mark.parametrize(
     ("table", "flags", "why"),
     [
-        (Rule(JOB + b"/", LEADER, scope=Scope.NAME), {}, "NEARLY_DECLARED"),
+        (ConfigTable(JOB + b"/", LEADER, scope=Scope.NAME), {}, "NEARLY_DECLARED"),
         (
-            Rule(JOB, {"max_hold_s": 2.0}, scope=Scope.NAME),
+            ConfigTable(JOB, {"max_hold_s": 2.0}, scope=Scope.NAME),
             {"max_hold_s": 99.0},
             "WITHIN_FLAG_LIMIT",
         ),
-        (Rule(JOB, {"max_hold_s": 2.0}, scope=Scope.NAME), {"max_hold_s": 1.0}, None),
+        (ConfigTable(JOB, {"max_hold_s": 2.0}, scope=Scope.NAME), {"max_hold_s": 1.0}, None),
     ],
 )
 def test_treat_skips_a_nearly_declared_lock_and_one_within_the_longer_limit(table, flags, why):
-    treat = RemediationRule(how=Action.RELEASE, min_held_s=2.0, min_runs=1)
-    prefix = Rule(b"/l/", {"max_hold_s": 2.0, "kind": Kind.LOCK}, treat)
-    policy = Policy(rules=(prefix, table), overrides=flags)
+    treat = TreatSettings(how=Action.RELEASE, min_held_s=2.0, min_runs=1)
+    prefix = ConfigTable(b"/l/", {"max_hold_s": 2.0, "kind": Kind.LOCK}, treat)
+    policy = Policy(tables=(prefix, table), overrides=flags)
     report = scanned(lambda cluster: leak(cluster, JOB), replace(REQUEST, policy=policy))
 
     choice = choose_locks_to_release(report, policy, ())
@@ -182,7 +185,7 @@ def test_each_forced_command_names_one_lock():
     ("table_s", "lost"), [(6 * 3600.0, ", which overrides the 6h from [[prefix]]"), (1.0, "")]
 )
 def test_plan_names_the_limit_and_a_longer_one_that_lost(table_s, lost):
-    table = Rule(prefix=JOB, scope=Scope.PREFIX, limits={"max_hold_s": table_s})
+    table = ConfigTable(prefix=JOB, scope=Scope.PREFIX, limits={"max_hold_s": table_s})
 
     plan, _ = revoke(table, JOB.decode(), "--max-hold", "5s", "--yes")
 

@@ -14,7 +14,7 @@ from lockdoctor.core.inference.queue_activity import replay_events
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.output.status import lock_status
@@ -46,8 +46,10 @@ def site(tmp_path):
     ids=["a crash", "three crashes", "two deploys", "three jobs"],
 )
 def test_treat_needs_three_released_holds(site, end, times, may_treat):
-    treat = RemediationRule(how=Action.RELEASE, min_held_s=600.0, min_runs=1)
-    policy = Policy(rules=(Rule(b"/l/", Limits(max_hold_s=600.0), treat),), is_alerting=True)
+    treat = TreatSettings(how=Action.RELEASE, min_held_s=600.0, min_runs=1)
+    policy = Policy(
+        tables=(ConfigTable(b"/l/", Limits(max_hold_s=600.0), treat),), is_alerting=True
+    )
     request = replace(CHECK, policy=policy)
     site.check(request)
     holders = [leak(site.cluster) for _ in range(times + 1)]

@@ -18,7 +18,7 @@ from lockdoctor.config.user_flags import with_scan_flags
 from lockdoctor.core.evidence.holds import LimitSource, WarnsAfter
 from lockdoctor.core.evidence.queue import GaveUpEarlier
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import count_locks_by_verdict
 from lockdoctor.core.report.user_flags import UserFlags
@@ -48,8 +48,8 @@ def stuck_queue(cluster):
         leak(cluster)
 
 
-def checks(directory, *steps, flags=None, rules=(), every_s=60.0, is_cached=True):
-    policy = Policy(rules=rules, overrides=flags or {}, is_alerting=True)
+def checks(directory, *steps, flags=None, tables=(), every_s=60.0, is_cached=True):
+    policy = Policy(tables=tables, overrides=flags or {}, is_alerting=True)
     request = replace(UNLIMITED, policy=policy, uses_verdict_cache=is_cached)
     return looks(directory, *steps, every_s=every_s, request=request)
 
@@ -110,8 +110,10 @@ def test_leak_stays_critical_while_callers_give_up_between_checks(tmp_path, neig
         for _ in range(10):
             cluster.put(b"/elsewhere")
 
-    rules = (Rule(b"/l/jobs/*", {"max_hold_s": limit_s}, scope=Scope.PATTERN),)
-    reports = checks(tmp_path, begin, *[one_caller] * 20, flags={"max_hold_s": 180.0}, rules=rules)
+    tables = (ConfigTable(b"/l/jobs/*", {"max_hold_s": limit_s}, scope=Scope.PATTERN),)
+    reports = checks(
+        tmp_path, begin, *[one_caller] * 20, flags={"max_hold_s": 180.0}, tables=tables
+    )
 
     assert {report.severity for report in reports[5:]} == {CRITICAL}
     assert all(report.located_findings[0].lock.gave_up_count for report in reports[5:])
@@ -171,9 +173,9 @@ def test_zero_max_wait_warns_as_soon_as_anyone_waits_and_hides_no_suspect(tmp_pa
     ],
 )
 def test_leak_names_the_source_of_its_limit_and_what_that_overrides(scope, flags, source):
-    rules = (Rule(ORDERS, {"max_hold_s": 10.0}, scope=scope),) if scope else ()
+    tables = (ConfigTable(ORDERS, {"max_hold_s": 10.0}, scope=scope),) if scope else ()
 
-    report = scanned(leak, replace(REQUEST, policy=Policy(rules=rules, overrides=flags)))
+    report = scanned(leak, replace(REQUEST, policy=Policy(tables=tables, overrides=flags)))
 
     assert evidence(report, LimitSource) == [source]
     screen = " ".join(page(scan_parts(report), 100).split())
@@ -230,17 +232,17 @@ def test_neither_settings_nor_the_cache_change_the_facts(actions, flags, of_jobs
         leak(cluster, b"/l/jobs/1")
 
     steps = [begin, nothing, *(partial(action, name=name) for action, name in actions), nothing]
-    rules = (
-        Rule(b"/l/jobs/*", of_jobs, scope=Scope.PATTERN),
-        Rule(ORDERS, of_orders, scope=Scope.NAME),
-        Rule(b"/l/jobs/1/", {"kind": Kind.ELECTION}, scope=Scope.NAME),
+    tables = (
+        ConfigTable(b"/l/jobs/*", of_jobs, scope=Scope.PATTERN),
+        ConfigTable(ORDERS, of_orders, scope=Scope.NAME),
+        ConfigTable(b"/l/jobs/1/", {"kind": Kind.ELECTION}, scope=Scope.NAME),
     )
 
     def play(**settings):
         with tempfile.TemporaryDirectory() as directory:
             return checks(Path(directory), *steps, every_s=65.0, **settings)
 
-    cached, plain = (play(flags=flags, rules=rules, is_cached=value) for value in (True, False))
+    cached, plain = (play(flags=flags, tables=tables, is_cached=value) for value in (True, False))
 
     assert list(map(list_verdicts, cached)) == list(map(list_verdicts, plain))
     assert list(map(list_queues, cached)) == list(map(list_queues, play(is_cached=False)))
@@ -248,8 +250,8 @@ def test_neither_settings_nor_the_cache_change_the_facts(actions, flags, of_jobs
 
 @pytest.mark.parametrize(("declared", "flags"), [(ORDERS, ""), (b"/l/other", " --max-hold 2s")])
 def test_printed_command_does_not_make_a_flag_win_over_the_table_of_the_lock(declared, flags):
-    rules = (Rule(declared, {"max_hold_s": 3600.0}, scope=Scope.NAME),)
-    policy = Policy(rules=rules, overrides={"max_hold_s": 2.0, "max_ttl_s": 90.0})
+    tables = (ConfigTable(declared, {"max_hold_s": 3600.0}, scope=Scope.NAME),)
+    policy = Policy(tables=tables, overrides={"max_hold_s": 2.0, "max_ttl_s": 90.0})
     user_flags = with_scan_flags(UserFlags(), LimitFlags(**policy.overrides), policy, ())
 
     (lock_report,) = scanned(stuck_queue, replace(REQUEST, policy=policy)).lock_groups

@@ -14,7 +14,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import Part
 from lockdoctor.core.evidence.holds import PageFailed, PageUnchanged
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.model.verdict import Confidence, Severity
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.json.report import write_document
@@ -43,8 +43,8 @@ def checked(
     """Check a leaked lock every five minutes, with `page` served at its progress URL."""
     with serving_paths({f"/jobs?token={SECRET}": page}) as server:
         url = f"http://ops:{SECRET}@127.0.0.1:{server.port}/jobs?token={SECRET}"
-        rule = Rule(b"/l/", Limits(progress_url=url, max_stall_s=max_stall_s))
-        request = replace(ONE_LOOK, policy=Policy(rules=(rule,), is_alerting=True))
+        table = ConfigTable(b"/l/", Limits(progress_url=url, max_stall_s=max_stall_s))
+        request = replace(ONE_LOOK, policy=Policy(tables=(table,), is_alerting=True))
         reports = looks(directory, leak, *[nothing] * (runs - 1), request=request)
         # On a busy machine, the shortened timeout can pass before the request is sent.
         assert len(server.asked) == runs or page is never_ends

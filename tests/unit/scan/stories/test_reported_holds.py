@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.holds import ReportedBefore, UsualLength
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import LockId, Recipe
-from lockdoctor.core.locks.policy import Limits, Policy, RemediationRule, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
 from lockdoctor.core.model.hold_lengths import KEPT_REPORTED, HoldRecord, select_kept_holds
 from lockdoctor.core.model.run_record import ForceReleasedHold
 from lockdoctor.core.model.verdict import first_evidence
@@ -99,7 +99,7 @@ def test_limit_that_a_scan_tries_out_leaves_a_usual_hold_its_excuse(site):
         (TRIED_OUT.policy, False, 20, True, False),
         (TRIED_OUT.policy, True, 5, False, False),
         (TRIED_OUT.policy, True, 20, False, True),  # check warns about the wait
-        (Policy(rules=(Rule(NAME, LIMIT),), overrides=LIMIT), False, 20, False, True),
+        (Policy(tables=(ConfigTable(NAME, LIMIT),), overrides=LIMIT), False, 20, False, True),
         (Policy(overrides=LIMIT, is_alerting=True), False, 20, False, True),
     ],
 )
@@ -125,7 +125,7 @@ def test_hold_over_the_limit_of_a_scan_sets_no_example_unless_it_is_usual(site):
     site.check(TRIED_OUT)
     site.check()
 
-    assert [past.is_example for past in site.record().holds] == [False]
+    assert [past.is_healthy for past in site.record().holds] == [False]
 
 
 def test_young_suspect_of_a_scan_is_not_reported(site):
@@ -135,7 +135,7 @@ def test_young_suspect_of_a_scan_is_not_reported(site):
     site.cluster.revoke(lease_id)
     site.check()
 
-    assert [(past.was_reported, past.is_example) for past in site.record().holds] == [(False, True)]
+    assert [(past.was_reported, past.is_healthy) for past in site.record().holds] == [(False, True)]
 
 
 def test_hold_that_only_scans_saw_blocking_for_10m_is_reported_and_counted_at_once(site):
@@ -164,7 +164,7 @@ def test_hold_that_only_scans_saw_blocking_for_10m_is_reported_and_counted_at_on
 def test_hold_that_reaches_the_warning_and_ends_within_one_scan_is_reported(
     site, has_waiter, limits, held_s, was_reported
 ):
-    request = replace(REQUEST, policy=Policy(rules=(Rule(NAME, Limits(**limits)),)))
+    request = replace(REQUEST, policy=Policy(tables=(ConfigTable(NAME, Limits(**limits)),)))
     site.check()
     leases = [leak(site.cluster) for _ in range(1 + has_waiter)]
     site.cluster.at(site.cluster.now + held_s, partial(site.cluster.revoke, leases[0]))
@@ -173,7 +173,7 @@ def test_hold_that_reaches_the_warning_and_ends_within_one_scan_is_reported(
     site.check(replace(request, window_s=90.0), after_s=held_s - 20)
 
     (past,) = site.record().holds
-    assert (past.was_reported, past.is_example) == (was_reported, not was_reported)
+    assert (past.was_reported, past.is_healthy) == (was_reported, not was_reported)
 
 
 @pytest.mark.parametrize(("length_s", "was_reported"), [(40, False), (599, False), (600, True)])
@@ -186,8 +186,10 @@ def test_flag_that_0_5_0_stored_is_judged_again(site, length_s, was_reported):
 
 
 def test_treat_says_that_reported_holds_set_no_example(site):
-    treat = RemediationRule(how=Action.RELEASE, min_held_s=600.0, min_runs=1)
-    policy = Policy(rules=(Rule(b"/l/", Limits(max_hold_s=600.0), treat),), is_alerting=True)
+    treat = TreatSettings(how=Action.RELEASE, min_held_s=600.0, min_runs=1)
+    policy = Policy(
+        tables=(ConfigTable(b"/l/", Limits(max_hold_s=600.0), treat),), is_alerting=True
+    )
     request = replace(CHECK, policy=policy)
     site.check(request)
     report = [leak_and_restart(site, request)[1] for _ in range(4)][-1]

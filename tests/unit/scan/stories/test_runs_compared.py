@@ -15,7 +15,7 @@ from lockdoctor.core.evidence.holds import SeenInEarlierRuns
 from lockdoctor.core.evidence.keys import SessionsIdle
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.core.report.report import Report
@@ -151,7 +151,7 @@ def test_policy_change_does_not_resolve_finding(tmp_path: Path) -> None:
         cluster.put(b"/l/orders")
 
     def of(kind: Kind) -> ScanRequest:
-        return replace(CHECK, policy=Policy(rules=(Rule(b"/l/", Limits(kind=kind)),)))
+        return replace(CHECK, policy=Policy(tables=(ConfigTable(b"/l/", Limits(kind=kind)),)))
 
     first, *others = runs(
         tmp_path,

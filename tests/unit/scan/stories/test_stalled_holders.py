@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import Part
 from lockdoctor.core.evidence.holds import ProgressStopped
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select_candidates
@@ -25,8 +25,8 @@ LIMITS = Limits(progress=b"/jobs/state/", max_stall_s=30.0)
 
 def policy(*, is_alerting: bool = False, **limits: float) -> Policy:
     """Return a policy with a progress prefix for the locks under /l/."""
-    rule = Rule(b"/l/", Limits(**LIMITS, **limits))  # type: ignore[typeddict-item]
-    return Policy(rules=(rule,), is_alerting=is_alerting)
+    table = ConfigTable(b"/l/", Limits(**LIMITS, **limits))  # type: ignore[typeddict-item]
+    return Policy(tables=(table,), is_alerting=is_alerting)
 
 
 def leads(cluster: FakeCluster) -> None:

@@ -2,7 +2,7 @@
 
 from pathlib import Path
 
-from lockdoctor.commands.serve.previous_holds import read_lock_history
+from lockdoctor.commands.serve.hold_bars import read_lock_history
 from lockdoctor.history.reader import open_reader
 from tests.support.factories.history import a_clock
 

@@ -14,7 +14,7 @@ from lockdoctor.core.evidence.processes import OpenerPlace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Kind, LockId, Recipe
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.locks.progress_page import PageSample
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
@@ -212,7 +212,7 @@ def test_ended_holds_are_recorded_for_locks_but_not_registrations() -> None:
         key = a_key(lock=name, lease_id=5, create_revision=200)
         events.append(KeyPut(seen_at=5.0, key=key))
         events.append(KeyDeleted(seen_at=8.0, key=key.key, revision=300))
-    policy = Policy(rules=(Rule(b"/l/member", Limits(kind=Kind.REGISTRATION)),))
+    policy = Policy(tables=(ConfigTable(b"/l/member", Limits(kind=Kind.REGISTRATION)),))
     scan_data = scan_data_of([], [], *events, policy=policy)
     report = analyze(scan_data)
     (past,) = build_run_record(scan_data, report, "scan", "limits").ended

@@ -27,7 +27,7 @@ from lockdoctor.core.inference.sample_schedule import next_sample_at
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.leases import FOREVER_TTL_S, LeaseId, LeaseNotFound, LeaseSample
 from lockdoctor.core.locks.locks import Kind, LockId, LockKey, Recipe
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.model.cached_verdicts import CachedLock, CachedVerdict, StoredCache
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings
 from lockdoctor.core.model.verdict import VerdictKind
@@ -155,7 +155,7 @@ def check_of(
 
 SLOW = a_lease_sample(at=0.1, lease_id=SCANNED, granted_ttl_s=9000, remaining_ttl_s=8999)
 HOURS = Policy(is_alerting=True, overrides=Limits(max_ttl_s=9000.0, max_hold_s=9000.0))
-LIMITED = Rule(b"/l/q", Limits(max_hold_s=99.0, critical_hold_s=77.0))
+LIMITED = ConfigTable(b"/l/q", Limits(max_hold_s=99.0, critical_hold_s=77.0))
 WARNS_AT_S = 3570.0
 """The hour after which a suspect warns, less the slack for a check that comes early."""
 
@@ -168,7 +168,7 @@ RECORDS = {LockId(b"/l/q", Recipe.GO_MUTEX): RECORD}
     [
         (check_of(HOLDER), VerdictKind.SUSPECTED_LEAK, 0.0, 300.0),
         (
-            check_of(HOLDER, policy=Policy(rules=(LIMITED,))),
+            check_of(HOLDER, policy=Policy(tables=(LIMITED,))),
             VerdictKind.UNDETERMINED,
             0.0,
             77.0,

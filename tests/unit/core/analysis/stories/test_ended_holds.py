@@ -22,7 +22,7 @@ from lockdoctor.core.inference.watch_events import (
 )
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.core.locks.locks import Kind, LockKey
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.model.hold_lengths import PastHold
 from tests.support.factories.reports import a_key
 from tests.support.factories.scans import scan_data_of
@@ -142,7 +142,7 @@ def test_hold_counts_as_released_if_its_lease_is_reused() -> None:
 
 def test_deleted_key_without_a_lease_counts_as_released() -> None:
     key = replace(contender(1), lease_id=NO_LEASE)
-    policy = Policy(rules=(Rule(b"/l/", Limits(kind=Kind.LOCK)),))
+    policy = Policy(tables=(ConfigTable(b"/l/", Limits(kind=Kind.LOCK)),))
     data = scan_data_of([], [], KeyPut(seen_at=5.0, key=key), left(1, 30.0), policy=policy)
 
     assert endings(recorded(data)) == [Ending.RELEASED]

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.deadlock_rules import unify_foreign_holder_verdicts
@@ -13,7 +13,7 @@ from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_verd
 from tests.support.fakes.cluster import FakeCluster
 from tests.support.scan.scans import REQUEST, lock, scanned
 
-LIMITED = Rule(b"/l/", Limits(max_hold_s=5.0))
+LIMITED = ConfigTable(b"/l/", Limits(max_hold_s=5.0))
 
 
 def nested(cluster: FakeCluster) -> None:
@@ -22,8 +22,8 @@ def nested(cluster: FakeCluster) -> None:
     lock(cluster, b"/l/a", cluster.session(10))
 
 
-def scan_with(*rules: Rule) -> Report:
-    return scanned(nested, replace(REQUEST, policy=Policy(rules=rules)))
+def scan_with(*tables: ConfigTable) -> Report:
+    return scanned(nested, replace(REQUEST, policy=Policy(tables=tables)))
 
 
 def test_key_that_blocks_two_queues_is_one_finding() -> None:
@@ -37,7 +37,7 @@ def test_key_that_blocks_two_queues_is_one_finding() -> None:
 
 @pytest.mark.parametrize("inner", [Limits(max_hold_s=3600.0), Limits()])
 def test_key_within_its_own_locks_limit_is_not_leaked(inner: Limits) -> None:
-    report = scan_with(LIMITED, Rule(b"/l/a/b", inner))
+    report = scan_with(LIMITED, ConfigTable(b"/l/a/b", inner))
 
     assert VerdictKind.LEAKED_LOCK not in {verdict.kind for verdict in report.findings}
 

@@ -7,13 +7,13 @@ from msgspec.structs import replace
 
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, LockKey
-from lockdoctor.core.locks.policy import Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Policy
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from tests.support.factories.recipe_examples import EXAMPLES
 from tests.support.factories.reports import a_key
 
 FLAG = Policy(overrides={"kind": Kind.LOCK})
-PREFIX = Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),))
+PREFIX = Policy(tables=(ConfigTable(b"", {"kind": Kind.LOCK}),))
 ROUTE = a_key(b"proxy/http/routers/shop/rule", lease_id=NO_LEASE, value=b"Host(`shop.example`)")
 
 
@@ -49,24 +49,27 @@ def test_configured_kind_never_overrides_known_product(name: str, policy: Policy
 @pytest.mark.parametrize("kind", [Kind.LOCK, Kind.ELECTION])
 def test_configured_kind_does_not_apply_to_data_without_lease(kind: Kind) -> None:
     """The suggested fix for a lock without a lease is to delete it, which would lose the data."""
-    for policy in (Policy(overrides={"kind": kind}), Policy(rules=(Rule(b"pro", {"kind": kind}),))):
+    for policy in (
+        Policy(overrides={"kind": kind}),
+        Policy(tables=(ConfigTable(b"pro", {"kind": kind}),)),
+    ):
         assert kind_of(ROUTE, policy).kind is Kind.UNKNOWN
 
 
 def test_key_without_lease_can_be_configured_as_registration() -> None:
     """A registration always has a value: the address of its service."""
-    rule = Policy(rules=(Rule(b"agents/", {"kind": Kind.REGISTRATION}),))
+    table = Policy(tables=(ConfigTable(b"agents/", {"kind": Kind.REGISTRATION}),))
     agent = a_key(b"agents/7", lease_id=NO_LEASE, value=b"10.0.0.7:80")
 
-    assert kind_of(agent, rule) == KnownKind(Kind.REGISTRATION, Basis.POLICY)
+    assert kind_of(agent, table) == KnownKind(Kind.REGISTRATION, Basis.POLICY)
 
 
 def test_data_key_takes_configured_kind_only_by_exact_name() -> None:
     configured = KnownKind(Kind.LOCK, Basis.POLICY)
     named = Policy(overrides={"kind": Kind.LOCK}, named_keys=frozenset({ROUTE.key}))
-    rule = Policy(rules=(Rule(ROUTE.key, {"kind": Kind.LOCK}),))
+    table = Policy(tables=(ConfigTable(ROUTE.key, {"kind": Kind.LOCK}),))
 
-    assert [kind_of(ROUTE, policy) for policy in (named, rule)] == [configured, configured]
+    assert [kind_of(ROUTE, policy) for policy in (named, table)] == [configured, configured]
     assert kind_of(ROUTE, Policy(named_keys=frozenset({ROUTE.key}))).kind is Kind.UNKNOWN
     assert kind_of(replace(ROUTE, key=ROUTE.key + b"/x"), named).kind is Kind.UNKNOWN
 
@@ -77,7 +80,7 @@ def test_empty_key_without_lease_can_be_configured_as_lock() -> None:
 
 
 def test_ignore_applies_to_every_key() -> None:
-    ignored = Policy(rules=(Rule(b"", {"kind": Kind.IGNORE}),))
+    ignored = Policy(tables=(ConfigTable(b"", {"kind": Kind.IGNORE}),))
 
     assert kind_of(EXAMPLES["pd-leader"][0], ignored).kind is Kind.IGNORE
     assert kind_of(ROUTE, ignored).kind is Kind.IGNORE
@@ -85,7 +88,7 @@ def test_ignore_applies_to_every_key() -> None:
 
 def test_lock_can_be_configured_as_election() -> None:
     """Only the operator knows that a lock is meant to be held for the life of its process."""
-    election = Policy(rules=(Rule(b"", {"kind": Kind.ELECTION}),))
+    election = Policy(tables=(ConfigTable(b"", {"kind": Kind.ELECTION}),))
 
     for name in ("mutex", "tooz", "vitess", "shedlock"):
         assert kind_of(EXAMPLES[name][0], election) == KnownKind(Kind.ELECTION, Basis.POLICY)

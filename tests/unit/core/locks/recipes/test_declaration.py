@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, Lock, LockKey
-from lockdoctor.core.locks.policy import Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 from lockdoctor.core.locks.recipes.conditions import ValueForm
 from lockdoctor.core.locks.recipes.declaration import DeclarationError, parse_user_recipe
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
@@ -85,19 +85,19 @@ def test_custom_recipe_matches_with_or_without_lease(lease: int) -> None:
 
 
 def test_lock_table_overrides_recipe() -> None:
-    rules = (Rule(b"/jobs/*", {"kind": Kind.ELECTION}, scope=Scope.PATTERN),)
+    tables = (ConfigTable(b"/jobs/*", {"kind": Kind.ELECTION}, scope=Scope.PATTERN),)
 
-    lock = only_lock([a_key(lock=b"/jobs/x", lease_id=7)], policy_with(JOBS, rules=rules))
+    lock = only_lock([a_key(lock=b"/jobs/x", lease_id=7)], policy_with(JOBS, tables=tables))
 
     assert lock.known_kind == KnownKind(Kind.ELECTION, Basis.POLICY)
 
 
 def test_kind_flag_overrides_recipe_which_overrides_prefix() -> None:
     key = a_key(lock=b"/jobs/x", lease_id=7)
-    rules = (Rule(b"/jobs/", {"kind": Kind.ELECTION}),)
+    tables = (ConfigTable(b"/jobs/", {"kind": Kind.ELECTION}),)
 
-    assert only_lock([key], policy_with(JOBS, rules=rules)).kind is Kind.LOCK
-    flag = policy_with(JOBS, rules=rules, overrides={"kind": Kind.REGISTRATION})
+    assert only_lock([key], policy_with(JOBS, tables=tables)).kind is Kind.LOCK
+    flag = policy_with(JOBS, tables=tables, overrides={"kind": Kind.REGISTRATION})
     assert only_lock([key], flag).known_kind == KnownKind(Kind.REGISTRATION, Basis.POLICY)
 
 

@@ -6,7 +6,7 @@ import pytest
 
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Policy
 from lockdoctor.core.locks.recipes.conditions import Beside, HasLease, OwnLease, ValueForm, ValueIs
 from lockdoctor.core.locks.recipes.explain import (
     Explanation,
@@ -78,7 +78,9 @@ def test_name_without_key_lists_conditions_for_each_recipe() -> None:
 
 def test_configured_kind_is_shown_with_matching_recipe() -> None:
     key = EXAMPLES["go-zero-other"][0]
-    explanation = explain_key(key, [key], b"", Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),)))
+    explanation = explain_key(
+        key, [key], b"", Policy(tables=(ConfigTable(b"", {"kind": Kind.LOCK}),))
+    )
 
     assert explanation.lock is not None
     assert (explanation.lock.kind, explanation.matched_recipe) == (

@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, Lock, LockId, LockKey, Recipe
-from lockdoctor.core.locks.policy import Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Policy
 from lockdoctor.core.locks.recipes.grouping import (
     BUILT_IN,
     group_into_locks,
@@ -166,7 +166,9 @@ def test_single_key_is_unknown_unless_kind_is_configured(value: bytes) -> None:
     """Locks and service registrations both use UUIDs or empty values."""
     key = a_key(b"/workers/x", value=value)
     (guessed,) = group_into_locks([key], b"/", Policy())
-    (configured,) = group_into_locks([key], b"/", Policy(rules=(Rule(b"", {"kind": Kind.LOCK}),)))
+    (configured,) = group_into_locks(
+        [key], b"/", Policy(tables=(ConfigTable(b"", {"kind": Kind.LOCK}),))
+    )
 
     assert (guessed.recipe, guessed.kind, guessed.kind_is_configured) == (
         Recipe.SINGLE_KEY,
@@ -398,7 +400,7 @@ def test_configured_kind_overrides_layout() -> None:
     (lock,) = group_into_locks(
         [a_key(lock=b"/l/q", lease_id=7)],
         b"/l/",
-        Policy(rules=(Rule(b"/l/", {"kind": Kind.ELECTION}),)),
+        Policy(tables=(ConfigTable(b"/l/", {"kind": Kind.ELECTION}),)),
     )
 
     assert lock.kind is Kind.ELECTION

@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.locks.recipes.plain_keys import MAX_PLAIN_KEYS
 from tests.support.fakes.cluster import sifted
@@ -69,8 +69,11 @@ def test_only_first_plain_keys_are_kept() -> None:
 
 def test_possible_lock_keys_are_kept_by_name_or_configured_kind() -> None:
     default = Policy()
-    rules = (Rule(b"/jobs/", Limits(max_hold_s=60.0)), Rule(b"/app/", Limits(kind=Kind.LOCK)))
-    configured = Policy(rules=rules)
+    tables = (
+        ConfigTable(b"/jobs/", Limits(max_hold_s=60.0)),
+        ConfigTable(b"/app/", Limits(kind=Kind.LOCK)),
+    )
+    configured = Policy(tables=tables)
 
     assert default.may_matter(b"/my-lock/orders/32698f1c0a1b2c3d")
     assert default.may_matter(b"/service/main/leader")

@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Policy, Rule, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.locks.recipes.kubernetes import KubernetesLease, parse_kubernetes_lease
 from lockdoctor.core.locks.recipes.pattern import PatternError, parse_pattern
@@ -120,7 +120,7 @@ def test_configured_kind_applies_to_stale_registry_keys():
 @pytest.mark.parametrize("value", [b"", b"terraform state"])
 def test_election_kind_for_mutex_does_not_affect_key_of_same_name(value):
     keys = [a_key(b"state", lease_id=0, value=value), a_key(lock=b"state")]
-    policy = Policy(rules=(Rule(b"state", {"kind": Kind.ELECTION}, scope=Scope.NAME),))
+    policy = Policy(tables=(ConfigTable(b"state", {"kind": Kind.ELECTION}, scope=Scope.NAME),))
 
     assert {lock.holder.key: lock.kind for lock in group_into_locks(keys, b"", policy)} == {
         b"state": Kind.UNKNOWN,

@@ -48,7 +48,7 @@ AGE = {"age", "at_least_s", "at_most_s"}
 SAMPLES = {"samples", "last_refresh", "renewals", "increases", "needed_window_s"}
 """`_make_trace_key` has only what the rules below conclude from them. A cached lock has no more."""
 
-HISTORY = {"record", "span_s", "excused_s", "flagged"}
+HISTORY = {"record", "span_s", "usual_max_s", "flagged"}
 """See `_make_history_key`, and `list_verdict_change_ages_s` for the cache."""
 
 IDENTITY = {"key", "create_revision", "lease_id"}

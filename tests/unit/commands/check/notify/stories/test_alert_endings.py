@@ -14,7 +14,7 @@ from lockdoctor.commands.check.notify.payloads import alerts_json
 from lockdoctor.core.analysis.accepted_findings import Acceptance
 from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
 from lockdoctor.core.locks.alarms import ClusterAlarm
-from lockdoctor.core.locks.policy import Limits, Policy, Rule
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.model.notifications import AlertRecord
 from lockdoctor.core.model.verdict import VerdictKind
 from tests.support.commands.incident import open_incident
@@ -99,7 +99,7 @@ def test_valid_acceptance_closes_a_group_that_has_no_verdict(group):
 
 
 def test_setting_closes_a_group_that_has_no_verdict(group):
-    group.rules[b""] = Rule(b"", Limits(pile_up=500, max_hold_s=86_400.0))
+    group.tables[b""] = ConfigTable(b"", Limits(pile_up=500, max_hold_s=86_400.0))
 
     assert labels(group.run_for(5)) == ["No longer reported"]
 
@@ -255,7 +255,7 @@ def test_record_does_not_store_a_progress_url():
         Limits(progress_url="https://SECRET.invalid", max_hold_s=60.0),
     )
 
-    hook.events(replace(LEAKED, policy=Policy(rules=(Rule(b"/", limits),))))
+    hook.events(replace(LEAKED, policy=Policy(tables=(ConfigTable(b"/", limits),))))
 
     assert list(hook.record.findings[0].settings) == ["max_hold"]
 
@@ -266,7 +266,7 @@ def test_new_limit_does_not_explain_a_finding_whose_lease_is_running_out():
     expiring = a_check_result(a_lock_report(lock, verdict), keys=lock.keys)
     hook.events(LEAKED)
 
-    policy = Policy(rules=(Rule(b"/", Limits(max_hold_s=60.0)),))
+    policy = Policy(tables=(ConfigTable(b"/", Limits(max_hold_s=60.0)),))
     assert hook.events(replace(expiring, policy=policy), 300) == []
 
 

@@ -16,7 +16,7 @@ from lockdoctor.core.analysis.across_runs import verdict_cache as cached
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
-from lockdoctor.scan.verdict_cache import MAX_RECHECKED_LEASES
+from lockdoctor.scan.cache_lookup import MAX_RECHECKED_LEASES
 from tests.simulation.clients.layouts import Layout
 from tests.simulation.clients.locking import Client
 from tests.simulation.draw import world

@@ -6,7 +6,7 @@ import re
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.serve.previous_holds import MAX_HOLDS, LockHistory, holds_section
+from lockdoctor.commands.serve.hold_bars import MAX_HOLDS, LockHistory, holds_section
 from lockdoctor.core.evidence.holds import ReportedBefore
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.locks import Hold

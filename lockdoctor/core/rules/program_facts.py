@@ -21,7 +21,7 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.rules.session_context import SessionContext
 
 
-def add_leak_context(
+def add_program_facts(
     reports: Sequence[LockReport], session_leaks: Collection[bytes], policy: Policy
 ) -> Iterator[LockReport]:
     """Yield the reports, with the fields that `may_be_leader` reads set on those of leaks."""
@@ -33,7 +33,7 @@ def add_leak_context(
         if report.leak is None:
             yield report
         else:
-            tables = policy.settings_for(report.lock.name).lock_rules
+            tables = policy.settings_for(report.lock.name).lock_tables
             family = family_of(report.lock.id) if releases else None
             yield replace(
                 report,

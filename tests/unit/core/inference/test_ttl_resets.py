@@ -8,7 +8,7 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.inference.deadlines import Interval, infer_deadline, infer_last_refresh
 from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S, Leadership, shows_promotion
-from lockdoctor.core.inference.renewals import RenewalTrace, build_trace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, build_trace
 from lockdoctor.core.locks.leases import FOREVER_TTL_S, LeadershipProbe, LeaseNotFound, LeaseSample
 from tests.support.effort import examples
 from tests.support.simulated_lease import LEASE, SimulatedLease

@@ -1,8 +1,19 @@
 """
-Work out what the samples of a lease prove about its renewals.
+Detect TTL resets, which prove that a client keeps renewing a lease.
 
-etcd neither counts renewals nor stores their times. Each sample places the lease's deadline in an
-interval. A deadline that must have moved was moved by a client, unless a new leader moved it.
+etcd neither counts renewals nor stores their times. It only says how many whole seconds a lease has
+left. So each answer (a sample) places the time at which the lease will expire (its deadline) in an
+interval. For a lease of 60s:
+
+    asked at    TTL left    deadline
+    0s          45s         between 45s and 46s
+    4s          41s         between 45s and 46s    the same, so the lease is just running out
+    8s          57s         between 65s and 66s    later, so the TTL was reset
+
+A deadline that must have moved was moved by a client, unless a new etcd leader moved it: that
+resets every lease. So a reset counts as a renewal only if the leader stayed the same.
+
+Start at `build_trace`. `core/rules/orphaned_leases.py` decides what the renewals mean for a lock.
 
 Source: Renew and Promote in etcd's server/lease/lessor.go. Verified on 3.4.23 and 3.5.1.
 """

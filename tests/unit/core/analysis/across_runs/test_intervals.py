@@ -7,13 +7,13 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.core.analysis.across_runs.carry_over import (
+from lockdoctor.core.analysis.across_runs.history_record import build_run_record
+from lockdoctor.core.analysis.across_runs.intervals import (
     advance_prior_runs,
     compact_for_next_interval,
     merge_intervals,
     merge_prior_runs,
 )
-from lockdoctor.core.analysis.across_runs.history_record import build_run_record
 from lockdoctor.core.analysis.analyze import analyze
 from lockdoctor.core.analysis.scan_data import ScanData, SessionData
 from lockdoctor.core.inference.leadership import Leadership

@@ -23,10 +23,10 @@ from lockdoctor.config.toml_values import (
 )
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import (
+    ConfigTable,
     Limits,
-    RemediationRule,
-    Rule,
     Scope,
+    TreatSettings,
     inherit_limits,
     is_under_prefix,
 )
@@ -38,182 +38,186 @@ _POSITIVE_LIMITS = ("max_hold", "critical_hold", "max_ttl", "max_stall", "max_id
 UNNAMED_CLUSTER = ""
 """The `cluster` of a [[lock]] that applies only to runs against none of the [clusters.NAME]."""
 
-ClusterRules: TypeAlias = dict[str, tuple[Rule, ...]]
+ClusterTables: TypeAlias = dict[str, tuple[ConfigTable, ...]]
 """The [[lock]] tables that apply to one cluster only, by its name."""
 
 
-def parse_rules(
+def parse_tables(
     root: TomlTable, clusters: Collection[str], warnings: list[str]
-) -> tuple[tuple[Rule, ...], ClusterRules]:
-    """Return the rules for every cluster and for single ones. Add idle settings to `warnings`."""
-    tables: dict[str | None, list[TomlTable]] = {}
-    for table in root.tables("lock"):
-        tables.setdefault(_parse_cluster(table, clusters), []).append(table)
-    rules = {cluster: _parse_lock_rules(own, warnings) for cluster, own in tables.items()}
+) -> tuple[tuple[ConfigTable, ...], ClusterTables]:
+    """Return the tables for every cluster and for single ones. Add idle settings to `warnings`."""
+    toml_tables: dict[str | None, list[TomlTable]] = {}
+    for toml in root.tables("lock"):
+        toml_tables.setdefault(_parse_cluster(toml, clusters), []).append(toml)
+    tables = {cluster: _parse_lock_tables(own, warnings) for cluster, own in toml_tables.items()}
     # A [[lock]] with kind = "lock" inherits the limits of a [[prefix]] of another kind.
     locks = [
-        rule.prefix
-        for own in rules.values()
-        for rule in own
-        if rule.limits.get("kind") is Kind.LOCK
+        table.prefix
+        for own in tables.values()
+        for table in own
+        if table.limits.get("kind") is Kind.LOCK
     ]
-    common = _parse_prefix_rules(root, locks, warnings) + rules.get(None, ())
-    return common, {cluster: own for cluster, own in rules.items() if cluster is not None}
+    common = _parse_prefix_tables(root, locks, warnings) + tables.get(None, ())
+    return common, {cluster: own for cluster, own in tables.items() if cluster is not None}
 
 
-def merge_rules(rules: Iterable[Rule]) -> tuple[Rule, ...]:
-    """Return one rule per prefix, name and pattern. A later one overrides individual limits."""
-    merged: dict[tuple[Scope, bytes], Rule] = {}
-    for rule in rules:
-        earlier = merged.get((rule.scope, rule.prefix))
-        limits = inherit_limits(earlier, (rule,)) if earlier else rule.limits
-        merged[rule.scope, rule.prefix] = replace(rule, limits=limits)
+def merge_tables(tables: Iterable[ConfigTable]) -> tuple[ConfigTable, ...]:
+    """Return one table per prefix, name and pattern. A later one overrides individual limits."""
+    merged: dict[tuple[Scope, bytes], ConfigTable] = {}
+    for table in tables:
+        earlier = merged.get((table.scope, table.prefix))
+        limits = inherit_limits(earlier, (table,)) if earlier else table.limits
+        merged[table.scope, table.prefix] = replace(table, limits=limits)
     return tuple(merged.values())
 
 
-def find_lock_tables(root: TomlTable, rule: Rule, cluster: str | None) -> list[TomlTable]:
-    """Return the [[lock]] tables with a rule's name or pattern, and with this `cluster` or none."""
+def find_lock_tables(root: TomlTable, table: ConfigTable, cluster: str | None) -> list[TomlTable]:
+    """Return each [[lock]] with a table's name or pattern, and with this `cluster` or none."""
     return [
-        table
-        for table in root.tables("lock")
-        if table.content.get("cluster") == cluster
-        and _pop_subject(table, table.read(_LOCK)) == (rule.scope, rule.prefix)
+        toml
+        for toml in root.tables("lock")
+        if toml.content.get("cluster") == cluster
+        and _pop_subject(toml, toml.read(_LOCK)) == (table.scope, table.prefix)
     ]
 
 
-def _parse_cluster(table: TomlTable, clusters: Collection[str]) -> str | None:
+def _parse_cluster(toml: TomlTable, clusters: Collection[str]) -> str | None:
     """Return the only cluster to which a [[lock]] applies; None if it applies to all."""
-    if "cluster" not in table.content:
+    if "cluster" not in toml.content:
         return None
-    name: str = table.value("cluster", _LOCK["cluster"][1])
+    name: str = toml.value("cluster", _LOCK["cluster"][1])
     # Not a warning: if the table were skipped, `revoke` could take the job for a leak.
     if name != UNNAMED_CLUSTER and name not in clusters:
         hint = did_you_mean(name, clusters) or "Add it, or remove this table"
-        raise table.error("cluster", f"the file has no cluster {name!r}. {hint}")
+        raise toml.error("cluster", f"the file has no cluster {name!r}. {hint}")
     return name
 
 
-def _parse_prefix_rules(
+def _parse_prefix_tables(
     root: TomlTable, locks: list[bytes], warnings: list[str]
-) -> tuple[Rule, ...]:
+) -> tuple[ConfigTable, ...]:
     """Parse the [[prefix]] tables, and apply the top-level limits as their defaults."""
-    rules: dict[bytes, Rule] = {}
-    for table in root.tables("prefix"):
-        rule = _parse_prefix_rule(table, warnings)
-        unused = _list_unused_limits(table, rule.limits)
-        if unused and not any(name.startswith(rule.prefix) for name in locks):
+    tables: dict[bytes, ConfigTable] = {}
+    for toml in root.tables("prefix"):
+        table = _parse_prefix_table(toml, warnings)
+        unused = _list_unused_limits(toml, table.limits)
+        if unused and not any(name.startswith(table.prefix) for name in locks):
             warnings += unused
-        if not is_under_prefix(b"", rule.prefix):  # keyless leases count as the empty name
+        if not is_under_prefix(b"", table.prefix):  # keyless leases count as the empty name
             warnings += (
-                f"{table.location(key)}: {key} has no effect under a prefix, because keyless leases"
+                f"{toml.location(key)}: {key} has no effect under a prefix, because keyless leases"
                 " belong to none. Move it to the top of the file."
                 for key, (name, _) in _SESSIONS.items()
-                if name in rule.limits
+                if name in table.limits
             )
-        if rule.prefix in rules:
-            raise table.error(None, "duplicate [[prefix]] for this prefix. Merge the two tables")
-        rules[rule.prefix] = rule
+        if table.prefix in tables:
+            raise toml.error(None, "duplicate [[prefix]] for this prefix. Merge the two tables")
+        tables[table.prefix] = table
     top = replace(root, content={key: root.content[key] for key in TOP if key in root.content})
     if not top.content:
-        return tuple(rules.values())
-    # Rules do not inherit from each other, so each gets the default, and b"" covers the other keys.
+        return tuple(tables.values())
+    # Tables do not inherit from each other, so each gets the default, and b"" covers other keys.
     default = cast("Limits", top.read(TOP))
-    rules.setdefault(b"", Rule(b"", Limits()))
-    return tuple(replace(rule, limits=default | rule.limits) for rule in rules.values())
+    tables.setdefault(b"", ConfigTable(b"", Limits()))
+    return tuple(replace(table, limits=default | table.limits) for table in tables.values())
 
 
-def _parse_prefix_rule(table: TomlTable, warnings: list[str]) -> Rule:
-    values = table.read({**_PREFIX, **_TREAT})
+def _parse_prefix_table(toml: TomlTable, warnings: list[str]) -> ConfigTable:
+    values = toml.read({**_PREFIX, **_TREAT})
     if ("prefix" in values) == ("prefix_hex" in values):
-        raise table.error(None, "a [[prefix]] needs exactly one of prefix and prefix_hex")
+        raise toml.error(None, "a [[prefix]] needs exactly one of prefix and prefix_hex")
     prefix = values.pop("prefix", None) or values.pop("prefix_hex", b"")
     for key in _POSITIVE_LIMITS:
         if values.get(f"{key}_s") == 0:  # not an error, because early releases accepted it
             del values[f"{key}_s"]
             warnings.append(
-                f"{table.location(key)}: {key} is skipped, because zero would flag everything."
+                f"{toml.location(key)}: {key} is skipped, because zero would flag everything."
                 " For no limit, leave the key out."
             )
     if values.get("critical_hold_s", float("inf")) < values.get("max_hold_s", 0.0):
-        raise table.error("critical_hold", "critical_hold must not be shorter than max_hold")
-    _check_progress(table)
+        raise toml.error("critical_hold", "critical_hold must not be shorter than max_hold")
+    _check_progress(toml)
     treat = {name: values.pop(name) for name, _ in _TREAT.values() if name in values}
     limits = cast("Limits", values)
-    return Rule(prefix, limits, _parse_remediation(table, treat, prefix, limits) if treat else None)
+    return ConfigTable(
+        prefix, limits, _parse_remediation(toml, treat, prefix, limits) if treat else None
+    )
 
 
-def _parse_lock_rules(tables: list[TomlTable], warnings: list[str]) -> tuple[Rule, ...]:
-    """Return one rule per name or pattern, merging [[lock]] tables because users paste them in."""
+def _parse_lock_tables(
+    toml_tables: list[TomlTable], warnings: list[str]
+) -> tuple[ConfigTable, ...]:
+    """Return one table per name or pattern, merging [[lock]] tables because users paste them in."""
     by_subject: dict[tuple[Scope, bytes], dict[str, Any]] = {}
-    for table in tables:
-        values = table.read(_LOCK)
+    for toml in toml_tables:
+        values = toml.read(_LOCK)
         values.pop("cluster", None)
-        scope, subject = _pop_subject(table, values)
+        scope, subject = _pop_subject(toml, values)
         limits = by_subject.setdefault((scope, subject), {})
         for key, (name, _) in _LOCK.items():
             if name in values and limits.setdefault(name, values[name]) != values[name]:
-                raise table.error(
+                raise toml.error(
                     key, f"an earlier [[lock]] of this {scope.value} sets {key}. Remove one"
                 )
         if limits.get("critical_hold_s", float("inf")) < limits.get("max_hold_s", 0.0):
-            raise table.error(None, "critical_hold must not be shorter than max_hold")
-        warnings += _list_unused_limits(table, cast("Limits", limits))
+            raise toml.error(None, "critical_hold must not be shorter than max_hold")
+        warnings += _list_unused_limits(toml, cast("Limits", limits))
     return tuple(
-        Rule(subject, cast("Limits", limits), scope=scope)
+        ConfigTable(subject, cast("Limits", limits), scope=scope)
         for (scope, subject), limits in by_subject.items()
     )
 
 
-def _pop_subject(table: TomlTable, values: dict[str, Any]) -> tuple[Scope, bytes]:
+def _pop_subject(toml: TomlTable, values: dict[str, Any]) -> tuple[Scope, bytes]:
     """Remove the name or pattern from the values of a [[lock]], and return it."""
     subjects = [key for key in ("name", "name_hex", "pattern") if key in values]
     if len(subjects) != 1:
-        raise table.error(None, "a [[lock]] needs exactly one of name, name_hex and pattern")
+        raise toml.error(None, "a [[lock]] needs exactly one of name, name_hex and pattern")
     return Scope.PATTERN if "pattern" in values else Scope.NAME, values.pop(subjects[0])
 
 
-def _list_unused_limits(table: TomlTable, limits: Limits) -> list[str]:
+def _list_unused_limits(toml: TomlTable, limits: Limits) -> list[str]:
     """Return a warning for each limit that only locks have, if the kind is another one."""
     kind = limits.get("kind", Kind.LOCK)
     return [
-        f"{table.location(key if key in table.content else 'kind')}: {key} has no effect beside"
+        f"{toml.location(key if key in toml.content else 'kind')}: {key} has no effect beside"
         f' kind = "{kind.value}". Remove one.'
         for key in ("max_hold", "max_wait")
-        if kind is not Kind.LOCK and f"{key}_s" in limits and {key, "kind"} & table.content.keys()
+        if kind is not Kind.LOCK and f"{key}_s" in limits and {key, "kind"} & toml.content.keys()
     ]
 
 
-def _check_progress(table: TomlTable) -> None:
+def _check_progress(toml: TomlTable) -> None:
     """Require that max_stall and one of progress and progress_url are only set together."""
-    sources = [key for key in ("progress", "progress_url") if key in table.content]
+    sources = [key for key in ("progress", "progress_url") if key in toml.content]
     if len(sources) > 1:
-        raise table.error(
+        raise toml.error(
             "progress_url", "progress and progress_url are mutually exclusive. Remove one"
         )
     key, required = (sources[0], "max_stall") if sources else ("max_stall", "progress")
-    if key in table.content and required not in table.content:
-        raise table.error(
+    if key in toml.content and required not in toml.content:
+        raise toml.error(
             key, f"{key} has no effect without {required}. Add {required}, or remove it"
         )
 
 
 def _parse_remediation(
-    table: TomlTable, treat: dict[str, Any], prefix: bytes, limits: Limits
-) -> RemediationRule:
+    toml: TomlTable, treat: dict[str, Any], prefix: bytes, limits: Limits
+) -> TreatSettings:
     if "how" not in treat:
-        orphan = next(key for key in table.content if key in _TREAT)
-        raise table.error(orphan, f"{orphan} has no effect without treat. Add treat, or remove it")
+        orphan = next(key for key in toml.content if key in _TREAT)
+        raise toml.error(orphan, f"{orphan} has no effect without treat. Add treat, or remove it")
     if not prefix:
-        raise table.error("treat", "treat cannot apply to all keys. Set a non-empty prefix")
+        raise toml.error("treat", "treat cannot apply to all keys. Set a non-empty prefix")
     if limits.get("kind", Kind.LOCK) is not Kind.LOCK:
-        raise table.error("treat", "treat only applies to locks. Remove treat or kind")
+        raise toml.error("treat", "treat only applies to locks. Remove treat or kind")
     if "min_held_s" not in treat:
-        raise table.error(
+        raise toml.error(
             "treat", 'treat needs a minimum hold time. Add, for example, treat_min_held = "30m"'
         )
     if treat["min_held_s"] < limits.get("max_hold_s", 0.0):
-        raise table.error("treat_min_held", "treat_min_held must not be shorter than max_hold")
-    return RemediationRule(**treat)
+        raise toml.error("treat_min_held", "treat_min_held must not be shorter than max_hold")
+    return TreatSettings(**treat)
 
 
 _PREFIX: Schema = {
