@@ -17,7 +17,7 @@ from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Seniority
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
+from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS, MIN_HOLDS
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
@@ -155,7 +155,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
         if leak is None or leak.kind is not VerdictKind.SUSPECTED_LEAK or self.is_declared_job:
             return False
         is_declared = self.lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
-        return not is_declared and is_named_like_leader(self.lock.name)
+        return not is_declared and has_leader_word(self.lock.name)
 
     @property
     def has_own_proof(self) -> bool:

@@ -9,6 +9,7 @@ from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.locks.recipes.hand_made import has_leader_word, looks_like_registration
 from lockdoctor.core.report.findings import LockReport, expand_locks
 
 _SLASH = re.compile(rb"/")
@@ -88,6 +89,21 @@ def rank_leased_keys(locks: Iterable[LockReport]) -> list[list[UnjudgedKey]]:
         return neighbors, by_directory[directory][0].lock.keys[0].create_revision
 
     return [by_directory[directory] for directory in sorted(by_directory, key=rank)]
+
+
+def pick_key_to_declare(locks: Iterable[Lock]) -> Lock | None:
+    """
+    Return the first key of unknown kind that may be a lock, or else the first possible leader.
+
+    A key that looks like a registration is never proposed: as a lock, it would be revoked next.
+    """
+    leader = None
+    for lock in locks:
+        if has_leader_word(lock.name):
+            leader = leader or lock
+        elif not looks_like_registration(lock.keys[0]):
+            return lock
+    return leader
 
 
 def _is_unjudged(report: LockReport) -> bool:

@@ -8,7 +8,7 @@ from msgspec import Struct
 
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
+from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.model.verdict import Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
@@ -171,7 +171,7 @@ def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> Suggeste
 def _may_depose_leader(verdict: Verdict) -> bool:
     """Return whether a cycle of several sessions has a lock that is named like a leader."""
     ring = verdict.reason.ring if isinstance(verdict.reason, WaitCycle) else ()
-    return len(ring) > 1 and any(is_named_like_leader(edge.waits_for) for edge in ring)
+    return len(ring) > 1 and any(has_leader_word(edge.waits_for) for edge in ring)
 
 
 def _find_lock_to_release(verdict: Verdict, breaker: CheapestBreak) -> bytes | None:

@@ -39,6 +39,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.leases import LeaseId, hex_id
 from lockdoctor.core.locks.locks import Basis, Seniority
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
 from lockdoctor.core.model.verdict import (
     LOCK_LEAKS,
     Confidence,
@@ -66,6 +67,8 @@ MAX_CYCLE_SESSIONS = 4
 NAME_ONLY = "Only its name says that it is a lock."
 MAY_BE_DATA = "It may be data rather than a hold."
 LEADER_NAME = "Its name suggests a leader, which is held by design."
+
+MASTER_IN_NAME = 'It may be leaked, a long job or, with "master" in its name, a leader.'
 MAY_HAVE_WAITED = (
     "Keys with such IDs may be one lock's queue, in which only the oldest holds it. Its age may"
     " include waiting."
@@ -228,7 +231,7 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
 def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     """Yield the facts that change what the reader should do, such as a foreign holder."""
     if lock.is_presumed_leader:
-        yield LEADER_NAME
+        yield LEADER_NAME if is_named_like_leader(lock.lock.name) else MASTER_IN_NAME
     if lock.lock.basis is Basis.NAME:
         yield MAY_BE_DATA if verdict.kind is VerdictKind.ETERNAL_LOCK else NAME_ONLY
     if lock.lock.seniority is not Seniority.NONE:

@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 from itertools import islice
-from operator import itemgetter
 
 from lockdoctor.core.formatting import duration
 from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
@@ -16,6 +15,7 @@ from lockdoctor.core.model.verdict import (
 from lockdoctor.core.report.findings import Finding, LockReport, expand_locks, find_busiest_lock
 from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.block import MAX_UNFOLDED, Block, fold_blocks, unflagged_lines
 from lockdoctor.output.messages.findings import (
@@ -132,27 +132,24 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
         yield unknown_key_step(report.unleased_names.first, report)
     # The list of `unjudged_keys` has a step of its own.
     if report.unknown_groups and not (report.recognized_groups or report.unjudged_keys):
-        yield _unknown_keys_step(report)
+        yield from _unknown_keys_steps(report)
     is_whole_cluster = not WHOLE_CLUSTER_PREFIXES.isdisjoint(report.prefixes)
     if not report.lock_groups and report.empty_prefixes and not is_whole_cluster:
         command = commands.scan_command([b"/"], report.user_flags.for_other_keys())
         yield Step("Find other locks", command)
 
 
-def _unknown_keys_step(report: Report) -> Step:
-    """Return the step for a scan that found only keys that match no lock recipe."""
+def _unknown_keys_steps(report: Report) -> Iterator[Step]:
+    """Yield the step for a scan that found only keys that match no lock recipe."""
     # --kind applies only to keys with a lease. The others are probably data.
     # A guess about one key must not reach the others, which may be registrations or waiters.
-    leased = (
-        (lock.holder.create_revision, lock)
-        for lock in expand_locks(report.possible_locks)
-        if lock.holder
-    )
-    if oldest := min(leased, key=itemgetter(0), default=None):
-        return unknown_key_step(oldest[1], report)
-    return Step(
-        "Inspect a key", commands.show_command(report.lock_groups[0].lock, report.user_flags)
-    )
+    leased = [lock for lock in expand_locks(report.possible_locks) if lock.holder]
+    leased.sort(key=lambda lock: lock.keys[0].create_revision)
+    if oldest := pick_key_to_declare(leased):
+        yield unknown_key_step(oldest, report)
+    elif not leased:
+        command = commands.show_command(report.lock_groups[0].lock, report.user_flags)
+        yield Step("Inspect a key", command)
 
 
 def pick_undetermined_lock(report: Report) -> LockReport | None:

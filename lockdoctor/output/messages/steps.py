@@ -20,7 +20,7 @@ from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
 from lockdoctor.core.formatting import format_time
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, Seniority
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
+from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
@@ -311,9 +311,7 @@ def _declare(finding: Finding, report: Report) -> Step | None:
 
 def unknown_key_step(lock: Lock, report: Report, subject: str = "it") -> Step:
     """Return the step that gets a verdict for one leased key of unknown kind, and for no other."""
-    kind, noun = (
-        (Kind.ELECTION, "leader") if is_named_like_leader(lock.name) else (Kind.LOCK, "lock")
-    )
+    kind, noun = (Kind.ELECTION, "leader") if has_leader_word(lock.name) else (Kind.LOCK, "lock")
     command = commands.show_command(lock, report.user_flags, {"--kind": kind.value})
     return Step(f"If {subject} is a {noun}", command)
 

@@ -4,12 +4,17 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Mapping, Sequence
+from itertools import chain
 from typing import NamedTuple
 
 from lockdoctor.core.formatting import brief_name, count, lower_bound
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.report.unknown_keys import UnjudgedKey, directory_of, list_ancestors
+from lockdoctor.core.report.unknown_keys import (
+    UnjudgedKey,
+    directory_of,
+    list_ancestors,
+    pick_key_to_declare,
+)
 from lockdoctor.output.messages.steps import Step, unknown_key_step
 
 MAX_KEYS = 6
@@ -22,10 +27,10 @@ TITLE = "Not judged, since they may be locks or registrations:"
 
 
 class UnjudgedList(NamedTuple):
-    """The rows under `TITLE`, each a name with an age or a count, and the step for one key."""
+    """The rows under `TITLE`, each a name with an age or a count, and at most one step."""
 
     rows: Sequence[tuple[str, str]]
-    step: Step
+    steps: Sequence[Step]
 
 
 def list_unjudged(report: Report, max_keys: int) -> UnjudgedList:
@@ -37,8 +42,9 @@ def list_unjudged(report: Report, max_keys: int) -> UnjudgedList:
     rest = report.unjudged - Counter(directory_of(key.lock.name) for key in named)
     for name, key_count in fold_directories(rest, max(1, max_keys // 2)):
         rows.append((name, count(key_count, "key")))
-    example = min(named, key=lambda key: is_named_like_leader(key.lock.name))
-    return UnjudgedList(rows, unknown_key_step(example.lock, report, "one" if rows[1:] else "it"))
+    example = pick_key_to_declare(key.lock for key in chain(named, *report.unjudged_keys))
+    steps = [unknown_key_step(example, report, "one" if rows[1:] else "it")] if example else []
+    return UnjudgedList(rows, steps)
 
 
 def name_unjudged(report: Report) -> str:

@@ -12,16 +12,24 @@ from collections.abc import Callable, Iterable, Sequence
 
 from msgspec.structs import replace
 
-from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, Seniority
+from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, LockKey, Seniority
 from lockdoctor.core.locks.recipes.configured_kinds import KindPolicy
 
 _OPEN_LAYOUTS = frozenset({"leased-key", "single-key-empty", "single-key-uuid", "go-zero-other"})
 """The recipes of leased keys that locks and registrations have in common."""
 
-_LOCK_WORDS = frozenset({b"lock", b"locks", b"mutex"})
+_LOCK_WORDS = frozenset(
+    qualifier + word
+    for qualifier in (b"", b"my", b"kv", b"db", b"job", b"task", b"dist", b"etcd", b"rw", b"global")
+    for word in (b"lock", b"locks", b"mutex")
+)
+"""Only these qualifiers may be joined to the word, or clock and deadlock would be locks too."""
 
-_LEADER_WORDS = frozenset({b"leader", b"master", b"election", b"elections"})
+_LEADER_WORDS = frozenset({b"leader", b"election", b"elections"})
 """Vitess keeps its elections under the plural, and its recipe takes only names of one segment."""
+
+_MASTER = b"master"
+"""A leader in /db/master, but only a topic or a branch in /locks/master-data-sync."""
 
 _REGISTRY_WORDS = frozenset(
     b"agent agents clients devices endpoint endpoints heartbeat heartbeats hosts instance instances"
@@ -29,6 +37,12 @@ _REGISTRY_WORDS = frozenset(
     b" worker workers".split()
 )
 """A directory of this name lists processes or things, even under a lock's directory."""
+
+_REGISTRY_SEGMENTS = frozenset(
+    b"alive backends brokers consumers discovery online pods presence registrations replicas"
+    b" service svc upstreams".split()
+)
+"""Weaker signs of a registry: they count only as a whole segment, and yield to a lock's name."""
 
 _WORD = re.compile(rb"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 """A word in snake case, kebab case or camel case."""
@@ -42,6 +56,9 @@ _ADDRESS = re.compile(
     """,
     re.IGNORECASE | re.VERBOSE,
 )
+
+_TOKEN = re.compile(rb"[\w\[][\w.:\[\]-]*[\w\]]")
+"""A part of a name, a list or a JSON object that could be an address."""
 
 _RANDOM = re.compile(
     rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-z]{12,}|(?=\d*[a-f])[0-9a-f]{8,}",
@@ -61,7 +78,7 @@ def is_named_like_lock(name: bytes) -> bool:
     for segment in reversed(segments):
         if segment.lower() in _REGISTRY_WORDS or _ADDRESS.fullmatch(segment):
             return False
-        words = [word.lower() for word in _WORD.findall(segment)]
+        words = _split_words(segment)
         if words and (words[-1] in _LOCK_WORDS or (may_begin and words[0] in _LOCK_WORDS)):
             return True
         may_begin = False
@@ -70,7 +87,37 @@ def is_named_like_lock(name: bytes) -> bool:
 
 def is_named_like_leader(name: bytes) -> bool:
     """Return whether a name says that its holder leads, as /lock/leader or MasterLock do."""
-    return any(word.lower() in _LEADER_WORDS for word in _WORD.findall(name))
+    if not _LEADER_WORDS.isdisjoint(_split_words(name)):
+        return True
+    ends = [word.end() for word in _WORD.finditer(name) if word[0].lower() == _MASTER]
+    if not ends:
+        return False
+    # Only "lock" and an ID may follow: a number, a random token, or a process such as node-1.
+    rest = _RANDOM.sub(lambda token: token[0] if token[0].isalpha() else b"", name[ends[-1] :])
+    return all(word in _LOCK_WORDS or word in _REGISTRY_WORDS for word in _split_words(rest))
+
+
+def has_leader_word(name: bytes) -> bool:
+    """Return whether a name may be a leader's. That withholds a step, but hides no finding."""
+    return any(word == _MASTER or word in _LEADER_WORDS for word in _split_words(name))
+
+
+def looks_like_registration(key: LockKey) -> bool:
+    """Return whether a key has a registry's word in its path, or an address as name or value."""
+    return (
+        not _REGISTRY_WORDS.isdisjoint(_split_words(key.key))
+        or not _REGISTRY_SEGMENTS.isdisjoint(re.split(rb"[/:]", key.key.lower()))
+        or _contains_address(key.key)
+        or _contains_address(key.value)
+    )
+
+
+def _contains_address(text: bytes) -> bool:
+    return b"://" in text or any(map(_ADDRESS.fullmatch, _TOKEN.findall(text)))
+
+
+def _split_words(name: bytes) -> list[bytes]:
+    return [word.lower() for word in _WORD.findall(name)]
 
 
 def is_lock_by_name(name: bytes, policy: KindPolicy) -> bool:

@@ -89,3 +89,15 @@ def test_folding_loses_no_key_and_keeps_to_its_rows(directories, max_rows):
 
     assert len(rows) <= max_rows
     assert sum(key_count for _, key_count in rows) == sum(counts.values())
+
+
+@pytest.mark.parametrize("line", ["scan --all-keys", "scan pay/"])
+@pytest.mark.parametrize(("directory", "value"), [("instances", "up"), ("api", "192.0.2.7:80")])
+def test_no_step_proposes_a_registration_as_a_lock(incident, line, directory, value):
+    put(incident, *(f"pay/{directory}/api-{number}" for number in range(4)), value=value)
+    assert re.findall("lockdoctor .*", incident.run(line)) == []
+
+    put(incident, *(f"pay/run/{number}" for number in range(7)))
+    assert re.findall("lockdoctor .*", incident.run(line)) == [
+        "lockdoctor show pay/run/0 --kind lock"
+    ]

@@ -115,3 +115,25 @@ def test_script_that_selects_suspects_still_gets_it(incident):
     incident.run("revoke --prefix /controller/ --verdict suspect --yes")
 
     assert not incident.cluster.key_names
+
+
+@pytest.mark.parametrize("name", ["/locks/master-data-sync", "/master/locks/order-42"])
+def test_master_as_a_topic_hides_no_finding_but_withholds_the_step(incident, name):
+    hold(incident, name)
+
+    screen = incident.run("scan /")
+
+    assert (incident.status, revoke_steps(screen)) == (1, [])
+    assert "by design" not in unwrapped(screen)
+
+
+@pytest.mark.parametrize("name", ["/l/locks/master-data-sync", "/l/mylock"])
+@pytest.mark.parametrize("flags", ["--verdict suspect", "--max-hold 5s"])
+@pytest.mark.parametrize("is_beside_leak", [False, True])
+def test_script_deletes_no_lock_by_name(incident, name, flags, is_beside_leak):
+    lease = incident.lock("/l/job") if is_beside_leak else incident.cluster.session(15)
+    incident.cluster.put(name.encode(), b"web-1", lease)
+
+    incident.run(f"revoke --prefix /l/ {flags} --yes")
+
+    assert name.encode() in incident.cluster.key_names

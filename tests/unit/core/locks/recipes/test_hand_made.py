@@ -4,16 +4,20 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.recipes.hand_made import (
     cuts_possible_queue,
+    has_leader_word,
     is_named_like_leader,
     is_named_like_lock,
+    looks_like_registration,
     possible_queue_of,
 )
 
 LOCKS = """
     /my-lock/job1 /cron/lock/backup locks/orders JobLock /app/orders.lock lock:orders /a/LOCK_KEY
     /mutex/a /lock/ /lock1 /locks/order:1042 /lock/lock:1042 /workers/7/lock /DBLock/a
+    mylock /kvlocks/a /app/distlock/7 /RWMUTEX/a globallock:orders
 """.split()  # noqa: SIM905
 
 OTHERS = """
@@ -21,6 +25,7 @@ OTHERS = """
     /lock/workers/a /smart-lock/devices/7 /lock/192.0.2.7 /lock/192.0.2.7:80/a /lock/web-1:8080
     /lock/[fd00::7]:80 /lock/fd00::7 /lock/http://web/ /lock/localhost:80 /jobs/nightly
     /lock/worker/a /lock/node/a /services/lock-service /nodes/lock-server-1
+    /myclock/a /adblock/a /mylock/workers/a /mylock-service/web-1
 """.split()  # noqa: SIM905
 
 
@@ -75,3 +80,31 @@ def test_only_the_whole_word_names_a_leader(name, word, form):
 
     assert all(map(names_leader, (word, word.upper(), f"Job{word.title()}")))
     assert not any(map(names_leader, (f"{word}board", f"s{word}", "")))
+
+
+@given(st.uuids(), st.integers(1 << 56, (1 << 63) - 1))
+def test_master_names_a_leader_only_as_the_last_word_apart_from_lock_and_an_id(uuid, lease):
+    for ending in ("", "-1", "/lock", f"/{uuid}", f"-lock/{lease:x}", "/node-2"):
+        assert is_named_like_leader(f"/db/master{ending}".encode())
+        for topic in ("/locks/master-data-sync", "/master/locks/order", "/master/reconciliation"):
+            name = f"{topic}{ending}".encode()
+            assert (is_named_like_leader(name), has_leader_word(name)) == (False, True)
+
+
+@pytest.mark.parametrize(
+    ("name", "value", "expected"),
+    [
+        (b"pay/instances/api-0", b"", True),
+        (b"pay/activeWorkers/a", b"", True),
+        (b"presence:alice", b"", True),
+        (b"pay/192.0.2.7:80", b"", True),
+        (b"pay/api-0", b"[fd00::7]:80", True),
+        (b"pay/api-0", b"grpc://api", True),
+        (b"pay/api-0", b'{"addr":"api-0.pay:8080"}', True),
+        (b"notify/campaign/winback", b"", False),
+        (b"billing-service/run/order:1042", b"worker-1", False),
+        (b"billing/run", b"since: 2026-01-01T10:00:00Z", False),
+    ],
+)
+def test_registry_word_or_address_suggests_a_registration(name, value, expected):
+    assert looks_like_registration(LockKey(name, 1, 1, 1, 7, value)) is expected
