@@ -206,11 +206,11 @@ def prepare_interactive_run(
     """
     Prepare a run that shows locks to a person, and choose its keys if nothing selects any.
 
-    Without a prefix here or in the config, a person gets all keys, and a script a usage error.
+    Without a prefix here or in the config, a table shows all keys, even in a pipe. JSON and CSV
+    get a usage error: a script may act on them, and must not do so because a variable was empty.
     """
     is_table = getattr(flags, "format", None) == OutputFormat.TABLE
-    is_person = is_table and sys.stdin.isatty() and sys.stdout.isatty()
-    if flags.selects_keys or list_configured_prefixes(config.tables) or not is_person:
+    if flags.selects_keys or list_configured_prefixes(config.tables) or not is_table:
         return prepare_run(flags, mode, config)
     print_message(f"{verb} all keys, because no prefix was given.")
     return prepare_run(dataclasses.replace(flags, all_keys=True), mode, config)

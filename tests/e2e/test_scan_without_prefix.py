@@ -59,8 +59,14 @@ def test_terminal_uses_the_config_and_a_script_needs_a_prefix(tmp_path: Path) ->
 
     assert "/app/orders" in screen("list", "--config", str(config))
     assert "No prefix given" in screen("list", "--json")
-    piped = subprocess.run([*PROGRAM, "scan"], capture_output=True, timeout=60, check=False)
-    assert (piped.returncode, piped.stdout) == (2, b"")
+
+
+@pytest.mark.parametrize("words", [["scan", "--window=0"], ["ls"]])
+def test_pipe_gets_all_keys_too(words: list[str]) -> None:
+    piped = subprocess.run([*PROGRAM, *words], capture_output=True, timeout=60, check=False)
+
+    assert all(name in piped.stdout for name in (b"/app/", b"jobs/"))
+    assert b"no prefix was given" in piped.stderr
 
 
 def test_repeated_scan_keeps_the_limits_and_says_if_its_config_is_missing(tmp_path: Path) -> None:

@@ -34,7 +34,7 @@ def scan(flags: ScanFlags) -> int:
     released or has been kept alive twice. That takes about 42s with Go's
     default TTL of 60s, and 8s with a TTL of 10s. scan never writes to etcd.
 
-    Without a prefix here or in lockdoctor.toml, scan on a terminal reads all keys.
+    Without a prefix here or in lockdoctor.toml, scan reads all keys.
     """
     from lockdoctor.commands.scan.runner import run_scan  # loads grpc and rich
 

@@ -23,7 +23,7 @@ def list(flags: ListFlags) -> int:  # noqa: A001 - commands are loaded by name
     Reads each lease once, so a lock's status is unknown unless that sample or
     earlier runs decide it. Use scan to find leaks. list never writes to etcd.
 
-    Without a prefix here or in lockdoctor.toml, list on a terminal reads all keys.
+    Without a prefix here or in lockdoctor.toml, list reads all keys.
     """
     from lockdoctor.commands.scan.runner import run_list  # loads grpc and rich
 

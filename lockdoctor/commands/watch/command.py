@@ -28,7 +28,7 @@ def watch(flags: WatchCommandFlags) -> int:
     In a pipe or with -o json, prints one line per event instead. Never writes
     to etcd.
 
-    Without a prefix here or in lockdoctor.toml, watch on a terminal reads all keys.
+    Without a prefix here or in lockdoctor.toml, watch reads all keys.
     """
     from lockdoctor.commands.watch.runner import run_watch  # loads grpc and rich
 

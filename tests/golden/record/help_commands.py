@@ -87,7 +87,7 @@ REFUSED = {
     ],
     "usage": [
         "scna",
-        "scan",
+        "scan --json",
         "scan /my-lock/ --max-hold 300",
         "scan /my-lock/ --kind nope",
         "check",

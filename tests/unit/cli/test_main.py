@@ -203,7 +203,7 @@ def test_version_flag_prints_name_and_version(
 @pytest.mark.parametrize(
     ("argv", "sentence"),
     [
-        ("scan", "No prefix given. Add `--prefix /my-lock/`, or list prefixes in lockdoctor.toml."),
+        ("scan --json", "No prefix given. Add `--prefix /my-lock/`, or list prefixes in"),
         ("scan --prefix=", "An empty prefix would select every key."),
         ("scan --prefix /a --all-keys", "--all-keys cannot be combined with a prefix"),
         ("scan /a --all-keys", "--all-keys cannot be combined with a prefix"),
