@@ -256,6 +256,8 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """In lockdoctor's own PID namespace."""
     program: str
     """The name of the executable, without its directory or arguments."""
+    script: str | None = None
+    """The script, module, jar or main class, if the executable is Python, Java or Node."""
     user: str
     """The user's name on this host, or the numeric ID."""
     container: str | None = None
@@ -283,6 +285,11 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
         return self.replies.new if self.replies else frozenset()
 
     @property
+    def title(self) -> str:
+        """What the process runs: `orders`, or `java orders.jar`."""
+        return f"{self.program} {self.script}" if self.script else self.program
+
+    @property
     def name(self) -> str:
         """The name that reports use: `orders (pid 4711)`."""
-        return f"{self.program} (pid {self.pid})"
+        return f"{self.title} (pid {self.pid})"

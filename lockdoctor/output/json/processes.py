@@ -33,7 +33,7 @@ def process_json(process: ProcessReport) -> Json:
 
 def local_process_json(process: LocalProcess) -> Json:
     return {
-        **pick_fields(process, "pid", "program", "user", "container", "pod", "unit"),
+        **pick_fields(process, "pid", "program", "script", "user", "container", "pod", "unit"),
         **pick_fields(process, "is_candidate", "is_proxy"),
         "abandoned_leases": [
             padded_hex_id(lease_id) for lease_id in sorted(process.abandoned_leases)

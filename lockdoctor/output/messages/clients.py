@@ -45,7 +45,7 @@ class Client(NamedTuple):
         """The short name of the process. A name that the user gave to --pprof takes precedence."""
         if self.dump and (self.local is None or ":" not in self.dump.name):
             return shorten_name(self.dump.name)
-        return shorten_name(self.local.program) if self.local else ""
+        return shorten_name(self.local.title) if self.local else ""
 
     @property
     def name(self) -> str:

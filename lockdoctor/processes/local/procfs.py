@@ -17,6 +17,7 @@ from lockdoctor.core.evidence.process_data import Frame, LocalProcess
 from lockdoctor.processes.local import go_binary
 from lockdoctor.processes.local.connections import Connection, IpAddress, Socket
 from lockdoctor.processes.local.liveness import read_process_id
+from lockdoctor.processes.local.script_name import find_script_name, is_interpreter
 
 PROC = Path("/proc")
 
@@ -104,7 +105,7 @@ def normalize_ip(ip: IpAddress) -> IpAddress:
 
 def identify(pid: int) -> LocalProcess:
     """
-    Return the program, user and container of a process. Its arguments are never read.
+    Return the program, user and container of a process. Of its arguments, only a script is kept.
 
     Raises:
         OSError: The process is gone, or hidden from this user.
@@ -115,11 +116,16 @@ def identify(pid: int) -> LocalProcess:
     program = fields["Name"]  # truncated to 15 bytes, but readable by everyone
     with contextlib.suppress(OSError):
         program = (directory / "exe").readlink().name.removesuffix(" (deleted)")
+    script = None
+    if is_interpreter(program):
+        with contextlib.suppress(OSError):
+            script = find_script_name(_read_text(directory / "cmdline").split("\0"))
     container, pod, unit = parse_cgroup(_read_text(directory / "cgroup"))
     user = _user_name(int(fields["Uid"].split()[1]))
     return LocalProcess(
         pid=pid,
         program=program,
+        script=script,
         user=user,
         container=container,
         pod=pod,
