@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import ast
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 from typing import cast
@@ -12,6 +12,8 @@ from typing import cast
 from msgspec import Struct
 
 from lockdoctor.lint.findings import Cause, LintRule, Place, Related, Role, Severity, Violation
+from lockdoctor.lint.lock_names.name_patterns import NamePattern
+from lockdoctor.lint.lock_names.python_names import find_lock_name
 
 USES_ETCD = re.compile(rb"^\s*(?:import|from)\s+etcd3(?:gw)?\b", re.MULTILINE)
 _CLIENT = re.compile(r"etcd3(gw)?\b")
@@ -20,9 +22,22 @@ _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
 
 
-def check_python(path: str, source: bytes) -> tuple[list[Violation], dict[Place, bool]]:
+class PythonLock(Struct, frozen=True, kw_only=True):
+    """A call that creates a lock, such as `client.lock(NAME)`."""
+
+    place: Place
+    function: str
+    name: NamePattern
+    """Without the `/locks/` that the client puts before it."""
+    acquired_at: Place | None
+    """The `acquire` call at which a leak of this lock is reported, if there is one."""
+
+
+def check_python(
+    path: str, source: bytes
+) -> tuple[list[Violation], dict[Place, bool], list[PythonLock]]:
     """
-    Return the findings in one Python file, and whether each of its locks was followed.
+    Return the findings in one Python file, whether each of its locks was followed, and the locks.
 
     Raises:
         SyntaxError: The file is not valid Python, or needs a newer version.
@@ -30,17 +45,30 @@ def check_python(path: str, source: bytes) -> tuple[list[Violation], dict[Place,
     tree = ast.parse(source)
     constructors, lines = _find_lock_constructors(tree), source.splitlines()
     findings: list[Violation] = []
+    locks: list[PythonLock] = []
     followed = {node.context_expr for node in ast.walk(tree) if isinstance(node, ast.withitem)}
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):
             scope = _Scope(path, lines, getattr(function, "name", ""))
-            for name, constructor in _find_lock_variables(function, constructors).items():
+            acquired_at: dict[ast.expr, Place] = {}
+            for name, assigned in _find_lock_variables(function, constructors).items():
                 tracker = _LockTracker(scope, function, name)
                 findings += tracker.analyze()
                 if tracker.acquire_call is not None:
-                    followed.add(constructor)
+                    followed.add(assigned[-1])  # the tracker takes a variable for a single lock
+                    acquired_at |= dict.fromkeys(assigned, scope.locate(tracker.acquire_call))
             findings += _check_with_blocks(scope, function, constructors)
-    return findings, {Place(path, call.lineno): call in followed for call in constructors}
+            locks += (
+                PythonLock(
+                    place=scope.locate(call),
+                    function=scope.function,
+                    name=find_lock_name(call, (function, tree)),
+                    acquired_at=acquired_at.get(call),
+                )
+                for call in _walk_body(function)
+                if isinstance(call, ast.Call) and call in constructors
+            )
+    return findings, {Place(path, call.lineno): call in followed for call in constructors}, locks
 
 
 class _Scope(Struct, frozen=True):
@@ -50,29 +78,35 @@ class _Scope(Struct, frozen=True):
     lines: Sequence[bytes]
     function: str
 
+    def locate(self, call: ast.Call) -> Place:
+        before = self.lines[call.lineno - 1][: call.col_offset]
+        return Place(self.path, call.lineno, len(before.decode(errors="replace")) + 1)
+
     def finding(
         self,
         call: ast.Call,
         rule: LintRule,
         severity: Severity,
         why: Cause,
-        exits: Sequence[ast.stmt] = (),
+        exits: Iterable[tuple[int, Role]] = (),
     ) -> Violation:
         """Build a finding at a call, with up to three leaking `exits` as related locations."""
         line = self.lines[call.lineno - 1]
-        column = len(line[: call.col_offset].decode(errors="replace")) + 1
         name = ast.unparse(call.func)
-        places = (Place(self.path, statement.lineno) for statement in exits[:3])
+        # Almost any call can raise, so a return says more.
+        listed = sorted(exits, key=lambda pair: pair[1] is Role.RAISES)[:3]
         return Violation(
             rule=rule,
             severity=severity,
-            place=Place(self.path, call.lineno, column),
+            place=self.locate(call),
             cause=why,
             call=name,
             function=self.function,
             source=line.decode(errors="replace"),
             width=len(name),
-            related=tuple(Related(place, Role.LEAVES) for place in places),
+            related=tuple(
+                Related(Place(self.path, number), role) for number, role in sorted(listed)
+            ),
         )
 
 
@@ -115,15 +149,17 @@ def _walk_body(function: _Function) -> Iterator[ast.AST]:
             todo += ast.iter_child_nodes(node)
 
 
-def _find_lock_variables(function: _Function, constructors: set[ast.expr]) -> dict[str, ast.expr]:
+def _find_lock_variables(
+    function: _Function, constructors: set[ast.expr]
+) -> dict[str, list[ast.expr]]:
     """Return the calls that create an etcd lock, by the variable that a function assigns it to."""
-    return {
-        target.id: node.value
-        for node in _walk_body(function)
-        if isinstance(node, ast.Assign) and node.value in constructors
-        for target in node.targets
-        if isinstance(target, ast.Name)
-    }
+    calls: dict[str, list[ast.expr]] = {}
+    for node in _walk_body(function):
+        if isinstance(node, ast.Assign) and node.value in constructors:
+            for target in node.targets:
+                if isinstance(target, ast.Name):
+                    calls.setdefault(target.id, []).append(node.value)
+    return calls
 
 
 @dataclass
@@ -135,8 +171,8 @@ class _LockTracker:
     name: str
     acquire_call: ast.Call | None = None
     """The most recent `acquire` call seen."""
-    leaks: list[ast.stmt] = field(default_factory=list)
-    """The statements that can leave the function while the lock is held."""
+    leaks: dict[int, Role] = field(default_factory=dict)
+    """The lines that can leave the function while the lock is held, and how."""
 
     def analyze(self) -> Iterator[Violation]:
         """Yield findings for an ignored `acquire` result, and for exits without a release."""
@@ -156,11 +192,12 @@ class _LockTracker:
         if self._escapes():
             return
         if self._walk_statements(self.function.body, held=False, guarded=False):
-            self.leaks.append(self.function.body[-1])
+            last = self.function.body[-1]
+            self.leaks[last.end_lineno or last.lineno] = Role.LEAVES
         if self.leaks and self.acquire_call is not None:
             severity = Severity.WARNING  # these clients send no keepalives, so the lease expires
             rule, why = LintRule.LOCK_NOT_RELEASED, Cause.EXPIRES
-            yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks)
+            yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks.items())
 
     def _method_calls(self, inside: ast.AST | None = None) -> Iterator[tuple[str, ast.Call]]:
         """Yield the name and node of each method call on the lock, in `inside` or the function."""
@@ -199,11 +236,12 @@ class _LockTracker:
                 held = self._walk_statements(statement.body, held=held, guarded=guarded)
             elif not isinstance(statement, (*_FUNCTIONS, ast.ClassDef)):
                 if held and not guarded and self._can_raise(statement):
-                    self.leaks.append(statement)
+                    self.leaks[statement.lineno] = Role.RAISES
                 held = self._apply_calls(statement, held=held)
             if isinstance(statement, (ast.Return, ast.Raise)):
                 if held and not guarded:
-                    self.leaks.append(statement)
+                    is_return = isinstance(statement, ast.Return)
+                    self.leaks[statement.lineno] = Role.LEAVES if is_return else Role.RAISES
                 return False
         return held
 

@@ -37,7 +37,7 @@ class LockCallers:
         return sorted(holds, key=lambda hold: hold.place)
 
     def describe_callers(self) -> Iterator[CallerSite]:
-        """Yield each acquisition in Go that no callers stand for, and each leak in Python."""
+        """Yield each acquisition in Go that no callers stand for, and each lock in Python."""
         module = self.analysis.module
         flow = NameFlow(module)
         for site in self.sites:
@@ -54,15 +54,16 @@ class LockCallers:
                     owns_session=site.shares_session is False,
                     leak=self._find_leak(site),
                 )
-        for found in self.analysis.findings:
-            if found.rule is LintRule.LOCK_NOT_RELEASED and found.place.file.endswith(".py"):
-                yield CallerSite(
-                    place=found.place,
-                    function=found.function,
-                    names=(ANY_NAME,),
-                    release="releasing it",
-                    leak=LockLeak(found, found),
-                )
+        for lock in sorted(self.analysis.python_locks, key=lambda lock: lock.place):
+            place = lock.acquired_at or lock.place
+            found = self._findings.get((place, LintRule.LOCK_NOT_RELEASED))
+            yield CallerSite(
+                place=place,
+                function=lock.function,
+                names=(lock.name,),
+                release="releasing it",
+                leak=LockLeak(found, found) if found else None,
+            )
 
     def _has_callers(self, site: CriticalSection) -> bool:
         """Return whether a call is in a helper whose callers, if it has any, are sites too."""

@@ -31,12 +31,15 @@ class _Match(NamedTuple):
 class NameMatches:
     """The calls that can acquire a lock of one name, those that spell out the most of it first."""
 
-    def __init__(self, sites: Sequence[CallerSite], name: str) -> None:
+    def __init__(
+        self, sites: Sequence[CallerSite], name: str, *, has_namespaces: bool = True
+    ) -> None:
         """Select the calls. Only if none fits is a namespace assumed before the name."""
         patterns = {pattern for site in sites for pattern in site.names}
         fitting = {pattern for pattern in patterns if pattern.matches(name)}
-        self._is_namespaced = not fitting
-        fitting = fitting or {p for p in patterns if _add_namespace(p).matches(name)}
+        self._is_namespaced = has_namespaces and not fitting
+        if self._is_namespaced:
+            fitting = {p for p in patterns if _add_namespace(p).matches(name)}
         matches = [
             _Match(site, max(p.known_chars for p in found), len(found) == len(site.names))
             for site in sites
@@ -48,6 +51,11 @@ class NameMatches:
     def is_name_spelled(self) -> bool:
         """Whether any call has a constant part of the name. The others would fit every lock."""
         return any(match.known_chars for match in self._matches)
+
+    @property
+    def can_leak(self) -> bool:
+        """Whether any of the calls can leave the lock held."""
+        return any(match.site.leak for match in self._matches)
 
     def find_lead(self, *, is_leaking: bool) -> CodeLead | CodeCallers:
         """
@@ -164,9 +172,11 @@ def _describe_lock_leak(leak: LockLeak, release: str) -> str:
         Cause.DROPPED: f"stores it in a map whose entries are deleted without {release}",
         Cause.SKIPPED: "leaves its session open if Unlock fails",
     }
-    return problems.get(
-        finding.cause, f"can return{_name_lines(finding, Role.LEAVES)} without {release}"
-    )
+    returns = _name_lines(finding, Role.LEAVES)
+    leaves = f"return{returns}"
+    if raises := _name_lines(finding, Role.RAISES):
+        leaves = f"{leaves}, or raise{raises}," if returns else f"raise{raises}"
+    return problems.get(finding.cause, f"can {leaves} without {release}")
 
 
 def _describe_session_leak(leak: Violation) -> str:

@@ -186,7 +186,7 @@ def test_session_is_shared_only_if_it_is_locked_on_repeatedly(body, is_shared):
 
 
 def test_python_leak_is_a_lead_for_a_lock_of_its_library():
-    code = b"import etcd3\ndef job(c):\n  lock = c.lock('a')\n  if lock.acquire():\n    work()\n"
+    code = b"import etcd3\ndef job(c):\n  lock = c.lock(c.name)\n  if lock.acquire():\n    work()\n"
     lock = a_leak()
     report = a_report(replace(lock, lock=replace(lock.lock, recipe=Recipe.PYTHON_ETCD3)))
 

@@ -152,3 +152,49 @@ def test_path_that_is_no_source_is_refused_before_the_scan(path, tmp_path):
 
     with pytest.raises(ConfigError, match=path):
         load_source(tmp_path / path, print)
+
+
+REPORTS = """import etcd3
+def report(client, tenant):
+    lock = client.lock(f"report-{tenant}")
+    if not lock.acquire():
+        return
+    rows = query(tenant)
+    EXIT
+    lock.release()
+def backfill(client):
+    with client.lock("backfill"), client.lock("report-all"):
+        work()
+"""
+
+
+def describe_python_lock(root, name, statement="pass"):
+    lock = replace(LOCK, lock=replace(LOCK.lock, name=name, recipe=Recipe.PYTHON_ETCD3))
+    report, _ = scan(root, {"jobs.py": REPORTS.replace("EXIT", statement)}, lock)
+    return code_lines(report)[0].text
+
+
+@pytest.mark.parametrize(
+    ("name", "beginning"),
+    [
+        (b"/locks/report-acme", "report (jobs.py:4) acquires"),
+        (b"/locks/report-all", "report (jobs.py:4) may acquire"),
+        (b"/own/report-acme", "report (jobs.py:4) may acquire"),
+        (b"/locks/backfill", "jobs.py:10 mentions"),
+        (b"/locks/old/report-acme", "found no mention"),
+    ],
+)
+def test_python_leak_is_blamed_only_for_names_that_fit(name, beginning, tmp_path):
+    assert describe_python_lock(tmp_path, name).startswith(beginning)
+
+
+@pytest.mark.parametrize(
+    ("statement", "problem"),
+    [
+        ("pass", "can raise at line 6 without"),
+        ("if not rows: raise Empty()", "can raise at line 6 or 7 without"),
+        ("if not rows: return none()", "can return at line 7, or raise at line 6, without"),
+    ],
+)
+def test_python_lead_tells_an_exception_from_a_return(statement, problem, tmp_path):
+    assert problem in describe_python_lock(tmp_path, b"/locks/report-acme", statement)

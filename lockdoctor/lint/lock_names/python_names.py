@@ -1,0 +1,79 @@
+"""The names that a Python expression can give a lock, as far as its own file shows."""
+
+from __future__ import annotations
+
+import ast
+import re
+from collections.abc import Sequence
+
+from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern, concatenate, constant
+
+_MAX_VARIABLES = 4
+"""How many variables in a row are followed. They can refer to each other in a circle."""
+
+# From the first placeholder to the last, so that no nested or escaped one is taken for text.
+_PERCENT_FIELDS = re.compile(r"(?:%.*)?%(?:\(.*\))?[^a-zA-Z%]*[hlL]?[a-zA-Z]?", re.DOTALL)
+_BRACE_FIELDS = re.compile(r"[{}].*[{}]", re.DOTALL)
+
+
+def find_lock_name(call: ast.Call, scopes: Sequence[ast.AST]) -> NamePattern:
+    """
+    Return the pattern of the name in a call such as `client.lock(f"report-{tenant}")`.
+
+    Args:
+        scopes: The function with the call, and then its module.
+    """
+    arguments = [*call.args, *(word.value for word in call.keywords if word.arg == "name")]
+    return _evaluate(arguments[0], scopes, _MAX_VARIABLES) if arguments else ANY_NAME
+
+
+def _evaluate(node: ast.expr, scopes: Sequence[ast.AST], depth: int) -> NamePattern:
+    pieces = [ANY_NAME]
+    match node:
+        case ast.Constant(str(text)):
+            pieces = [constant(text)]
+        case ast.JoinedStr(values):
+            pieces = [_evaluate(value, scopes, depth) for value in values]
+        case ast.FormattedValue(value, conversion=-1, format_spec=None):
+            pieces = [_evaluate(value, scopes, depth)]
+        case ast.BinOp(left, ast.Add(), right):
+            pieces = [_evaluate(left, scopes, depth), _evaluate(right, scopes, depth)]
+        case ast.BinOp(template, ast.Mod()):
+            pieces = [_blank_fields(_evaluate(template, scopes, depth), _PERCENT_FIELDS)]
+        case ast.Call(ast.Attribute(template, "format")):
+            pieces = [_blank_fields(_evaluate(template, scopes, depth), _BRACE_FIELDS)]
+        case ast.Name(name) if depth:
+            pieces = [_evaluate_variable(name, scopes, depth - 1)]
+    return concatenate(pieces)
+
+
+def _blank_fields(template: NamePattern, fields: re.Pattern[str]) -> NamePattern:
+    if len(template.parts) > 1:  # a placeholder may begin in the unknown text
+        return ANY_NAME
+    return NamePattern(tuple(fields.split(template.parts[0])))
+
+
+def _evaluate_variable(name: str, scopes: Sequence[ast.AST], depth: int) -> NamePattern:
+    """Return the pattern of a variable that one assignment binds, and nothing else."""
+    for index, scope in enumerate(scopes):
+        bindings = [node for node in ast.walk(scope) if _binds(node, name)]
+        if not bindings:
+            continue
+        for node in ast.walk(scope):
+            match node:
+                case ast.Assign([target], value) | ast.AnnAssign(target, _, ast.expr() as value):
+                    if bindings == [target]:
+                        return _evaluate(value, scopes[index:], depth)
+        break
+    return ANY_NAME
+
+
+def _binds(node: ast.AST, name: str) -> bool:
+    match node:
+        case ast.Name(bound, ast.Store()) | ast.arg(bound) | ast.MatchAs(_, str(bound)):
+            return bound == name
+        case ast.alias(imported, alias):
+            return (alias or imported) in {name, "*"}
+        case ast.Global(names) | ast.Nonlocal(names):
+            return name in names
+    return False
