@@ -6,6 +6,7 @@ Nothing here shows that a line acquires the lock, so a result is only a mention.
 
 from __future__ import annotations
 
+import codecs
 import heapq
 import os
 import re
@@ -35,14 +36,18 @@ _MAX_BEGINNING_BYTES = 256
 _MAX_FILTER_TEXTS = 16
 """Up to this many texts are faster to look for one by one than all of a file's strings."""
 
-_CLIENT_PREFIX = b"/locks/"
+_CLIENT_PREFIX = re.compile(rb"/locks/|/tooz/locks")
 _ADDS_PREFIX = (Recipe.PYTHON_ETCD3, Recipe.SINGLE_KEY)
-"""python-etcd3 and etcd3gw put `_CLIENT_PREFIX` before the name that a program gives them."""
+"""python-etcd3, etcd3gw and tooz put a `_CLIENT_PREFIX` before the name that they are given."""
 
 _QUOTED = re.compile(rb"""["'`]([^"'`\n\\{$%#]+)""")
 """The constant start of a string: up to its end, or to a placeholder such as `%s` or `${id}`."""
-_UNQUOTED = re.compile(rb"""(/(?<=[\s=:]/)[^\s"'`\\{$%#;]+)""")
+_UNQUOTED = re.compile(rb"""(/(?<=[\s=:>]/)[^\s"'`\\{}<$%#;]+)""")
 """A value in YAML or a properties file, or a word of a shell script. Only a path is that rare."""
+_ELEMENT = re.compile(rb">([^<>\n{$]+)(?=</|\$\{)")
+"""The text of an XML element, or its constant start."""
+_DEFAULT = re.compile(rb"\$\{[\w.-]+:[-=]?([^\n{}$]+)")
+"""The default of a placeholder in Spring or a shell: `${job.lock:exports}`, `${LOCK:-exports}`."""
 
 _WORD_END = re.compile(rb"(?<![A-Za-z0-9\x80-\xff])|(?![A-Za-z0-9\x80-\xff])|(?<=\D)(?=\d)")
 _LETTER_OR_DIGIT = re.compile(rb"[A-Za-z0-9\x80-\xff]")
@@ -107,10 +112,13 @@ def _list_spellings(lock: LockId) -> Iterator[_Spelling]:
     """Yield a lock's name, and then its beginnings that end with a word, the longest first."""
     name = lock.name
     last = min(len(name), _MAX_BEGINNING_BYTES)
-    has_prefix = lock.recipe in _ADDS_PREFIX and name.startswith(_CLIENT_PREFIX)
-    ends = (match.start() for match in _WORD_END.finditer(name))
-    for end in (len(name), *reversed([*takewhile(lambda end: end < last, ends)])):
-        for start in (0, len(_CLIENT_PREFIX)) if has_prefix else (0,):
+    prefix = _CLIENT_PREFIX.match(name) if lock.recipe in _ADDS_PREFIX else None
+    starts = (0, prefix.end()) if prefix else (0,)
+    word_ends = (match.start() for match in _WORD_END.finditer(name))
+    # tooz's prefix ends inside a word: /tooz/lockscinder-volume.
+    ends = {len(name), *starts, *takewhile(lambda end: end < last, word_ends)}
+    for end in sorted(ends, reverse=True):
+        for start in starts:
             text = name[start:end]
             if end == len(name) or len(_LETTER_OR_DIGIT.findall(text)) >= _MIN_BEGINNING_CHARS:
                 yield from [_Spelling(text, name[:end])] if text else []
@@ -184,6 +192,8 @@ class _Search:
             content = read_bytes(path, SEARCHED)
         except InputError:
             content = None
+        if content and content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+            content = content.decode("utf-16", errors="replace").encode()
         if content is None or b"\0" in content:
             self.skipped_files += 1
             return
@@ -195,13 +205,13 @@ class _Search:
     def _find_lines(
         self, content: bytes, path: str, *, is_secondary: bool
     ) -> Iterator[tuple[bytes, _Hit]]:
-        for pattern in (_QUOTED, _UNQUOTED):
+        for pattern in (_QUOTED, _ELEMENT, _DEFAULT, _UNQUOTED):
             if self.texts.isdisjoint(pattern.findall(content)):
                 continue
             for number, line in enumerate(content.split(b"\n"), 1):
                 for text in self.texts.intersection(pattern.findall(line)):
                     lacks_word = _SAYS_LOCK.search(line.replace(text, b"")) is None
-                    yield text, _Hit(is_secondary, pattern is _UNQUOTED, lacks_word, path, number)
+                    yield text, _Hit(is_secondary, pattern is not _QUOTED, lacks_word, path, number)
 
 
 def _keep_best(hits: list[_Hit]) -> list[_Hit]:

@@ -40,6 +40,10 @@ def search(root, files, lock=PAYOUTS):
         "  lock-name: /locks/payouts",
         "lock.name=/locks/payouts\r",
         "etcdctl lock /locks/payouts ./pay.sh",
+        "<lock>/locks/payouts</lock>",
+        '@Value("${job.lock:/locks/payouts}")',
+        "name=${LOCK:-/locks/payouts}",
+        "job: {lock: /locks/payouts}",
     ],
 )
 def test_name_is_found_in_a_string_of_any_language(line, tmp_path):
@@ -52,6 +56,8 @@ def test_name_is_found_in_a_string_of_any_language(line, tmp_path):
         'lock("/locks/payouts-eu")',
         'lock("/locks/payouts/eu")',
         'lock("/locks/pay")',
+        "<lock>/locks/payouts-eu</lock>",
+        "${job.lock:/old/locks/payouts}",
         'lock("/old/locks/payouts")',
         "# see https://wiki/locks/payouts",
         'join("/", name)',
@@ -119,6 +125,27 @@ def test_at_most_three_places_are_given_and_a_string_precedes_a_comment(tmp_path
     files = {"a": "// the lock /locks/payouts\n" * 3, "b": ACQUIRES}
 
     assert search(tmp_path, files) == [("b", 1, ""), ("a", 1, ""), ("a", 2, "")]
+
+
+@pytest.mark.parametrize("line", ["<lock>payouts</lock>", "${job.lock:payouts}"])
+def test_enclosed_name_needs_no_slash(line, tmp_path):
+    assert search(tmp_path, {"a": line}, PAYOUTS._replace(name=b"payouts")) == [("a", 1, "")]
+
+
+@pytest.mark.parametrize(
+    ("line", "beginning"), [("P = b'/tooz/locks'", "/tooz/locks"), ("get_lock(b'resize')", "")]
+)
+def test_both_parts_of_a_tooz_name_are_found(line, beginning, tmp_path):
+    lock = LockId(b"/tooz/locksresize", Recipe.SINGLE_KEY)
+
+    assert search(tmp_path, {"a": line}, lock) == [("a", 1, beginning)]
+
+
+@pytest.mark.parametrize("encoding", ["utf-16-le", "utf-16-be"])
+def test_utf_16_file_is_text(encoding, tmp_path):
+    (tmp_path / "a.cs").write_bytes(f"\ufefffirst\r\n{ACQUIRES}".encode(encoding))
+
+    assert search(tmp_path, {}) == [("a.cs", 2, "")]
 
 
 def test_binary_huge_and_special_files_are_skipped_and_counted(tmp_path):
