@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable
-from typing import Any, TypeAlias, cast
+from collections.abc import Callable, Collection, Iterable
+from typing import Any, TypeAlias
 
 from msgspec.structs import replace
 
-from lockdoctor.config.toml_reader import Schema, TomlTable
+from lockdoctor.config.toml_reader import Converter, Schema, TomlTable
 from lockdoctor.config.toml_values import (
     as_action,
     as_count,
@@ -23,17 +23,17 @@ from lockdoctor.config.toml_values import (
 )
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import (
+    LIMITS,
     ConfigTable,
+    Limit,
     Limits,
     Scope,
+    Syntax,
     TreatSettings,
     inherit_limits,
     is_under_prefix,
 )
 from lockdoctor.options.parsers import did_you_mean
-
-_POSITIVE_LIMITS = ("max_hold", "critical_hold", "max_ttl", "max_stall", "max_idle_session")
-"""The limits for which zero would flag everything, although users mean "no limit" by it."""
 
 UNNAMED_CLUSTER = ""
 """The `cluster` of a [[lock]] that applies only to runs against none of the [clusters.NAME]."""
@@ -117,7 +117,7 @@ def _parse_prefix_tables(
     if not top.content:
         return tuple(tables.values())
     # Tables do not inherit from each other, so each gets the default, and b"" covers other keys.
-    default = cast("Limits", top.read(TOP))
+    default = top.read(TOP)
     tables.setdefault(b"", ConfigTable(b"", Limits()))
     return tuple(replace(table, limits=default | table.limits) for table in tables.values())
 
@@ -127,9 +127,9 @@ def _parse_prefix_table(toml: TomlTable, warnings: list[str]) -> ConfigTable:
     if ("prefix" in values) == ("prefix_hex" in values):
         raise toml.error(None, "a [[prefix]] needs exactly one of prefix and prefix_hex")
     prefix = values.pop("prefix", None) or values.pop("prefix_hex", b"")
-    for key in _POSITIVE_LIMITS:
-        if values.get(f"{key}_s") == 0:  # not an error, because early releases accepted it
-            del values[f"{key}_s"]
+    for key, (name, _) in _build_schema(lambda limit: limit.syntax == "time").items():
+        if values.get(name) == 0:  # not an error, because early releases accepted it
+            del values[name]
             warnings.append(
                 f"{toml.location(key)}: {key} is skipped, because zero would flag everything."
                 " For no limit, leave the key out."
@@ -138,10 +138,8 @@ def _parse_prefix_table(toml: TomlTable, warnings: list[str]) -> ConfigTable:
         raise toml.error("critical_hold", "critical_hold must not be shorter than max_hold")
     _check_progress(toml)
     treat = {name: values.pop(name) for name, _ in _TREAT.values() if name in values}
-    limits = cast("Limits", values)
-    return ConfigTable(
-        prefix, limits, _parse_remediation(toml, treat, prefix, limits) if treat else None
-    )
+    remediation = _parse_remediation(toml, treat, prefix, values) if treat else None
+    return ConfigTable(prefix, values, remediation)
 
 
 def _parse_lock_tables(
@@ -161,10 +159,9 @@ def _parse_lock_tables(
                 )
         if limits.get("critical_hold_s", float("inf")) < limits.get("max_hold_s", 0.0):
             raise toml.error(None, "critical_hold must not be shorter than max_hold")
-        warnings += _list_unused_limits(toml, cast("Limits", limits))
+        warnings += _list_unused_limits(toml, limits)
     return tuple(
-        ConfigTable(subject, cast("Limits", limits), scope=scope)
-        for (scope, subject), limits in by_subject.items()
+        ConfigTable(subject, limits, scope=scope) for (scope, subject), limits in by_subject.items()
     )
 
 
@@ -220,35 +217,39 @@ def _parse_remediation(
     return TreatSettings(**treat)
 
 
+_CONVERTERS: dict[Syntax, Converter] = {
+    "time or 0": as_duration_or_zero,
+    "time or off": as_duration_or_off,
+    "count": as_count,
+    "kind": as_kind,
+    "prefix": as_prefix,
+    "url": as_url,
+}
+
+
+def _build_schema(is_allowed: Callable[[Limit], bool], as_time: Converter = as_limit) -> Schema:
+    return {
+        name.removesuffix("_s"): (name, _CONVERTERS.get(limit.syntax, as_time))
+        for name, limit in LIMITS.items()
+        if is_allowed(limit)
+    }
+
+
 _PREFIX: Schema = {
     "prefix": ("prefix", as_prefix),
     "prefix_hex": ("prefix_hex", as_prefix_hex),
-    "kind": ("kind", as_kind),
-    "max_hold": ("max_hold_s", as_duration_or_zero),
-    "critical_hold": ("critical_hold_s", as_duration_or_zero),
-    "max_wait": ("max_wait_s", as_duration_or_zero),
-    "max_ttl": ("max_ttl_s", as_duration_or_zero),
-    "progress": ("progress", as_prefix),
-    "progress_url": ("progress_url", as_url),
-    "max_stall": ("max_stall_s", as_duration_or_zero),
-    "max_idle_session": ("max_idle_session_s", as_duration_or_zero),
-    "suspect_after": ("suspect_after_s", as_duration_or_off),
-    "pile_up": ("pile_up", as_count),
+    **_build_schema(lambda _: True, as_duration_or_zero),
 }
-_SESSIONS: Schema = {
-    "max_idle_session": ("max_idle_session_s", as_limit),
-    "pile_up": _PREFIX["pile_up"],
-}
-TOP: Schema = {"suspect_after": _PREFIX["suspect_after"], **_SESSIONS}
+_SESSIONS = _build_schema(lambda limit: limit.about == "sessions")
+TOP: Schema = {**_build_schema(lambda limit: limit.has_top_default), **_SESSIONS}
 """The limits at the top of the file."""
 _LOCK: Schema = {
     "cluster": ("cluster", lambda raw: raw if raw == UNNAMED_CLUSTER else as_text(raw)),
     "name": ("name", as_prefix),
     "name_hex": ("name_hex", as_prefix_hex),
     "pattern": ("pattern", lambda raw: as_text(raw).encode()),
-    **{key: _PREFIX[key] for key in ("kind", "max_wait", "suspect_after")},
     # Zero is an error here: if it were skipped, the lock would get its prefix's limit.
-    **{key: (f"{key}_s", as_limit) for key in ("max_hold", "critical_hold", "max_ttl")},
+    **_build_schema(lambda limit: limit.about in {"hold", "lock"}),
 }
 _TREAT: Schema = {
     "treat": ("how", as_action),

@@ -17,7 +17,8 @@ from lockdoctor.config.connection import (
     with_absolute_paths,
 )
 from lockdoctor.core.locks.durations import format_duration
-from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Policy, to_flag
 from lockdoctor.core.report.user_flags import UserFlags, repeat_value
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
 from lockdoctor.output.messages.suggested_commands import prefix_argument
@@ -118,14 +119,13 @@ def with_scan_flags(
 
 
 def format_limit_flags(limits: LimitFlags) -> tuple[str, ...]:
-    kind = {"kind": limits.kind and limits.kind.value}
-    return tuple(format_flags({**limits.limits(), **kind}.items()))
+    return tuple(format_flags(limits.limits().items()))
 
 
 def format_flags(values: Iterable[tuple[str, Any]]) -> Iterator[str]:
     """Format settings as command-line arguments, leaving out passwords and unset values."""
     for name, value in values:
-        flag = "--" + name.removesuffix("_s").replace("_", "-")
+        flag = to_flag(name)
         if name == "user" and value is not None:
             yield from (flag, value.partition(":")[0])
         elif name == "insecure_skip_tls_verify":  # a switch, which takes no =false
@@ -135,6 +135,8 @@ def format_flags(values: Iterable[tuple[str, Any]]) -> Iterator[str]:
             yield f"{flag}={str(value).lower()}"
         elif isinstance(value, float):
             yield from (flag, format_duration(value))
+        elif isinstance(value, Kind):
+            yield from (flag, value.value)
         elif isinstance(value, tuple):
             yield from (flag, ",".join(value))
         elif value is not None and name != "password":

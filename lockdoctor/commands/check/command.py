@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.commands.check.options import CheckFlags
-from lockdoctor.options.cluster import LimitFlags
+from lockdoctor.options.cluster import LIMIT_FLAGS, LimitFlags
 
 EXAMPLES = """\b
 Examples:
@@ -23,8 +23,7 @@ error), 130 interrupted.
 """
 
 BRIEF = {
-    LimitFlags.heading: "see `lockdoctor help limits`\n"
-    "  --kind, --max-hold, --critical-hold, --max-wait, --max-ttl, --max-idle-session",
+    LimitFlags.heading: f"see `lockdoctor help limits` {LIMIT_FLAGS}",
     "Other sources": "--pcap, --etcd-log; see `lockdoctor help processes`",
 }
 

@@ -50,7 +50,7 @@ def find_answered_lock(
         locks: The names of the locks that the scan or the history has seen.
         is_part: A wider prefix is in use. If not, a name with locks under it is their prefix.
     """
-    if not (flags.write and (flags.kind or flags.max_hold_s) and len(scanned) == 1):
+    if not (flags.write and flags.limits().keys() & {"kind", "max_hold_s"} and len(scanned) == 1):
         return None
     stem = scanned[0].rstrip(b"/")
     name = next((name for name in (scanned[0], stem, stem + b"/") if name in locks), None)
@@ -65,20 +65,21 @@ def apply_flags(family: Family, flags: InitFlags) -> Family:
     Raises:
         ConfigError: The limit would have no effect, or a possible waiter would become a lock.
     """
-    if flags.max_hold_s and flags.kind not in {None, Kind.LOCK}:
-        raise ConfigError(f"--max-hold does nothing beside --kind {flags.kind.value}. Drop one.")
-    if not (flags.kind or family.is_lock):
+    kind, max_hold_s = flags.limits().get("kind"), flags.limits().get("max_hold_s")
+    if max_hold_s and kind and kind is not Kind.LOCK:
+        raise ConfigError(f"--max-hold does nothing beside --kind {kind.value}. Drop one.")
+    if not (kind or family.is_lock):
         raise ConfigError(
             f"--max-hold does nothing for {brief_name(family.subject)}, because the config file"
             f' gives it kind = "{family.settings["kind"].value}". If it is a job, add --kind lock.'
         )
-    needs_kind = flags.kind is Kind.LOCK or not (flags.kind or is_named_like_lock(family.subject))
+    needs_kind = kind is Kind.LOCK or not (kind or is_named_like_lock(family.subject))
     if may_wait(family) and needs_kind:
         raise ConfigError(f"Cannot declare {brief_name(family.subject)} a lock. {MAY_BE_WAITER}")
     own, limits = family.own_settings if family.has_own_table else Limits(), Limits()
-    if flags.kind and flags.kind is not own.get("kind"):
-        limits["kind"] = flags.kind
-    limit_s = flags.max_hold_s and parse_duration(format_duration(flags.max_hold_s))  # as written
+    if kind and kind is not own.get("kind"):
+        limits["kind"] = kind
+    limit_s = max_hold_s and parse_duration(format_duration(max_hold_s))  # as written
     if limit_s and limit_s != own.get("max_hold_s"):
         limits["max_hold_s"] = limit_s
     return apply_answer(family, limits) if limits else replace(family, reason="has this setting")

@@ -103,7 +103,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
     show(out, "", _update(file, families, policy, longest_s, dialog, writes=flags.write))
 
     if answered:
-        flags = dataclasses.replace(flags, kind=None, max_hold_s=None)
+        flags = dataclasses.replace(flags, **Limits(kind=None, max_hold_s=None))
     if set(wider or prefixes) != set(report.prefixes):
         flags = _drop_limit_flags(flags, out)
     has_file = file.path.is_file() or file.path.is_fifo()

@@ -8,7 +8,7 @@ from lockdoctor.commands.revoke.options import (
     RevokeFlags,
     SelectionFlags,
 )
-from lockdoctor.options.cluster import LIMITS_HEADING
+from lockdoctor.options.cluster import LIMIT_FLAGS, LIMITS_HEADING
 from lockdoctor.options.parsers import RUN_HEADING
 from lockdoctor.options.sources import SOURCES_HEADING
 
@@ -33,8 +33,7 @@ BRIEF = {
     SOURCES_HEADING: "--local, --pid",
     RUN_HEADING: "--window, --timeout, --format, --quiet, --history, --no-history,\n--journal; "
     "see `lockdoctor help run`",
-    LIMITS_HEADING: "--kind, --max-hold, --critical-hold,\n"
-    "--max-wait, --max-ttl, --max-idle-session; see `lockdoctor help limits`",
+    LIMITS_HEADING: f"{LIMIT_FLAGS}; see `lockdoctor help limits`",
 }
 """The option groups that the help shortens to a summary, by heading."""
 

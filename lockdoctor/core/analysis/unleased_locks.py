@@ -11,7 +11,7 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, Recipe
-from lockdoctor.core.locks.policy import Policy, Scope
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.hand_made import is_lock_by_name
 from lockdoctor.core.locks.recipes.plain_keys import find_product_data, is_plain
 from lockdoctor.core.report.notes import UnleasedLockNames
@@ -29,7 +29,8 @@ def recognize_unleased(
 
     def is_lock(lock: Lock) -> bool:
         if lock.keys[0].hold not in once_leased:
-            return _is_declared(lock.name, policy) and is_lock_by_name(lock.name, policy)
+            is_declared = policy.settings_for(lock.name).is_declared_lock
+            return is_declared and is_lock_by_name(lock.name, policy)
         is_configured = policy.kind_of(lock.name) is Kind.LOCK
         return is_configured or lock.recipe is Recipe.GO_MUTEX or is_lock_by_name(lock.name, policy)
 
@@ -65,12 +66,3 @@ def _find_unleased(locks: Sequence[Lock], policy: Policy) -> list[Lock]:
         if lock.id not in data_ids and (lock.has_queue or lock.name not in guarded)
         if not lock.foreign_holder and policy.kind_of(lock.name) in {None, Kind.LOCK}
     ]
-
-
-def _is_declared(name: bytes, policy: Policy) -> bool:
-    """Return whether a [[lock]] table calls a name a lock. A pattern's limit may reach data."""
-    return any(
-        table.limits.get("kind") is Kind.LOCK
-        or (table.scope is Scope.NAME and "max_hold_s" in table.limits)
-        for table in policy.settings_for(name).lock_tables
-    )

@@ -5,7 +5,7 @@ from __future__ import annotations
 import enum
 import math
 from functools import cached_property
-from typing import NamedTuple, TypedDict
+from typing import Annotated, Any, Literal, NamedTuple, TypeAlias, get_origin, get_type_hints
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -26,58 +26,103 @@ Many jobs take longer, so exceeding this default does not prove a leak.
 DEFAULT_SUSPECT_AFTER_S = 3600.0
 """How long a lock without waiters may stay held before `check` warns about it."""
 
+Syntax: TypeAlias = Literal["time", "time or 0", "time or off", "count", "kind", "prefix", "url"]
+"""A plain time excludes zero, which would flag everything although users mean "no limit" by it."""
+
+
+class Limit(Struct, frozen=True):
+    """How users set a field of `Thresholds`."""
+
+    syntax: Syntax
+    about: Literal["hold", "lock", "prefix", "sessions"]
+    """
+    A [[prefix]] takes every limit. A [[lock]] takes those that decide when a hold is reported, and
+    the others about one lock. Those about keyless sessions belong at the top of the file.
+    """
+    flag_help: str = ""
+    """Empty for a limit without a flag."""
+    flag_syntax: Syntax | None = None
+    """What the flag accepts, if that differs from the file."""
+    has_top_default: bool = False
+    """The top of the file can set it for every prefix."""
+
 
 class Thresholds(Struct, frozen=True, kw_only=True):
-    """The effective limits for the locks and sessions under one prefix."""
+    """
+    The effective limits for the locks and sessions under one prefix.
 
-    kind: Kind | None = None
+    This is the only declaration of a limit. Its config key, its flag and its name in the history
+    all come from the field's name, which must therefore never change.
+    """
+
+    kind: Annotated[
+        Kind | None,
+        Limit("kind", "hold", "Treat unrecognized keys as lock, election or registration."),
+    ] = None
     """The configured kind of the keys. None leaves it to their recipe."""
-    max_hold_s: float | None = None
+    max_hold_s: Annotated[
+        float | None, Limit("time", "hold", "Report locks held longer than this as leaked.")
+    ] = None
     """
     The longest acceptable hold. No default: only a lock's users know how long their job takes.
     """
-    critical_hold_s: float | None = None
+    critical_hold_s: Annotated[
+        float | None,
+        Limit("time", "hold", "Make a leak this old CRITICAL without waiters.", "time or 0"),
+    ] = None
     """
     A hold this long is CRITICAL even without waiters. By default, age alone never is.
 
     If `max_hold_s` is not set, this also serves as the configured limit.
     """
-    suspect_after_s: float = DEFAULT_SUSPECT_AFTER_S
-    """
-    How long a kept-alive lock may stay held before `check` and `serve` warn about it.
-
-    Applies only without `max_hold_s`. Infinity disables the warning for locks that block nobody.
-    """
-    max_wait_s: float | None = None
+    max_wait_s: Annotated[
+        float | None,
+        Limit(
+            "time or 0", "hold", "Report longer waits for a lock (default: 10m behind one hold)."
+        ),
+    ] = None
     """
     The longest acceptable wait, and how long one hold may block others. Zero allows no waiting.
 
     No default: healthy queues have long waits too, and a hold that blocks waiters for too long is
     reported without it.
     """
-    max_ttl_s: float = 600.0
+    max_ttl_s: Annotated[
+        float, Limit("time", "lock", "Report locks with a longer TTL (default 10m).")
+    ] = 600.0
     """
     The longest acceptable granted TTL. After a crash, a lock stays held for up to its TTL.
 
     The default is ten times the default TTL of a Go session.
     """
-    progress: bytes | None = None
+    progress: Annotated[bytes | None, Limit("prefix", "prefix")] = None
     """The prefix of the keys that holders write as they make progress."""
-    progress_url: str | None = None
+    progress_url: Annotated[str | None, Limit("url", "prefix")] = None
     """The URL of a web page that reports the holders' progress."""
-    max_stall_s: float | None = None
+    max_stall_s: Annotated[float | None, Limit("time", "prefix")] = None
     """
     A kept-alive holder that makes no progress for this long is stalled.
 
     Used with `progress` or `progress_url`.
     """
-    max_idle_session_s: float | None = None
+    max_idle_session_s: Annotated[
+        float | None,
+        Limit("time", "sessions", "Report leases that stay keyless longer (default: no limit)."),
+    ] = None
     """
     A session that has not been seen with a key for this long is leaked.
 
     No default: the sessions in a healthy pool are keyless most of the time.
     """
-    pile_up: int = 50
+    suspect_after_s: Annotated[float, Limit("time or off", "hold", has_top_default=True)] = (
+        DEFAULT_SUSPECT_AFTER_S
+    )
+    """
+    How long a kept-alive lock may stay held before `check` and `serve` warn about it.
+
+    Applies only without `max_hold_s`. Infinity disables the warning for locks that block nobody.
+    """
+    pile_up: Annotated[int, Limit("count", "sessions")] = 50
     """
     The number of kept-alive keyless leases that counts as a session leak.
 
@@ -98,20 +143,19 @@ class Thresholds(Struct, frozen=True, kw_only=True):
         return DEFAULT_MAX_HOLD_S if self.configured_limit_s is None else self.configured_limit_s
 
 
-class Limits(TypedDict, total=False):
-    """The `Thresholds` fields that one table of lockdoctor.toml, or the command line, sets."""
+LIMITS: dict[str, Limit] = {
+    name: hint.__metadata__[0]
+    for name, hint in get_type_hints(Thresholds, include_extras=True).items()
+    if get_origin(hint) is Annotated
+}
 
-    kind: Kind
-    max_hold_s: float
-    critical_hold_s: float
-    suspect_after_s: float
-    max_wait_s: float
-    max_ttl_s: float
-    progress: bytes
-    progress_url: str
-    max_stall_s: float
-    max_idle_session_s: float
-    pile_up: int
+Limits: TypeAlias = dict[str, Any]
+"""The `Thresholds` fields that one table of lockdoctor.toml, or the command line, sets."""
+
+
+def to_flag(field_name: str) -> str:
+    """Return the flag that sets a field: --max-hold for max_hold_s."""
+    return "--" + field_name.removesuffix("_s").replace("_", "-")
 
 
 MIN_RUNS = 2
@@ -153,8 +197,7 @@ class ConfigTable(Struct, frozen=True):
     @property
     def concerns_holds(self) -> bool:
         """Whether it decides when a hold is reported or released, or what its keys are."""
-        keys = {"kind", "max_hold_s", "critical_hold_s", "suspect_after_s", "max_wait_s"}
-        return self.remediation is not None or not keys.isdisjoint(self.limits)
+        return bool(self.remediation) or any(LIMITS[name].about == "hold" for name in self.limits)
 
 
 class LockSettings(NamedTuple):
@@ -163,6 +206,8 @@ class LockSettings(NamedTuple):
     thresholds: Thresholds
     limits: Limits
     """Those of the thresholds that are configured rather than defaults."""
+    declared: Limits
+    """What its [[lock]] tables set. A flag or a [[prefix]] is meant for many locks."""
     prefix_table: ConfigTable | None
     lock_tables: tuple[ConfigTable, ...]
     """The [[lock]] tables, least specific first."""
@@ -171,6 +216,25 @@ class LockSettings(NamedTuple):
     def tables(self) -> tuple[ConfigTable, ...]:
         """All of its tables, least specific first."""
         return (self.prefix_table, *self.lock_tables) if self.prefix_table else self.lock_tables
+
+    @property
+    def declared_limit_s(self) -> float | None:
+        """The hold limit that its [[lock]] tables set, or None."""
+        return Thresholds(**self.declared).configured_limit_s
+
+    @property
+    def is_declared_job(self) -> bool:
+        """Whether a [[lock]] gives it a `max_hold`, and so says that it is no leader."""
+        return any("max_hold_s" in table.limits for table in self.lock_tables)
+
+    @property
+    def is_declared_lock(self) -> bool:
+        """Whether a [[lock]] calls it a lock. A pattern's limit does not: it may reach data."""
+        return any(
+            table.limits.get("kind") is Kind.LOCK
+            or (table.scope is Scope.NAME and "max_hold_s" in table.limits)
+            for table in self.lock_tables
+        )
 
 
 class Policy(Struct, frozen=True, kw_only=True, dict=True):
@@ -241,10 +305,10 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     ) -> LockSettings:
         """Combine a lock's tables with the flags."""
         from_file = inherit_limits(prefix_table, lock_tables)
+        declared = inherit_limits(None, lock_tables)
         limits = from_file | self.overrides
         if not is_named:
             flags_limit_s = Thresholds(**limits).configured_limit_s or 0.0
-            declared = inherit_limits(None, lock_tables)
             limits |= declared
             if "critical_hold_s" in declared and "max_hold_s" not in from_file:
                 limits.pop("max_hold_s", None)  # the table's critical_hold is the lock's limit
@@ -255,7 +319,7 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         if from_file.get("kind") is Kind.ELECTION:
             limits["kind"] = Kind.ELECTION
         thresholds = Thresholds(is_alerting=self.is_alerting, **limits)
-        return LockSettings(thresholds, limits, prefix_table, lock_tables)
+        return LockSettings(thresholds, limits, declared, prefix_table, lock_tables)
 
     @cached_property
     def _settings(self) -> dict[tuple[int, ...], LockSettings]:
@@ -328,8 +392,7 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     def specific_kind_of(self, name: bytes) -> Kind | None:
         """Return a lock's kind if --kind or a [[lock]] sets it, rather than only a [[prefix]]."""
         settings = self.settings_for(name)
-        is_declared = any("kind" in table.limits for table in settings.lock_tables)
-        return settings.thresholds.kind if is_declared else self.flag_kind
+        return settings.thresholds.kind if "kind" in settings.declared else self.flag_kind
 
     def has_limit(self, name: bytes) -> bool:
         """Return whether a hold limit is configured for a lock."""

@@ -6,7 +6,7 @@ import hashlib
 from collections.abc import Iterable
 
 from lockdoctor.core.locks.locks import Renewal
-from lockdoctor.core.locks.policy import Limits, Policy, Scope
+from lockdoctor.core.locks.policy import LIMITS, Limits, Policy, Scope
 from lockdoctor.core.locks.recipes.conditions import (
     Condition,
     HasLease,
@@ -29,7 +29,7 @@ def policy_digest(policy: Policy) -> str:
     The history stores it, and compares only runs with the same fingerprint.
     """
     # The hashed text is a stored format: if it changed, every user's findings would count as new.
-    # So it is spelled out here, independently of how the code names its classes and fields:
+    # So it is spelled out here, independently of how the code names its classes:
     #
     #     ([(b'/jobs/', [('kind', <Kind.LOCK: 'lock'>), ('max_hold_s', 300.0)])], [], True)
     #
@@ -46,26 +46,14 @@ def policy_digest(policy: Policy) -> str:
 
 
 def _format_limits(limits: Limits) -> str:
-    """Serialize limits for the digest. The progress URL is omitted: it may contain a password."""
-    kind = limits.get("kind")
-    texts = {
-        "critical_hold_s": _format_seconds(limits.get("critical_hold_s")),
-        "kind": kind and _format_enum("Kind", kind.value),
-        "max_hold_s": _format_seconds(limits.get("max_hold_s")),
-        "max_idle_session_s": _format_seconds(limits.get("max_idle_session_s")),
-        "max_stall_s": _format_seconds(limits.get("max_stall_s")),
-        "max_ttl_s": _format_seconds(limits.get("max_ttl_s")),
-        "max_wait_s": _format_seconds(limits.get("max_wait_s")),
-        "pile_up": limits.get("pile_up"),
-        "progress": repr(limits["progress"]) if "progress" in limits else None,
-        "suspect_after_s": _format_seconds(limits.get("suspect_after_s")),
-    }
-    pairs = (f"({name!r}, {text})" for name, text in texts.items() if text is not None)
+    """Serialize limits for the digest. A URL is omitted: it may contain a password."""
+    pairs = []
+    for name, value in sorted(limits.items()):
+        if LIMITS[name].syntax == "kind":
+            pairs.append(f"({name!r}, {_format_enum('Kind', value.value)})")
+        elif LIMITS[name].syntax != "url":
+            pairs.append(repr((name, float(value) if name.endswith("_s") else value)))
     return f"[{', '.join(pairs)}]"
-
-
-def _format_seconds(limit_s: float | None) -> str | None:
-    return None if limit_s is None else repr(float(limit_s))
 
 
 def _format_recipe(recipe: LockRecipe) -> str:

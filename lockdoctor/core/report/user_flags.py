@@ -7,7 +7,7 @@ from itertools import pairwise
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.policy import Policy, to_flag
 
 
 def is_descriptor_path(path: str) -> bool:
@@ -77,7 +77,7 @@ class UserFlags(Struct, frozen=True):
             return self
         applied = self.policy.settings_for(name).limits
         lost = {
-            "--" + key.removesuffix("_s").replace("_", "-")
+            to_flag(key)
             for key, value in self.policy.overrides.items()
             if applied.get(key) != value
         }

@@ -33,12 +33,11 @@ def add_program_facts(
         if report.leak is None:
             yield report
         else:
-            tables = policy.settings_for(report.lock.name).lock_tables
             family = family_of(report.lock.id) if releases else None
             yield replace(
                 report,
                 family_releases=releases[report.prefix, family] if family else 0,
-                is_declared_job=any("max_hold_s" in table.limits for table in tables),
+                is_declared_job=policy.settings_for(report.lock.name).is_declared_job,
                 leaks_sessions=report.lock.name in session_leaks,
             )
 

@@ -8,7 +8,7 @@ import pytest
 import typer
 
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import Limits
+from lockdoctor.core.locks.policy import LIMITS
 from lockdoctor.options.cluster import LimitFlags
 from lockdoctor.options.parsers import bool_option, duration, enum_parser, positive_int
 
@@ -18,8 +18,7 @@ def names(group: type) -> set[str]:
 
 
 def test_limit_flag_names_match_limit_fields() -> None:
-    only_in_policy = {"pile_up", "progress", "progress_url", "max_stall_s", "suspect_after_s"}
-    assert names(LimitFlags) == Limits.__annotations__.keys() - only_in_policy
+    assert names(LimitFlags) == {name for name, limit in LIMITS.items() if limit.flag_help}
 
 
 def test_unset_limits_are_omitted_but_zero_is_kept() -> None:

@@ -37,14 +37,12 @@ from lockdoctor.core.locks.alarms import KNOWN_ALARMS
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, LockKey
-from lockdoctor.core.locks.policy import is_under_prefix
+from lockdoctor.core.locks.policy import LIMITS, is_under_prefix
 from lockdoctor.core.model.hold_lengths import PastHold, family_pattern
 from lockdoctor.core.model.notifications import TrackedFinding
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.output.status import verdict_status
-
-_SESSION_SETTINGS = ("pile_up", "max_idle_session")
 
 _ENDING_VERBS = {
     Ending.RELEASED: "was released",
@@ -154,12 +152,11 @@ class OutcomeFinder:
         if lock_name is None and not is_sessions:
             return {}
         configured = self._check.policy.settings_for(lock_name or b"").limits
-        settings = {key.removesuffix("_s"): value for key, value in configured.items()}
         return {
-            key: _format_setting(value)
-            for key, value in settings.items()
+            name.removesuffix("_s"): _format_setting(value)
+            for name, value in configured.items()
             # A progress URL can hold a secret.
-            if (key in _SESSION_SETTINGS) is is_sessions and not key.startswith("progress")
+            if (LIMITS[name].about == "sessions") is is_sessions and not name.startswith("progress")
         }
 
     def describe_end(self, name: bytes, hold: Hold, held_s: float) -> Outcome:

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import Any, cast
+from typing import Any
 
 import pytest
 
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
+from lockdoctor.core.locks.policy import LIMITS, ConfigTable, Limits, Policy
 from lockdoctor.core.locks.policy_digest import policy_digest
 from lockdoctor.core.locks.recipes.declaration import MATCHING_FIELDS, parse_user_recipe
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
@@ -72,10 +72,9 @@ def test_digests_match_stored_values(stored: str) -> None:
 
 def test_every_limit_except_progress_url_changes_digest() -> None:
     """The URL is excluded because it can contain a password."""
-    limits = {**EVERY_LIMIT, "suspect_after_s": 60.0}
-    assert limits.keys() | {"progress_url"} == Limits.__annotations__.keys()
+    limits = {name: EVERY_LIMIT.get(name, 60) for name in LIMITS if name != "progress_url"}
 
-    single_limits = [cast("Limits", {name: value}) for name, value in limits.items()]
+    single_limits = [{name: value} for name, value in limits.items()]
     assert len({policy_digest(a_policy(overrides=limits)) for limits in single_limits}) == len(
         single_limits
     )
