@@ -238,7 +238,7 @@ def _format_flag_value(value: object) -> FlagValue:
 def _find_overrides(reason: refusals.RefusalReason) -> Flags | None:
     """Return the flag changes that get past a refusal; None if there are none that are safe."""
     match reason:
-        case refusals.NotKeptAlive() | refusals.NoLimit():
+        case refusals.NotKeptAlive() | refusals.NoLimit() | refusals.NeedsPerson():
             return {"--plan": None, "--verdict": None}  # these, like --yes, rule out a question
         case refusals.NotJudged(selector=str(selector)):
             return {"--verdict": [selector]}

@@ -424,6 +424,11 @@ class Verdict(Struct, frozen=True, kw_only=True):
     """Set if the operator has accepted the verdict, which is then not a finding."""
     has_blocked: bool = False
     """The hold has blocked a waiter, in this run or before it; set for suspected leaks only."""
+    needs_person: bool = False
+    """
+    Only a prompt may act on it: it selects nothing for --yes, --plan or --treat, even with
+    --verdict. It rests on behavior that healthy clients can share, and that scripts never acted on.
+    """
 
     @property
     def undetermined_reason(self) -> UndeterminedReason | None:

@@ -51,7 +51,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     @property
     def is_innocent_successor(self) -> bool:
         """Return whether it acquired the lock during the command, and is not over a limit yet."""
-        kinds = (verdict.kind for verdict in self.verdicts)
+        kinds = (verdict.kind for verdict in self.verdicts if not verdict.needs_person)
         return self.is_successor and VerdictKind.LEAKED_LOCK not in kinds
 
     @property
@@ -96,9 +96,11 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         Return whether the user must name this key, because no --verdict selects it under a prefix.
 
         This applies to a known product's keys, to keys that are only likely to be locks, and to
-        leaks that are not proven.
+        leaks that are not proven, or that need a person.
         """
         verdict = self.verdict
+        if verdict and verdict.needs_person:
+            return True
         if verdict is None or verdict.kind is not VerdictKind.LEAKED_LOCK:
             return self.known_kind.basis.is_likely or self.is_product_key
         is_proven = verdict.confidence is Confidence.PROVEN
@@ -188,13 +190,14 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             is_selected = True
         else:
             is_selected = self.status in selection.statuses
-        if is_selected:
+        if is_selected and not verdict.needs_person:
             return verdict
         if not selection.is_named:
             return None
         # A proven deadlock or stalled holder justifies revoking only a lock that the user names.
         for verdict in self.verdicts:
-            if verdict.kind in STUCK_VERDICTS and verdict.confidence is Confidence.PROVEN:
+            is_proven = verdict.confidence is Confidence.PROVEN and not verdict.needs_person
+            if verdict.kind in STUCK_VERDICTS and is_proven:
                 return verdict
         return None
 
