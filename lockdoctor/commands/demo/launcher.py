@@ -4,11 +4,11 @@ from __future__ import annotations
 
 import os
 import subprocess
-import sys
 
 from lockdoctor.etcd.local_server import EtcdServer
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.signals import DeferredSignals
+from lockdoctor.runtime.system import build_launch_command
 
 PROCESS_POLL_INTERVAL_S = 0.1
 
@@ -25,9 +25,6 @@ class LockdoctorRunner:
 
     def __init__(self, server: EtcdServer, interruptions: DeferredSignals) -> None:
         self._interruptions = interruptions
-        # sys.orig_argv ends with lockdoctor's arguments. What precedes them is the command that
-        # started this process, such as `python -m lockdoctor`.
-        self._launcher = sys.orig_argv[: len(sys.orig_argv) - len(sys.argv[1:])]
         inherited = {
             name: value
             for name, value in os.environ.items()
@@ -45,7 +42,7 @@ class LockdoctorRunner:
         """Run a lockdoctor command; return its exit status, or 130 after an interrupt."""
         if self._interruptions.received:
             return ExitStatus.INTERRUPTED
-        command = [*self._launcher, *arguments]
+        command = [*build_launch_command(), *arguments]
         with subprocess.Popen(command, env=self._environ) as process:
             while not self._interruptions.received:
                 if (status := _wait_for_exit(process, PROCESS_POLL_INTERVAL_S)) is not None:

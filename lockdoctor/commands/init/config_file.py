@@ -7,7 +7,6 @@ Nothing is written unless the config reader accepts the result and finds the new
 from __future__ import annotations
 
 import codecs
-import fcntl
 import os
 import re
 import stat
@@ -29,6 +28,7 @@ from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
 from lockdoctor.files.inputs import CONFIG, KIB, decode, format_size
 from lockdoctor.files.safe_writes import DEFAULT_FILE_MODE, can_write_in, resolve_links
+from lockdoctor.runtime.system import lock_file
 
 MIN_ROOM_BYTES = 4 * KIB
 """A file with less room under the size limit is refused before any question is asked."""
@@ -194,7 +194,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
             raise OutputError(message) from error
 
     def _overwrite(self, descriptor: int, content: bytes) -> None:
-        fcntl.flock(descriptor, fcntl.LOCK_EX)
+        lock_file(descriptor)
         is_regular = stat.S_ISREG(os.fstat(descriptor).st_mode)
         if not is_regular or os.pread(descriptor, len(self.content) + 1, 0) != self.content:
             raise FileRefusedError(

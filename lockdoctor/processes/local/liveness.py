@@ -6,7 +6,7 @@ import os
 from pathlib import Path
 
 from lockdoctor.core.evidence.process_data import ProcessId
-from lockdoctor.runtime.clock import BOOT_ID
+from lockdoctor.runtime.system import PROC, read_boot_id
 
 _STATE, _THREADS, _START_TIME = 0, 17, 19
 """The positions in /proc/PID/stat, counted from the field after the name. Source: proc(5)."""
@@ -33,20 +33,22 @@ def has_exited(process: ProcessId) -> bool:
 
 def _read_scope() -> str | None:
     """Name the boot and the namespaces in which this process reads PIDs and start times."""
-    own = Path("/proc/self")
+    own, boot_id = PROC / "self", read_boot_id()
+    if boot_id is None:
+        return None
     try:
         if own.readlink().name != str(os.getpid()):  # /proc belongs to another PID namespace
             return None
         # A time namespace shifts the start times that /proc shows. Linux has them since 5.6.
         links = [own / "ns" / "pid", *filter(Path.is_symlink, [own / "ns" / "time"])]
-        return " ".join([BOOT_ID.read_text().strip(), *(str(link.readlink()) for link in links)])
+        return " ".join([boot_id, *(str(link.readlink()) for link in links)])
     except OSError:
         return None
 
 
 def _read_stat(pid: int) -> list[bytes] | None:
     try:
-        stat = Path(f"/proc/{pid}/stat").read_bytes()
+        stat = (PROC / f"{pid}/stat").read_bytes()
     except OSError:
         return None
     fields = stat.rpartition(b")")[2].split()  # the name may contain spaces and parentheses

@@ -176,7 +176,7 @@ NOT_USER_INPUT = {
     "processes/local/memory.py": "the memory of a process",
     "processes/local/liveness.py": "/proc",
     "processes/local/procfs.py": "/proc",
-    "runtime/clock.py": "the kernel's boot ID",
+    "runtime/system.py": "the kernel's boot ID",
     "runtime/http_client.py": "opens a URL",
     "runtime/terminal.py": "/dev/null",
     "commands/watch/terminal.py": "/dev/null",

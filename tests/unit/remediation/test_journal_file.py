@@ -20,6 +20,7 @@ from lockdoctor.remediation import journal_file as file
 from lockdoctor.remediation.journal_codec import encode_journal_line
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.plan.journal_entry import MAX_VALUE_BYTES, Entry, Line, join_entries
+from lockdoctor.runtime import system
 from tests.support.factories.journal import LINES
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
@@ -223,10 +224,10 @@ def test_unwritable_path_error_gives_reason_and_suggests_journal_flag(tmp_path: 
 def test_file_locked_by_another_process_times_out(
     path: Path, monkeypatch: pytest.MonkeyPatch
 ) -> None:
-    monkeypatch.setattr(file, "LOCK_PAUSE_S", 0.001)
+    monkeypatch.setattr(system, "LOCK_PAUSE_S", 0.001)
     journal = a_journal(path, an_intent())
 
-    with path.open("rb") as other:
+    with path.open("r+b") as other:
         fcntl.flock(other, fcntl.LOCK_EX)
         with pytest.raises(JournalError, match=r"is locked by another process\. Try again"):
             journal.write(an_outcome())
@@ -274,7 +275,7 @@ def test_a_line_over_the_size_limit_is_skipped(path, monkeypatch):
 
 
 def test_a_slow_reader_neither_blocks_a_writer_nor_sees_its_lines(path, monkeypatch):
-    monkeypatch.setattr(file, "LOCK_PAUSE_S", 0.001)
+    monkeypatch.setattr(system, "LOCK_PAUSE_S", 0.001)
     lines = a_journal(path, an_intent("e1"), an_intent("e2"))._decode_lines()
     next(lines)
 

@@ -4,11 +4,14 @@ from __future__ import annotations
 
 import asyncio
 import time
+from pathlib import Path
 
 import pytest
 
-from lockdoctor.runtime.clock import BOOT_ID, SystemClock
+from lockdoctor.runtime.clock import SystemClock
 from tests.support.fakes.cluster import FakeClock
+
+BOOT_ID = Path("/proc/sys/kernel/random/boot_id")
 
 
 def test_system_clock_counts_from_the_unix_epoch() -> None:

@@ -107,7 +107,7 @@ FOREIGN = {
     "no tables": a_database_without_tables,
     "folder": Path.mkdir,
     "pipe": os.mkfifo,
-    "device": lambda path: path.symlink_to("/dev/full"),
+    "device": lambda path: path.symlink_to("/dev/zero"),
     "link": a_link_to_notes,
     "blank lines": with_text(b"\n\nnotes\n"),
     "other metrics": with_text(b"# HELP lockdoctor_up Up.\nlockdoctor_up 1.0\nnode_load1 0.1\n"),
