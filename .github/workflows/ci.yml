@@ -40,6 +40,22 @@ jobs:
       - run: sudo .ci/install
       - run: make test
 
+  macos:
+    name: The demo and the tests on macOS
+    runs-on: macos-15
+    timeout-minutes: 30
+    steps:
+      - uses: actions/checkout@v4
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: actions/setup-python@v5
+        with:
+          python-version: "3.13"
+      - run: brew install etcd
+      - run: make demo
+      - run: env -u CI make test # with CI set, a test fails if one of Debian's programs is missing
+
   whole:
     name: What a change must pass
     runs-on: ubuntu-24.04

@@ -20,6 +20,7 @@ QUICK = (
     "project/release",
     "project/test_layout.py",
     "project/test_packaging.py",
+    "project/test_setup.py",
     "integration/etcd/test_contract.py",
     "integration/etcd/test_writer.py",
     "e2e/test_leak_to_revoke.py",

@@ -29,6 +29,7 @@ from lockdoctor.processes.local.go_memory import find_kept_alive
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.reply_watch import ReplyWatch
 from lockdoctor.processes.source_types import AwaitedReplies, ProcessData
+from lockdoctor.runtime.system import PROC
 from lockdoctor.runtime.thread import run_in_thread
 
 PROCESS_TIMEOUT_S = 20.0
@@ -311,7 +312,7 @@ def _search_memory(
 ) -> Iterator[_Result]:
     """Yield the process with the leases in its memory, and a coverage gap if time ran out."""
     started_at = time.monotonic()
-    with contextlib.closing(ProcessMemory(procfs.PROC / str(process.pid))) as memory:
+    with contextlib.closing(ProcessMemory(PROC / str(process.pid))) as memory:
         result = find_kept_alive(memory, leases, min(until, started_at + PROCESS_TIMEOUT_S))
     if result.leases or result.is_complete:
         # An etcd member has the same executable as the proxy, but keeps no lease alive.
@@ -355,7 +356,7 @@ def _resolve_host(host: str, port: int) -> list[Socket]:
 
 def _is_supported() -> bool:
     is_64_bit = sys.maxsize > 1 << 32
-    return is_64_bit and sys.byteorder == "little" and (procfs.PROC / "self" / "mem").exists()
+    return is_64_bit and sys.byteorder == "little" and (PROC / "self" / "mem").exists()
 
 
 def _coverage_gap(part: ProcessPart | SourcePart, why: str) -> CoverageGap:

@@ -18,8 +18,7 @@ from lockdoctor.processes.local import go_binary
 from lockdoctor.processes.local.connections import Connection, IpAddress, Socket
 from lockdoctor.processes.local.liveness import read_process_id
 from lockdoctor.processes.local.script_name import find_script_name, is_interpreter
-
-PROC = Path("/proc")
+from lockdoctor.runtime.system import PROC
 
 _ESTABLISHED, _LISTEN = "01", "0A"
 
