@@ -53,6 +53,8 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     if Doubt.NAME_ONLY in hold.doubts:
         other = "a registration" if hold.hold.has_lease else "data"
         yield f"is a lock only by its name, and may be {other}"
+    if Doubt.TURNS_ONLY in hold.doubts:
+        yield "is a lock only by how such keys come and go, and may be a registration"
     if Doubt.MAY_HAVE_WAITED in hold.doubts:
         yield "may be a key in a queue, so its age may include waiting"
     if Doubt.STILL_WORKING in hold.doubts:

@@ -59,7 +59,7 @@ def find_families(
         has_flag = name == answered and lock.basis is Basis.POLICY
         is_one_key = lock.holder is not None and lock.holder.key == name
         is_flagged_key = has_flag and is_one_key and not policy.kind_of(name)
-        if is_named_key or is_flagged_key or lock.basis is Basis.NAME:
+        if is_named_key or is_flagged_key or lock.basis.is_hint:
             plain.add(name)
         if lock.kind is Kind.LOCK or is_named_key or has_flag or settings.lock_tables:
             only = name if name == answered or _stands_out(seen, prefix, settings) else None

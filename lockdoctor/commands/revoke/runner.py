@@ -99,7 +99,13 @@ _STATUS_BY_FLAG_VALUE = {
 """The values of --verdict that select only the suspected leaks with a certain STATUS."""
 
 _NEEDS_PERSON = frozenset(
-    {Doubt.NAME_ONLY, Doubt.NOT_A_LOCK, Doubt.MAY_HAVE_WAITED, Doubt.FOREIGN_LIMIT}
+    {
+        Doubt.NAME_ONLY,
+        Doubt.TURNS_ONLY,
+        Doubt.NOT_A_LOCK,
+        Doubt.MAY_HAVE_WAITED,
+        Doubt.FOREIGN_LIMIT,
+    }
 )
 """No message suggests --yes for a key with one of these doubts: it may be data, or a waiter."""
 

@@ -106,13 +106,20 @@ class Basis(enum.Enum):
     """The layout usually indicates this kind, but has other uses too."""
     NAME = "name"
     """Only the name says that it is a lock. Nothing deletes it unless a person confirms that."""
+    TURNS = "turns"
+    """Only brief turns, its own or its peers', say that it is a lock. It is treated like NAME."""
     UNKNOWN = "unknown"
     """The kind is unknown, so the key gets no verdict."""
 
     @property
     def is_likely(self) -> bool:
         """Return whether the kind is a good guess, which JSON calls `likely`."""
-        return self in {Basis.LIKELY, Basis.NAME}
+        return self is Basis.LIKELY or self.is_hint
+
+    @property
+    def is_hint(self) -> bool:
+        """Return whether only the key's name or behavior makes it a lock, so it may be data."""
+        return self is Basis.NAME or self is Basis.TURNS
 
     @property
     def json_name(self) -> str:

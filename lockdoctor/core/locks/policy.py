@@ -398,6 +398,12 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         """Return whether a hold limit is configured for a lock."""
         return self.thresholds_for(name).configured_limit_s is not None
 
+    def has_own_limit(self, name: bytes) -> bool:
+        """Return whether a hold limit was set for this very lock: in a [[lock]], or by its name."""
+        if name in self.named_locks and Thresholds(**self.overrides).configured_limit_s is not None:
+            return True
+        return self.settings_for(name).declared_limit_s is not None
+
     def has_ttl_limit(self, name: bytes) -> bool:
         """Return whether a maximum TTL is explicitly configured for a lock."""
         return "max_ttl_s" in self.settings_for(name).limits

@@ -37,6 +37,15 @@ MIN_HEALTHY_HOLDS = 3
 USUAL_MAX_FACTOR = 2
 """A hold that nobody waits for is usual up to this multiple of the third-longest healthy one."""
 
+MAX_BRIEF_TURN_S = 5.0
+"""A hold that a watch timed at under this, and that was released, is a brief turn."""
+
+MIN_BRIEF_TURNS = 3
+"""How many brief turns show how a lock is used."""
+
+STANDS_OUT_AFTER_S = 15.0
+"""Beside brief turns, a hold stands out once it is proven to be older than this."""
+
 RECURRENCE_WINDOW_S = 7 * DAY_S
 """How far back the reported holds of a family are counted."""
 
@@ -120,6 +129,19 @@ class PastHold(Struct, frozen=True, kw_only=True):
         is_short = self.at_most_s is not None and self.at_most_s < MAX_HEALTHY_HOLD_S
         return self.ending is Ending.RELEASED and is_short and not self.was_reported
 
+    @property
+    def is_brief_turn(self) -> bool:
+        """Whether a watch saw it released, at most a few seconds after it began."""
+        if not self.watch_revision or self.at_most_s is None:
+            return False
+        return self.ending is Ending.RELEASED and self.length_bounds_s[1] < MAX_BRIEF_TURN_S
+
+    @property
+    def cancels_turns(self) -> bool:
+        """Whether it shows that a longer hold is normal, too. One that was stuck does not."""
+        was_stuck = self.was_reported or self.ending is Ending.FORCE_RELEASED
+        return not was_stuck and self.length_bounds_s[0] >= MAX_BRIEF_TURN_S
+
 
 class HoldBounds(Struct, frozen=True, kw_only=True):
     """Bounds on the lengths of some previous holds."""
@@ -198,6 +220,11 @@ class HoldRecord(Struct, frozen=True, dict=True):
         """The holds that were reported, oldest first."""
         return tuple(past for past in self.holds if past.was_reported)
 
+    @cached_property
+    def has_brief_turn(self) -> bool:
+        """Whether any of these holds was a brief turn."""
+        return any(past.is_brief_turn for past in self.holds)
+
     def count_recurrences(self, lock: LockId, held_s: float, now: float) -> ReportedBefore | None:
         """
         Count how often the family was reported lately, including a lock's current hold.
@@ -268,6 +295,10 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
         by_week[past.ending, past.was_reported, past.is_measured, week].append(past)
     released = [past for past in record.holds if past.ending is Ending.RELEASED]
     kept = [*record.reported[-KEPT_REPORTED:], *_select_hourly(released)[:KEPT_HOURS]]
+    if record.has_brief_turn:
+        # Checks time no holds, and those that they see must not push out what a watch has shown.
+        kept += select_brief_turns(record.holds)[-MIN_BRIEF_TURNS:]
+        kept += [past for past in record.holds if past.cancels_turns][-1:]
     for alike in by_kind.values():
         kept += alike[-KEPT_LATEST:]
     for alike in by_week.values():
@@ -281,6 +312,17 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
             counted_in = past.hold if past.hold in counts else counted_in
             counts[counted_in] += past.count
     return [replace(past, count=counts[past.hold]) for past in record.holds if past.hold in counts]
+
+
+def select_brief_turns(holds: Iterable[PastHold]) -> list[PastHold]:
+    """Return the brief turns since the last longer hold, given holds that are oldest first."""
+    turns: list[PastHold] = []
+    for past in holds:
+        if past.is_brief_turn:
+            turns.append(past)
+        elif past.cancels_turns:
+            turns.clear()
+    return turns
 
 
 def order_by_end(past: PastHold) -> tuple[float, int]:

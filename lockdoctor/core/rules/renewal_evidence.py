@@ -23,9 +23,12 @@ from lockdoctor.core.inference.sample_schedule import (
     renewal_visible_within_s,
 )
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
-from lockdoctor.core.locks.leases import LeaseId, NoSampleReason
+from lockdoctor.core.locks.leases import LeaseId, LeaseSample, NoSampleReason, Sample
 from lockdoctor.core.locks.locks import Lock, Renewal
 from lockdoctor.core.model.verdict import Advice, Remedy, UndeterminedReason, WatchLonger
+
+SLOW_EXPIRY_S = 60.0
+"""A lease that expires within Go's default TTL is just waited for, as after any restart."""
 
 
 class UndeterminedCause(NamedTuple):
@@ -75,6 +78,14 @@ def is_renewed(trace: RenewalTrace) -> bool:
     # An expired lease stays for as long as etcd fails to revoke it.
     has_expired = trace.last is not None and trace.last.remaining_ttl_s < 0
     return trace.renewals > 0 and not (trace.is_gone or has_expired or is_overdue(trace))
+
+
+def expires_slowly(sample: Sample) -> bool:
+    """Return whether a sample found a lease with too much time left to just wait for its expiry."""
+    if not isinstance(sample, LeaseSample):
+        return False
+    # A new etcd leader adds its election timeout, so more than the granted TTL can remain.
+    return min(sample.remaining_ttl_s, sample.granted_ttl_s) > SLOW_EXPIRY_S
 
 
 class WaiterKeepalives(NamedTuple):

@@ -5,10 +5,12 @@ from __future__ import annotations
 from msgspec import Struct
 
 from lockdoctor.core.analysis.shared_sessions import find_sharing
+from lockdoctor.core.evidence.renewals import SlowByDesign, Unobservable
 from lockdoctor.core.locks.durations import DAY_S
-from lockdoctor.core.locks.locks import Basis, KnownKind, LockKey, Seniority
+from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, LockKey, Seniority
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Confidence, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.rules.renewal_evidence import expires_slowly
 from lockdoctor.output.status import lock_status, verdict_status
 from lockdoctor.remediation.plan.model import (
     SELECTABLE_VERDICTS,
@@ -57,12 +59,12 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     @property
     def may_be_data(self) -> bool:
         """Return whether the key may be data, going by its recipe and the configuration."""
-        return self.is_lock_by_name or self.report.lock.may_be_data(self.key)
+        return self.is_lock_by_hint or self.report.lock.may_be_data(self.key)
 
     @property
-    def is_lock_by_name(self) -> bool:
-        """Return whether only its name makes the key a lock, so that it can only be offered."""
-        return self.known_kind.basis is Basis.NAME
+    def is_lock_by_hint(self) -> bool:
+        """Return whether only its name or its turns make the key a lock: it can only be offered."""
+        return self.known_kind.basis.is_hint
 
     @property
     def may_be_waiting(self) -> bool:
@@ -153,7 +155,22 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         """Return whether a user who names this key may confirm it at a prompt, without --force."""
         # A holder without keepalives may still be working, so no --verdict selects it.
         has_stopped = self.key == self.report.lock.holder and self.report.is_not_kept_alive
-        return self.is_suspicious or has_stopped
+        return self.is_suspicious or has_stopped or self.may_never_renew
+
+    @property
+    def may_never_renew(self) -> bool:
+        """
+        Return whether nothing has cleared a hold that has no limit, and may last for a long TTL.
+
+        A command from a notification lacks the history that showed such a hold to be stuck.
+        """
+        report, trace = self.report, self.report.holder_trace
+        if self.key != report.lock.holder or self.known_kind.kind is not Kind.LOCK:
+            return False
+        facts = (fact for verdict in self.verdicts for fact in verdict.evidence)
+        is_open = any(isinstance(fact, Unobservable | SlowByDesign) for fact in facts)
+        is_slow = trace is not None and expires_slowly(trace.samples[-1])
+        return is_open and is_slow and report.max_hold_s is None
 
     @property
     def is_session_shared(self) -> bool:

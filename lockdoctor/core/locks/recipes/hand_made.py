@@ -97,9 +97,15 @@ def is_named_like_leader(name: bytes) -> bool:
     return all(word in _LOCK_WORDS or word in _REGISTRY_WORDS for word in _split_words(rest))
 
 
-def has_leader_word(name: bytes) -> bool:
-    """Return whether a name may be a leader's. That withholds a step, but hides no finding."""
-    return any(word == _MASTER or word in _LEADER_WORDS for word in _split_words(name))
+def has_leader_word(name: bytes, *, takes_turns: bool = False) -> bool:
+    """
+    Return whether a name may be a leader's. That withholds a step, but hides no finding.
+
+    Args:
+        takes_turns: The lock has brief turns of its own, which outweigh the word "master".
+    """
+    words = _split_words(name)
+    return not _LEADER_WORDS.isdisjoint(words) or (_MASTER in words and not takes_turns)
 
 
 def looks_like_registration(key: LockKey) -> bool:
@@ -123,6 +129,13 @@ def _split_words(name: bytes) -> list[bytes]:
 def is_lock_by_name(name: bytes, policy: KindPolicy) -> bool:
     """Return whether a name makes a key a lock. A leader's does so only if it has a hold limit."""
     return is_named_like_lock(name) and (not is_named_like_leader(name) or policy.has_limit(name))
+
+
+def may_be_unnamed_lock(lock: Lock, key: LockKey) -> bool:
+    """Return whether brief turns could show that a key of unknown kind is a lock."""
+    if lock.kind is not Kind.UNKNOWN or lock.layout not in _OPEN_LAYOUTS:
+        return False
+    return not (looks_like_registration(key) or is_named_like_leader(lock.name))
 
 
 def with_kind_from_name(lock: Lock, policy: KindPolicy) -> Lock:
