@@ -15,10 +15,10 @@ from typing import NamedTuple
 
 from lockdoctor.core.evidence.process_data import SeenReplies
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.processes.local import procfs
 from lockdoctor.processes.local.memory import ProcessMemory
 from lockdoctor.processes.local.replies import MAX_REPLY_BYTES, Reply, ReplyFinder
 from lockdoctor.processes.source_types import AwaitedReplies
+from lockdoctor.runtime.system import PROC
 
 MAX_LOOKS = 16
 """Looks per keepalive period. A busy process soon overwrites a reply, so two would miss it."""
@@ -49,7 +49,7 @@ def take_look(pid: int, awaited: AwaitedReplies, until: float) -> Look:
     finder, replies = ReplyFinder(awaited), set[Reply]()
     # Opened anew each time: a child that shares its parent's memory until it calls exec, as with
     # posix_spawn, would otherwise go on showing the parent's.
-    with contextlib.closing(ProcessMemory(procfs.PROC / str(pid))) as memory:
+    with contextlib.closing(ProcessMemory(PROC / str(pid))) as memory:
         for address, chunk in memory.chunks():
             replies.update(finder.find(address, chunk))
             if time.monotonic() > until or len(replies) > MAX_REPLIES:
