@@ -56,5 +56,5 @@ class RestoreFlags:
         "Attach the keys to a new lease that expires after TIME (default: no lease).",
         parser=_parse_ttl,
     )
-    yes: bool = option("--yes", "Restore without asking.", False)
+    yes: bool = option("-y --yes", "Restore without asking.", False)
     dry_run: bool = option("--dry-run", "Print the plan and change nothing.", False)

@@ -56,7 +56,7 @@ class CommonFlags:
         "LEASE-OR-LOCK", "Locks, leases or keys (default: as the last scan).", []
     )
     dry_run: bool = option("--dry-run", "Print the plan and change nothing.", False)
-    yes: bool = option("--yes", "Do not ask. Suspects are skipped unless selected.", False)
+    yes: bool = option("-y --yes", "Do not ask. Suspects are skipped unless selected.", False)
     how: str | None = option(
         "--how ACTION",
         "revoke the lease, release only the key, or quarantine it, which can be undone"

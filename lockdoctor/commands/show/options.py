@@ -31,7 +31,7 @@ class ShowFlags(
     heading: ClassVar[str] = RUN_HEADING
     subject: str = argument(
         "KEY-OR-LEASE",
-        "A lock name, a key, or a lease ID in hex.",
+        "A lock name, a key, or a lease ID or its last digits.",
         rich_help_panel="Arguments",
     )
     explain_kind: bool = option(

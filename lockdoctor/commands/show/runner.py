@@ -4,20 +4,26 @@ from __future__ import annotations
 
 import dataclasses
 import os
+from contextlib import suppress
 from functools import partial
 
 from msgspec.structs import replace
 
 from lockdoctor.commands.show.explain_kind import run_explain_kind
 from lockdoctor.commands.show.options import ShowFlags
-from lockdoctor.core.locks.leases import try_parse_lease_id
-from lockdoctor.errors import ConfigError, NotFoundError
+from lockdoctor.core.locks.lease_typos import complete_lease_id
+from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
+from lockdoctor.core.report.notes import EarlierKey
+from lockdoctor.core.report.report import Report
+from lockdoctor.errors import ConfigError, HistoryError, NotFoundError
 from lockdoctor.files.safe_writes import HTML, SVG, check_output_path, write_file
+from lockdoctor.history.reader import open_reader
 from lockdoctor.output.json.report import write_document
 from lockdoctor.output.svg import WIDTH, render_svg
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.not_found import explain_not_found, look_up_name_records
+from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.exit_status import ExitStatus, show_exit_status
 from lockdoctor.runtime.signals import FinishingReport
 from lockdoctor.runtime.terminal import print_message, terminal_height, terminal_width, write_result
@@ -45,9 +51,34 @@ def _scan_subject(run: Run[ShowFlags], name: bytes) -> tuple[bytes, RunResult]:
         cluster_id = run.settings.identity.cluster_id
         journal = FileJournal(journal_path(None, os.environ))
         records = look_up_name_records(name, cluster_id, run.history, journal, request.addresses)
-        if records.whole_name is None or error.is_prefix or not name:
+        whole_name = records.whole_name
+        lease = complete_lease_id(os.fsdecode(name), map(LeaseId, error.similar_leases))
+        # A lock that is free now may have a name such as 1042, which also ends a lease ID.
+        if lease and not (whole_name or records.as_lock):
+            whole_name = lease.encode()
+        if whole_name is None or error.is_prefix or not name:
             raise NotFoundError(explain_not_found(error, records, run.user_flags)) from error
-    return _scan_subject(run, records.whole_name)
+    return _scan_subject(run, whole_name)
+
+
+def _add_earlier_keys(report: Report, run: Run[ShowFlags]) -> Report:
+    """Note the last key that a run saw on each keyless lease, which hints at its program."""
+    if not report.sessions or run.history is None:
+        return report
+    notes = []
+    # The scan has already reported a history that cannot be read.
+    with suppress(HistoryError), open_reader(run.history, SystemClock().read_anchor()) as reader:
+        for session in report.sessions:
+            stored = reader.find_records(b"", session.trace.lease_id).holds
+            keys = [
+                seen
+                for seen in stored
+                if seen.cluster_id == report.cluster.cluster_id
+                if seen.lease_id == session.trace.lease_id
+            ]
+            if last := max(keys, key=lambda seen: seen.last_asked_at, default=None):
+                notes.append(EarlierKey(last.hold.key, last.last_asked_at))
+    return replace(report, notes=(*report.notes, *notes))
 
 
 def run_show(flags: ShowFlags) -> ExitStatus:
@@ -68,7 +99,7 @@ def run_show(flags: ShowFlags) -> ExitStatus:
         named_policy = replace(run.policy, named_locks=names, named_keys=names)
         return run_explain_kind(run.settings, name, named_policy, flags.format)
     name, scanned = _scan_subject(run, name)
-    report = scanned.report
+    report = _add_earlier_keys(scanned.report, run)
     try:
         with FinishingReport():
             parts = show_parts(

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 
 from lockdoctor.core.locks.leases import LeaseId, padded_hex_id
 
@@ -29,10 +29,18 @@ typo. Source: etcd's pkg/idutil/id.go.
 """
 
 
+_BEFORE_DIGITS = re.compile(r"^(?:0x|…|\.\.\.|~)")
+"""A narrow table puts an ellipsis before the last digits of an ID, or a tilde without Unicode."""
+
+
+def _digits_of(word: str) -> str:
+    return _BEFORE_DIGITS.sub("", word.strip().lower())
+
+
 def might_be_lease_id(word: str) -> bool:
     """Return whether a word could be a mistyped lease ID. Most lock names cannot."""
     return (
-        re.fullmatch(rf"(0x)?[0-9a-z]{{{MIN_DIGITS},{LEASE_ID_DIGITS + 4}}}", word.strip().lower())
+        re.fullmatch(rf"[0-9a-z]{{{MIN_DIGITS},{LEASE_ID_DIGITS + 4}}}", _digits_of(word))
         is not None
     )
 
@@ -47,7 +55,7 @@ def is_complete_lease_id(word: str, *, are_listed: bool) -> bool:
         are_listed: Whether all live leases were listed and none resembles the word. A slightly
             shorter word then counts too, because Go clients omit leading zeros.
     """
-    digits = len(word.strip().lower().removeprefix("0x"))
+    digits = len(_digits_of(word))
     return digits >= (LEASE_ID_DIGITS - MAX_LEADING_ZEROS if are_listed else LEASE_ID_DIGITS)
 
 
@@ -60,7 +68,7 @@ def find_similar_leases(word: str, live_leases: Collection[LeaseId]) -> tuple[Le
     """
     if not might_be_lease_id(word):
         return ()
-    text = word.strip().lower().removeprefix("0x")
+    text = _digits_of(word)
     candidates = {
         int(correction, 16) for correction in _typo_corrections(text) if _HEX.fullmatch(correction)
     }
@@ -70,6 +78,12 @@ def find_similar_leases(word: str, live_leases: Collection[LeaseId]) -> tuple[Le
     if len(text) < LEASE_ID_DIGITS:
         matches |= {lease for lease in live_leases if _starts_or_ends_with(lease, text)}
     return tuple(sorted(matches))
+
+
+def complete_lease_id(word: str, leases: Iterable[LeaseId]) -> str | None:
+    """Return the only ID among these that ends with a word's digits; None for none or several."""
+    matches = [text for text in map(padded_hex_id, leases) if text.endswith(_digits_of(word))]
+    return matches[0] if len(matches) == 1 and matches[0] != word else None
 
 
 def _starts_or_ends_with(lease: LeaseId, text: str) -> bool:

@@ -67,6 +67,13 @@ class KeysOmitted(Struct, frozen=True):
     count: int
 
 
+class EarlierKey(Struct, frozen=True):
+    """The keyless lease being shown had this key when an earlier run read it."""
+
+    key: bytes
+    seen_at: float
+
+
 class SamplesReused(Struct, frozen=True, kw_only=True):
     """The report repeats what earlier runs sampled, instead of waiting for it again."""
 
@@ -172,6 +179,7 @@ def suggest_prefixes(prefix: bytes) -> tuple[bytes, ...]:
 Note: TypeAlias = (
     AcceptanceWithoutEffect
     | CycleNote
+    | EarlierKey
     | EmptyPrefix
     | HistoryNotPruned
     | HistoryReplaced
