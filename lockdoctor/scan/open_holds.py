@@ -51,7 +51,11 @@ class OpenHolds:
         self._suspects = self._find_suspect_leases() if request.full_window else []
         self._missed = next(self._find_missed_holders(), None)
         min_stood_s = compute_min_stood_s(request.window_s, request.policy)
-        self._waits = PendingWaits(collector.readers, collector.prior_runs, min_stood_s)
+        # A write without a question never acts on a cycle of retries, so it need not wait for one.
+        is_scripted = request.policy.is_writing and not request.may_follow_up
+        self._waits = PendingWaits(
+            collector.readers, collector.prior_runs, min_stood_s, with_retries=not is_scripted
+        )
 
     def build_outlook(self, now: float) -> Outlook:
         """Return which of the holds are still open."""

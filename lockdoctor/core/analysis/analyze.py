@@ -20,6 +20,7 @@ from lockdoctor.core.analysis.group_rules import (
 )
 from lockdoctor.core.analysis.leaders import add_missing_leaders, track_ownerships
 from lockdoctor.core.analysis.prefix import PrefixAnalyzer
+from lockdoctor.core.analysis.queued_sessions import find_queued_sessions
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.analysis.session_analysis import SessionAnalysis, analyze_keyless_leases
 from lockdoctor.core.analysis.shared_sessions import (
@@ -83,7 +84,10 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
     compared_s = min(
         (prefix.latest.asked_at - prefix.first.answered_at for prefix in data.prefixes), default=0.0
     )
-    waits = analyze_waits(per_lock, data.policy, window_s=data.window_s, compared_s=compared_s)
+    queued = find_queued_sessions(per_lock, data)
+    waits = analyze_waits(
+        per_lock, queued, data.policy, window_s=data.window_s, compared_s=compared_s
+    )
     reports = unify_foreign_holder_verdicts(waits.reports)
     losses = list_recent_losses(reports, data) if data.policy.is_alerting else []
     if losses:

@@ -127,6 +127,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     """For locks that block waiters now: their previous holds in etcd's old revisions."""
     earlier_waiters: Mapping[Hold, EarlierWaiters] = {}
     """The waiters that gave up behind each hold before the run, as far as old revisions show."""
+    confirmed_waits: frozenset[tuple[Hold, LeaseId]] = frozenset()
+    """The sessions of `PriorRuns.queued_since` that were seen to wait behind those holds again."""
     previous_leaders: Mapping[LockId, LockKey] = {}
     """For some elections, the key of a previous leader in etcd's old revisions."""
 

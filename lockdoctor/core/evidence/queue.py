@@ -286,11 +286,15 @@ class WaitCycle(Evidence, frozen=True, tag="wait-circle"):
     """The total number of deadlocked sessions, which can exceed those in `ring`."""
     stood_s: float
     """How long it was seen unchanged."""
+    has_retries: bool = False
+    """A session waits by trying again and again, each time with a new key."""
 
     def sentence(self) -> str:
         text = "The session waits behind its own key"
         if len(self.ring) > 1:
             text = f"{count(self.sessions, 'session')} wait for each other in a cycle"
+        if self.has_retries:
+            return f"{text}, and have been retrying for {lower_bound(self.stood_s)}."
         return f"{text}, unchanged for {lower_bound(self.stood_s)}."
 
 
@@ -339,6 +343,9 @@ class HolderWaits(Evidence, frozen=True, tag="holder-waits"):
     """The holder's session waits for another lock, so it might not release this one."""
 
     lock: bytes
+    is_attempt: bool = False
+    """It was seen queued behind that lock's current hold, but may have left since."""
 
     def sentence(self) -> str:
-        return f"The holder is itself waiting for {brief_name(self.lock)}, which may be the cause."
+        waits = "has itself queued" if self.is_attempt else "is itself waiting"
+        return f"The holder {waits} for {brief_name(self.lock)}, which may be the cause."

@@ -19,6 +19,7 @@ from lockdoctor.core.inference.hold_end import (
     decide_ending,
     has_expired,
 )
+from lockdoctor.core.inference.retries import MIN_WAIT_S, Attempt
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.core.locks.leases import LeaseId
@@ -26,9 +27,6 @@ from lockdoctor.core.locks.locks import Hold, Lock, LockKey
 from lockdoctor.core.locks.recipes.grouping import BUILT_IN, QueueId, queue_of, queue_of_key
 from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
-
-MIN_WAIT_S = 0.5
-"""The minimum time in a queue that counts as waiting. Go's TryLock leaves at once."""
 
 
 class HoldStart(NamedTuple):
@@ -104,6 +102,7 @@ class QueueState:
     gave_up: int = 0
     """Keys that left without having held the lock, including those whose lease expired."""
     gave_up_at: dict[LeaseId, float] = field(default_factory=dict)
+    attempts: dict[LeaseId, list[Attempt]] = field(default_factory=dict)
     blocked_at: float | None = None
     long_hold_ended_at: float | None = None
     """When the last hold ended that was not brief."""
@@ -157,11 +156,14 @@ class QueueState:
         waited_s = seen_at - self.since if lived_s is None else lived_s
         if key.key not in held:
             self.gave_up += 1
+            attempts = self.attempts.setdefault(key.lease_id, [])
             # A key that leaves at once only tried the lock, as Go's TryLock does.
             if waited_s >= MIN_WAIT_S:
                 self.gave_up_at[key.lease_id] = seen_at
+                attempts.append(Attempt(seen_at - waited_s, seen_at))
             yield Move.GAVE_UP, key, waited_s
             return
+        self.attempts.clear()
         began = self.began.pop(key.key, None)
         if began is None and key.key not in self.first_holders:
             return  # it reached the front, but may have waited for a nested key all along
@@ -349,6 +351,8 @@ class QueueActivity(Struct, frozen=True, kw_only=True):
     """Keys whose lease expired while they waited."""
     gave_up_at: Mapping[LeaseId, float] = {}
     """For each lease whose key gave up after waiting, when that last happened."""
+    attempts: Mapping[LeaseId, Sequence[Attempt]] = {}
+    """The waits of each lease that gave up behind the current hold; none if it only polled."""
     blocked_at: float | None = None
     """When the current hold was first seen to keep a key waiting, however briefly."""
     ended: tuple[WatchedEnd, ...] = ()
@@ -470,6 +474,7 @@ def _summarize_queue(
         gave_up=state.gave_up - expired_waiters,
         expired_waiters=expired_waiters,
         gave_up_at=gave_up_at,
+        attempts=state.attempts,
         blocked_at=state.blocked_at,
         ended=ended,
         began={state.members[key].hold: beginning for key, beginning in state.began.items()},

@@ -195,6 +195,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """The holds in those records that lockdoctor force-released. A quarantined one still exists."""
     blocking_since: Mapping[Hold, float] = {}
     """For each current hold that has blocked waiters, when that was first seen."""
+    queued_since: Mapping[Hold, Mapping[LeaseId, float]] = {}
+    """For those holds, when a run first saw each session behind it that still has some key."""
     flagged: frozenset[Hold] = frozenset()
     """The current holds that any earlier run showed as leaked, suspect or blocking."""
     reported: frozenset[Hold] = frozenset()

@@ -3,9 +3,9 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
-from typing import NamedTuple
+from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
@@ -22,9 +22,17 @@ from lockdoctor.core.evidence.queue import (
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Lock, LockId, LockKey
-from lockdoctor.core.locks.policy import Policy, Thresholds, inherit_limits
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import family_of
-from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.model.verdict import (
+    LOCK_LEAKS,
+    Advice,
+    Confidence,
+    Severity,
+    Verdict,
+    VerdictKind,
+    first_evidence,
+)
 from lockdoctor.core.report.blocking_tree import BlockedLock
 from lockdoctor.core.report.duplicate_candidates import doubt_repeated_value
 from lockdoctor.core.report.findings import LockReport
@@ -41,6 +49,9 @@ EXPLAINED_BY_DEADLOCK = frozenset(
     {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
 )
 """The verdicts that a deadlock explains, and so replaces."""
+
+QueuedSessions: TypeAlias = Mapping[LockId, Mapping[LeaseId, float]]
+"""Every session seen behind each lock's current hold, and how long it has been retrying, or 0."""
 
 
 class WaitAnalysis(NamedTuple):
@@ -60,7 +71,12 @@ def compute_min_stood_s(window_s: float, policy: Policy) -> float:
 
 
 def analyze_waits(
-    reports: Sequence[LockReport], policy: Policy, *, window_s: float, compared_s: float
+    reports: Sequence[LockReport],
+    queued: QueuedSessions,
+    policy: Policy,
+    *,
+    window_s: float,
+    compared_s: float,
 ) -> WaitAnalysis:
     """
     Find deadlocks, and locks that are stuck because their holders wait for other locks.
@@ -73,11 +89,15 @@ def analyze_waits(
         compared_s: The time between the run's first and last read of the keys.
     """
     # Only a lock that has a holder has an age.
-    analyzer = _WaitAnalyzer([report for report in reports if report.age is not None], policy)
+    analyzer = _WaitAnalyzer(
+        [report for report in reports if report.age is not None], queued, policy
+    )
     min_stood_s = compute_min_stood_s(window_s, policy)
     graph = analyzer.build_graph(min_stood_s)
     deadlocks, notes = analyzer.find_deadlocks(graph)
-    notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports), min_stood_s)
+    retried = analyzer.find_retried_deadlocks(min_stood_s, deadlocks)
+    if not retried:
+        notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports), min_stood_s)
     # A scan that was cut short, or a write without a window, has not seen whether its waits stand.
     # Those that outlasted it accuse nobody, but they still protect the locks behind them.
     if (window_s or policy.is_writing) and compared_s < min_stood_s:
@@ -108,7 +128,28 @@ def analyze_waits(
             return _adjust_blocked(report, queued_for[lock_id])
         return report
 
-    return WaitAnalysis([adjust(report) for report in reports], tree, notes)
+    tried = analyzer.map_tried_locks(min_stood_s)
+    adjusted = [_add_attempts(adjust(report), tried, retried, policy) for report in reports]
+    return WaitAnalysis(adjusted, tree, notes)
+
+
+def _add_attempts(
+    report: LockReport,
+    tried: Mapping[LeaseId, LockId],
+    retried: Mapping[LockId, _Deadlock],
+    policy: Policy,
+) -> LockReport:
+    """Adjust a report to what its holder has tried, although no single key has stood."""
+    holder = report.lock.holder
+    if holder is None or holder.lease_id not in tried:
+        return report
+    deadlock = retried.get(report.lock.id)
+    if deadlock is None:
+        return _protect(report, tried[holder.lease_id])
+    # No script acts on this deadlock, so one that names the lock still needs the leak's verdict.
+    if policy.is_writing and policy.named_keys and not first_evidence(report.verdicts, HolderWaits):
+        return replace(report, verdicts=(deadlock.verdict, *report.verdicts))
+    return _add_deadlock(report, deadlock)
 
 
 def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:
@@ -119,7 +160,11 @@ def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:
 def _describe_blocked(graph: WaitGraph, locks: Collection[LockId]) -> list[Evidence]:
     """Return the evidence of what some locks block in total; empty if it was not counted."""
     blocked = graph.count_blocked(locks)
-    return [Blocks(waiters=blocked.waiters, locks=blocked.locks)] if blocked else []
+    return (
+        [Blocks(waiters=blocked.waiters, locks=blocked.locks)]
+        if blocked and blocked.waiters
+        else []
+    )
 
 
 class _Deadlock(NamedTuple):
@@ -132,10 +177,11 @@ class _Deadlock(NamedTuple):
 class _WaitAnalyzer:
     """Turns the cycles of the wait-for graph into deadlock verdicts and notes."""
 
-    def __init__(self, held: Sequence[LockReport], policy: Policy) -> None:
+    def __init__(self, held: Sequence[LockReport], queued: QueuedSessions, policy: Policy) -> None:
         self.held = held
+        self.queued = queued
         self.policy = policy
-        self.reports = {report.lock.id: report for report in held if report.lock.waiters}
+        self.reports = {report.lock.id: report for report in held if report.is_blocking}
         self.traces = held[0].traces if held else {}  # all reports share one mapping
         self.waited_s = {
             waiter.key: waited_s
@@ -154,7 +200,41 @@ class _WaitAnalyzer:
         locks = (report.lock for report in self.reports.values())
         return WaitGraph(locks, self.count_keys, has_stood)
 
-    def find_deadlocks(self, graph: WaitGraph) -> tuple[dict[LockId, _Deadlock], list[CycleNote]]:
+    def find_retried_deadlocks(
+        self, min_stood_s: float, known: Collection[LockId]
+    ) -> dict[LockId, _Deadlock]:
+        """Return the further deadlocks that there are if a session's retries count as one wait."""
+
+        def has_stood(lock: Lock, key: LockKey) -> bool:
+            return self._measure_stood_s(lock, key) >= min_stood_s
+
+        locks = [report.lock for lock_id, report in self.reports.items() if lock_id not in known]
+        retrying = {}
+        for lock in locks:
+            steady = {key.lease_id for key in lock.keys if has_stood(lock, key)}
+            retrying[lock.id] = {
+                session: retrying_s
+                for session, retrying_s in self.queued.get(lock.id, {}).items()
+                if retrying_s >= min_stood_s and session not in steady
+            }
+        if not any(retrying.values()):
+            return {}
+        graph = WaitGraph(locks, self.count_keys, has_stood, retrying)
+        return self.find_deadlocks(graph, has_retries=True)[0]
+
+    def map_tried_locks(self, min_stood_s: float) -> dict[LeaseId, LockId]:
+        """Map each session that has queued behind another's stuck hold, even once, to that lock."""
+        tried: dict[LeaseId, LockId] = {}
+        for lock_id, sessions in self.queued.items():
+            report = self.reports[lock_id]
+            if report.leak or report.held_s >= min_stood_s:
+                for session in sessions.keys() - {key.lease_id for key in report.lock.owners}:
+                    tried.setdefault(session, lock_id)
+        return tried
+
+    def find_deadlocks(
+        self, graph: WaitGraph, *, has_retries: bool = False
+    ) -> tuple[dict[LockId, _Deadlock], list[CycleNote]]:
         """Return each deadlocked lock's deadlock, and a note for each cycle that limits excuse."""
         deadlocks, excused = {}, []
         for cycle in self._find_lasting_cycles(graph):
@@ -165,7 +245,9 @@ class _WaitAnalyzer:
                 continue
             keys = (key for lock in locks for key in self.reports[lock].lock.keys)
             cycle_keys = frozenset(key.key for key in keys if key.lease_id in cycle.sessions)
-            verdict = self._build_verdict(cycle, _describe_blocked(graph, locks))
+            verdict = self._build_verdict(
+                cycle, _describe_blocked(graph, locks), has_retries=has_retries
+            )
             deadlocks.update(dict.fromkeys(locks, _Deadlock(verdict, cycle_keys)))
         return deadlocks, excused[:MAX_CYCLE_NOTES]
 
@@ -196,8 +278,7 @@ class _WaitAnalyzer:
         A flag or a [[prefix]] is set for many locks, and says nothing about how long these two run.
         """
         report = self.reports[lock]
-        own = inherit_limits(None, self.policy.settings_for(lock.name).lock_tables)
-        limits_s = (Thresholds(**own).configured_limit_s, report.max_hold_s)
+        limits_s = (self.policy.settings_for(lock.name).declared_limit_s, report.max_hold_s)
         return all(limit_s is not None and report.held_s < limit_s for limit_s in limits_s)
 
     def count_keys(self, lease: LeaseId) -> int:
@@ -210,14 +291,19 @@ class _WaitAnalyzer:
         keys = {key.key: key.lease_id for report in self.held for key in report.lock.keys}
         return Counter(keys.values())
 
-    def _build_verdict(self, cycle: Cycle, blocked: Sequence[Evidence]) -> Verdict:
+    def _build_verdict(
+        self, cycle: Cycle, blocked: Sequence[Evidence], *, has_retries: bool
+    ) -> Verdict:
         """Build the verdict on a cycle: a deadlock, or a self-deadlock if it has one session."""
         first = cycle.edges[0].lock
         edges = tuple(
             CycleEdge(edge.waiter, edge.lock.name, edge.waits_for) for edge in cycle.edges
         )
         cycle_evidence = WaitCycle(
-            ring=edges, sessions=len(cycle.sessions), stood_s=self._measure_cycle_age_s(cycle)
+            ring=edges,
+            sessions=len(cycle.sessions),
+            stood_s=self._measure_cycle_age_s(cycle, has_retries=has_retries),
+            has_retries=has_retries,
         )
         kind, remedy = VerdictKind.DEADLOCK, Advice.END_NAMED_SESSION
         if len(edges) == 1:
@@ -231,7 +317,8 @@ class _WaitAnalyzer:
         return Verdict(
             kind=kind,
             severity=Severity.CRITICAL,
-            confidence=Confidence.PROVEN,
+            # A client that retries may yet give up and release its own lock.
+            confidence=Confidence.LIKELY if has_retries else Confidence.PROVEN,
             lock=first.id,
             key=first.holder.key if first.holder else None,
             # Each session once, in order. `behind` is the session that `waiter` waits for.
@@ -257,14 +344,15 @@ class _WaitAnalyzer:
             counts[report.lock.keys[0].lease_id] += len(report.lock.waiters)
         return counts
 
-    def _measure_cycle_age_s(self, cycle: Cycle) -> float:
-        """Return how long a cycle has been unchanged, at least: the age of its youngest key."""
-        return min(
-            self._measure_stood_s(edge.lock, key)
-            for edge in cycle.edges
-            for key in edge.lock.keys
-            if key.lease_id in {edge.waiter, edge.waits_for}
-        )
+    def _measure_cycle_age_s(self, cycle: Cycle, *, has_retries: bool = False) -> float:
+        """Return how long a cycle has stood, at least: as long as its youngest hold or wait."""
+        ages_s = []
+        for waiter, lock, _ in cycle.edges:
+            waits_s = [self.waited_s[key.key] for key in lock.waiters if key.lease_id == waiter]
+            if has_retries:
+                waits_s.append(self.queued[lock.id][waiter])
+            ages_s += [self.reports[lock.id].held_s, max(waits_s)]
+        return min(ages_s)
 
     def _measure_stood_s(self, lock: Lock, key: LockKey) -> float:
         """Return how long a key has held a lock, or has waited for it, at least."""
@@ -315,6 +403,19 @@ def _adjust_blocked(report: LockReport, awaited: LockId) -> LockReport:
     if first.kind is VerdictKind.SUSPECTED_LEAK:
         first = replace(first, confidence=Confidence.POSSIBLE, remedy=Advice.FREE_OTHER_LOCK_FIRST)
     return replace(report, verdicts=(first.with_evidence(HolderWaits(awaited.name)), *others))
+
+
+def _protect(report: LockReport, tried: LockId) -> LockReport:
+    """Note on a leak that its holder has queued for a stuck lock, so that no step frees it."""
+
+    def add_attempt(verdict: Verdict) -> Verdict:
+        is_leak = verdict.kind in LOCK_LEAKS and verdict.is_finding
+        if not is_leak or first_evidence([verdict], HolderWaits):
+            return verdict
+        verdict = replace(verdict, remedy=Advice.FREE_OTHER_LOCK_FIRST)
+        return verdict.with_evidence(HolderWaits(tried.name, is_attempt=True))
+
+    return replace(report, verdicts=tuple(map(add_attempt, report.verdicts)))
 
 
 KEY_VERDICTS = frozenset(

@@ -3,7 +3,7 @@ The wait-for graph of sessions: find deadlock cycles, and locks blocked behind o
 
 The nodes are sessions (leases), and a session is not a thread: one often serves a whole process. At
 any moment, healthy replicas then wait for each other. So a graph contains only the waits that have
-*stood*: the waiter's key and the hold ahead of it were both unchanged for long enough.
+*stood*: the hold ahead was unchanged for long enough, and the waiter kept its key or kept retrying.
 
 A cycle consists of waits for holders. In Go's recipe a waiter also waits for the waiters ahead of
 it, but a cycle through one of those needs a session that waits in two queues at once, which no
@@ -21,6 +21,7 @@ from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
 from functools import cached_property
 from itertools import count, pairwise
+from types import MappingProxyType
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -86,25 +87,29 @@ HasStood = Callable[[Lock, LockKey], bool]
 """Returns whether a key has been a lock's holder, or one of its waiters, for long enough."""
 
 
-def _select_contended(locks: Iterable[Lock]) -> list[Lock]:
+def can_deadlock(lock: Lock) -> bool:
     """
-    Return the locks with waiters that can take part in a deadlock, sorted by name.
+    Return whether the waits for a lock can be part of a deadlock.
 
     Elections are excluded: candidates wait for as long as they live, by design, and often work
     meanwhile. So are locks with several holders at once, where a waiter does not wait for every key
     ahead of it, and queues that may extend beyond the scanned prefix (not `queue_is_whole`), whose
     real holder may not have been read.
     """
-    eligible = (
-        lock
-        for lock in locks
-        if lock.waiters
-        and lock.holder
-        and lock.kind is Kind.LOCK
-        and lock.queue_is_whole
-        and lock.recipe in FIFO_RECIPES
-    )
-    return sorted(eligible, key=lambda lock: lock.name)
+    is_held = lock.holder is not None and lock.kind is Kind.LOCK
+    return is_held and lock.queue_is_whole and lock.recipe in FIFO_RECIPES
+
+
+def list_waits_in_cycles(waits: Iterable[WaitEdge]) -> list[list[WaitEdge]]:
+    """Return the waits within each group of sessions that wait for each other."""
+    edges = [wait for wait in waits if can_deadlock(wait.lock) and wait.waiter != wait.waits_for]
+    groups = find_strong_components(_link_to_holders((w.waits_for, w.waiter) for w in edges))
+    group_of = {session: index for index, group in enumerate(groups) for session in group}
+    cycles: list[list[WaitEdge]] = [[] for _ in groups]
+    for wait in edges:
+        if wait.waiter in group_of and group_of[wait.waiter] == group_of.get(wait.waits_for):
+            cycles[group_of[wait.waiter]].append(wait)
+    return cycles
 
 
 class Link(NamedTuple):
@@ -122,7 +127,7 @@ class Link(NamedTuple):
 
 def list_links(locks: Iterable[Lock]) -> list[Link]:
     """Return the links among some locks, however young they are."""
-    queues = [lock.keys for lock in _select_contended(locks)]
+    queues = [lock.keys for lock in locks if lock.waiters and can_deadlock(lock)]
     links: dict[LeaseId, Link] = {}
     for queue in queues:
         if queue[0].has_lease:
@@ -146,6 +151,7 @@ class WaitGraph:
         locks: Iterable[Lock],
         keys_on: KeyCounter | None = None,
         has_stood: HasStood = lambda _lock, _key: True,
+        retrying: Mapping[LockId, Collection[LeaseId]] = MappingProxyType({}),
     ) -> None:
         """
         Build the graph of the locks that have waiters.
@@ -155,8 +161,11 @@ class WaitGraph:
                 lease's keys in these queues are counted.
             has_stood: Selects the holders and waiters that count. Other waits are dropped before
                 any search, or a cycle of busy locks would hide a real one on the same sessions.
+            retrying: Further sessions that wait for each lock. Each attempt joins the queue's end.
         """
-        self._locks = [lock for lock in _select_contended(locks) if has_stood(lock, lock.keys[0])]
+        held = (lock for lock in locks if can_deadlock(lock) and has_stood(lock, lock.keys[0]))
+        contended = (lock for lock in held if lock.waiters or lock.id in retrying)
+        self._locks = sorted(contended, key=lambda lock: lock.name)
         # A key without a lease is a node of its own. Real lease IDs have only 64 bits.
         fake_ids = count(2**64)
         # Each lock's queue as lease IDs, holder first, in the same order as `_locks`.
@@ -166,6 +175,7 @@ class WaitGraph:
                 for key in lock.keys
                 if has_stood(lock, key)
             ]
+            + sorted(retrying.get(lock.id, ()))
             for lock in self._locks
         ]
         # For each session, (index of the lock, position in its queue) for all of its keys.

@@ -161,7 +161,9 @@ def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> Suggeste
         return SuggestedCommand(label, (), is_revoke=True)
     user_flags = user_flags.for_several_locks()
     if (name := _find_lock_to_release(verdict, breaker)) is not None:
-        line = revoke_command(user_flags.for_lock(name), [name], {"--how": "release"})
+        queues = _list_retried_queues(verdict)
+        user_flags = user_flags if queues else user_flags.for_lock(name)
+        line = revoke_command(user_flags, [name], {"--how": "release"}, prefixes=queues)
     else:
         prefixes = _prefix_if_keys_are_hidden(finding.lock, breaker.lease)
         line = revoke_command(user_flags, [breaker.lease], prefixes=prefixes)
@@ -174,16 +176,26 @@ def _may_depose_leader(verdict: Verdict) -> bool:
     return len(ring) > 1 and any(has_leader_word(edge.waits_for) for edge in ring)
 
 
+def _list_retried_queues(verdict: Verdict) -> list[bytes]:
+    """Return the queues of a cycle of retries. Between attempts, no key leads `revoke` to them."""
+    cycle = verdict.reason
+    if not isinstance(cycle, WaitCycle) or not cycle.has_retries:
+        return []
+    return sorted(edge.waits_for + b"/" for edge in cycle.ring)
+
+
 def _find_lock_to_release(verdict: Verdict, breaker: CheapestBreak) -> bytes | None:
     """
     Return the lock whose key alone breaks a deadlock, if the cheapest session serves more.
 
-    Revoking that session would end healthy holds or registrations, so `revoke` would refuse.
+    Revoking that session would end healthy holds or registrations, so `revoke` would refuse. It
+    would also refuse a session that retries, whose keys change before the plan is confirmed.
     """
     cycle = verdict.reason
-    if not isinstance(cycle, WaitCycle) or breaker.keys <= KEYS_PER_SESSION_IN_CYCLE:
+    if not isinstance(cycle, WaitCycle):
         return None
-    if not 1 < len(cycle.ring) == cycle.sessions:  # it waits for itself, or cycles overlap
+    is_one_ring = 1 < len(cycle.ring) == cycle.sessions  # else it waits for itself, or they overlap
+    if not (cycle.has_retries or (is_one_ring and breaker.keys > KEYS_PER_SESSION_IN_CYCLE)):
         return None
     name = next(edge.waits_for for edge in cycle.ring if edge.behind == breaker.lease)
     return name if is_nameable(name) else None

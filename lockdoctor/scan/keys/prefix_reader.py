@@ -6,7 +6,11 @@ from collections.abc import Callable, Iterator
 
 from lockdoctor.core.analysis.scan_data import PrefixData
 from lockdoctor.core.inference.holds import find_aging_since
-from lockdoctor.core.inference.queue_activity import find_give_up_times, replay_events
+from lockdoctor.core.inference.queue_activity import (
+    QueueActivityIndex,
+    find_give_up_times,
+    replay_events,
+)
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
 from lockdoctor.core.locks.leases import LeaseId
@@ -165,11 +169,14 @@ class PrefixReader:
         leases = (key.lease_id for key in self.first.keys if key.has_lease)
         return {lease_id for lease_id in leases if not self._watch.has_key_on(lease_id)}
 
+    def replay(self) -> QueueActivityIndex:
+        """Return what the watch has seen in each queue so far."""
+        return replay_events(self.locks, self.events, self.first.answered_at, self._policy.recipes)
+
     def find_abandoned_leases(self) -> Iterator[LeaseId]:
         """Yield the leases that lost their key by giving up on a lock, or to another lease."""
         if any(isinstance(event, KeyDeleted) for event in self.events):
-            since, registry = self.first.answered_at, self._policy.recipes
-            yield from find_give_up_times(replay_events(self.locks, self.events, since, registry))
+            yield from find_give_up_times(self.replay())
         yield from find_replaced_leases(self.first.keys, self.events)
 
     def count_holder_rewrites(self) -> dict[LockId, int]:

@@ -395,6 +395,17 @@ def _unknown_recipe(claim: Claim) -> bool | None:
     return claim.key is not None and not claim.key.proves_itself
 
 
+def _list_attempts(claim: Claim, name: bytes, lease: int) -> list[KeyLife]:
+    """Return the keys with which a session has queued behind a lock's current holder."""
+    return [
+        life
+        for holder in claim.truth.queue_at(name, claim.at)[:1]
+        for life in claim.truth.lives
+        if life.queue == name and life.lease_at(life.created_at) == lease
+        if holder.order < life.order and life.created_at <= claim.run.ended_at
+    ]
+
+
 @holds(queue.WaitCycle)
 def wait_cycle(claim: Claim) -> bool | None:
     """Return whether each session of a cycle waits behind the next one."""
@@ -402,6 +413,8 @@ def wait_cycle(claim: Claim) -> bool | None:
         members = claim.truth.queue_at(edge.waits_for, claim.at)
         places = {life.lease_at(claim.at): number for number, life in enumerate(members)}
         own = [life for life in members if life.lease_at(claim.at) == edge.waiter]
+        if claim.said.has_retries:
+            own = _list_attempts(claim, edge.waits_for, edge.waiter)[:1]
         before = [life for life in members if life.lease_at(claim.at) == edge.behind]
         if not own or not before or before[0].order >= own[-1].order:
             return False
@@ -430,6 +443,8 @@ def _cheapest_break(claim: Claim) -> bool | None:
 
 @holds(queue.HolderWaits)
 def _holder_waits(claim: Claim) -> bool | None:
+    if claim.said.is_attempt:
+        return bool(_list_attempts(claim, claim.said.lock, claim.lease_id))
     waiting = claim.truth.queue_at(claim.said.lock, claim.at)[1:]
     return any(life.lease_at(claim.at) == claim.lease_id for life in waiting)
 

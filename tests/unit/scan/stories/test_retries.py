@@ -1,0 +1,161 @@
+"""A session that retries a lock waits for it: it keeps its own locks, and it can deadlock."""
+
+from __future__ import annotations
+
+from functools import partial
+
+import pytest
+
+from tests.support.commands.incident import keys_of, revoke_steps
+
+TRY_LOCK_S = 0.01
+
+
+def retry(incident, name, session, *, timeout_s=5.0, pause_s=0.01, times=1000):
+    """Queue for a lock again and again."""
+    cluster = incident.cluster
+    incident.lock(name, session)
+    cluster.at(cluster.now + timeout_s, partial(incident.unlock, name, session))
+    if times > 1:
+        timing = {"timeout_s": timeout_s, "pause_s": pause_s, "times": times - 1}
+        again = partial(retry, incident, name, session, **timing)
+        cluster.at(cluster.now + timeout_s + pause_s, again)
+
+
+def cross(incident, **timing):
+    """Let two sessions each hold a lock, and retry the other's."""
+    first, second = incident.lock("/l/a"), incident.lock("/l/b")
+    retry(incident, "/l/b", first, **timing)
+    retry(incident, "/l/a", second, **timing)
+    return {f"/l/a/{first:x}", f"/l/b/{second:x}"}
+
+
+def verdicts(incident, line):
+    return [finding["verdict"] for finding in incident.json(line)["findings"]]
+
+
+@pytest.mark.parametrize("has_waiter", [False, True])
+@pytest.mark.parametrize(("timeout_s", "pause_s"), [(5, 0.01), (5, 3), (5, 600), (TRY_LOCK_S, 2)])
+def test_worker_that_retries_a_leaked_lock_keeps_its_own(incident, timeout_s, pause_s, has_waiter):
+    leaker, worker = incident.lock("/l/stock"), incident.lock("/l/orders")
+    if has_waiter:
+        incident.lock("/l/orders")
+    retry(incident, "/l/stock", worker, timeout_s=timeout_s, pause_s=pause_s)
+    incident.cluster.clock.advance(6)
+
+    (step,) = revoke_steps(incident.run("scan /l/ --max-hold 10s"))
+    incident.run("revoke --prefix /l/ --max-hold 10s --yes --how release --no-history")
+
+    assert step == "lockdoctor revoke /l/stock --max-hold 10s"
+    assert f"/l/orders/{worker:x}" in keys_of(incident)
+    assert f"/l/stock/{leaker:x}" not in keys_of(incident)
+
+
+def test_attempt_that_only_the_history_knows_protects_except_by_name(incident):
+    incident.lock("/l/stock")
+    retry(incident, "/l/stock", incident.lock("/l/orders"), times=1)
+    incident.run("check /l/")
+    incident.cluster.clock.advance(60)
+    incident.cluster.compact()
+    line = "revoke --prefix /l/ --max-hold 10s --dry-run"
+
+    by_prefix, by_name = (incident.json(line + name)["plan"] for name in ("", " /l/orders"))
+
+    assert [refusal["lock"] for refusal in by_prefix["refused"]] == ["/l/orders"]
+    assert (len(by_name["targets"]), by_name["refused"]) == (1, [])
+
+
+def test_attempt_behind_an_earlier_hold_protects_nothing(incident):
+    earlier = incident.lock("/l/stock")
+    retry(incident, "/l/stock", incident.lock("/l/orders"), timeout_s=2, times=1)
+    incident.run("check /l/")
+    incident.cluster.clock.advance(3)
+    incident.unlock("/l/stock", earlier)
+    incident.lock("/l/stock")
+    incident.lock("/l/stock")
+    incident.run("check /l/")
+
+    plan = incident.json("revoke --prefix /l/ --max-hold 10s --dry-run")["plan"]
+
+    assert (len(plan["targets"]), plan["refused"]) == (2, [])
+
+
+@pytest.mark.parametrize("flags", ["", "--max-hold 10s", "--max-hold 1h", "--no-history"])
+@pytest.mark.parametrize("pause_s", [0.01, 2])
+def test_crossed_retries_are_a_deadlock_that_the_step_breaks_at_one_place(incident, pause_s, flags):
+    holders = cross(incident, pause_s=pause_s)
+
+    screen = incident.run(f"scan /l/ {flags}")
+    (step,) = revoke_steps(screen)
+    incident.run(step, step.split()[2] + "\n")
+
+    assert "/l/a and /l/b are deadlocked" in screen
+    assert len(holders & keys_of(incident)) == 1
+
+
+def test_cycle_of_one_wait_and_one_retry_is_broken_by_its_step(incident):
+    first, second = incident.lock("/l/a"), incident.lock("/l/b")
+    incident.lock("/l/b", first)
+    retry(incident, "/l/a", second)
+
+    (step,) = revoke_steps(incident.run("scan /l/"))
+    incident.run(step, "/l/a\n")
+
+    assert keys_of(incident) & {f"/l/a/{first:x}", f"/l/b/{second:x}"} == {f"/l/b/{second:x}"}
+
+
+@pytest.mark.parametrize(
+    ("arguments", "freed"),
+    [
+        ("/l/a", 0),
+        ("--prefix /l/ --max-hold 10s", 0),
+        ("--prefix /l/ --verdict blocking", 0),
+        ("/l/a --max-hold 10s", 1),
+    ],
+)
+def test_script_frees_a_lock_of_crossed_retries_only_as_a_named_leak(incident, arguments, freed):
+    holders = cross(incident)
+    incident.run("scan /l/")
+
+    incident.run(f"revoke {arguments} --yes --how release")
+
+    assert len(holders - keys_of(incident)) == freed
+
+
+@pytest.mark.parametrize(
+    ("after_s", "expected"), [(28, []), (31, ["deadlock"]), (34, ["deadlock"])]
+)
+def test_second_check_reports_crossed_retries_even_in_a_pause(incident, after_s, expected):
+    cross(incident, pause_s=2)
+
+    assert verdicts(incident, "check /l/") == []
+    incident.cluster.clock.advance(after_s)
+    assert verdicts(incident, "check /l/") == expected
+
+
+def test_polls_that_two_checks_happen_to_see_are_no_deadlock(incident):
+    first, second = incident.lock("/l/a"), incident.lock("/l/b")
+    for _ in range(2):
+        retry(incident, "/l/b", first, timeout_s=0.3, times=100)
+        retry(incident, "/l/a", second, timeout_s=0.3, times=100)
+        report = incident.json("check /l/")
+        incident.cluster.clock.advance(60)
+
+        assert [len(lock["waiters"]) for lock in report["locks"]] == [1, 1]
+        assert report["findings"] == []
+
+
+@pytest.mark.parametrize(
+    "timing",
+    [
+        {"timeout_s": TRY_LOCK_S, "pause_s": 0.5},
+        {"timeout_s": 2, "pause_s": 8},
+        {"timeout_s": 25, "times": 1},
+        {"times": 2},
+    ],
+    ids=["polling", "mostly paused", "one attempt", "stopped"],
+)
+def test_sessions_that_do_not_keep_waiting_are_no_deadlock(incident, timing):
+    cross(incident, **timing)
+
+    assert verdicts(incident, "scan /l/ --window 35s") == ["suspected-leak"] * 2
