@@ -2,7 +2,7 @@
 Reads every input file, with one policy for encodings and one table of size limits.
 
 Text is UTF-8, with or without a byte order mark, or UTF-16 with one (PowerShell redirects to
-that). Lines may end in LF, CRLF or CR. The limits are documented in docs/guides/installing.md.
+that). Lines may end in LF, CRLF or CR. The limits are documented in docs/reference/limitations.md.
 """
 
 from __future__ import annotations

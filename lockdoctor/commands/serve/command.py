@@ -20,7 +20,7 @@ def serve(flags: ServeFlags) -> int:
     Run a web UI and a Prometheus exporter.
 
     Serves the UI at /, metrics at /metrics and the JSON report at
-    /api/v1/report; docs/guides/serve.md lists every route. Reloads lockdoctor.toml
+    /api/v1/report; docs/reference/metrics.md lists every route. Reloads lockdoctor.toml
     when it changes, and never writes to etcd.
     Needs the `serve` extra: in a checkout, pipx install --force '.[serve]'.
     """

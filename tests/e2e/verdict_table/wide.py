@@ -66,7 +66,9 @@ def read_cron_line(endpoint: str) -> tuple[str, ...]:
     """Return the arguments of the README's cron line, for this cluster and all programs."""
     readme = (ROOT / "README.md").read_text(encoding="utf-8")
     (line,) = re.findall(r"^\*/5 \* \* \* \* \S*(lockdoctor .*)$", readme, re.MULTILINE)
-    return parse_in_shell(line.replace("etcd-1:2379", endpoint).replace("/my-lock/", ROOT_PREFIX))
+    # These flags stand in for the file that `init` writes, so that each entry can have its own.
+    scope = f"{ROOT_PREFIX} --endpoints {endpoint}"
+    return parse_in_shell(line.replace("--config /srv/lockdoctor.toml", scope))
 
 
 def run_in_turns(observe: Callable[[str], _T]) -> dict[str, Future[_T]]:
@@ -118,7 +120,7 @@ class Together(NamedTuple):
 
     scans: dict[str, Result]
     crons: dict[str, Cron]
-    """The README's line as it is ("plain"), with --max-hold ("flag"), and with the config too."""
+    """The README's line alone ("plain"), with --max-hold ("flag"), and with the config too."""
 
 
 def observe_together(bench: Bench) -> Together:

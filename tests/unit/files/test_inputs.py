@@ -154,7 +154,7 @@ def test_the_docs_list_exactly_these_limits():
         allowed = ("yes" if flag else "no" for flag in (kind.allows_gzip, kind.allows_stdin))
         return f"| {kind.name} | {format_size(kind.max_bytes)}{per} | {' | '.join(allowed)} |"
 
-    section = (ROOT / "docs/guides/installing.md").read_text().partition("## Input files")[2]
+    section = (ROOT / "docs/reference/limitations.md").read_text().partition("## Input files")[2]
     lines = section.partition("\n## ")[0].splitlines()
     assert [line for line in lines if line.startswith("|")][2:] == list(map(row, KINDS))
 
