@@ -9,7 +9,6 @@ from collections.abc import Iterator
 from typing import Any
 
 import pytest
-from tests.support.lint.healthy_lengths_s import Example, build_examples, examples
 
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import OPTIONAL_RULES, LintRule
@@ -18,6 +17,7 @@ from lockdoctor.output.verdict_docs import LINT_DOC_PATHS, load_explanations
 from tests.project.docs.pages import FENCED
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import NoGoError
+from tests.support.lint.examples import Example, build_examples, examples
 from tests.support.paths import ROOT
 
 EXAMPLES = examples()
