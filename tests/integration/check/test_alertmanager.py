@@ -43,11 +43,14 @@ def alerts(host: str) -> Any:
         return json.load(answer)
 
 
-def test_alertmanager_gets_one_alert_per_finding_and_resolves_them(alertmanager: str) -> None:
-    to, at = parse_destination(f"alertmanager+http://{alertmanager}"), SystemClock().now()
+@pytest.mark.parametrize(("ahead_s", "lasted_s"), [(0, 60), (30, 300), (30, 1)])
+def test_alertmanager_gets_one_alert_per_finding_and_resolves_them(
+    alertmanager: str, ahead_s: int, lasted_s: int
+) -> None:
+    to, at = parse_destination(f"alertmanager+http://{alertmanager}"), SystemClock().now() + ahead_s
     recipient = Recipient(PROGRAM)
 
-    to.send(recipient.receive(many_findings(), at - 60), time.monotonic() + 10)
+    to.send(recipient.receive(many_findings(), at - lasted_s), time.monotonic() + 10)
     firing = alerts(alertmanager)
     to.send(recipient.receive(a_check_result(), at), time.monotonic() + 10)
 

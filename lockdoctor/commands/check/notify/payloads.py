@@ -21,6 +21,9 @@ from lockdoctor.output.messages.steps import line_steps
 EVENT_ALERT_DURATION_S = 300.0
 """How long Alertmanager keeps the alert for a test or a one-time event."""
 
+MAX_CLOCK_SKEW_S = 60.0
+"""How far our clock may be ahead of Alertmanager's."""
+
 MAX_DETAILED_CHANGES = 10
 """How many changes the `details` text of a webhook describes in full."""
 
@@ -143,13 +146,15 @@ def alerts_json(message: Message) -> list[Json]:
 def _list_alert_ends(change: Change, message: Message) -> Iterator[tuple[Health, float]]:
     """Yield the severity and the end of each alert for a change."""
     severity = change.notification.severity
+    # Of two ends that are in the future by its own clock, Alertmanager keeps the later one.
+    resolved_at = message.at - MAX_CLOCK_SKEW_S
     # Alertmanager identifies an alert by its labels, and the severity is one of them. So a new
     # severity is a new alert, and the old one must be resolved.
     if change.told and change.told.last_severity != severity.value:
-        yield Health(change.told.last_severity), message.at
+        yield Health(change.told.last_severity), resolved_at
     # It resolves an alert by itself if no check has sent it again by its end.
     lasts_s = EVENT_ALERT_DURATION_S if severity is Health.OK else message.repeat_s
-    yield severity, message.at if change.event.is_end else message.at + lasts_s
+    yield severity, resolved_at if change.event.is_end else message.at + lasts_s
 
 
 def _alert_json(message: Message, change: Change, severity: Health, ends_at: float) -> Json:

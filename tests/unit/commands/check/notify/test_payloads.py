@@ -112,7 +112,7 @@ def test_alertmanager_resolves_the_severity_that_it_got_last() -> None:
     ended = alerts_json(manager.receive(FREE, NOON + 300))
 
     assert "warning" in {alert["labels"]["severity"] for alert in ended}
-    assert {alert["endsAt"][:19] for alert in ended} == {"2026-01-01T12:05:00"}
+    assert {alert["endsAt"][:19] for alert in ended} == {"2026-01-01T12:04:00"}
 
 
 def test_webhook_gets_a_finding_that_a_limit_ended_as_gone_with_the_reason(tmp_path) -> None:
