@@ -21,9 +21,9 @@ from lockdoctor.commands.check.notify.deduplication import (
     build_message,
     list_topics,
 )
-from lockdoctor.commands.check.notify.findings import Audience, make_note
+from lockdoctor.commands.check.notify.findings import Audience
 from lockdoctor.commands.check.notify.messages import format_mail
-from lockdoctor.commands.check.notify.model import Message, Story
+from lockdoctor.commands.check.notify.model import Message, Story, make_note
 from lockdoctor.commands.check.notify.state_machine import plan_stories, rank_story
 from lockdoctor.commands.check.options import CheckFlags, CheckFormat
 from lockdoctor.core.formatting import safe

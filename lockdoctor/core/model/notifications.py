@@ -106,6 +106,21 @@ class TrackedNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
     text: str
     seen_at: float
     is_told: bool = False
+    is_lasting: bool = False
+    """It is not told again, even after checks have long been without it."""
+
+
+class FollowedKey(Struct, frozen=True, kw_only=True, omit_defaults=True):
+    """A leased key of unknown kind, as a check last saw it."""
+
+    name: bytes
+    create_revision: int
+    held_s: float = 0.0
+    seen_at: float
+    rank: int
+    """Its place, from 1, among the new keys of its first check: fewest neighbors first."""
+    handovers: int = 0
+    """How many times in a row a check found a new hold after a short one."""
 
 
 class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -115,6 +130,7 @@ class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     incidents: tuple[Incident, ...] = ()
     """Empty for a program, which is told of each finding."""
     notes: tuple[TrackedNote, ...] = ()
+    followed_keys: tuple[FollowedKey, ...] = ()
     revision: int = 0
     checked_at: float = 0.0
     """The cluster's revision in the latest check, and that check's time."""

@@ -6,16 +6,21 @@ from lockdoctor.commands.check.finding_details import block_lines, format_step, 
 from lockdoctor.commands.check.health import CheckResult
 from lockdoctor.commands.check.notify.model import SESSIONS_SUBJECT, Change, Message
 from lockdoctor.commands.check.summary import find_recurrence
+from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.holder import is_holder_known
 from lockdoctor.output.messages.steps import (
+    INSPECT,
     ON_EACH_HOST,
     RELEASABLE,
     Step,
     classify_finding,
     healthy_step,
     rescan_command,
+    unknown_key_step,
 )
+from lockdoctor.output.messages.suggested_commands import show_command
 
 MIN_FAMILIAR_TIMES = 3
 """From this warning of a family on, the first step is the one that ends its warnings."""
@@ -39,6 +44,8 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return []
     if notification.advice:
         return [f"What to do: {notification.advice}."]
+    if notification.lock_to_show:
+        return [format_step(_show_step(notification.lock_to_show, check.report))]
     block = find_block(change, message)
     if block is None:
         return _advise_without_verdict(change, check) if change.outcome and not is_brief else []
@@ -54,6 +61,12 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         steps.remove(init)
         lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
     return [*lines, *block_lines(block, steps), *login_lines(block)]
+
+
+def _show_step(lock: Lock, report: Report) -> Step:
+    if lock.kind is Kind.UNKNOWN:
+        return unknown_key_step(lock, report)
+    return Step(INSPECT, show_command(lock, report.user_flags))
 
 
 def _offer_restart(step: Step, block: Block) -> Step:

@@ -15,13 +15,16 @@ from lockdoctor.commands.check.health import (
     Health,
     is_failing,
 )
-from lockdoctor.commands.check.metrics import LONG_HOLD_VERDICTS, finding_prefix
+from lockdoctor.commands.check.metrics import finding_prefix
+from lockdoctor.commands.check.notify.long_ttl import reword_long_ttl
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     UNJUDGED_SUBJECT,
     UNLEASED_SUBJECT,
     Notification,
     incident_of,
+    is_stuck,
+    make_note,
     subject_of,
 )
 from lockdoctor.commands.check.summary import (
@@ -30,15 +33,17 @@ from lockdoctor.commands.check.summary import (
     format_exceeded_limit,
     recent_changes,
 )
+from lockdoctor.core.analysis.leaders import MAX_HANDOVER_S
 from lockdoctor.core.evidence.cluster_changes import Disruption, LeaderEnded, RegistrationsEnded
 from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.core.evidence.holds import KeptOut
 from lockdoctor.core.evidence.sessions import SessionLeak
-from lockdoctor.core.formatting import safe
-from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.formatting import brief_name, safe
+from lockdoctor.core.locks.locks import Hold, Kind
 from lockdoctor.core.locks.policy import is_under_prefix
-from lockdoctor.core.model.verdict import STUCK_VERDICTS, AlertStage, Verdict, VerdictKind
-from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.model.verdict import AlertStage, Verdict, VerdictKind
+from lockdoctor.core.report.findings import Finding, LockReport, expand_locks
 from lockdoctor.core.report.notes import HistoryReplaced
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
@@ -85,7 +90,9 @@ def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Not
             for finding in check.effective_findings
         )
         notifications += _list_notes(check)
+        notifications += _list_empty_elections(check)
         if audience.is_people:
+            notifications = list(map(reword_long_ttl, notifications))
             notifications += _list_unjudged_notes(check.report)
         if audience.wants_events:
             notifications += _list_events(check.report)
@@ -200,14 +207,8 @@ def _find_guilty_hold(finding: Finding) -> Hold | None:
         is_kept_out = any(isinstance(fact, KeptOut) for fact in verdict.evidence)
         is_guilty = is_kept_out or report.leak or report.lock.foreign_holder
         return report.lock.holder.hold if is_guilty else None
-    is_stuck = verdict.kind in STUCK_VERDICTS or verdict.kind in LONG_HOLD_VERDICTS
-    return report.lock.holder.hold if is_stuck and verdict.key == report.lock.holder.key else None
-
-
-def make_note(text: str, subject: str = "") -> Notification:
-    """Return a note, which is told once. By default its text identifies it."""
-    subject = subject or digest(safe(text).encode())
-    return Notification(subject=subject, incident=subject, severity=Health.OK, text=text)
+    is_guilty = is_stuck(verdict.kind) and verdict.key == report.lock.holder.key
+    return report.lock.holder.hold if is_guilty else None
 
 
 def _list_notes(check: CheckResult) -> Iterator[Notification]:
@@ -246,6 +247,36 @@ def _list_unjudged_notes(report: Report) -> Iterator[Notification]:
             ' kind = "lock" to be warned.',
             UNLEASED_SUBJECT,
         )
+
+
+def _list_empty_elections(check: CheckResult) -> Iterator[Notification]:
+    """
+    Yield a note for each declared or product's election that two runs found without any key.
+
+    That is no finding, because its service may be retired.
+    """
+    report = check.report
+    ends = [
+        change
+        for change in report.changes
+        if isinstance(change, LeaderEnded) and change.next is None
+        if report.started_at - change.by_at >= MAX_HANDOVER_S
+    ]
+    # An election with live candidates has a report, and its own finding.
+    reported = {lock.name for lock in expand_locks(report.lock_groups)} if ends else set()
+    for end in ends:
+        name = end.before.lock_name
+        kind = check.policy.kind_of(name)
+        if name in reported or kind is Kind.IGNORE:
+            continue
+        text = (
+            f"{brief_name(name)} has no leader.\n{end.sentence()} No check has seen another since."
+            "\nUnless its service is retired, check that it is running."
+        )
+        if end.before.instance:  # whoever got the event is not told twice
+            yield make_note(text, digest(b"change", end.identity))
+        elif kind is Kind.ELECTION:  # with an election for each job, they end all day
+            yield make_note(text, digest(b"empty", family_pattern(name)))
 
 
 def make_lost_history_note(text: str) -> Notification:

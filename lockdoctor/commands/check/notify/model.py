@@ -12,7 +12,8 @@ from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import CheckResult, Health
 from lockdoctor.commands.check.metrics import LONG_HOLD_VERDICTS
 from lockdoctor.core.evidence.queue import Ending
-from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.formatting import safe
+from lockdoctor.core.locks.locks import Hold, Lock
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.notifications import Incident, Told
 from lockdoctor.core.model.verdict import SESSION_VERDICTS, STUCK_VERDICTS, AlertStage, VerdictKind
@@ -46,6 +47,11 @@ def subject_of(kind: VerdictKind, lock_name: bytes | None) -> str:
 SESSIONS_SUBJECT = subject_of(VerdictKind.LEAKED_SESSION, None)
 
 
+def is_stuck(kind: VerdictKind) -> bool:
+    """Return whether a verdict says that a lock is not being released."""
+    return kind in STUCK_VERDICTS or kind in LONG_HOLD_VERDICTS
+
+
 def incident_of(kind: VerdictKind, lock_name: bytes) -> str:
     """
     Return the ID of the incident that a finding on a lock belongs to, within its job.
@@ -53,8 +59,7 @@ def incident_of(kind: VerdictKind, lock_name: bytes) -> str:
     The locks of a family are acquired by the same code, so one bug leaks them one after another. A
     long TTL is another matter, and must not keep the incident of a leak open.
     """
-    is_stuck = kind in STUCK_VERDICTS or kind in LONG_HOLD_VERDICTS
-    return digest(b"stuck" if is_stuck else kind.value.encode(), family_pattern(lock_name))
+    return digest(b"stuck" if is_stuck(kind) else kind.value.encode(), family_pattern(lock_name))
 
 
 class Event(enum.Enum):
@@ -106,11 +111,23 @@ class Notification(Struct, frozen=True, kw_only=True):
     """The lock whose waiters cause a session leak, or the family that piles up."""
     is_outlier: bool = False
     """The hold has lasted far longer than its family's earlier reported holds."""
+    lock_to_show: Lock | None = None
+    """The lock to inspect next, where no verdict has steps that fit the text."""
+    is_lasting: bool = False
+    """For a note: see `TrackedNote.is_lasting`."""
 
     @property
     def rank(self) -> tuple[int, int]:
         """Return the key by which findings escalate."""
         return self.severity.value, self.stage.value
+
+
+def make_note(text: str, subject: str = "", *, is_lasting: bool = False) -> Notification:
+    """Return a note, which is told once. By default its text identifies it."""
+    subject = subject or digest(safe(text).encode())
+    return Notification(
+        subject=subject, incident=subject, severity=Health.OK, text=text, is_lasting=is_lasting
+    )
 
 
 LOWEST_RANK = Health.WARNING.value, AlertStage.SUSPECT.value

@@ -14,8 +14,8 @@ from lockdoctor.commands.check.health import CheckOutcome
 from lockdoctor.commands.check.job import Job
 from lockdoctor.commands.check.notify.deduplication import Claim, RecordStore, Topic, list_topics
 from lockdoctor.commands.check.notify.delivery import Destination, parse_destination
-from lockdoctor.commands.check.notify.findings import Audience, make_note
-from lockdoctor.commands.check.notify.model import Change, Event, Message, Story
+from lockdoctor.commands.check.notify.findings import Audience
+from lockdoctor.commands.check.notify.model import Change, Event, Message, Story, make_note
 from lockdoctor.commands.check.options import CheckFlags
 from lockdoctor.config.file import Config
 from lockdoctor.errors import ConfigError, HistoryError, LockdoctorError, NotSentError

@@ -28,6 +28,7 @@ from lockdoctor.commands.check.notify.model import (
     Notification,
     Outcome,
     incident_of,
+    is_stuck,
     subject_of,
 )
 from lockdoctor.core.analysis.accepted_findings import Acceptance
@@ -226,11 +227,13 @@ class OutcomeFinder:
         """Return the outcome if another finding on the lock, or a pile-up, stands for this one."""
         name = tracked.lock_name or b""
         lock = self._locks.get(name)
-        verdicts = [
-            verdict
-            for verdict in (lock.verdicts if lock else ())
-            if incident_of(verdict.kind, name) == tracked.incident
-        ]
+
+        def is_successor(kind: VerdictKind) -> bool:
+            # A long TTL outlasts the finding on an unrenewed hold, and does not stand for it.
+            return is_stuck(kind) if tracked.hold else incident_of(kind, name) == tracked.incident
+
+        own = lock.verdicts if lock else ()
+        verdicts = [verdict for verdict in own if is_successor(verdict.kind)]
         verdicts += (
             verdict
             for verdict in (self._report.group_verdicts if tracked.hold else ())
@@ -245,10 +248,10 @@ class OutcomeFinder:
     def end_without_hold(self, tracked: TrackedFinding) -> Outcome:
         """Return the outcome of a finding that is about neither a known hold nor a group."""
         name = tracked.lock_name
-        is_stuck = name is not None and tracked.incident == incident_of(
+        was_stuck = name is not None and tracked.incident == incident_of(
             VerdictKind.LEAKED_LOCK, name
         )
-        if name is None or not is_stuck or tracked.cluster_id is not None:
+        if name is None or not was_stuck or tracked.cluster_id is not None:
             return Outcome(event=Event.ENDED)
         # 0.5.0 stored neither the hold nor the cluster, so the record of holds must show the end.
         for past in self._past_holds_by_name.get(name, ()):

@@ -44,6 +44,7 @@ from lockdoctor.commands.check.notify.model import (
     subject_of,
 )
 from lockdoctor.commands.check.notify.outcomes import OutcomeFinder, not_reported, still_open
+from lockdoctor.commands.check.notify.stalled_keys import follow_unknown_keys
 from lockdoctor.commands.check.notify.tracking import (
     MAX_UNTOLD_S,
     Observation,
@@ -98,6 +99,9 @@ class Plan(NamedTuple):
 def plan_stories(record: AlertRecord, seen: Observation, repeat_s: float) -> Plan:
     """Compare a check with the record, and return what is due."""
     record, changes = _advance_findings(record, seen)
+    if seen.result and seen.audience.is_people:
+        record, stalled = follow_unknown_keys(record, seen.result, seen.at)
+        seen = replace(seen, notifications=[*seen.notifications, *stalled])
     record, notes = track_notes(record, seen)
     if seen.audience.is_people:
         plan = _plan_by_incident(record, changes, seen.at, repeat_s)

@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.commands.check.health import AnyCheckResult, CheckResult, Health
-from lockdoctor.commands.check.notify.findings import Audience, make_note
+from lockdoctor.commands.check.notify.findings import Audience
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     LOWEST_RANK,
@@ -20,6 +20,7 @@ from lockdoctor.commands.check.notify.model import (
     Outcome,
     Story,
     incident_of,
+    make_note,
 )
 from lockdoctor.commands.check.notify.outcomes import OutcomeFinder
 from lockdoctor.core.locks.durations import DAY_S, MINUTE_S
@@ -34,6 +35,9 @@ from lockdoctor.core.model.verdict import AlertStage, VerdictKind
 
 MAX_UNTOLD_S = 7 * DAY_S
 """How long a note, or the end of an untold finding, waits for an unreachable destination."""
+
+MAX_LASTING_NOTES = 1000
+"""How many lasting notes a record keeps. Those that checks have lacked longest go first."""
 
 
 class Observation(Struct, frozen=True, kw_only=True):
@@ -129,20 +133,31 @@ def track_notes(record: AlertRecord, seen: Observation) -> tuple[AlertRecord, li
     """Return the record with this run's notes, and a change for each note that was not told yet."""
     # A note that was told is remembered for as long as checks can repeat it.
     current = {note.subject: note for note in seen.notifications if note.severity is Health.OK}
+    lasting = [note for note in record.notes if note.is_lasting and note.is_told]
+    lasting.sort(key=lambda note: -note.seen_at)
+    kept = {*current, UNJUDGED_SUBJECT, UNLEASED_SUBJECT}
+    kept.update(note.subject for note in lasting[:MAX_LASTING_NOTES])
     notes = {
         note.subject: note
         for note in record.notes
-        if note.subject in current
-        or note.subject in {UNJUDGED_SUBJECT, UNLEASED_SUBJECT}
+        if note.subject in kept
         or seen.at - note.seen_at < (LOSS_REPORTED_FOR_S if note.is_told else MAX_UNTOLD_S)
     }
     for subject, note in current.items():
         is_told = subject in notes and notes[subject].is_told
         notes[subject] = TrackedNote(
-            subject=subject, text=note.text, seen_at=seen.at, is_told=is_told
+            subject=subject,
+            text=note.text,
+            seen_at=seen.at,
+            is_told=is_told,
+            is_lasting=note.is_lasting,
         )
     changes = [
-        Change(event=Event.NOTE, notification=make_note(note.text, subject), since_at=note.seen_at)
+        Change(
+            event=Event.NOTE,
+            notification=current.get(subject) or make_note(note.text, subject),
+            since_at=note.seen_at,
+        )
         for subject, note in notes.items()
         if not note.is_told
     ]

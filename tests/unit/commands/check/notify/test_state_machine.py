@@ -77,7 +77,7 @@ class World:
             name = rng.choice(sorted(inbox.last_holders) or NAMES)  # people answer their mail
             inbox.cron.set_limits(name, max_hold_s=rng.choice([60.0, LONG_LIMIT_S]))
         elif action == "no limit":
-            inbox.cron.rules.pop(name, None)
+            inbox.cron.tables.pop(name, None)
         elif action == "election":
             cluster.change_leader()
         elif action == "outage":

@@ -27,6 +27,12 @@ def cron(request, tmp_path):
     return job
 
 
+def assert_resolves(cron):
+    labels = [mail.split()[0] for mail in cron.run_for(10).values()]
+    # Deleting a leader's key also leaves its election empty.
+    assert labels == (["RESOLVED"] if cron.key == CONFIG else ["RESOLVED", "NOTE"])
+
+
 def test_next_caller_continues_the_incident(cron):
     assert cron.run_for(70) == {}
 
@@ -41,8 +47,7 @@ def test_deleting_the_key_resolves_it(cron):
 
     cron.cluster.delete(cron.key)
 
-    (mail,) = cron.run_for(10).values()
-    assert mail.startswith("RESOLVED")
+    assert_resolves(cron)
 
 
 @pytest.mark.parametrize("after_minutes", [0, 10])
@@ -53,8 +58,7 @@ def test_editing_the_config_resolves_nothing(cron, after_minutes):
     assert cron.run_for(15) == {}
 
     cron.cluster.delete(cron.key)
-    (mail,) = cron.run_for(10).values()
-    assert mail.startswith("RESOLVED")
+    assert_resolves(cron)
 
 
 def test_week_without_a_caller_closes_it_without_an_all_clear(cron):

@@ -1,0 +1,100 @@
+"""
+Name a leased key of unknown kind that used to change hands, and now stays.
+
+A stuck lock does that, but so does a presence key at the end of a crash loop. A check has no watch
+to tell them apart, so this is a note and no finding.
+
+A cluster can have any number of short-lived keys, so only a bounded selection is followed.
+`python -m tests.benchmarks.short_lived` measures the cost.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from itertools import chain, islice
+
+from msgspec.structs import replace
+
+from lockdoctor.commands.check.digest import digest
+from lockdoctor.commands.check.health import CheckResult
+from lockdoctor.commands.check.notify.model import Notification, make_note
+from lockdoctor.core.formatting import brief_name, format_hold_time
+from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader, looks_like_registration
+from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.model.notifications import AlertRecord, FollowedKey
+from lockdoctor.core.report.unknown_keys import UnjudgedKey, directory_of, rank_leased_keys
+
+MIN_HANDOVERS = 3
+
+MAX_EXAMINED_KEYS, MAX_NEW_KEYS = 1000, 100
+"""How many of its new keys one check examines, and how many of those it begins to follow."""
+
+MAX_EARLIER_KEYS = 200
+"""How many keys of earlier checks are still followed. A lock is absent whenever it is free."""
+
+MAX_NAME_BYTES = 256
+
+
+def follow_unknown_keys(
+    record: AlertRecord, check: CheckResult, at: float
+) -> tuple[AlertRecord, list[Notification]]:
+    """Return the record with this check's keys of unknown kind, and a note on each that stalls."""
+    followed = {entry.name: entry for entry in record.followed_keys}
+    new, notes = [], []
+    for key in chain.from_iterable(rank_leased_keys(check.report.lock_groups)):
+        name = key.lock.name
+        if name in followed:
+            limit_s = check.policy.thresholds_for(name).suspect_after_s
+            followed[name] = _advance(followed[name], key, limit_s, at)
+            if followed[name].handovers >= MIN_HANDOVERS and key.age_s >= limit_s:
+                notes.append(_note_stalled(key))
+        elif key.lock.keys[0].create_revision > record.revision:
+            new.append(key)
+    kept = (*_keep_likeliest(followed.values(), at), *islice(_admit(new, at), MAX_NEW_KEYS))
+    return replace(record, followed_keys=kept), notes
+
+
+def _advance(entry: FollowedKey, key: UnjudgedKey, limit_s: float, at: float) -> FollowedKey:
+    revision, handovers = key.lock.keys[0].create_revision, entry.handovers
+    if revision != entry.create_revision:
+        # Long holds are usual for a leader, or for a key that suppresses duplicates.
+        handovers = handovers + 1 if entry.held_s < limit_s / 2 else 0
+    return replace(
+        entry, create_revision=revision, handovers=handovers, held_s=key.age_s, seen_at=at
+    )
+
+
+def _admit(keys: Sequence[UnjudgedKey], at: float) -> Iterator[FollowedKey]:
+    for rank, (lock, age_s) in enumerate(keys[:MAX_EXAMINED_KEYS], 1):
+        name, key = lock.name, lock.keys[0]
+        if len(name) > MAX_NAME_BYTES or is_named_like_leader(name) or looks_like_registration(key):
+            continue
+        yield FollowedKey(
+            name=name, create_revision=key.create_revision, held_s=age_s, seen_at=at, rank=rank
+        )
+
+
+def _keep_likeliest(entries: Iterable[FollowedKey], at: float) -> list[FollowedKey]:
+    """Drop the keys that have been absent longest. One of a crowd ages faster until it returns."""
+
+    def weigh(entry: FollowedKey) -> tuple[float, float]:
+        if entry.handovers:
+            return at - entry.seen_at, -entry.handovers
+        # A key that just stays must not keep its place either.
+        return (at - entry.seen_at + entry.held_s) * entry.rank, 0
+
+    return sorted(entries, key=weigh)[:MAX_EARLIER_KEYS]
+
+
+def _note_stalled(key: UnjudgedKey) -> Notification:
+    name = key.lock.name
+    note = make_note(
+        f"{brief_name(name)} may be a stuck lock.\n"
+        f"Earlier checks saw it change hands, and now it has stayed for"
+        f" {format_hold_time(key.age_s)}. A registration looks the same after a few restarts.\n"
+        "This is not repeated for its directory. To be warned each time, run `lockdoctor init`"
+        " with its name.",
+        digest(b"stalled", directory_of(family_pattern(name))),
+        is_lasting=True,
+    )
+    return replace(note, lock_to_show=key.lock)
