@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import math
+from collections import Counter
 from functools import cached_property
 
 from msgspec.structs import replace
@@ -131,7 +132,7 @@ class LockContextBuilder:
             was_cut_short=self.data.interrupted is not None,
             needed_window_s=needed_window_s(last_sample, renewal_count) if last_sample else 0.0,
             # Old leases of a client that takes a new lease for each write instead of renewing.
-            left_behind=self._find_leases_left_behind(lock),
+            left_behind=self._find_leases_left_behind(lock, thresholds),
         )
 
     def _build_hold_context(
@@ -154,12 +155,12 @@ class LockContextBuilder:
         # The end of its creator means nothing for a session that other code has gone on using.
         is_in_use = self.activity.used_at.get(lease_id, -math.inf) > held_since
         exited_creators = summarize_exited_creators([lease_id], self.data.openers)
+        is_moved = lock.kind is Kind.LOCK and self._was_moved_between_runs(lock, trace, age)
         return HoldContext(
             age=age,
             renewals=trace.renewals_since(held_since) if trace else 0,
             # Some clients keep a hold alive by rewriting its key on a fresh lease.
-            rewrites=self._count_rewrites(lock)
-            or self._count_rewrites_between_runs(lock, trace, age),
+            rewrites=self._count_rewrites(lock) or int(is_moved),
             # An election's or registration's key was rewritten since a run first saw it.
             is_written_again=lock.kind in HELD_BY_DESIGN and self.hold_ages.was_rewritten(lock),
             is_new=not is_released and self.hold_ages.is_new(lock),
@@ -324,42 +325,54 @@ class LockContextBuilder:
         # etcd increments a key's version with each write.
         return lock.holder.version - first_key.version
 
-    def _count_rewrites_between_runs(
+    def _was_moved_between_runs(
         self, lock: Lock, trace: RenewalTrace | None, age: HoldAge | None
-    ) -> int:
+    ) -> bool:
         """
-        Return 1 if a lock's key was moved to a fresh lease since an earlier run saw it, else 0.
+        Return whether the holder's key was moved to a fresh lease since an earlier run saw it.
 
         A key that was only updated on its old lease does not count: that lease still runs out.
         """
-        if lock.kind is not Kind.LOCK or age is None or trace is None or trace.last_refresh is None:
-            return 0
+        if age is None or trace is None or trace.last_refresh is None:
+            return False
         # `unconfirmed` are TTL increases that a new etcd leader may have caused.
         if trace.renewals or trace.unconfirmed or not self.hold_ages.was_rewritten(lock):
-            return 0
+            return False
         # The TTL was reset during the hold, with no sign of a keepalive or a leader change. So the
         # lease must have been granted then.
         # `last_refresh` bounds when the TTL was last full; the right side is when the hold began.
-        return int(trace.last_refresh.earliest > self.prefix.latest.asked_at - age.at_least_s)
+        return trace.last_refresh.earliest > self.prefix.latest.asked_at - age.at_least_s
 
-    def _find_leases_left_behind(self, lock: Lock) -> LeasesLeftBehind | None:
+    def _find_leases_left_behind(self, lock: Lock, limits: Thresholds) -> LeasesLeftBehind | None:
         """
         Count the leases abandoned by a client that takes a new lease for each write.
 
         These are the keyless leases with the holder's TTL and no keepalive. Returns None if the
-        holder's key did not change its lease during the run, or the TTL is unknown.
+        holder's key was not seen to change its lease, or the TTL is unknown.
         """
         first_key, rewrites = self.hold_ages.find_holder_at_start(lock), self._count_rewrites(lock)
-        trace = self.data.traces.get(first_key.lease_id) if first_key and rewrites else None
-        if trace is None or trace.granted_ttl_s is None:
+        trace = self.data.traces.get(first_key.lease_id) if first_key else None
+        if first_key is None or trace is None or (granted_s := trace.granted_ttl_s) is None:
             return None
-        others = map(self.data.traces.get, self.data.sessions.keyless)
-        lease_count = sum(
-            other is not None and not other.renewals and other.granted_ttl_s == trace.granted_ttl_s
-            for other in others
-        )
         watched_s = self.prefix.latest.answered_at - self.prefix.first.asked_at
-        return LeasesLeftBehind(rewrites, watched_s, trace.granted_ttl_s, lease_count)
+        if rewrites:
+            return LeasesLeftBehind(
+                rewrites, watched_s, granted_s, self._unrenewed_counts[granted_s]
+            )
+        # A check has no watch, so it compares with earlier runs. Other clients leave leases too: it
+        # blames no key for a usual TTL, which many share, or for more leases than it had writes.
+        if first_key.version == 1 or granted_s <= limits.max_ttl_s:
+            return None
+        if not self._was_moved_between_runs(lock, trace, self.hold_ages.compute_age(lock)):
+            return None
+        lease_count = min(self._unrenewed_counts[granted_s], first_key.version - 1)
+        return LeasesLeftBehind(0, watched_s, granted_s, lease_count)
+
+    @cached_property
+    def _unrenewed_counts(self) -> Counter[int | None]:
+        """The number of keyless leases without a keepalive, by granted TTL."""
+        traces = map(self.data.traces.get, self.data.sessions.keyless)
+        return Counter(trace.granted_ttl_s for trace in traces if trace and not trace.renewals)
 
     def _find_dangling_key(self, lock: Lock) -> DanglingKey | None:
         """Return the lock's first key that still existed well after its lease was found gone."""

@@ -93,16 +93,19 @@ class LeasesLeftBehind(Evidence, frozen=True, tag="leases-left-behind"):
     """Each write of the key uses a new lease, and the previous leases are left to expire."""
 
     times: int
-    """The number of new leases during the scan."""
+    """The number of new leases during the scan; 0 if the key got one since an earlier run."""
     watched_s: float
     granted_s: int
     leases: int
     """The number of keyless leases with this TTL that are not kept alive."""
 
     def sentence(self) -> str:
+        ttl = duration(self.granted_s)
+        if not self.times:
+            return f"The client rewrites the key on new {ttl} leases, leaving {self.leases:,}."
         return (
             f"The client rewrote the key {times(self.times)} in {duration(self.watched_s)},"
-            f" each time on a new {duration(self.granted_s)} lease, leaving {self.leases:,}."
+            f" each time on a new {ttl} lease, leaving {self.leases:,}."
         )
 
 
