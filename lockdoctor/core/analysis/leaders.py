@@ -13,7 +13,7 @@ from lockdoctor.core.evidence.cluster_changes import OwnershipPeriod, merge_owne
 from lockdoctor.core.evidence.keys import NoLeader
 from lockdoctor.core.inference.queue_activity import Move, QueueActivity, Queues, apply_event
 from lockdoctor.core.inference.watch_events import WatchGap
-from lockdoctor.core.locks.locks import Hold, KeySnapshot, Kind, Lock, LockKey
+from lockdoctor.core.locks.locks import Basis, Hold, KeySnapshot, Kind, Lock, LockKey
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.grouping import (
     QueueId,
@@ -22,6 +22,7 @@ from lockdoctor.core.locks.recipes.grouping import (
     group_into_locks,
     queue_of,
 )
+from lockdoctor.core.locks.recipes.hand_made import looks_like_registration
 from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.report.cluster_map import format_instance_title, format_owner_name
@@ -134,6 +135,10 @@ class _OwnershipTracker:
         is_tracked = lock.kind in HELD_BY_DESIGN and lock.queue_is_whole
         if is_tracked and key.has_lease and key.hold not in self.open_periods:
             product_key = self._policy.recipes.product_key(lock, key)
+            # Some locks have a registration's layout, and their unlocks are no loss of a service.
+            is_known = product_key or lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
+            if lock.kind is Kind.REGISTRATION and not (is_known or looks_like_registration(key)):
+                return
             self.open_periods[key.hold] = OwnershipPeriod(
                 key=key.key,
                 create_revision=key.create_revision,

@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from lockdoctor.core.formatting import count, duration
+from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import SESSION_VERDICTS, VerdictKind
 from lockdoctor.core.report.report import Report
 
@@ -44,5 +45,29 @@ def are_keyless_leases_growing(report: Report) -> bool:
 def _deserves_note(report: Report) -> bool:
     if any(verdict.kind in SESSION_VERDICTS for verdict in report.findings):
         return False
-    live = sum(session.verdict.kind is not VerdictKind.EXPIRING for session in report.sessions)
-    return live >= MIN_KEYLESS_TO_NOTE
+    return _count_possible_sessions(report) >= MIN_KEYLESS_TO_NOTE
+
+
+def _count_possible_sessions(report: Report) -> int:
+    """
+    Count the keyless leases that are kept alive, or may be.
+
+    python-etcd3 leaves the lease of each hold to expire, so some are always too young to tell.
+    Such a lease is taken to go the way of most others with its TTL.
+    """
+    unlocked = {
+        ended.key.lease_id
+        for lock in report.lock_groups
+        if lock.lock.recipe is Recipe.PYTHON_ETCD3
+        for ended in lock.activity.ended
+    }
+    kept, expiring, young = Counter[int | None](), Counter[int | None](), Counter[int | None]()
+    for session in report.sessions:
+        kind, ttl_s = session.verdict.kind, session.trace.granted_ttl_s
+        if kind is VerdictKind.IDLE_SESSION:
+            kept[ttl_s] += 1
+        elif kind is VerdictKind.EXPIRING or session.trace.lease_id in unlocked:
+            expiring[ttl_s] += 1
+        else:
+            young[ttl_s] += 1
+    return kept.total() + sum(young[ttl_s] for ttl_s in young if expiring[ttl_s] <= kept[ttl_s])

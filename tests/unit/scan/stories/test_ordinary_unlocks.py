@@ -1,0 +1,56 @@
+"""What an unlock leaves behind: when that is worth a word, and when it is not."""
+
+import uuid
+
+import pytest
+
+from tests.support.commands.incident import unwrapped
+
+PYTHON_VALUE = uuid.UUID("5f0c2a3e-9b1d-11ee-8c90-0242ac120002").bytes
+
+
+def repeat(cluster, every_s, acquire):
+    """Call `acquire` again and again, and the function that it returns 50 ms after each call."""
+    cluster.at(cluster.now + 0.05, acquire())
+    cluster.at(cluster.now + every_s, lambda: repeat(cluster, every_s, acquire))
+
+
+@pytest.mark.parametrize("ttl_s", [60, 600])
+@pytest.mark.parametrize("other_sessions", [0, 12])
+def test_leases_that_python_leaves_to_expire_are_no_hint_at_a_leak(incident, ttl_s, other_sessions):
+    cluster = incident.cluster
+
+    def acquire():
+        cluster.put(b"/locks/report", PYTHON_VALUE, cluster.grant(ttl_s))
+        return lambda: cluster.delete(b"/locks/report")
+
+    for _ in range(other_sessions):
+        cluster.session(900)
+    repeat(cluster, 1, acquire)
+    cluster.clock.advance(70)
+
+    screen = unwrapped(incident.run("scan /locks/ --window 12s --details"))
+
+    assert ("keyless leases in the cluster" in screen) is bool(other_sessions)
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "is_registration"),
+    [
+        (b"/jobs/export/%d", b"running", False),
+        (b"/go-etcd-lock-rw/readers/stock/%x", b"", False),
+        (b"/services/api/%d", b"running", True),
+        (b"/shop/api/%d", b'{"url": "http://api-1"}', True),
+    ],
+)
+def test_key_that_only_has_a_registrations_layout_is_not_missed(
+    incident, key, value, is_registration
+):
+    leases = [incident.cluster.session(15) for _ in range(2)]
+    for lease in leases:
+        incident.cluster.put(key % lease, value, lease)
+    incident.run("scan")
+    for lease in leases:
+        incident.cluster.revoke(lease)
+
+    assert ("disappeared" in incident.run("scan --details")) is is_registration
