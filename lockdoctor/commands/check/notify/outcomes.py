@@ -1,5 +1,5 @@
 """
-Look up what became of a finding that a check does not have anymore.
+Decide what became of a finding that a check does not have anymore.
 
 A finding on a hold has ended only if the hold's key is gone. It also disappears when a limit is
 raised, and for a run or two after etcd elects a leader or the holder stops its keepalives.
@@ -32,18 +32,25 @@ from lockdoctor.commands.check.notify.model import (
     subject_of,
 )
 from lockdoctor.core.analysis.accepted_findings import Acceptance
+from lockdoctor.core.analysis.across_runs.resolved import RemainingKeys
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import count, format_hold_time, safe
 from lockdoctor.core.locks.alarms import KNOWN_ALARMS
-from lockdoctor.core.locks.durations import format_duration
+from lockdoctor.core.locks.durations import DAY_S, HOUR_S, format_duration
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Hold, LockKey
+from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.locks.policy import LIMITS, is_under_prefix
 from lockdoctor.core.model.hold_lengths import PastHold, family_pattern
 from lockdoctor.core.model.notifications import TrackedFinding
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.output.status import verdict_status
+
+MAX_MISSING_S = HOUR_S
+"""How long a finding stays open while checks neither have it nor can say what became of it."""
+
+MAX_UNCALLED_S = 7 * DAY_S
+"""How long a mutex that a foreign key blocks stays open without a caller. It may be renamed."""
 
 _ENDING_VERBS = {
     Ending.RELEASED: "was released",
@@ -68,6 +75,7 @@ class OutcomeFinder:
 
     def __init__(self, check: CheckResult, audience: Audience) -> None:
         self._check, self._report, self._audience = check, check.report, audience
+        self._remaining = RemainingKeys(check.report.keys)
 
     @property
     def is_complete(self) -> bool:
@@ -78,16 +86,34 @@ class OutcomeFinder:
         """Return whether a finding was seen under another cluster ID."""
         return tracked.cluster_id not in {None, self._report.cluster.cluster_id}
 
-    def has_ended(self, hold: Hold) -> bool:
-        """Return whether a hold's key is gone."""
-        return hold not in self._holds
+    def find_outcome(self, tracked: TrackedFinding, missing_s: float) -> Outcome | None:
+        """Return what became of a finding that complete checks lack; None if it is too early."""
+        is_overdue = missing_s >= MAX_MISSING_S
+        # Not at once: in a shared history, a host with another config file may still check it.
+        if not self.covers(tracked):
+            return not_reported("is not checked anymore") if is_overdue else None
+        if tracked.hold and self._remaining.has_ended(tracked.hold):
+            # A force-release may only have let in the next abandoned call.
+            if (stuck := self._count_stuck_waiters(tracked)) and not self._find_setting(tracked):
+                waiters = count(stuck, "waiter")
+                return still_open(f"was force-released, but its next holder still blocks {waiters}")
+            return self.describe_end(tracked.lock_name or b"", tracked.hold, tracked.held_s)
+        if outcome := self._find_setting(tracked) or self._find_successor(tracked):
+            return outcome
+        if (group := self._find_group(tracked)) is not None:
+            return _follow_group(tracked, set(group), missing_s)
+        if tracked.hold is None:
+            return self._end_without_hold(tracked)
+        # A mutex that a foreign key blocks has a finding only while somebody waits, and the next
+        # caller will.
+        _, queue_name = self._check.policy.recipes.match_key(self._remaining.by_hold[tracked.hold])
+        if queue_name != tracked.lock_name:
+            reason = "has had no caller for a week, but the key that blocked it still exists"
+            return not_reported(reason) if missing_s >= MAX_UNCALLED_S else None
+        is_closed = is_overdue or self._is_healthy(tracked)
+        return not_reported("is still held, but has no finding") if is_closed else None
 
-    def is_blocked_by_foreign_key(self, tracked: TrackedFinding) -> bool:
-        """Return whether a finding's hold exists, and is no key of the lock's own queue."""
-        key = self._holds.get(tracked.hold) if tracked.hold else None
-        return key is not None and self._check.policy.recipes.match_key(key)[1] != tracked.lock_name
-
-    def is_healthy(self, tracked: TrackedFinding) -> bool:
+    def _is_healthy(self, tracked: TrackedFinding) -> bool:
         """Return whether this check has evidence that a finding's lock is healthy."""
         lock = self._locks.get(tracked.lock_name or b"")
         return lock is not None and lock.verdict.kind is VerdictKind.HEALTHY
@@ -103,12 +129,12 @@ class OutcomeFinder:
             return frozenset(waiter.create_revision for waiter in lock.lock.waiters)
         # A verdict names only the recent growth, so keep what earlier ones reported.
         earlier, leases = (before and before.members) or frozenset(), set(verdict.leases)
-        alive = self.find_group(notification) or {}
+        alive = self._find_group(notification) or {}
         return frozenset(
             member for member, lease in alive.items() if lease in leases or member in earlier
         )
 
-    def find_group(self, finding: TrackedFinding | Notification) -> Mapping[int, LeaseId] | None:
+    def _find_group(self, finding: TrackedFinding | Notification) -> Mapping[int, LeaseId] | None:
         """
         Return each possible member of a session leak or a pile-up that exists, with its lease.
 
@@ -128,7 +154,7 @@ class OutcomeFinder:
             if family_pattern(key.key).startswith(family)
         }
 
-    def count_stuck_waiters(self, tracked: TrackedFinding) -> int:
+    def _count_stuck_waiters(self, tracked: TrackedFinding) -> int:
         """Count a finding's waiters that are still queued, if its lock last moved by force."""
         report = self._locks.get(tracked.lock_name or b"")
         if report is None or report.record is None:
@@ -192,7 +218,7 @@ class OutcomeFinder:
             return tracked.subject in self._covered_subjects
         return any(is_under_prefix(tracked.lock_name, prefix) for prefix in self._report.prefixes)
 
-    def find_setting(self, tracked: TrackedFinding) -> Outcome | None:
+    def _find_setting(self, tracked: TrackedFinding) -> Outcome | None:
         """Return the outcome if an [[accept]] or a changed setting has ended a finding."""
         if accepted := self._accepted.get(tracked.subject) or self._find_group_acceptance(tracked):
             return not_reported(f"is accepted until {accepted.until} ({safe(accepted.reason)})")
@@ -203,7 +229,7 @@ class OutcomeFinder:
         before, now = tracked.settings, self.list_settings(tracked.subject, tracked.lock_name)
         changed = sorted(key for key in before.keys() | now if before.get(key) != now.get(key))
         if changed == ["max_hold"] and "max_hold" in now and tracked.hold:
-            is_within = self.is_healthy(tracked)
+            is_within = self._is_healthy(tracked)
             limit = f"new limit of {now['max_hold']}"
             return not_reported(f"is within its {limit}" if is_within else f"has a {limit}")
         texts = (f"{key} = {now[key]}" if key in now else f"no {key}" for key in changed)
@@ -223,7 +249,7 @@ class OutcomeFinder:
                 return acceptance
         return None
 
-    def find_successor(self, tracked: TrackedFinding) -> Outcome | None:
+    def _find_successor(self, tracked: TrackedFinding) -> Outcome | None:
         """Return the outcome if another finding on the lock, or a pile-up, stands for this one."""
         name = tracked.lock_name or b""
         lock = self._locks.get(name)
@@ -245,7 +271,7 @@ class OutcomeFinder:
                 return Outcome(event=Event.NO_LONGER_REPORTED, reason=reason, is_superseded=True)
         return None
 
-    def end_without_hold(self, tracked: TrackedFinding) -> Outcome:
+    def _end_without_hold(self, tracked: TrackedFinding) -> Outcome:
         """Return the outcome of a finding that is about neither a known hold nor a group."""
         name = tracked.lock_name
         was_stuck = name is not None and tracked.incident == incident_of(
@@ -294,10 +320,6 @@ class OutcomeFinder:
         }
 
     @cached_property
-    def _holds(self) -> Mapping[Hold, LockKey]:
-        return {key.hold: key for key in self._report.keys}
-
-    @cached_property
     def _keys(self) -> list[bytes]:
         return sorted(key.key for key in self._report.keys)
 
@@ -307,6 +329,21 @@ class OutcomeFinder:
         for past in self._report.ended_holds.values():
             by_name.setdefault(past.lock.name, []).append(past)
         return by_name
+
+
+def _follow_group(tracked: TrackedFinding, alive: set[int], missing_s: float) -> Outcome | None:
+    """Follow a session leak or a pile-up, whose verdict disappears as soon as it stops growing."""
+    reported = tracked.members
+    left = len(alive if reported is None else alive & reported)
+    if not left:
+        return Outcome(event=Event.ENDED)
+    noun, state = ("lock", "held") if tracked.lock_name else ("keyless lease", "kept alive")
+    if reported is None:
+        return not_reported(f"may still have {count(left, noun)} {state}")
+    reason = f"still has {left:,} of {count(len(reported), noun)} {state}"
+    if 2 * left > len(reported):
+        return still_open(reason)
+    return not_reported(reason) if missing_s else None  # the rest may be about to expire too
 
 
 def _format_setting(value: object) -> str:

@@ -56,9 +56,7 @@ from lockdoctor.commands.check.notify.tracking import (
 )
 from lockdoctor.commands.check.notify.upgrade import adopt_incident
 from lockdoctor.commands.check.summary import find_recurrence
-from lockdoctor.core.formatting import count
-from lockdoctor.core.locks.durations import DAY_S, HOUR_S, MINUTE_S
-from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
 from lockdoctor.core.model.notifications import AlertRecord, Incident, TrackedFinding
 from lockdoctor.core.model.verdict import VerdictKind
 
@@ -75,12 +73,6 @@ MAX_NAMED_LOCKS = 5
 """How many locks of a family a message names."""
 
 _REMEMBERED_NAMES = 4 * MAX_NAMED_LOCKS
-
-MAX_MISSING_S = HOUR_S
-"""How long a finding stays open while checks neither have it nor can say what became of it."""
-
-MAX_UNCALLED_S = 7 * DAY_S
-"""How long a mutex that a foreign key blocks stays open without a caller. It may be renamed."""
 
 OTHER_HOST_S = 15 * MINUTE_S
 """How long a failure must be gone before a host that did not have it says that it is over."""
@@ -207,61 +199,13 @@ def _follow_missing(
     elif finder and finder.is_other_cluster(tracked):
         outcome = not_reported("was on another cluster: the endpoints have a new cluster ID")
     elif finder and finder.is_complete:
-        outcome = _find_outcome(tracked, finder, seen.at - since_at)
+        outcome = finder.find_outcome(tracked, seen.at - since_at)
     else:
         return tracked, None
     if seen.at - since_at >= MAX_UNTOLD_S:  # or a dead destination's record would grow forever
         tracked = replace(tracked, attempted_severity=0)
     remains = outcome is not None and not outcome.event.is_end
     return replace(tracked, missing_since_at=None if remains else since_at), outcome
-
-
-def _find_outcome(
-    tracked: TrackedFinding, finder: OutcomeFinder, missing_s: float
-) -> Outcome | None:
-    """Return what became of a finding that complete checks lack; None if it is too early to say."""
-    is_overdue = missing_s >= MAX_MISSING_S
-    # Not at once: in a shared history, a host with another config file may still check it.
-    if not finder.covers(tracked):
-        return not_reported("is not checked anymore") if is_overdue else None
-    if tracked.hold and finder.has_ended(tracked.hold):
-        return _follow_queue(tracked, tracked.hold, finder)
-    if outcome := finder.find_setting(tracked) or finder.find_successor(tracked):
-        return outcome
-    if (group := finder.find_group(tracked)) is not None:
-        return _follow_group(tracked, set(group), missing_s)
-    if tracked.hold is None:
-        return finder.end_without_hold(tracked)
-    # Such a mutex has a finding only while somebody waits, and the next caller will.
-    if finder.is_blocked_by_foreign_key(tracked):
-        reason = "has had no caller for a week, but the key that blocked it still exists"
-        return not_reported(reason) if missing_s >= MAX_UNCALLED_S else None
-    is_closed = is_overdue or finder.is_healthy(tracked)
-    return not_reported("is still held, but has no finding") if is_closed else None
-
-
-def _follow_queue(tracked: TrackedFinding, hold: Hold, finder: OutcomeFinder) -> Outcome:
-    """End a hold's finding, unless a force-release only let in the next abandoned call."""
-    stuck = finder.count_stuck_waiters(tracked)
-    if stuck and not finder.find_setting(tracked):
-        waiters = count(stuck, "waiter")
-        return still_open(f"was force-released, but its next holder still blocks {waiters}")
-    return finder.describe_end(tracked.lock_name or b"", hold, tracked.held_s)
-
-
-def _follow_group(tracked: TrackedFinding, alive: set[int], missing_s: float) -> Outcome | None:
-    """Follow a session leak or a pile-up, whose verdict disappears as soon as it stops growing."""
-    reported = tracked.members
-    left = len(alive if reported is None else alive & reported)
-    if not left:
-        return Outcome(event=Event.ENDED)
-    noun, state = ("lock", "held") if tracked.lock_name else ("keyless lease", "kept alive")
-    if reported is None:
-        return not_reported(f"may still have {count(left, noun)} {state}")
-    reason = f"still has {left:,} of {count(len(reported), noun)} {state}"
-    if 2 * left > len(reported):
-        return still_open(reason)
-    return not_reported(reason) if missing_s else None  # the rest may be about to expire too
 
 
 def _is_dropped(tracked: TrackedFinding, outcome: Outcome | None, finder: OutcomeFinder) -> bool:

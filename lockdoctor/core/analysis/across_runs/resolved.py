@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import math
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 
 from msgspec.structs import asdict, replace
@@ -21,7 +21,7 @@ from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.inference.queue_activity import WatchedEnd
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Hold, LockId
+from lockdoctor.core.locks.locks import Hold, LockId, LockKey
 from lockdoctor.core.locks.recipes.grouping import queue_of_key
 from lockdoctor.core.model.hold_lengths import PastHold, family_of
 from lockdoctor.core.model.prior_runs import PriorFinding, ResolvedFinding
@@ -33,6 +33,22 @@ FOLLOWED_FOR_S = 86_400.0
 
 MIN_STORED_RELEASES = 2
 """How many releases from earlier runs show a fix. A single one may have been a deploy."""
+
+
+class RemainingKeys:
+    """Decides, for reports and notifications alike, whether the hold of a finding has ended."""
+
+    def __init__(self, keys: Iterable[LockKey]) -> None:
+        self._keys = keys
+
+    def has_ended(self, hold: Hold) -> bool:
+        """Return whether a hold's key is gone. A different verdict alone resolves nothing."""
+        return hold not in self.by_hold
+
+    @cached_property
+    def by_hold(self) -> dict[Hold, LockKey]:
+        """The keys that exist at the end of the run."""
+        return {key.hold: key for key in self._keys}
 
 
 class FindingResolver:
@@ -52,13 +68,14 @@ class FindingResolver:
         self.pending: list[PriorFinding] = []
         """The findings that are gone, but not known to be fixed."""
         self._reports, self._data = reports, data
+        self._remaining = RemainingKeys(data.current_keys)
         self._other_findings = [verdict for verdict in other_verdicts if verdict.is_finding]
         prior_runs = data.prior_runs
-        self._earlier = [
+        earlier = [
             *(found for found in prior_runs.findings if found.kind is not VerdictKind.LOST_LOCK),
             *(found for found in prior_runs.pending if found.kind in STUCK_VERDICTS),
         ]
-        for finding in self._earlier:
+        for finding in earlier:
             if finding.lock is None:
                 if not self._other_findings and self._have_leases_ended(finding):
                     self.resolved.append(ResolvedFinding(**asdict(finding)))
@@ -69,8 +86,8 @@ class FindingResolver:
     def _resolve(self, finding: PriorFinding, lock: LockId, hold: Hold) -> None:
         """Add a finding on a lock to `resolved`, to `pending`, to both or to neither."""
         now, can_be_fixed = self._data.ended_at, finding.kind in STUCK_VERDICTS
-        if hold in self._existing_holds:
-            # A different verdict alone resolves nothing, but an expiring hold is about to end.
+        if not self._remaining.has_ended(hold):
+            # An expiring hold is about to end.
             # A key without a lease that blocked a mutex will block its next caller too.
             is_eternal = finding.kind is VerdictKind.ETERNAL_LOCK
             if is_eternal or (can_be_fixed and lock in self._expiring_locks):
@@ -174,12 +191,6 @@ class FindingResolver:
     def _expiring_locks(self) -> set[LockId]:
         reports = self._reports
         return {lock.lock.id for lock in reports if lock.verdict.kind is VerdictKind.EXPIRING}
-
-    @cached_property
-    def _existing_holds(self) -> set[Hold]:
-        """The holds of earlier findings that still exist."""
-        holds = {finding.hold for finding in self._earlier}
-        return {key.hold for key in self._data.current_keys if key.hold in holds}
 
     def _have_leases_ended(self, finding: PriorFinding) -> bool:
         """Return whether each lease of a finding is gone or overdue; False if that is unknown."""
