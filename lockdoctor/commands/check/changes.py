@@ -23,8 +23,8 @@ from lockdoctor.commands.check.notify.deduplication import (
 )
 from lockdoctor.commands.check.notify.findings import Audience
 from lockdoctor.commands.check.notify.messages import format_mail
-from lockdoctor.commands.check.notify.model import Message, Story, make_note
-from lockdoctor.commands.check.notify.state_machine import plan_stories, rank_story
+from lockdoctor.commands.check.notify.model import Alert, Message, make_note
+from lockdoctor.commands.check.notify.state_machine import plan_alerts, rank_alert
 from lockdoctor.commands.check.options import CheckFlags, CheckFormat
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.model.notifications import AlertRecord
@@ -90,15 +90,15 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
                     messages.append(_build_unrecorded_message(job, topic))
                     remark = f"{NO_RECORD} {safe(str(error))}"
             messages = [_join(*messages)] if is_single else messages
-            due = [message for message in messages if message.stories]
-            due.sort(key=lambda message: rank_story(message.stories[0]))
-            told: list[Story] = []
+            due = [message for message in messages if message.alerts]
+            due.sort(key=lambda message: rank_alert(message.alerts[0]))
+            told: list[Alert] = []
             try:
                 texts = [format_mail(message, remark) for message in due]
                 if texts:
                     mail = "\n\n".join(f"{text.title}\n{text.body}".rstrip("\n") for text in texts)
                     write_output("the result", lambda out: write_escaped(f"{mail}\n", out))
-                told = [story for text in texts for story in text.told]
+                told = [alert for text in texts for alert in text.told]
             finally:
                 for claim in claims:
                     # If they cannot be recorded as printed, the next check prints them again.
@@ -133,12 +133,12 @@ def build_change_printer(flags: CheckFlags) -> ChangePrinter:
 
 def _build_unrecorded_message(job: Job, topic: Topic) -> Message:
     """Return everything that a check has to say, unless that is only warnings."""
-    plan = plan_stories(AlertRecord(), topic.seen, job.repeat_s)
-    is_ok = all(story.lead.severity is Health.OK for story in plan.stories)
-    return build_message(job, topic, plan._replace(stories=[]) if is_ok else plan)
+    plan = plan_alerts(AlertRecord(), topic.seen, job.repeat_s)
+    is_ok = all(alert.lead.severity is Health.OK for alert in plan.alerts)
+    return build_message(job, topic, plan._replace(alerts=[]) if is_ok else plan)
 
 
 def _join(*messages: Message) -> Message:
     """Join the command line's message with that of its only cluster, which comes last."""
-    stories = sorted((story for message in messages for story in message.stories), key=rank_story)
-    return replace(messages[-1], stories=stories)
+    alerts = sorted((alert for message in messages for alert in message.alerts), key=rank_alert)
+    return replace(messages[-1], alerts=alerts)

@@ -5,7 +5,7 @@ from __future__ import annotations
 from lockdoctor.commands.check.health import AnyCheckResult
 from lockdoctor.commands.check.notify.findings import Audience, collect_notifications
 from lockdoctor.commands.check.notify.model import Message
-from lockdoctor.commands.check.notify.state_machine import plan_stories, record_told
+from lockdoctor.commands.check.notify.state_machine import plan_alerts, record_told
 from lockdoctor.commands.check.notify.tracking import Observation
 from lockdoctor.core.model.notifications import AlertRecord
 from tests.support.factories.checks import a_check_result, a_leak
@@ -25,15 +25,15 @@ class Recipient:
         self.record, self._audience, self._cluster = AlertRecord(), audience, cluster
 
     def receive(self, check: AnyCheckResult, at: float = NOON, *, fails: bool = False) -> Message:
-        """Return the message for a check. It may have no stories."""
+        """Return the message for a check. It may have no alerts."""
         notifications = collect_notifications(check, self._audience)
         seen = Observation(notifications=notifications, check=check, audience=self._audience, at=at)
-        self.record, stories, still_open = plan_stories(self.record, seen, REPEAT_S)
+        self.record, alerts, still_open = plan_alerts(self.record, seen, REPEAT_S)
         if not fails:
-            self.confirm(stories, at)
+            self.confirm(alerts, at)
         return Message(
             cluster=self._cluster,
-            stories=stories,
+            alerts=alerts,
             still_open=still_open,
             check=seen.result,
             at=at,
@@ -41,14 +41,14 @@ class Recipient:
             page_url=LINK,
         )
 
-    def confirm(self, stories, at: float = NOON) -> None:
-        """Record that some stories were told."""
-        self.record = record_told(self.record, stories, at)
+    def confirm(self, alerts, at: float = NOON) -> None:
+        """Record that some alerts were told."""
+        self.record = record_told(self.record, alerts, at)
 
     def events(self, check: AnyCheckResult, after_s: float = 0.0, **options) -> list[str]:
-        """Return the event of each story in the message for a check some time after noon."""
-        stories = self.receive(check, NOON + after_s, **options).stories
-        return [story.event.value for story in stories]
+        """Return the event of each alert in the message for a check some time after noon."""
+        alerts = self.receive(check, NOON + after_s, **options).alerts
+        return [alert.event.value for alert in alerts]
 
 
 def many_findings() -> AnyCheckResult:

@@ -1,4 +1,4 @@
-"""Tell each story once, even from overlapping checks, and even while the history is unusable."""
+"""Tell each alert once, even from overlapping checks, and even while the history is unusable."""
 
 from __future__ import annotations
 
@@ -23,8 +23,8 @@ from lockdoctor.commands.check.notify.findings import (
     collect_notifications,
     make_lost_history_note,
 )
-from lockdoctor.commands.check.notify.model import FAILURE_SUBJECT, Message, Notification, Story
-from lockdoctor.commands.check.notify.state_machine import Plan, plan_stories, record_told
+from lockdoctor.commands.check.notify.model import FAILURE_SUBJECT, Alert, Message, Notification
+from lockdoctor.commands.check.notify.state_machine import Plan, plan_alerts, record_told
 from lockdoctor.commands.check.notify.tracking import Observation, track_notes
 from lockdoctor.commands.check.notify.upgrade import adopt_old_notifications
 from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
@@ -210,7 +210,7 @@ def list_topics(
 
 class Claim:
     """
-    The stories that are due on one topic, which no other check tells until the claim ends.
+    The alerts that are due on one topic, which no other check tells until the claim ends.
 
     Args:
         until: When the claim expires, in case this run is killed while it sends.
@@ -239,21 +239,19 @@ class Claim:
         if self._topic.is_superseded:
             others = (tracked for tracked in record.findings if tracked.subject != FAILURE_SUBJECT)
             record = replace(record, findings=tuple(others))
-        self._plan = plan_stories(record, seen, self._job.repeat_s)
-        record = replace(
-            self._plan.record, claimed_until=self._until if self._plan.stories else 0.0
-        )
+        self._plan = plan_alerts(record, seen, self._job.repeat_s)
+        record = replace(self._plan.record, claimed_until=self._until if self._plan.alerts else 0.0)
         return replace(record, revision=revision, checked_at=seen.at) if seen.result else record
 
     @property
     def message(self) -> Message:
-        """Return the message with the claimed stories, of which there may be none."""
+        """Return the message with the claimed alerts, of which there may be none."""
         return build_message(self._job, self._topic, self._plan)
 
-    def release(self, told: Sequence[Story]) -> None:
-        """Record which of the claimed stories were told. The next check tells the others."""
-        own = set(map(id, self._plan.stories))
-        told = [story for story in told if id(story) in own]
+    def release(self, told: Sequence[Alert]) -> None:
+        """Record which of the claimed alerts were told. The next check tells the others."""
+        own = set(map(id, self._plan.alerts))
+        told = [alert for alert in told if id(alert) in own]
 
         def update(record: AlertRecord) -> AlertRecord:
             if record.claimed_until != self._until:  # another run has taken over
@@ -266,10 +264,10 @@ class Claim:
 
 
 def build_message(job: Job, topic: Topic, plan: Plan) -> Message:
-    """Return the message that tells a plan's stories."""
+    """Return the message that tells a plan's alerts."""
     return Message(
         cluster=topic.cluster,
-        stories=plan.stories,
+        alerts=plan.alerts,
         still_open=plan.still_open,
         check=topic.seen.result,
         at=topic.seen.at,

@@ -14,7 +14,7 @@ from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import Health
 from lockdoctor.commands.check.notify.chat_text import defuse, inline_code
 from lockdoctor.commands.check.notify.messages import MAX_BODY_CHARS, format_chat, format_title
-from lockdoctor.commands.check.notify.model import Message, Story
+from lockdoctor.commands.check.notify.model import Alert, Message
 from lockdoctor.commands.check.notify.payloads import alerts_json, webhook_json
 from lockdoctor.core.formatting import shorten_middle
 from lockdoctor.errors import (
@@ -42,7 +42,7 @@ _RENDER_TEXT_AS_MARKDOWN = frozenset(
 """apprise's plugins that send plain text unescaped to a service that renders it as Markdown."""
 
 
-def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[Story]]]:
+def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[Alert]]]:
     """
     Set up a --notify URL with apprise, and return the service's name and a send function.
 
@@ -73,7 +73,7 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[
     plugin = type(target).__name__
     needs_code_block = plugin in _RENDER_TEXT_AS_MARKDOWN and "format=markdown" not in url
 
-    def send(message: Message, _deadline: float) -> Sequence[Story]:
+    def send(message: Message, _deadline: float) -> Sequence[Alert]:
         """Send once, without retrying: after a timeout the message may still have arrived."""
         max_body_chars = int(target.body_maxlen * USABLE_LENGTH_FRACTION)
         has_title = target.title_maxlen > 0  # otherwise apprise puts the title above the body
@@ -93,7 +93,7 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[
             title=heading if details else "",
             body=details or heading,  # apprise refuses an empty body
             body_format=apprise.NotifyFormat.TEXT,
-            notify_type=_APPRISE_TYPES[message.stories[0].lead.severity],
+            notify_type=_APPRISE_TYPES[message.alerts[0].lead.severity],
         )
         if not is_sent:
             raise NotSentError("the service rejected the message. Check its URL")
@@ -121,9 +121,9 @@ class Destination:
     """Whether people read it (chat, mail). They get a message per incident, not one per change."""
     auto_resolves: bool = False
     """Whether it resolves an alert that is not sent again, as Alertmanager does."""
-    send: Callable[[Message, float], Sequence[Story]] = field(repr=False)
+    send: Callable[[Message, float], Sequence[Alert]] = field(repr=False)
     """
-    Sends a message, and returns the stories that fit into it.
+    Sends a message, and returns the alerts that fit into it.
 
     Webhooks and Alertmanager retry until the given time.monotonic() deadline.
     Raises NotSentError, whose text contains no secret, if the message was not accepted.
@@ -156,14 +156,14 @@ def parse_destination(url: str) -> Destination:
     )
 
 
-def _send_webhook(address: Address, message: Message, deadline: float) -> Sequence[Story]:
+def _send_webhook(address: Address, message: Message, deadline: float) -> Sequence[Alert]:
     _post_with_retries(address, webhook_json(message), deadline)
-    return message.stories
+    return message.alerts
 
 
-def _send_alerts(address: Address, message: Message, deadline: float) -> Sequence[Story]:
+def _send_alerts(address: Address, message: Message, deadline: float) -> Sequence[Alert]:
     _post_with_retries(address.join_path("/api/v2/alerts"), alerts_json(message), deadline)
-    return message.stories
+    return message.alerts
 
 
 def _post_with_retries(address: Address, document: object, deadline: float) -> None:

@@ -63,7 +63,7 @@ class Audience(Struct, frozen=True, kw_only=True):
     """What a destination wants to be told."""
 
     is_people: bool
-    """People get one story per incident. Programs get every change of every finding."""
+    """People get one alert per incident. Programs get every change of every finding."""
     wants_failures: bool = True
     wants_events: bool = False
     """Whether it wants changes that are no findings, such as a new leader."""

@@ -1,4 +1,4 @@
-"""Lay out a message for people: the news first, and each story with its own next steps."""
+"""Lay out a message for people: the news first, and each alert with its own next steps."""
 
 from __future__ import annotations
 
@@ -10,14 +10,14 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.check.notify.advice import list_advice
 from lockdoctor.commands.check.notify.chat_text import code_block, defuse, is_harmless
-from lockdoctor.commands.check.notify.model import Change, Event, Message, Story
-from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
-from lockdoctor.commands.check.notify.stories import (
+from lockdoctor.commands.check.notify.model import Alert, Change, Event, Message
+from lockdoctor.commands.check.notify.paragraphs import (
     as_sentence,
     describe_family,
     describe_still_open,
     write_paragraph,
 )
+from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
 from lockdoctor.core.formatting import and_more, count, safe
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.steps import rescan_command
@@ -28,8 +28,8 @@ MAX_MAIL_CHARS = 50_000
 MAX_BODY_CHARS = 3000
 """The maximum length of a chat message's body, even if the service accepts more."""
 
-MAX_FULL_STORIES = 5
-"""How many stories of a message get a paragraph. The others get a line and a command."""
+MAX_FULL_ALERTS = 5
+"""How many alerts of a message get a paragraph. The others get a line and a command."""
 
 MAX_STILL_OPEN = 5
 """How many incidents that are not due a message lists."""
@@ -40,8 +40,8 @@ class Text(NamedTuple):
 
     title: str
     body: str
-    told: Sequence[Story]
-    """The stories that it names. The others did not fit, and are still due."""
+    told: Sequence[Alert]
+    """The alerts that it names. The others did not fit, and are still due."""
 
 
 def format_title(message: Message) -> str:
@@ -49,7 +49,7 @@ def format_title(message: Message) -> str:
     cluster = message.cluster
     if re.fullmatch(r"[^,]+:\d+(,[^,]+:\d+)+", cluster):  # unnamed: one endpoint identifies it
         cluster = cluster.partition(",")[0]
-    first = write_paragraph(message.stories[0], message)
+    first = write_paragraph(message.alerts[0], message)
     return f"{first.label}{f' on {safe(cluster)}' if cluster else ''}: {first.headline}"
 
 
@@ -91,8 +91,8 @@ def format_chat(
 def _fit(
     message: Message, title: str, finish: Callable[[str], str], max_chars: int, *, is_chat: bool
 ) -> Text:
-    """Return as much of a message as fits. The title alone tells the first story."""
-    first, *others = message.stories
+    """Return as much of a message as fits. The title alone tells the first alert."""
+    first, *others = message.alerts
 
     def build(blocks: Sequence[str], told_count: int) -> str:
         return finish("\n".join((*blocks, *_describe_untold(others[told_count:]))))
@@ -111,22 +111,22 @@ def _fit(
     blocks = next((choice for choice in choices if fits(choice, 0)), None)
     if blocks is None:
         return Text(title, "", [first])
-    # Name as many stories as fit, then add their commands, and then their paragraphs.
+    # Name as many alerts as fit, then add their commands, and then their paragraphs.
     start, told = len(blocks), 0
-    for story in others:
-        paragraph = write_paragraph(story, message)
+    for alert in others:
+        paragraph = write_paragraph(alert, message)
         line = f"\n{paragraph.label}: {as_sentence(paragraph.brief or paragraph.headline)}"
         if not fits([*blocks, line], told + 1):
             break
         blocks.append(line)
         told += 1
     with_commands, in_full = [], []
-    for index, story in enumerate(others[:told], start):
-        details, own_command = _list_details(story, message, is_chat=is_chat)
-        label, headline, lines, _ = write_paragraph(story, message)
+    for index, alert in enumerate(others[:told], start):
+        details, own_command = _list_details(alert, message, is_chat=is_chat)
+        label, headline, lines, _ = write_paragraph(alert, message)
         with_commands.append((index, [blocks[index], *own_command]))
         in_full.append((index, [f"\n{label}: {headline}", *lines, *details]))
-    for index, form in (*with_commands, *in_full[: MAX_FULL_STORIES - 1]):
+    for index, form in (*with_commands, *in_full[: MAX_FULL_ALERTS - 1]):
         longer = [*blocks[:index], "\n".join(form), *blocks[index + 1 :]]
         if fits(longer, told):
             blocks = longer
@@ -136,37 +136,37 @@ def _fit(
     return Text(title, build(blocks, told), [first, *others[:told]])
 
 
-def _describe_untold(stories: Sequence[Story]) -> Iterator[str]:
+def _describe_untold(alerts: Sequence[Alert]) -> Iterator[str]:
     # A reminder also covers incidents that are not due yet, so no message need follow for those.
-    reminders = sum(story.event is Event.STILL_OPEN for story in stories)
-    if changes := len(stories) - reminders:
+    reminders = sum(alert.event is Event.STILL_OPEN for alert in alerts)
+    if changes := len(alerts) - reminders:
         yield f"\n{count(changes, 'more change')} will follow with the next check."
     if reminders:
         yield and_more(reminders, "more open incident")
 
 
 def _describe_still_open(message: Message) -> Iterator[str]:
-    stories = message.still_open
-    yield from (describe_still_open(story, message.at) for story in stories[:MAX_STILL_OPEN])
-    if stories[MAX_STILL_OPEN:]:
-        yield and_more(len(stories) - MAX_STILL_OPEN, "more open incident")
+    alerts = message.still_open
+    yield from (describe_still_open(alert, message.at) for alert in alerts[:MAX_STILL_OPEN])
+    if alerts[MAX_STILL_OPEN:]:
+        yield and_more(len(alerts) - MAX_STILL_OPEN, "more open incident")
 
 
-def _list_details(story: Story, message: Message, *, is_chat: bool) -> tuple[list[str], list[str]]:
-    """Return an open story's advice and family, and what is left of that if room is short."""
-    if message.check is None or story.event.is_end:
+def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[list[str], list[str]]:
+    """Return an open alert's advice and family, and what is left of that if room is short."""
+    if message.check is None or alert.event.is_end:
         return [], []
 
     def advise(change: Change, *, is_brief: bool = True) -> list[str]:
         lines = list_advice(change, message, is_brief=is_brief)
         return list(filter(is_harmless, lines)) if is_chat else lines
 
-    details = [f"  {line}" for line in advise(story.lead, is_brief=False)]
-    details += describe_family(story, advise)
+    details = [f"  {line}" for line in advise(alert.lead, is_brief=False)]
+    details += describe_family(alert, advise)
     list_them = f"  List them: {rescan_command(message.check.report)}"
-    if story.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
+    if alert.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
         details.append(list_them)
-    return details, [f"  {line}" for line in advise(story.lead)]
+    return details, [f"  {line}" for line in advise(alert.lead)]
 
 
 def _select_mail_flags(flags: UserFlags) -> UserFlags:

@@ -172,7 +172,7 @@ class Change(Struct, frozen=True, kw_only=True):
         return Health.OK if self.event.is_end else self.notification.severity
 
 
-class Story(Struct, frozen=True, kw_only=True):
+class Alert(Struct, frozen=True, kw_only=True):
     """What a message says about one incident or note. For a program, about one finding."""
 
     event: Event
@@ -188,12 +188,12 @@ class Story(Struct, frozen=True, kw_only=True):
 
 
 class Message(Struct, frozen=True, kw_only=True):
-    """The stories of one cluster that are due for a destination."""
+    """The alerts of one cluster that are due for a destination."""
 
     cluster: str
-    stories: Sequence[Story]
+    alerts: Sequence[Alert]
     """The most important first; never empty."""
-    still_open: Sequence[Story] = ()
+    still_open: Sequence[Alert] = ()
     """The incidents that are not due, but worth a line."""
     check: CheckResult | None = None
     """Provides evidence and next steps; None if the check failed."""
@@ -204,8 +204,8 @@ class Message(Struct, frozen=True, kw_only=True):
 
     @property
     def changes(self) -> list[Change]:
-        """Return the changes of all stories."""
-        return [change for story in self.stories for change in story.changes]
+        """Return the changes of all alerts."""
+        return [change for alert in self.alerts for change in alert.changes]
 
     def with_flags(self, select: Callable[[UserFlags], UserFlags]) -> Message:
         """Return the message with the flags that its reader's commands need."""

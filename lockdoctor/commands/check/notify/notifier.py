@@ -15,7 +15,7 @@ from lockdoctor.commands.check.job import Job
 from lockdoctor.commands.check.notify.deduplication import Claim, RecordStore, Topic, list_topics
 from lockdoctor.commands.check.notify.delivery import Destination, parse_destination
 from lockdoctor.commands.check.notify.findings import Audience
-from lockdoctor.commands.check.notify.model import Change, Event, Message, Story, make_note
+from lockdoctor.commands.check.notify.model import Alert, Change, Event, Message, make_note
 from lockdoctor.commands.check.options import CheckFlags
 from lockdoctor.config.file import Config
 from lockdoctor.errors import ConfigError, HistoryError, LockdoctorError, NotSentError
@@ -111,9 +111,9 @@ def _send_changes(
         if topic.seen.notifications:
             raise
         return False  # at most a resolution goes unsent, and the next check reports that
-    told: Sequence[Story] = ()
+    told: Sequence[Alert] = ()
     try:
-        if claim.message.stories:
+        if claim.message.alerts:
             told = target.send(claim.message, deadline)
     finally:
         claim.release(told)
@@ -158,7 +158,7 @@ def build_test_message(cluster: str, config: Config, at: float) -> Message:
     change = Change(event=Event.TEST, notification=note, since_at=at)
     return Message(
         cluster=cluster,
-        stories=(Story(event=Event.TEST, changes=(change,)),),
+        alerts=(Alert(event=Event.TEST, changes=(change,)),),
         at=at,
         repeat_s=config.notify_repeat_s,
         page_url=config.page_url,

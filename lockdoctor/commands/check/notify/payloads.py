@@ -10,7 +10,7 @@ from lockdoctor.commands.check.health import Health
 from lockdoctor.commands.check.notify.advice import find_block, list_advice
 from lockdoctor.commands.check.notify.chat_text import defuse, is_harmless
 from lockdoctor.commands.check.notify.model import Change, Event, Message
-from lockdoctor.commands.check.notify.stories import describe_outcome
+from lockdoctor.commands.check.notify.paragraphs import describe_outcome
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.formatting import count, printable, safe
 from lockdoctor.core.report.user_flags import UserFlags

@@ -1,5 +1,5 @@
 """
-The state machine of alerts: given a record and a check, which stories are due.
+The state machine of alerts: given a record and a check, which are due.
 
 First each finding moves, in `_advance_findings`. Programs are told of every move.
 
@@ -36,11 +36,11 @@ from lockdoctor.commands.check.health import Health, is_failing
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     LOWEST_RANK,
+    Alert,
     Change,
     Event,
     Notification,
     Outcome,
-    Story,
     subject_of,
 )
 from lockdoctor.commands.check.notify.outcomes import OutcomeFinder, not_reported, still_open
@@ -83,12 +83,12 @@ class Plan(NamedTuple):
 
     record: AlertRecord
     """What to store even if nothing can be sent."""
-    stories: list[Story]
+    alerts: list[Alert]
     """Those that are due, the most important first."""
-    still_open: list[Story]
+    still_open: list[Alert]
 
 
-def plan_stories(record: AlertRecord, seen: Observation, repeat_s: float) -> Plan:
+def plan_alerts(record: AlertRecord, seen: Observation, repeat_s: float) -> Plan:
     """Compare a check with the record, and return what is due."""
     record, changes = _advance_findings(record, seen)
     if seen.result and seen.audience.is_people:
@@ -100,32 +100,32 @@ def plan_stories(record: AlertRecord, seen: Observation, repeat_s: float) -> Pla
     else:
         repeat_s = 0.0 if seen.audience.wants_repeats else repeat_s
         plan = _plan_by_finding(record, changes, seen.at, repeat_s)
-    stories = [*plan.stories, *(Story(event=Event.NOTE, changes=(note,)) for note in notes)]
+    alerts = [*plan.alerts, *(Alert(event=Event.NOTE, changes=(note,)) for note in notes)]
     return Plan(
-        mark_attempted(plan.record, stories), sorted(stories, key=rank_story), plan.still_open
+        mark_attempted(plan.record, alerts), sorted(alerts, key=rank_alert), plan.still_open
     )
 
 
-def rank_story(story: Story) -> tuple[int, ...]:
+def rank_alert(alert: Alert) -> tuple[int, ...]:
     """Return the key that sorts news first, then notes and ends, and reminders last."""
-    notification = story.lead.notification
+    notification = alert.lead.notification
     weight = -notification.severity.weight
-    if story.event is Event.STILL_OPEN:
+    if alert.event is Event.STILL_OPEN:
         return (3,)  # they keep their order
-    if story.event.is_end:
+    if alert.event.is_end:
         return 2, weight
-    if story.event is Event.NOTE:
+    if alert.event is Event.NOTE:
         return (1,)
     # People learn to skip the mail about a nightly job, so that must not head a new leak.
     is_familiar = find_recurrence(notification.finding) is not None and not notification.is_outlier
     return 0, weight, is_familiar
 
 
-def record_told(record: AlertRecord, stories: Sequence[Story], at: float) -> AlertRecord:
-    """Return the record after some stories were told."""
+def record_told(record: AlertRecord, alerts: Sequence[Alert], at: float) -> AlertRecord:
+    """Return the record after some alerts were told."""
     incidents = {incident.id: incident for incident in record.incidents}
-    incidents |= {story.incident.id: story.incident for story in stories if story.incident}
-    record = mark_told(record, (change for story in stories for change in story.changes), at)
+    incidents |= {alert.incident.id: alert.incident for alert in alerts if alert.incident}
+    record = mark_told(record, (change for alert in alerts for change in alert.changes), at)
     return replace(record, incidents=tuple(incidents.values()))
 
 
@@ -222,15 +222,15 @@ def _plan_by_finding(
     record: AlertRecord, changes: Iterable[Change], at: float, repeat_s: float
 ) -> Plan:
     sent = {tracked.subject for tracked in record.findings if tracked.may_be_known}
-    stories, untold_ends = [], []
+    alerts, untold_ends = [], []
     for change in changes:
         if change.event.is_end and change.notification.subject not in sent:
             untold_ends.append(change)
         elif change.event is not Event.STILL_OPEN or (
             change.told and _has_passed(change.told.at, at, repeat_s)
         ):
-            stories.append(Story(event=change.event, changes=(change,)))
-    return Plan(mark_told(record, untold_ends, at), stories, [])
+            alerts.append(Alert(event=change.event, changes=(change,)))
+    return Plan(mark_told(record, untold_ends, at), alerts, [])
 
 
 def _plan_by_incident(
@@ -246,24 +246,24 @@ def _plan_by_incident(
         changes_of[change.notification.incident].append(change)
     for name, own in findings.items():
         planners[name] = _IncidentPlanner(stored.pop(name, None), own, changes_of[name], at)
-    stories: list[Story] = []
-    waiting: list[Story] = []
+    alerts: list[Alert] = []
+    waiting: list[Alert] = []
     for planner in planners.values():
         # A lock and the session leak or pile-up that it causes are found by different checks.
         cause = planners.get(planner.findings[0].source)
         is_implied = cause is not None and cause.has_told_as_much_as(planner)
-        (waiting if is_implied else stories).extend(planner.list_news())
-    with_news = {story.lead.notification.incident for story in stories if not story.event.is_end}
+        (waiting if is_implied else alerts).extend(planner.list_news())
+    with_news = {alert.lead.notification.incident for alert in alerts if not alert.event.is_end}
     reminders = [
         (not _has_passed(planner.incident.told_at, at, repeat_s), planner.tell(Event.STILL_OPEN))
         for name, planner in planners.items()
         if planner.incident and planner.is_open and planner.present and name not in with_news
     ]
     reminders.sort(key=lambda pair: (pair[0], -pair[1].lead.severity.weight))
-    not_due = [story for _, story in reminders]
+    not_due = [alert for _, alert in reminders]
     # One reminder covers all incidents, or each would send its own.
     if reminders and not reminders[0][0]:
-        stories, not_due = [*stories, *not_due], []
+        alerts, not_due = [*alerts, *not_due], []
     incidents = [planner.incident for planner in planners.values() if planner.incident]
     incidents += (
         incident
@@ -272,7 +272,7 @@ def _plan_by_incident(
     )
     unspoken = (change for planner in planners.values() for change in planner.unspoken_ends)
     record = replace(mark_told(record, unspoken, at), incidents=tuple(incidents))
-    return Plan(record, [*stories, *waiting] if stories else [], not_due)
+    return Plan(record, [*alerts, *waiting] if alerts else [], not_due)
 
 
 class _IncidentPlanner:
@@ -337,8 +337,8 @@ class _IncidentPlanner:
         # A later RESOLVED would seem to cover a lock that is still held.
         return self._is_over or (end.event is Event.NO_LONGER_REPORTED and end.told is not None)
 
-    def list_news(self) -> Iterator[Story]:
-        """Yield the stories that are due, apart from the reminder."""
+    def list_news(self) -> Iterator[Alert]:
+        """Yield the alerts that are due, apart from the reminder."""
         if event := self._find_news():
             yield self.tell(event)
         incident = self.incident if self.is_open else None
@@ -350,7 +350,7 @@ class _IncidentPlanner:
             ends = [change for change in self._spoken_ends if change.event is event]
             ends.sort(key=lambda change: change.notification.lock_name not in self._named)
             if ends:
-                yield Story(event=event, changes=ends, incident=closed)
+                yield Alert(event=event, changes=ends, incident=closed)
 
     @property
     def _named(self) -> tuple[bytes, ...]:
@@ -378,8 +378,8 @@ class _IncidentPlanner:
         urgent = (change for change in self.present if change.notification.rank > LOWEST_RANK)
         return len({change.notification.lock_name for change in urgent})
 
-    def tell(self, event: Event) -> Story:
-        """Return a story about the open findings, with the incident as it is once that is told."""
+    def tell(self, event: Event) -> Alert:
+        """Return an alert about the open findings, with the incident as it is once that is told."""
         changes = self.present
         if event is Event.STILL_OPEN:
             changes = sorted(changes, key=lambda change: change.notification.rank, reverse=True)
@@ -412,4 +412,4 @@ class _IncidentPlanner:
             # Each return was a message about a further lock. The last makes them one incident.
             further = returns if returns >= MAX_FURTHER_MESSAGES else 0
             after = replace(after, further_messages=further, returns=returns)
-        return Story(event=event, changes=changes, incident=after)
+        return Alert(event=event, changes=changes, incident=after)

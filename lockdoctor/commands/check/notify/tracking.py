@@ -14,11 +14,11 @@ from lockdoctor.commands.check.notify.model import (
     LOWEST_RANK,
     UNJUDGED_SUBJECT,
     UNLEASED_SUBJECT,
+    Alert,
     Change,
     Event,
     Notification,
     Outcome,
-    Story,
     incident_of,
     make_note,
 )
@@ -164,12 +164,12 @@ def track_notes(record: AlertRecord, seen: Observation) -> tuple[AlertRecord, li
     return replace(record, notes=tuple(notes.values())), changes
 
 
-def mark_attempted(record: AlertRecord, stories: Iterable[Story]) -> AlertRecord:
+def mark_attempted(record: AlertRecord, alerts: Iterable[Alert]) -> AlertRecord:
     """Return the record to store before sending. The run can be killed right after delivery."""
     severities = {
         change.notification.subject: change.severity.value
-        for story in stories
-        for change in story.changes
+        for alert in alerts
+        for change in alert.changes
         if not change.event.is_end
     }
     findings = (

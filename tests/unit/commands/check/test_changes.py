@@ -241,7 +241,7 @@ def test_failure_on_one_host_is_not_resolved_by_another_while_it_lasts(cron: Cro
 def test_overlapping_check_prints_nothing_until_the_claim_of_a_killed_one_ends(cron: Cron) -> None:
     *_, topic = list_topics(cron.job, LEAKED, "ams1", "", PEOPLE, NOON + CRON_S)
     with RecordStore(cron.job) as store:
-        assert Claim(store, cron.job, topic, NOON + CRON_S + 30).message.stories
+        assert Claim(store, cron.job, topic, NOON + CRON_S + 30).message.alerts
 
     assert cron.labels(LEAKED, LEAKED, LEAKED) == ["", "CRITICAL", ""]
 

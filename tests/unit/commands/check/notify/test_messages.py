@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.check.notify.messages import format_chat, format_mail
 from lockdoctor.commands.check.notify.payloads import alerts_json, webhook_json
-from lockdoctor.commands.check.notify.state_machine import rank_story
+from lockdoctor.commands.check.notify.state_machine import rank_alert
 from lockdoctor.core.model.recent_runs import SeenHolder
 from tests.support.commands.incident import revoke_steps
 from tests.support.factories.checks import a_check_result, a_leak, a_suspect
@@ -85,10 +85,10 @@ def test_hang_stands_before_a_recurring_job(cron):
     run_jobs(cron, 1)
     cron.cluster.block(JOB)
     cron.run_for(15)
-    (job,) = Recipient().receive(cron.check()).stories
+    (job,) = Recipient().receive(cron.check()).alerts
     hang = replace(job.lead, notification=replace(job.lead.notification, is_outlier=True))
 
-    assert rank_story(replace(job, changes=[hang])) < rank_story(job)
+    assert rank_alert(replace(job, changes=[hang])) < rank_alert(job)
 
 
 def test_new_leak_stands_before_a_recurring_job_and_each_has_its_command(cron):

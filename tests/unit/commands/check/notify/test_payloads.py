@@ -122,7 +122,7 @@ def test_webhook_gets_a_finding_that_a_limit_ended_as_gone_with_the_reason(tmp_p
     def run(checks: int) -> None:
         for _ in range(checks):
             cron.cluster.clock.advance(CRON_S)
-            if (message := hook.receive(cron.check(), cron.cluster.clock.now())).stories:
+            if (message := hook.receive(cron.check(), cron.cluster.clock.now())).alerts:
                 validator.validate(document := webhook_json(message))
                 changes.extend(document["changes"])
 

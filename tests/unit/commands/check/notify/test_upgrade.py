@@ -113,7 +113,7 @@ def test_webhook_gets_the_end_of_a_finding_under_the_id_that_it_knows(cron):
 
     def send(message, _):
         documents.append(webhook_json(message))
-        return message.stories
+        return message.alerts
 
     hook = dataclasses.replace(parse_destination(HOOK), send=send)
     notifier = Notifier(destinations=[hook], with_unknown=False, deadline=0.0)

@@ -205,8 +205,8 @@ def claim(cron, check, audience, at, label="prod", *, is_killed=False):
     with RecordStore(cron.job) as store:
         claimed = Claim(store, cron.job, topic, at + 30)
         if not is_killed:
-            claimed.release(claimed.message.stories)
-        return [story.event.value for story in claimed.message.stories]
+            claimed.release(claimed.message.alerts)
+        return [alert.event.value for alert in claimed.message.alerts]
 
 
 def test_run_that_does_not_know_the_cluster_label_renews_no_alert(tmp_path):

@@ -1,4 +1,4 @@
-"""People get one story per incident: one bug must not flood them, nor hide an outage."""
+"""People get one alert per incident: one bug must not flood them, nor hide an outage."""
 
 from __future__ import annotations
 
@@ -169,7 +169,7 @@ def test_incidents_that_do_not_fit_into_a_message_are_told_by_the_next() -> None
         Recipient(),
         [],
     )
-    while (message := recipient.receive(check, fails=True)).stories:
+    while (message := recipient.receive(check, fails=True)).alerts:
         title, body, told = format_chat(message, 1000)
         recipient.confirm(told)
         texts.append(title + body)

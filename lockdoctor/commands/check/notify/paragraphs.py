@@ -1,4 +1,4 @@
-"""Put a story into words, the same for cron's mail and for chat."""
+"""Put an alert into words, the same for cron's mail and for chat."""
 
 from __future__ import annotations
 
@@ -11,11 +11,11 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     SESSIONS_SUBJECT,
+    Alert,
     Change,
     Event,
     Message,
     Notification,
-    Story,
 )
 from lockdoctor.commands.check.notify.state_machine import MAX_FURTHER_MESSAGES, MAX_NAMED_LOCKS
 from lockdoctor.commands.check.summary import drop_sampled_count, find_recurrence, summarize_hold
@@ -27,7 +27,7 @@ from lockdoctor.output.messages.findings import finding_context, list_caveats, u
 
 
 class Paragraph(NamedTuple):
-    """A story in words."""
+    """An alert in words."""
 
     label: str
     """A severity, RESOLVED or the like."""
@@ -37,21 +37,21 @@ class Paragraph(NamedTuple):
     """What to say if there is room for only one line; the headline by default."""
 
 
-def write_paragraph(story: Story, message: Message) -> Paragraph:
-    """Return the words for a story."""
-    if story.event in {Event.NOTE, Event.TEST}:
-        headline, *lines = story.lead.notification.text.splitlines()
-        return Paragraph(story.event.name, headline, lines, " ".join((headline, *lines)))
-    if story.event is Event.ENDED:
-        return _write_end(story, message.at)
-    if story.event is Event.NO_LONGER_REPORTED:
-        return _write_no_longer_reported(story)
-    return _write_open(story, message)
+def write_paragraph(alert: Alert, message: Message) -> Paragraph:
+    """Return the words for an alert."""
+    if alert.event in {Event.NOTE, Event.TEST}:
+        headline, *lines = alert.lead.notification.text.splitlines()
+        return Paragraph(alert.event.name, headline, lines, " ".join((headline, *lines)))
+    if alert.event is Event.ENDED:
+        return _write_end(alert, message.at)
+    if alert.event is Event.NO_LONGER_REPORTED:
+        return _write_no_longer_reported(alert)
+    return _write_open(alert, message)
 
 
-def describe_still_open(story: Story, now: float) -> str:
+def describe_still_open(alert: Alert, now: float) -> str:
     """Return one line on an incident that was told earlier."""
-    return f"Still open since {_format_since(story, now)}: {as_sentence(_summarize_open(story))}"
+    return f"Still open since {_format_since(alert, now)}: {as_sentence(_summarize_open(alert))}"
 
 
 def describe_outcome(change: Change) -> str:
@@ -69,8 +69,8 @@ def as_sentence(text: str) -> str:
     return text if text.endswith((".", "?", "`")) else f"{text}."
 
 
-def _format_since(story: Story, now: float) -> str:
-    return format_past_time((story.incident or story.lead).since_at, now)
+def _format_since(alert: Alert, now: float) -> str:
+    return format_past_time((alert.incident or alert.lead).since_at, now)
 
 
 def _name(notification: Notification) -> str:
@@ -80,8 +80,8 @@ def _name(notification: Notification) -> str:
     return f'"{notification.text.rstrip(".")}"' if name is None else brief_name(name)
 
 
-def _family(story: Story) -> str:
-    return brief_name(family_pattern(story.lead.notification.lock_name or b""))
+def _family(alert: Alert) -> str:
+    return brief_name(family_pattern(alert.lead.notification.lock_name or b""))
 
 
 def _summarize(change: Change) -> str:
@@ -90,16 +90,16 @@ def _summarize(change: Change) -> str:
     return (describe_outcome(change) if is_missing else change.notification.text).rstrip(".")
 
 
-def _summarize_open(story: Story) -> str:
-    text = _summarize(story.lead)
-    more = len(story.changes) - 1
-    return f"{text} (and {more:,} more of {_family(story)})" if more else text
+def _summarize_open(alert: Alert) -> str:
+    text = _summarize(alert.lead)
+    more = len(alert.changes) - 1
+    return f"{text} (and {more:,} more of {_family(alert)})" if more else text
 
 
-def _write_open(story: Story, message: Message) -> Paragraph:
-    lead, now = story.lead, message.at
+def _write_open(alert: Alert, message: Message) -> Paragraph:
+    lead, now = alert.lead, message.at
     notification, finding = lead.notification, lead.notification.finding
-    tag, label = ", ".join(_list_tags(story, now)), lead.severity.name
+    tag, label = ", ".join(_list_tags(alert, now)), lead.severity.name
     if notification.subject == FAILURE_SUBJECT:
         headline, lines = "the check is failing", [as_sentence(notification.text)]
     elif finding and (hold := summarize_hold(finding)):
@@ -112,7 +112,7 @@ def _write_open(story: Story, message: Message) -> Paragraph:
         if finding and message.check:
             context = " ".join(finding_context(drop_sampled_count(finding), message.check.report))
             lines = [context] if context else []
-    return Paragraph(label, f"{headline} ({tag})", lines, f"{_summarize_open(story)} ({tag})")
+    return Paragraph(label, f"{headline} ({tag})", lines, f"{_summarize_open(alert)} ({tag})")
 
 
 def _list_caveats(finding: Finding) -> list[str]:
@@ -122,22 +122,22 @@ def _list_caveats(finding: Finding) -> list[str]:
     return list(list_caveats(replace(verdict, evidence=facts), lock)) if lock else []
 
 
-def _list_tags(story: Story, now: float) -> Iterator[str]:
+def _list_tags(alert: Alert, now: float) -> Iterator[str]:
     """Yield why an open incident is told now."""
-    recurrence = find_recurrence(story.lead.notification.finding)
-    if story.lead.notification.is_outlier:
+    recurrence = find_recurrence(alert.lead.notification.finding)
+    if alert.lead.notification.is_outlier:
         yield "unusually long"
-        if story.event is not Event.STILL_OPEN:
+        if alert.event is not Event.STILL_OPEN:
             return
-    if story.event is Event.STILL_OPEN:
-        yield f"still open since {_format_since(story, now)}"
-    elif story.event is Event.ESCALATED:
+    if alert.event is Event.STILL_OPEN:
+        yield f"still open since {_format_since(alert, now)}"
+    elif alert.event is Event.ESCALATED:
         yield "escalated"
     # The same lock can get a second finding, such as a deadlock.
-    elif story.event is Event.SPREAD and story.incident and story.incident.named[1:]:
+    elif alert.event is Event.SPREAD and alert.incident and alert.incident.named[1:]:
         yield "another lock"
     elif recurrence is None:
-        yield "again" if story.event is Event.CAME_BACK else "new"
+        yield "again" if alert.event is Event.CAME_BACK else "new"
     if recurrence:
         yield recurrence.clause()
 
@@ -152,33 +152,33 @@ def _describe_past(change: Change, finding: Finding) -> Iterator[str]:
         yield recurrence.describe_earlier()
 
 
-def describe_family(story: Story, advise: Callable[[Change], Sequence[str]]) -> Iterator[str]:
+def describe_family(alert: Alert, advise: Callable[[Change], Sequence[str]]) -> Iterator[str]:
     """Yield the count of a family's findings, the worst of the others, and how many have ended."""
-    if story.changes[1:]:
-        statuses = Counter(change.notification.status for change in story.changes)
+    if alert.changes[1:]:
+        statuses = Counter(change.notification.status for change in alert.changes)
         counts = ", ".join(f"{number:,} {status}" for status, number in statuses.items())
-        yield f"{_family(story)} has {counts}. The others:"
-        for change in story.changes[1:MAX_NAMED_LOCKS]:
+        yield f"{_family(alert)} has {counts}. The others:"
+        for change in alert.changes[1:MAX_NAMED_LOCKS]:
             tag = " (unusually long)" if change.notification.is_outlier else ""
             yield f"  {_summarize(change)}{tag}"
             if change.event is not Event.STILL_OPEN:
                 yield from (f"    {line}" for line in advise(change))
-        if unnamed := story.changes[MAX_NAMED_LOCKS:]:
+        if unnamed := alert.changes[MAX_NAMED_LOCKS:]:
             yield f"  … and {len(unnamed):,} more"
-    yield from _count_ended(story)
-    incident = story.incident
+    yield from _count_ended(alert)
+    incident = alert.incident
     if incident and incident.further_messages >= MAX_FURTHER_MESSAGES:
         yield "Further locks of this family wait for the reminder, unless their number doubles."
 
 
-def _count_ended(story: Story) -> Iterator[str]:
-    if story.incident and (ended := story.incident.ended_count):
+def _count_ended(alert: Alert) -> Iterator[str]:
+    if alert.incident and (ended := alert.incident.ended_count):
         verb = "has" if ended == 1 else "have"
-        yield f"{count(ended, 'other finding')} on {_family(story)} {verb} ended."
+        yield f"{count(ended, 'other finding')} on {_family(alert)} {verb} ended."
 
 
-def _write_end(story: Story, now: float) -> Paragraph:
-    lead, since = story.lead, _format_since(story, now)
+def _write_end(alert: Alert, now: float) -> Paragraph:
+    lead, since = alert.lead, _format_since(alert, now)
     notification = lead.notification
     last_report = f"First reported at {since}. Last report: {as_sentence(notification.text)}"
     if notification.subject == FAILURE_SUBJECT:
@@ -188,8 +188,8 @@ def _write_end(story: Story, now: float) -> Paragraph:
         return Paragraph("RESOLVED", "the leaked sessions are no longer kept alive", [last_report])
     if notification.lock_name is None:
         return Paragraph("RESOLVED", notification.text.rstrip("."), [f"First reported at {since}."])
-    name, incident = brief_name(notification.lock_name), story.incident
-    total = len(story.changes) + (incident.ended_count if incident else 0)
+    name, incident = brief_name(notification.lock_name), alert.incident
+    total = len(alert.changes) + (incident.ended_count if incident else 0)
     # Without a hold that ended, the lock may still be held, and have other findings.
     has_hold_ended = lead.outcome is not None and lead.outcome.hold_end
     what = f" ({notification.status})" if notification.status and not has_hold_ended else ""
@@ -202,18 +202,18 @@ def _write_end(story: Story, now: float) -> Paragraph:
         return Paragraph("RESOLVED", f"{name}{what}", lines, brief)
     lines = [f"{count(total, 'finding')} since {since} have ended."]
     # A lock that was only counted is not named now.
-    for change in story.changes[:MAX_NAMED_LOCKS]:
+    for change in alert.changes[:MAX_NAMED_LOCKS]:
         is_named = incident and change.notification.lock_name in incident.named
         if is_named and (line := describe_outcome(change)):
             lines.append(f"  {_name(change.notification)}: {line}")
-    return Paragraph("RESOLVED", f"{_family(story)}{what}", lines)
+    return Paragraph("RESOLVED", f"{_family(alert)}{what}", lines)
 
 
-def _write_no_longer_reported(story: Story) -> Paragraph:
-    headline, *lines = map(describe_outcome, story.changes[:MAX_NAMED_LOCKS])
-    if unnamed := story.changes[MAX_NAMED_LOCKS:]:
-        lines.append(f"… and {len(unnamed):,} more of {_family(story)}")
-    lines += _count_ended(story)
-    more = len(story.changes) - 1
-    brief = f"{headline.rstrip('.')} (and {more:,} more of {_family(story)})" if more else headline
+def _write_no_longer_reported(alert: Alert) -> Paragraph:
+    headline, *lines = map(describe_outcome, alert.changes[:MAX_NAMED_LOCKS])
+    if unnamed := alert.changes[MAX_NAMED_LOCKS:]:
+        lines.append(f"… and {len(unnamed):,} more of {_family(alert)}")
+    lines += _count_ended(alert)
+    more = len(alert.changes) - 1
+    brief = f"{headline.rstrip('.')} (and {more:,} more of {_family(alert)})" if more else headline
     return Paragraph("No longer reported", headline, lines, brief)
