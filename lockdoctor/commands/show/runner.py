@@ -41,7 +41,6 @@ def _scan_subject(run: Run[ShowFlags], name: bytes) -> tuple[bytes, RunResult]:
         window_s=run.flags.window_s,
         mode=run.mode,
         addresses=run.history_addresses,
-        samples_waiters=True,
         full_window=run.flags.window is not None,
         may_follow_up=run.may_follow_up,
     )

@@ -102,7 +102,7 @@ class LeaseChooser:
             for key in lock.keys:
                 if key.has_lease:
                     awaits_renewals = key is lock.holder and needs_renewals(lock)
-                    awaits_renewals |= self._request.samples_waiters
+                    awaits_renewals |= self._request.mode.samples_waiters
                     self._sampler.track(key, renewal_count if awaits_renewals else 0, wait=wait)
                     if awaits_renewals and renewal_count and key is lock.holder:
                         chartable.append(lock)

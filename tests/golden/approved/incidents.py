@@ -246,7 +246,7 @@ def sampled(
         common = {"policy": policy, "window_s": window_s, "mode": ScanMode(command)}
         request = ScanRequest(prefixes=(target,), scans_sessions=True, **common)
         if command == "show":
-            request = NamedRequest(subjects=(Subject(name=target),), samples_waiters=True, **common)
+            request = NamedRequest(subjects=(Subject(name=target),), **common)
         for number in range(runs):
             await clock.sleep(NOW + 200.0 * number - clock.now())
             anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())

@@ -37,7 +37,6 @@ SHOW = NamedRequest(
     policy=Policy(),
     window_s=60.0,
     mode=ScanMode.SHOW,
-    samples_waiters=True,
     may_follow_up=True,
 )
 

@@ -51,7 +51,6 @@ def shown(
             policy=Policy(),
             window_s=window_s,
             mode=ScanMode.SHOW,
-            samples_waiters=True,
         )
         report = await scan_named(request, ScanEnvironment(world.cluster, clock))
         return world, report

@@ -29,6 +29,7 @@ from lockdoctor.history.sqlite_store import SqliteHistory, open_history
 from lockdoctor.remediation.plan.model import SELECTABLE_VERDICTS, Selection
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.environment import ScanEnvironment
+from lockdoctor.scan.request import ScanMode
 from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.history import a_clock
@@ -122,7 +123,7 @@ def test_time_spent_waiting_does_not_count_toward_max_hold(tmp_path: Path) -> No
 
 def test_renewals_seen_while_waiting_do_not_shorten_scan_of_new_holder(tmp_path: Path) -> None:
     contend, hand_over = a_hand_over()
-    request = replace(ONE_LOOK, policy=Policy(), window_s=60.0, samples_waiters=True)
+    request = replace(ONE_LOOK, policy=Policy(), window_s=60.0, mode=ScanMode.SHOW)
     reports = looks(
         tmp_path, contend, nothing, hand_over, nothing, nothing, every_s=2.0, request=request
     )

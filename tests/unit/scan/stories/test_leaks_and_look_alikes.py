@@ -15,6 +15,7 @@ from lockdoctor.core.evidence.holds import ReleasedAfter
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
+from lockdoctor.scan.request import ScanMode
 from tests.support.output.screen import report_messages
 from tests.support.scan.scans import finding_kinds
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN
@@ -330,7 +331,8 @@ def test_queue_of_leases_without_keepalives_is_blocked(scenario, after_s, whole_
         scenario.cluster.stop_renewing(scenario.lock(ttl_s=15).lease_id)
 
     scenario.every(1.0, attempt)
-    report = scenario.run(replace(SCAN, samples_waiters=whole_queue), after_s=after_s)
+    mode = ScanMode.SHOW if whole_queue else ScanMode.SCAN
+    report = scenario.run(replace(SCAN, mode=mode), after_s=after_s)
 
     assert finding_kinds(report) == [VerdictKind.BLOCKED_QUEUE]
 
@@ -388,10 +390,10 @@ def test_dead_waiters_of_the_restarted_process_are_not_lost_locks(scenario):
     scenario.lock(ttl_s=15)
     for number in range(3):
         scenario.later(1.0 + number, partial(scenario.lock, ttl_s=15))
-    scenario.run(replace(SCAN, samples_waiters=True), after_s=5.0)
+    scenario.run(replace(SCAN, mode=ScanMode.SHOW), after_s=5.0)
     scenario.kill()
 
-    assert scenario.run(replace(SCAN, samples_waiters=True)).findings == ()
+    assert scenario.run(replace(SCAN, mode=ScanMode.SHOW)).findings == ()
 
 
 def test_verbose_log_says_what_the_scan_waits_for(scenario, caplog):
