@@ -349,6 +349,13 @@ class LeaseSampler:
                 if at is not None and at <= self.window_ends_at:
                     self._schedule(lease_id, at, wait=True)
 
+    async def sample_pending_sessions(self) -> None:
+        """Sample the new leases that have only just lost their key, so that they are counted."""
+        new = self._tracked.keys() - self.lists.at_start - self.keyless
+        pending = {lease for lease in new if self.is_session(lease) and lease in self._queue}
+        if pending and self.lists.has_first_list and not self._stop.reason:
+            await self._request_samples(pending, with_keys=True)
+
     async def recheck_new_leases(self) -> None:
         """
         Sample once more the leases granted during the run that had keys outside the prefixes.

@@ -28,6 +28,20 @@ def expect_growth(sampler: LeaseSampler) -> str | None:
     return "it is too early to tell whether keyless leases keep appearing" if has_several else None
 
 
+def expect_more_sessions(sampler: LeaseSampler, used: Iterable[LeaseId]) -> str | None:
+    """
+    Return a reason to wait if a new session stays open, but too few are decided to show a leak.
+
+    Args:
+        used: The leases that had a key under the scanned prefixes. Other programs add no wait.
+    """
+    sessions = set(sampler.new_sessions).intersection(used)
+    decided_count = sum(not sampler.is_scheduled(lease_id) for lease_id in sessions)
+    if decided_count < MIN_NEW_SESSIONS and any(map(sampler.exists, sessions)):
+        return "a new session is still open after its lock, and more may follow"
+    return None
+
+
 def await_old_sessions(sampler: LeaseSampler) -> None:
     """Await the first renewal of each keyless lease that existed when the run began."""
     sampler.await_sessions(sampler.keyless & sampler.lists.at_start)

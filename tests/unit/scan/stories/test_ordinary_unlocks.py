@@ -54,3 +54,44 @@ def test_key_that_only_has_a_registrations_layout_is_not_missed(
         incident.cluster.revoke(lease)
 
     assert ("disappeared" in incident.run("scan --details")) is is_registration
+
+
+def serve_requests(incident, every_s, *, closes=False, shared=None):
+    """Start a handler that locks and unlocks, by default on a new session that it never closes."""
+
+    def acquire():
+        lease = incident.lock("/my-lock/", shared or incident.cluster.session(30))
+        if closes:
+            incident.cluster.at(incident.cluster.now + 2, lambda: incident.cluster.revoke(lease))
+        return lambda: incident.unlock("/my-lock/", lease)
+
+    repeat(incident.cluster, every_s, acquire)
+
+
+@pytest.mark.parametrize(("every_s", "after_s"), [(2, 1.5), (20, 10), (20, 245), (60, 1)])
+def test_long_window_finds_a_slow_session_leak(incident, every_s, after_s):
+    serve_requests(incident, every_s)
+    incident.cluster.clock.advance(after_s)
+
+    (finding,) = incident.json("scan /my-lock/ --window 5m")["findings"]
+
+    assert finding["verdict"] == "leaked-session"
+    assert incident.took_s < 3 * every_s + 30
+
+
+@pytest.mark.parametrize("closes", [True, False], ids=["closed", "shared"])
+def test_long_window_still_ends_early_if_no_new_session_stays_open(incident, closes):
+    cluster = incident.cluster
+    serve_requests(incident, 20, closes=closes, shared=None if closes else cluster.session(30))
+    cluster.clock.advance(10)
+    cluster.at(cluster.now + 3, lambda: cluster.session(30))  # another program's
+
+    assert incident.json("scan /my-lock/ --window 5m")["findings"] == []
+    assert incident.took_s < 25
+
+
+def test_session_of_the_last_release_is_counted(incident):
+    serve_requests(incident, 20)
+    incident.cluster.clock.advance(245)
+
+    assert "14 keyless leases" in unwrapped(incident.run("scan /my-lock/ --window 17s --details"))
