@@ -25,6 +25,7 @@ from lockdoctor.core.analysis.follow_up import (
     collect_run_facts,
     find_log_continuous_since,
     restore_samples,
+    shows_more,
 )
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.analysis.shared_sessions import list_shown_sharing
@@ -89,8 +90,10 @@ class RunHistory:
         request, prior_runs = self._request, self.prior_runs
         if not (request.may_follow_up and prior_runs and (prior_runs.holds or prior_runs.recent)):
             return False
-        return request.mode is not ScanMode.SCAN or adds_options(
-            request.options, request.prefixes, prior_runs.recent
+        return (
+            request.mode is not ScanMode.SCAN
+            or adds_options(request.options, request.prefixes, prior_runs.recent)
+            or shows_more(request.views, request.prefixes, prior_runs.recent)
         )
 
     @property
@@ -243,7 +246,8 @@ class RunHistory:
         )
         if not (request.is_snapshot or request.policy.is_alerting):
             facts = collect_run_facts(data, report, request.options)
-            record = replace(record, facts=replace(facts, raft_index=self._raft_index))
+            facts = replace(facts, views=request.views, raft_index=self._raft_index)
+            record = replace(record, facts=facts)
         # The time of an exit is stored, because only a keepalive after it shows a new owner.
         exited = {
             lease_id: holder

@@ -61,6 +61,7 @@ def _build_request(run: Run[ScanFlags], flags: ScanFlags) -> ScanRequest:
         # metrics, which a sampling run reads by default, do not count (`is_sampling=False`).
         decides_all_sessions=flags.has_sources(is_sampling=False),
         options=_digest_options(run.flags),
+        views=_list_views(flags),
     )
 
 
@@ -81,6 +82,14 @@ def _digest_options(flags: ScanFlags) -> frozenset[str]:
     texts = (f"{name}={value!a}" for name, value in {**flags.limits(), **given}.items())
     # Four digits tell a few commands apart, and are too few to confirm a guessed password.
     return frozenset(hashlib.sha256(text.encode()).hexdigest()[:4] for text in texts)
+
+
+def _list_views(flags: ScanFlags) -> frozenset[str]:
+    """Return the flags that show a person more. JSON and CSV always list everything."""
+    if flags.format != OutputFormat.TABLE:
+        return frozenset()
+    names = ("shows_all", "details", "leases", "html")
+    return frozenset(name for name in names if getattr(flags, name))
 
 
 def _check_format(flags: ListFlags | ScanFlags) -> None:

@@ -11,6 +11,7 @@ from __future__ import annotations
 
 import math
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
+from itertools import islice
 
 from msgspec.structs import replace
 
@@ -38,6 +39,9 @@ MIN_STILL_ALIVE = 0.9
 MAX_FOLDED_SAMPLES, MAX_STORED_SAMPLES = 4, 120
 """The history keeps a series up to the first length anyway. Longer ones are cut to the second."""
 
+MAX_RELEASED_NAMES = 200
+"""How many released locks a run stores by name. A program can use a new name for each job."""
+
 RESTORED_TERM = 2
 """The raft term of a cluster after its first election, which a restored one starts over with."""
 
@@ -55,6 +59,21 @@ def adds_options(
     """
     tried = (run.facts.options for run in recent if run.prefixes == prefixes)
     return bool(recent and options.difference(*tried))
+
+
+def shows_more(
+    views: frozenset[str], prefixes: tuple[bytes, ...], recent: Sequence[RecentRun]
+) -> bool:
+    """Return whether a scan adds a flag such as --all to the last, and can repeat its findings."""
+    last = next((run.facts for run in recent if run.prefixes == prefixes), None)
+    return last is not None and last.is_repeatable and bool(views - last.views)
+
+
+def list_released(prefixes: tuple[bytes, ...], recent: Sequence[RecentRun]) -> frozenset[bytes]:
+    """Return the locks that recent scans of these prefixes saw released."""
+    return frozenset(
+        name for run in recent if run.prefixes == prefixes for name in run.facts.released
+    )
 
 
 def find_log_continuous_since(raft_index: int | None, recent: Sequence[RecentRun]) -> float | None:
@@ -243,12 +262,14 @@ def describe_reuse(
         return
     renewed_at = [trace.increases[-1].last_renewal.earliest for trace in reused.values()]
     since_at, until_at = min(sampled, key=lambda span: span[1])
+    listed_names = (lock.name for lock in expand_locks(locks)) if follow_up.released else ()
     yield SamplesReused(
         since_at=since_at,
         until_at=until_at,
         holds=tuple(reused),
         keepalive_ago_s=data.ended_at - min(renewed_at) if renewed_at else None,
         leak=size,
+        free_locks=tuple(sorted(follow_up.released.difference(listed_names))),
     )
 
 
@@ -281,8 +302,15 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
         if lock.gave_up_count or lock.leaks_sessions or lock.family_releases
         if lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
     )
+    released = (lock.lock.name for lock in report.lock_groups if lock.activity.releases)
     return RunFacts(
         options=options,
+        is_repeatable=all(
+            lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
+            for lock in report.lock_groups
+            if any(verdict.severity for verdict in lock.verdicts)
+        ),
+        released=tuple(islice(released, MAX_RELEASED_NAMES)),
         holds=tuple(holds),
         sessions=report.session_facts,
         leak_size=first_evidence(report.session_verdicts, SessionLeak),

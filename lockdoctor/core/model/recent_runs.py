@@ -45,6 +45,12 @@ class RunFacts(Struct, frozen=True, kw_only=True):
 
     options: frozenset[str] = frozenset()
     """For `scan`, a digest of each limit and process source on its command line."""
+    views: frozenset[str] = frozenset()
+    """For `scan`, the flags on its command line that only show more of the report."""
+    is_repeatable: bool = False
+    """Whether each finding on a lock is about a hold that lasted all the run, and may still."""
+    released: tuple[bytes, ...] = ()
+    """The names of the first locks that it saw released. A moment's look may find them free."""
     raft_index: int | None = None
     """The length of the raft log when the run began; None if its user could not read that."""
     holds: tuple[HoldFacts, ...] = ()
@@ -92,6 +98,8 @@ class FollowUp(Struct, frozen=True, kw_only=True):
     """Those of them whose process has exited."""
     settles_sessions: bool = False
     """Whether more samples of the keyless leases could not change their verdict."""
+    released: frozenset[bytes] = frozenset()
+    """If the run is to show more of earlier scans: the locks that they saw released."""
 
 
 NO_FOLLOW_UP = FollowUp()
