@@ -23,7 +23,7 @@ def test_added_flag_spares_the_wait_but_a_repetition_does_not(incident, flag):
     assert [waits(incident, line) for line in lines] == [True, False, True, True]
 
 
-@pytest.mark.parametrize("rest", ["--window 30s", "--json", "/locks/"])
+@pytest.mark.parametrize("rest", ["--window 30s", "--all-keys --json", "/locks/"])
 def test_window_script_or_other_prefix_samples_again(incident, rest):
     incident.run("scan")
 
