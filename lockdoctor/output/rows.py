@@ -9,7 +9,6 @@ from dataclasses import dataclass
 from typing import TYPE_CHECKING, AnyStr, NamedTuple
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from lockdoctor.core import formatting
 from lockdoctor.core.locks.leases import LeaseId, hex_id
@@ -17,7 +16,7 @@ from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.locks.recipes.owner_notes import NoteKind, extract_owner_notes
 from lockdoctor.core.locks.recipes.process_names import identifies_process
 from lockdoctor.core.model.hold_lengths import family_pattern
-from lockdoctor.core.report.findings import LockReport, expand_in_order, rank_lock
+from lockdoctor.core.report.findings import LockReport, expand_in_order
 from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.status import (
     FINDING_TONES,
@@ -281,9 +280,6 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
     The worst findings, and the locks with the longest queues, get their own rows. The rest are
     folded by family.
     """
-    # One report can cover many equivalent locks. Split some off, and re-sort worst first.
-    if is_finding and any(lock.equivalents for lock in locks):
-        locks = sorted(_split_off_first_locks(locks, max_rows), key=rank_lock)
     notable = locks
     if not is_finding:
         contended = (lock for lock in locks if lock.lock.waiters or lock.gave_up_count)
@@ -308,22 +304,6 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
     return singles + folds[:free_rows]
 
 
-def _split_off_first_locks(reports: list[LockReport], count: int) -> Iterator[LockReport]:
-    """
-    Split groups of equivalent locks, so that the first locks of each can get their own rows.
-
-    Yields one report each for a group's own lock and its first `count` equivalents, and then one
-    report for the rest.
-    """
-    for report in reports:
-        yield from map(report.for_lock, (report.lock, *report.equivalents[:count]))
-        if rest := report.equivalents[count:]:
-            # `for_lock` drops the write rate, which is needed to estimate the equivalents' ages.
-            yield replace(
-                report.for_lock(rest[0]), equivalents=rest[1:], write_rate=report.write_rate
-            )
-
-
 def split_by_family(report: LockReport) -> Iterator[tuple[bytes, list[Lock]]]:
     """Split a group of equivalent locks into parts that each have one family, with its pattern."""
     # Names that differ only in their digits have the same family. That saves most of the calls of
@@ -341,6 +321,40 @@ def family_row(family: bytes, parts: Sequence[tuple[LockReport, Sequence[Lock]]]
     for other in others:
         fold.add(other)
     return fold.row()
+
+
+class WorstRows:
+    """The rows of a report's findings, for a table that may be too short for all of them."""
+
+    def __init__(self, report: Report) -> None:
+        self._report = report
+        families: dict[tuple[bytes, str, Tone], list[int]] = defaultdict(list)
+        for index, lock in enumerate(report.flagged_locks):
+            families[family_pattern(lock.lock.name), lock_status(lock), lock_tone(lock)].append(
+                index
+            )
+        self._families = list(families.values())
+        """For each family and status, the positions of its locks."""
+
+    def take(self, max_rows: int) -> list[LockRow]:
+        """Return the worst locks, and the rest by family if that takes under half the rows."""
+        for singles in range(max_rows, max_rows // 2, -1):
+            rest = [family for family in self._families if family[-1] >= singles]
+            if singles + len(rest) <= max_rows:
+                break
+        else:
+            singles, rest = max_rows, []
+        folds = sorted([index for index in family if index >= singles] for family in rest)
+        return [*(self._row([index]) for index in range(singles)), *map(self._row, folds)]
+
+    def _row(self, positions: Sequence[int]) -> LockRow:
+        report = self._report
+        locks = [report.flagged_locks[index] for index in positions]
+        if len(locks) == 1:
+            return lock_row(locks[0], report.sampled_since, report.openers)
+        return family_row(
+            family_pattern(locks[0].lock.name), [(lock, [lock.lock]) for lock in locks]
+        )
 
 
 def count_kinds(report: Report) -> Counter[Kind]:

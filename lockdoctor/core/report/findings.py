@@ -289,22 +289,26 @@ def rank_finding(finding: Finding) -> tuple[int, ...]:
     """
     Return a finding's sort key, by harm: severity, then give-ups, then waiters.
 
-    Every list of findings or locks, in every format, has this order. A lock that may be a leader
-    only loses ties.
+    Every list of findings or locks, in every format, has this order. Of equal harm, the oldest key
+    comes first: etcd stores no times, but a leak from hours ago has a lower revision than a job.
+    A leader is old by design, so a lock that is named like one loses those ties.
     """
     verdict, lock = finding
     waiters = finding.total_blocked_waiters
     # A late renewal or a long TTL is not the reason why others wait or give up.
     is_cause = lock is not None and verdict.kind not in _DELAYING_VERDICTS
+    # Suspects that are no findings yet may share one report, so they go by name.
+    holder = lock.lock.holder if lock and verdict.severity else None
     return (
         -verdict.severity,
         lock is not None and lock.lock.seniority is Seniority.LATER,
         -lock.gave_up_count if lock and is_cause else 0,
         -waiters if is_cause else 0,
-        not waiters,
         SORT_POSITIONS[verdict.kind],
         SORT_POSITIONS[verdict.confidence],
-        lock is not None and lock.may_be_leader,
+        not (waiters or verdict.has_blocked),
+        lock is not None and lock.is_presumed_leader,
+        holder.create_revision if holder else 0,
     )
 
 

@@ -175,6 +175,11 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         """The groups that get a row in a table of locks."""
         return self.recognized_groups or self.possible_locks
 
+    @cached_property
+    def flagged_locks(self) -> tuple[LockReport, ...]:
+        """The locks that have a finding, worst first. None has equivalents."""
+        return tuple(lock for lock in self.lock_groups if lock.has_finding)
+
     @property
     def ended_at(self) -> float:
         """The time of the run's last response, as a Unix timestamp."""

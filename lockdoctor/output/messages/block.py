@@ -15,6 +15,7 @@ from itertools import islice
 from msgspec import Struct
 
 from lockdoctor.core.evidence.code import StillRunning
+from lockdoctor.core.formatting import count
 from lockdoctor.core.locks.locks import Seniority
 from lockdoctor.core.locks.recipes.hand_made import possible_queue_of
 from lockdoctor.core.model.hold_lengths import family_pattern
@@ -26,18 +27,21 @@ from lockdoctor.output.messages.code_lines import (
     Fixable,
     code_lines,
     find_code_answer,
-    names_leaking_line,
 )
 from lockdoctor.output.messages.findings import (
     MAX_LISTED,
-    brief_finding_text,
+    NAME_ONLY,
     brief_title,
     cycle_lines,
+    describe_state,
     find_leaking_lease,
     finding_headline,
     finding_status,
     finding_text,
+    is_told_by_row,
     join_names,
+    list_caveats,
+    list_look_alikes,
     underlying_leak,
 )
 from lockdoctor.output.messages.holder import (
@@ -49,8 +53,8 @@ from lockdoctor.output.messages.holder import (
     is_holder_known,
     keeper_lines,
 )
-from lockdoctor.output.messages.steps import Step, finding_steps
-from lockdoctor.output.status import main_verdict
+from lockdoctor.output.messages.steps import Situation, Step, classify_finding, finding_steps
+from lockdoctor.output.status import lock_status, main_verdict
 
 MAX_UNFOLDED = 3
 """With more locks than this, those of one family and status share a block."""
@@ -64,7 +68,7 @@ class Block(Struct, frozen=True, dict=True):
     alike: Sequence[Finding] = ()
     """The findings on other locks that are only named beside it."""
     is_one_session: bool = False
-    """One session holds all these locks. Otherwise they have the same family and status."""
+    """One session holds all these locks. Otherwise they have the same status."""
 
     @classmethod
     def of_lock(cls, lock: LockReport, report: Report) -> Block:
@@ -97,16 +101,49 @@ class Block(Struct, frozen=True, dict=True):
         return not isinstance(find_code_answer(self.finding), Fixable | StillRunning)
 
     @property
-    def also(self) -> list[HolderLine]:
-        """The lines on the lock's lesser findings, and on the locks that are like it."""
+    def findings(self) -> list[Finding]:
+        """Its own finding, and those that are like it."""
+        return [self.finding, *self.alike]
+
+    @cached_property
+    def is_plain(self) -> bool:
+        """Whether it is one of several, and would say no more about its locks than their rows."""
+        if not (len(self.report.flagged_locks) > 1 and is_told_by_row(self.finding)):
+            return False
+        if self.is_one_session and self.alike:
+            return False
+        return not (self._caveats or self._lesser_findings or self.holder or self.code)
+
+    @property
+    def doubted_locks(self) -> list[LockReport]:
+        """Those of its locks that may be healthy, unless a Code line settles that or says it."""
+        return [
+            finding.lock
+            for finding in (self.findings if self.states_doubt else ())
+            if finding.lock and classify_finding(finding) is Situation.POSSIBLE_LEAK
+        ]
+
+    @property
+    def _caveats(self) -> list[str]:
+        # That only a name makes it a lock matters before a write: `show` and `revoke` say it.
+        verdict, lock = underlying_leak(self.finding)
+        return [text for text in list_caveats(verdict, lock) if text != NAME_ONLY] if lock else []
+
+    @property
+    def _lesser_findings(self) -> list[Finding]:
         verdict, lock = self.finding
-        texts = [
-            finding_headline(Finding(other, lock), self.report)
+        return [
+            Finding(other, lock)
             for other in (lock.verdicts if lock else ())
             if other.is_finding and other not in (verdict, underlying_leak(self.finding).verdict)
             if underlying_leak(Finding(other, lock)).verdict is not verdict
         ]
-        if self.alike:
+
+    @property
+    def also(self) -> list[HolderLine]:
+        """The lines on the lock's lesser findings, and on the locks that are like it."""
+        texts = [finding_headline(other, self.report) for other in self._lesser_findings]
+        if self.alike and not self.is_plain:
             titles = [brief_title(other.lock) for other in self.alike[:MAX_LISTED] if other.lock]
             names = join_names(titles, len(self.alike))
             texts.append(f"the same session holds {names}." if self.is_one_session else f"{names}.")
@@ -114,16 +151,43 @@ class Block(Struct, frozen=True, dict=True):
 
     def describe(self, *, is_brief: bool = False, with_doubt: bool = True) -> str:
         """Say what is wrong. A deadlock adds a line for each of its sessions."""
-        finding, with_doubt = self.finding, with_doubt and self.states_doubt
-        if is_brief:
-            # Above a leaking line, the keepalive no longer matters.
-            with_keepalive = not names_leaking_line(finding)
-            text = brief_finding_text(
-                finding, self.report, with_doubt=with_doubt, with_keepalive=with_keepalive
-            )
-        else:
-            text = finding_text(finding, self.report, with_doubt=with_doubt)
-        return "\n".join([text, *cycle_lines(self.finding.verdict)])
+        verdict, lock = underlying_leak(self.finding)
+        if not (is_brief and lock and is_told_by_row(self.finding)):
+            with_doubt = with_doubt and self.states_doubt
+            text = finding_text(self.finding, self.report, with_doubt=with_doubt)
+            return "\n".join([text, *cycle_lines(self.finding.verdict)])
+        subject, pronoun = f"{brief_title(lock)} is", "It"
+        if self.is_plain and self.alike:
+            subject, pronoun = f"{self._name_locks()} are", "Each"
+        sentences = [f"{subject} {describe_state(verdict, lock, self.report)}."]
+        if with_doubt and (look_alikes := list_look_alikes(self.doubted_locks)):
+            sentences.append(f"{pronoun} may be {look_alikes}.")
+        return " ".join([*sentences, *self._caveats])
+
+    def _name_locks(self) -> str:
+        """Count its locks if the STATUS column shows which they are, and otherwise name them."""
+        locks = [finding.lock for finding in self.findings if finding.lock]
+        word = lock_status(locks[0])
+        if len(locks) == sum(lock_status(lock) == word for lock in self.report.flagged_locks):
+            return count(len(locks), "lock")
+        return join_names(list(map(brief_title, locks[:MAX_LISTED])), len(locks))
+
+
+def merge_plain_blocks(blocks: Sequence[Block]) -> list[Block]:
+    """Let the blocks that would only repeat their rows share one sentence for each state."""
+    groups: dict[object, list[Block]] = defaultdict(list)
+    for block in blocks:
+        verdict, lock = underlying_leak(block.finding)
+        key: object = id(block)
+        if lock and block.is_plain:
+            state = describe_state(verdict, lock, block.report)
+            key = block.finding.verdict.severity, state, classify_finding(block.finding)
+        groups[key].append(block)
+    merged = []
+    for first, *others in groups.values():
+        alike = [*first.alike, *(finding for other in others for finding in other.findings)]
+        merged.append(Block(first.finding, first.report, alike) if others else first)
+    return merged
 
 
 def list_blocks(report: Report) -> list[Block]:
@@ -143,7 +207,13 @@ def fold_blocks(report: Report) -> list[Block]:
         if lock and lock.lock.seniority is not Seniority.NONE:
             key = possible_queue_of(lock.lock.name), finding_status(findings[0])
         elif lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
-            key = family_pattern(lock.lock.name), finding_status(findings[0]), verdict.confidence
+            state = finding_status(findings[0]), verdict.severity, verdict.confidence
+            key = (
+                family_pattern(lock.lock.name),
+                state,
+                lock.max_hold_s,
+                is_told_by_row(findings[0]),
+            )
         groups[key].append(findings)
     blocks = []
     for sessions in groups.values():

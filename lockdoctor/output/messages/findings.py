@@ -52,6 +52,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.reasons import (
     describe_immortal_lease,
+    describe_limit,
     explain_blocking,
     explain_countdown,
     explain_reason,
@@ -120,29 +121,31 @@ def find_leaking_lease(finding: Finding) -> LeaseId | None:
     return verdict.leases[0] if is_leak and verdict.leases else None
 
 
-def brief_finding_text(
-    finding: Finding, report: Report, *, with_doubt: bool, with_keepalive: bool
-) -> str:
-    """Describe a finding under a table, without the numbers that its row already has."""
+def is_told_by_row(finding: Finding) -> bool:
+    """Return whether a finding's reason is in its row: a lock that is held, and kept alive."""
     verdict, lock = underlying_leak(finding)
     if lock is None or verdict.kind not in LOCK_LEAKS or lock.is_not_kept_alive:
-        return finding_text(finding, report, with_doubt=with_doubt)
-    if lock.max_hold_s is not None or isinstance(verdict.reason, FarBeyondPast):
-        return finding_text(finding, report, with_doubt=with_doubt)  # the row lacks the comparison
-    # A remembered keepalive needs its time, which the follow-up's note gives once for all locks.
-    is_alive = with_keepalive and not is_keepalive_remembered(lock, report)
+        return False
+    is_before_limit = lock.max_hold_s is not None and verdict.kind is VerdictKind.SUSPECTED_LEAK
+    return not (is_before_limit or isinstance(verdict.reason, FarBeyondPast))
+
+
+def describe_state(verdict: Verdict, lock: LockReport, report: Report) -> str:
+    """Return what follows "is" or "are" for locks whose rows have the numbers."""
     word = status.headline_status(verdict)
-    if word == status.SUSPECT:  # the word alone does not say why
-        state = f"has not been released{', and is kept alive' if is_alive else ''}"
-    else:
-        state = f"is {word}{' and kept alive' if is_alive else ''}"
-    sentences = [f"{brief_title(lock)} {state}."]
-    is_explained = lock.has_own_proof or lock.is_presumed_leader
-    if with_doubt and not (is_explained or first_evidence([verdict], HolderWaits)):
-        sentences.append(
-            "It may be a job or a leader." if lock.may_be_leader else "It may be a job."
-        )
-    return " ".join([*sentences, *list_caveats(verdict, lock)])
+    if verdict.kind is VerdictKind.LEAKED_LOCK:
+        return f"{word}{describe_limit(verdict, lock)}"
+    # A remembered keepalive needs its time, which the follow-up's note gives once for all locks.
+    return word if is_keepalive_remembered(lock, report) else f"{word} and kept alive"
+
+
+def list_look_alikes(locks: Sequence[LockReport]) -> str:
+    """Return what else these leaks may be: "a long job or a leader"; "" if nothing."""
+    guesses = {
+        "a long job": any(status.lock_status(lock) != status.LEAKED for lock in locks),
+        "a leader": any(lock.may_be_leader for lock in locks),
+    }
+    return " or ".join(guess for guess, applies in guesses.items() if applies)
 
 
 def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -> str:

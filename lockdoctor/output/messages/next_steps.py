@@ -5,10 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
-from lockdoctor.core.formatting import duration
+from lockdoctor.core.formatting import duration, format_time
 from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
 from lockdoctor.core.model.verdict import (
     MAX_WINDOW_S,
+    UndeterminedReason,
     VerdictKind,
     WatchLonger,
 )
@@ -17,7 +18,7 @@ from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
-from lockdoctor.output.messages.block import MAX_UNFOLDED, Block, fold_blocks, unflagged_lines
+from lockdoctor.output.messages.block import Block, fold_blocks, unflagged_lines
 from lockdoctor.output.messages.findings import (
     finding_status,
     underlying_leak,
@@ -31,8 +32,11 @@ from lockdoctor.output.messages.steps import (
     Step,
     classify_finding,
     find_holder,
+    find_limit_time,
     find_process,
     healthy_step,
+    inspect_step,
+    is_only_suspect,
     is_short,
     line_steps,
     release_group_step,
@@ -45,6 +49,9 @@ from lockdoctor.output.messages.suggested_commands import Flags
 
 MAX_STEPS = 3
 
+MAX_BLOCKS = 20
+"""The steps are chosen for the worst blocks: about as many as a screen has rows."""
+
 
 def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[Step]:
     """
@@ -55,7 +62,7 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     """
     blocks = fold_blocks(report) if blocks is None else blocks
     if on_keys := [block for block in blocks if block.finding.lock or block.finding.verdict.key]:
-        steps = _steps_for_blocks(on_keys[:MAX_UNFOLDED], report)
+        steps = _steps_for_blocks(on_keys[:MAX_BLOCKS], report)
     else:
         # Under a finding, "Free it now" would seem to be about that finding's lock.
         steps = stopped_holder_steps(report)
@@ -93,21 +100,34 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
         to_free = [block for block in leaks if finding_status(block.finding) == status]
     if to_free[0].is_one_session and to_free[0].alike:
         to_free = to_free[:1]  # a session's locks go together, and take no other along
-    findings = [finding for block in to_free for finding in (block.finding, *block.alike)]
+    findings = [finding for block in to_free for finding in block.findings]
     is_one_session = len(to_free) == 1 and to_free[0].is_one_session
     # One remembered holder must not hide the step that finds the others.
     causes = [underlying_leak(block.finding) for block in leaks]
     unknown = (cause for cause in causes if not is_holder_known(cause, report))
-    steps = [
-        find_holder(next(unknown, causes[0]), report, for_all=len(leaks) > 1),
-        release_group_step(findings, report, is_one_session=is_one_session),
-    ]
-    if doubtful[1:]:
+    steps = [find_holder(next(unknown, causes[0]), report, for_all=len(leaks) > 1)]
+    if _are_all_guesses(findings):  # `show` prints the `revoke` for one of them
+        steps.append(inspect_step(findings[0], report)._replace(label="Inspect the first"))
+    else:
+        steps.append(release_group_step(findings, report, is_one_session=is_one_session))
+    covered = set(map(id, to_free))
+    left = [block.finding for block in doubtful if id(block) not in covered]
+    if left and not _are_all_guesses(findings):
+        steps.append(inspect_step(left[0], report)._replace(label="Inspect the next"))
+    elif doubtful[1:]:
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")
         steps.append(Step("If one is healthy", command, "asks about each"))
     elif doubtful:
         steps.append(healthy_step(doubtful[0].finding, report))
     return [step for step in steps if step and is_short(step)]
+
+
+def _are_all_guesses(findings: Sequence[Finding]) -> bool:
+    """Return whether these are several suspects, and nothing marks even the first as a leak."""
+    return len(findings) > 1 and all(
+        is_only_suspect(finding) and classify_finding(finding) is Situation.POSSIBLE_LEAK
+        for finding in findings[:2]
+    )
 
 
 def _steps_without_findings(report: Report) -> Iterator[Step]:
@@ -123,9 +143,7 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
         if window_s > MAX_WINDOW_S and report.past_runs is not None:
             yield Step(f"Scan again in {duration(window_s)}", rescan_command(report))
         yield Step("Sample for longer", rescan_command(report, window_flags(window_s)))
-    lock = pick_undetermined_lock(report)
-    if lock and (step := scan_at_limit(Finding(lock.verdict, lock), report)):
-        yield step
+    yield from _steps_at_limit(report)
     if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan_command(report))
     if report.unleased_names and not (report.unjudged or report.recognized_groups):
@@ -137,6 +155,20 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
     if not report.lock_groups and report.empty_prefixes and not is_whole_cluster:
         command = commands.scan_command([b"/"], report.user_flags.for_other_keys())
         yield Step("Find other locks", command)
+
+
+def _steps_at_limit(report: Report) -> Iterator[Step]:
+    """Yield when to look again at the holds that their limits cannot decide yet."""
+    lock = pick_undetermined_lock(report)
+    if lock and (step := scan_at_limit(Finding(lock.verdict, lock), report)):
+        yield step
+    before_limit = [
+        lock
+        for lock in report.undetermined
+        if lock.verdict.undetermined_reason is UndeterminedReason.LIMIT_NOT_PASSED
+    ]
+    if decided_at := find_limit_time(before_limit, report):
+        yield Step(f"Scan again after {format_time(decided_at)}", rescan_command(report))
 
 
 def _unknown_keys_steps(report: Report) -> Iterator[Step]:

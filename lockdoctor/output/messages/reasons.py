@@ -124,13 +124,18 @@ def explain_countdown(countdown: NotRenewed, lock: LockReport) -> str:
     return explain_reason(countdown)
 
 
+def describe_limit(verdict: Verdict, lock: LockReport) -> str:
+    """Return a hold's limit and its origin, after a space: " (max 2m, from --max-hold)"."""
+    source = first_evidence([verdict], LimitSource)
+    origin = f", from {source.setting}" if source else ""
+    return "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)}{origin})"
+
+
 def _explain_leak(verdict: Verdict, lock: LockReport, report: Report) -> str:
     """Return the clause that explains why a lock is leaked, or suspected to be."""
     held = lower_bound(lock.held_s)
     if verdict.kind is VerdictKind.LEAKED_LOCK:
-        source = first_evidence([verdict], LimitSource)
-        origin = f", from {source.setting}" if source else ""
-        limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)}{origin})"
+        limit = describe_limit(verdict, lock)
         return f"held for {held}{limit}, and {_describe_keepalives(lock, report)}"
     if isinstance(outlier := verdict.reason, FarBeyondPast):
         holds, longest = count(outlier.released, "previous hold"), at_most(outlier.longest_s)

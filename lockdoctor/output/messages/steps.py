@@ -8,6 +8,7 @@ findings play no part, so a lock gets the same advice beside any other program.
 from __future__ import annotations
 
 import enum
+import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
@@ -28,7 +29,7 @@ from lockdoctor.core.model.verdict import (
     VerdictKind,
     first_evidence,
 )
-from lockdoctor.core.report.findings import Finding, find_busiest_lock
+from lockdoctor.core.report.findings import Finding, LockReport, find_busiest_lock
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
@@ -47,6 +48,7 @@ from lockdoctor.output.messages.release_steps import (
 )
 from lockdoctor.output.messages.remedies import remedy_text
 from lockdoctor.output.messages.suggested_commands import Flags
+from lockdoctor.output.status import SUSPECT, headline_status
 
 MAX_STEP_CHARS = 1000
 """A longer command is left out: a monitoring system would truncate it, and change its meaning."""
@@ -235,12 +237,19 @@ def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
     return [finding, *(other for other in others if other.verdict.lock != lock.lock.id)]
 
 
+def is_only_suspect(finding: Finding) -> bool:
+    """Return whether a hold has blocked nobody, and is neither proven nor likely to be leaked."""
+    return headline_status(finding.verdict) == SUSPECT
+
+
 def release_group_step(
     findings: Sequence[Finding], report: Report, *, is_one_session: bool
 ) -> Step | None:
     """Return the step that frees the first lock, and those of the others that may be leaks."""
     first, *others = findings
     releasable = [first, *(other for other in others if classify_finding(other) in RELEASABLE)]
+    if sum(map(is_only_suspect, releasable)) > 1:  # most of them may be jobs that just began
+        releasable[1:] = [other for other in releasable[1:] if not is_only_suspect(other)]
     release = release_group(releasable, report, is_one_session=is_one_session)
     if release is None or len(release.command) > MAX_STEP_CHARS:
         return None
@@ -316,18 +325,27 @@ def unknown_key_step(lock: Lock, report: Report, subject: str = "it") -> Step:
     return Step(f"If {subject} is a {noun}", command)
 
 
-def scan_at_limit(finding: Finding, report: Report) -> Step | None:
-    """Say when a hold that has a limit will be over it. Only a history can show that."""
-    lock = finding.lock
-    if not (lock and lock.max_hold_s is not None and report.past_runs is not None and lock.held_s):
+def find_limit_time(locks: Iterable[LockReport], report: Report) -> float | None:
+    """Return when these holds will all be proven over their limits. That needs a history."""
+    left_s = [lock.max_hold_s - lock.held_s for lock in locks if lock.max_hold_s is not None]
+    if not left_s or report.past_runs is None:
         return None
-    label = f"Look again after {format_time(report.ended_at + lock.max_hold_s - lock.held_s)}"
+    return math.ceil(report.ended_at + max(left_s))
+
+
+def scan_at_limit(finding: Finding, report: Report) -> Step | None:
+    """Say when a hold that has a limit will be over it."""
+    lock = finding.lock
+    if not (lock and lock.held_s and (decided_at := find_limit_time([lock], report))):
+        return None
+    label = f"Look again after {format_time(decided_at)}"
     return Step(
         label, commands.show_command(lock.lock, report.user_flags), "it is then over the limit"
     )
 
 
-def _inspect(finding: Finding, report: Report) -> Step:
+def inspect_step(finding: Finding, report: Report) -> Step:
+    """Return the step that shows more about a finding."""
     if finding.lock is None or finding.lock.lock.holder is None:
         return Step("Learn more", f"lockdoctor explain {finding_status(finding)}")
     return Step(INSPECT, commands.show_command(finding.lock.lock, report.user_flags))
@@ -385,7 +403,7 @@ _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] =
     Situation.SLOW_HOLDER: (find_holder, advice_step),
     Situation.DEADLOCK: (release_step, _declare_cycle, _fix_lock_order),
     Situation.SESSION_LEAK: (find_process, _close_sessions),
-    Situation.OTHER: (advice_step, release_step, _inspect),
+    Situation.OTHER: (advice_step, release_step, inspect_step),
 }
 """The steps for each situation, in order. A step that does not apply returns None."""
 

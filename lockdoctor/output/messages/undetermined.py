@@ -38,7 +38,7 @@ REASON_TEXTS: Mapping[UndeterminedReason, str] = {
         "the key that blocks the queue is not known to be a lock"
     ),
     UndeterminedReason.LIMIT_NOT_PASSED: (
-        "not yet held past max_hold, but the start of the hold was not seen"
+        "the start of the hold was not seen, so it may already be over max_hold"
     ),
     UndeterminedReason.NOT_OLD: "not known to be held for long, and no max_hold is set",
     UndeterminedReason.FEW_RENEWALS: "too few keepalives seen so far",

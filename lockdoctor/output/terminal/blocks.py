@@ -5,14 +5,16 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
-from rich.cells import cell_len
+from rich.cells import cell_len, set_cell_size
 from rich.console import Console, ConsoleOptions, RenderableType
 from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
+from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
+from lockdoctor.output.messages.unjudged import TITLE, list_unjudged
 from lockdoctor.output.terminal.layout import NoWrapText
 from lockdoctor.output.terminal.table import GUTTER, TONE_STYLES
 
@@ -92,3 +94,13 @@ def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> It
     label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
     yield from LabeledText(INDENT, label).__rich_console__(console, options)
     yield Segment(f"{INDENT * 2}{step.command}\n")
+
+
+def unjudged_parts(report: Report, max_keys: int) -> list[RenderableType]:
+    """Return the list of the leased keys of unknown kind, if there are any, with its step."""
+    if not (report.unjudged_keys and max_keys):
+        return []
+    rows, steps = list_unjudged(report, max_keys)
+    width = max(cell_len(name) for name, _ in rows) + GUTTER
+    lines = (f"{INDENT}{set_cell_size(name, width)}{detail}".rstrip() for name, detail in rows)
+    return [Text(f"\n{TITLE}"), *map(Text, lines), StepList(steps)]

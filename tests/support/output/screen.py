@@ -1,17 +1,16 @@
 """The messages and the labeled lines of a scan's screen, as values."""
 
-from lockdoctor.output.messages.block import fold_blocks, unflagged_lines
+from lockdoctor.output.messages.block import fold_blocks, merge_plain_blocks, unflagged_lines
 from lockdoctor.output.messages.summary import (
-    MAX_MESSAGES,
     alarm_messages,
     block_messages,
     remark_messages,
 )
 
 
-def report_messages(report, limit=MAX_MESSAGES):
+def report_messages(report):
     yield from alarm_messages(report)
-    yield from block_messages(fold_blocks(report), limit)
+    yield from block_messages(merge_plain_blocks(fold_blocks(report)))
     yield from remark_messages(report)
 
 

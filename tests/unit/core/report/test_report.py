@@ -30,8 +30,8 @@ def test_findings_and_locks_are_ordered_by_severity_then_give_ups_then_waiters()
         a_flagged_lock(b"/e", waiters=9, gave_up_earlier=1),
         a_flagged_lock(b"/d", waiters=3),
         a_flagged_lock(b"/c", KIND.LEAKED_LOCK, waiters=2),
-        a_flagged_lock(b"/b", KIND.LONG_TTL, waiters=5, gave_up_earlier=5),
         a_flagged_lock(b"/a", KIND.LEAKED_LOCK),
+        a_flagged_lock(b"/b", KIND.LONG_TTL, waiters=5, gave_up_earlier=5),
     ]
 
     assert [finding.lock for finding in a_report(*by_harm[::-1]).located_findings] == by_harm
@@ -51,9 +51,9 @@ def test_session_leak_follows_only_the_lock_that_it_comes_from(tied_to, order) -
     assert [lock and lock.lock.name for _, lock in report.located_findings] == order
 
 
-def test_lock_that_may_be_a_leader_only_loses_ties() -> None:
-    job = a_flagged_lock(b"/b", waiters=2, family_releases=50)
-    tied, worse = (a_flagged_lock(b"/a", waiters=waiters) for waiters in (2, 3))
+def test_lock_that_is_named_like_a_leader_only_loses_ties() -> None:
+    job = a_flagged_lock(b"/b", waiters=2)
+    tied, worse = (a_flagged_lock(b"/a/leader", waiters=waiters) for waiters in (2, 3))
 
     assert sorted([tied, job, worse], key=rank_lock) == [worse, job, tied]
 

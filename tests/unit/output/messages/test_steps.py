@@ -143,15 +143,22 @@ def test_lock_with_a_limit_in_its_own_table_is_not_offered_as_a_leader(scope, is
     assert offers_a_leader(scanned(take, policy=Policy(tables=(table,)))) is is_offered
 
 
+def blocked_tenants(cluster):
+    for _ in range(2):
+        tenants(cluster)
+
+
 def test_leaks_of_one_family_share_their_commands():
-    _, release, not_a_leak = next_steps(sampled(tenants, b"/t/"))
+    _, release, not_a_leak = next_steps(sampled(blocked_tenants, b"/t/"))
 
     assert release.command == "lockdoctor revoke --prefix /t/"
     assert not_a_leak.command == "lockdoctor init /t/000/billing/"
 
 
 def test_family_is_not_released_by_a_prefix_that_has_another_finding():
-    report = sampled(together(tenants, lambda cluster: take(cluster, b"/t/scheduler")), b"/t/")
+    report = sampled(
+        together(blocked_tenants, lambda cluster: take(cluster, b"/t/scheduler")), b"/t/"
+    )
     (release,) = (step for step in next_steps(report) if step.is_revoke)
 
     assert "--prefix" not in release.command

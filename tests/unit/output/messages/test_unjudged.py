@@ -47,7 +47,7 @@ def test_findings_still_fit_on_one_screen_with_the_names(incident, lock_count):
     screen = incident.run("scan --all-keys")
 
     assert len(screen.splitlines()) < 24
-    assert screen.count("WARNING") == lock_count
+    assert screen.count("  blocking  ") == lock_count
     assert all(key in unwrapped(screen) for key in STUCK)
 
 

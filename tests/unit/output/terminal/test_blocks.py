@@ -71,17 +71,20 @@ def test_three_findings_fit_80x24_with_one_block_each():
     assert "may be" not in wallet + invoice
 
 
-def test_steps_free_the_leaks_and_ask_only_about_the_job():
+def test_steps_free_the_leaks_and_only_inspect_the_job():
     assert commands(traced(*INCIDENT)) == [
         "lockdoctor revoke /shop/wallet/1042 /shop/invoice/acme",
-        "lockdoctor init /shop/settlement/",
+        "lockdoctor show /shop/settlement",
     ]
 
 
 def test_call_that_may_acquire_another_lock_ends_no_doubt():
     report = traced(INCIDENT[0], a_lead("run.go", Fit.POSSIBLE_NAME), INCIDENT[2])
 
-    assert commands(report) == ["lockdoctor revoke /shop/wallet/1042", "lockdoctor init /shop/"]
+    assert commands(report) == [
+        "lockdoctor revoke /shop/wallet/1042",
+        "lockdoctor show /shop/invoice/acme",
+    ]
 
 
 def test_page_of_a_lock_names_its_own_holder_and_code():

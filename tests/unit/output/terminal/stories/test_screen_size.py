@@ -114,26 +114,6 @@ def test_show_drops_its_chart_rather_than_scroll(incident, monkeypatch, lines, h
     assert ("resets" in screen) is has_chart
 
 
-def test_legend_goes_only_if_that_makes_the_findings_fit(incident, monkeypatch):
-    names = [f"/shop/{letter * 40}" for letter in "xyz"]
-    for name in names:
-        incident.lock(name)
-        incident.lock(name)
-    incident.lock("/shop/d", incident.cluster.session(3600))
-
-    bare_heights = []
-
-    for height in range(24, 32):
-        monkeypatch.setenv("LINES", str(height))
-        screen = incident.run("scan /shop/ --max-hold 1s --no-history")
-        assert all(f"{name} is leaked" in screen for name in names)
-        if "means at least" not in screen:
-            assert sum(max(1, -(-len(line) // 80)) for line in screen.splitlines()) <= height
-            bare_heights.append(height)
-
-    assert bare_heights
-
-
 def test_follow_up_dates_the_keepalives_of_several_findings_once(incident):
     for name in ("/shop/a", "/shop/b"):
         incident.lock(name)

@@ -1,0 +1,232 @@
+"""
+Fit a scan's report on one screen.
+
+The screen starts with what it cannot do without, and gains its other parts in the order of their
+importance for as long as they fit. Every finding gets its row before any gets a paragraph.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+from functools import cache, partial
+
+from msgspec import Struct
+from msgspec.structs import replace
+from rich.console import RenderableType
+from rich.text import Text
+
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.block import Block, fold_blocks, merge_plain_blocks
+from lockdoctor.output.messages.holder import has_searched
+from lockdoctor.output.messages.next_steps import next_steps
+from lockdoctor.output.messages.summary import (
+    Message,
+    alarm_messages,
+    block_messages,
+    count_omitted,
+    remark_messages,
+    table_summary,
+)
+from lockdoctor.output.messages.unjudged import MAX_KEYS
+from lockdoctor.output.rows import MAX_ROWS, LockRow, WorstRows, lock_rows
+from lockdoctor.output.status import Tone, main_verdict
+from lockdoctor.output.terminal.blocks import StepList, message_parts, unjudged_parts
+from lockdoctor.output.terminal.cluster_map import render_changes, render_map
+from lockdoctor.output.terminal.layout import count_screen_lines
+from lockdoctor.output.terminal.table import lock_table
+
+SCREEN_WIDTH, SCREEN_LINES = 80, 23
+"""The smallest screen that a scan is fitted to, without the line of the next prompt."""
+
+MAX_SCREEN_LINES = 100
+"""A taller terminal gets no more than one of this height."""
+
+MIN_ROWS = 3
+"""The table keeps this many rows that need attention, even if the screen then scrolls."""
+
+MIN_ROWLESS_BLOCKS = 2
+"""The same for findings that have no row, such as a session leak."""
+
+MIN_STEPS = 2
+
+
+class _Content(Struct, frozen=True, kw_only=True):
+    """How much of each part a screen shows."""
+
+    finding_rows: int
+    other_rows: int
+    blocks: int
+    steps: int
+    notes: int = 0
+    """How many of the notes that may give way."""
+    unjudged_keys: int = 0
+    """The length of the list of these keys. With 0, a note names them."""
+    has_changes: bool = False
+    has_map: bool = False
+    is_tight: bool = True
+    """Without blank lines between blocks, and with brief Code lines."""
+
+
+def fit_on_one_screen(report: Report, width: int, height: int) -> list[RenderableType]:
+    """Return the fullest screen that fits a terminal, or the shortest if none does."""
+    lines = min(max(height - 1, SCREEN_LINES), MAX_SCREEN_LINES)
+    return _Screen(report, max(width, SCREEN_WIDTH), lines).fill()
+
+
+class _Screen:
+    """A report's parts, each built once: with 10,000 findings, one takes 0.1s (`make bench`)."""
+
+    def __init__(self, report: Report, width: int, lines: int) -> None:
+        self._report, self._width, self._lines = report, width, lines
+        self._flagged = report.flagged_locks
+        self._finding_rows = cache(WorstRows(report).take)
+        others = [lock for lock in report.listed_groups if not lock.has_finding]
+        max_others = max(1, MAX_ROWS + lines - SCREEN_LINES - len(self._flagged))
+        self._other_rows = lock_rows(others, max_others, report.sampled_since, report.openers)
+        blocks = fold_blocks(report)
+        self._steps = next_steps(report, blocks)
+        self._blocks = merge_plain_blocks(blocks) if len(self._flagged) < lines else blocks
+        self._rowless = [block for block in self._blocks if block.finding.lock is None]
+        self._essential, self._by_importance = self._rank_blocks()
+        self._remarks = cache(
+            lambda with_unjudged: list(
+                remark_messages(
+                    report, with_unjudged=with_unjudged, is_brief=bool(self._flagged[1:])
+                )
+            )
+        )
+        self._unjudged = cache(partial(unjudged_parts, report))
+        self._content = self._choose_least_content()
+
+    def _rank_blocks(self) -> tuple[list[Block], list[Block]]:
+        """Return the blocks that are always shown, and the others, the most important first."""
+        essential = self._rowless[:MIN_ROWLESS_BLOCKS]
+        on_locks = [block for block in self._blocks if block.finding.lock][: self._lines]
+        # No row answers --local or --source, so the worst lock's answer outranks the last rows.
+        if on_locks and (not self._flagged[1:] or has_searched(self._report) or on_locks[0].code):
+            essential.append(on_locks.pop(0))
+        on_locks.sort(key=lambda block: block.is_plain)
+        return essential, [*self._rowless[MIN_ROWLESS_BLOCKS:], *on_locks]
+
+    def _choose_least_content(self) -> _Content:
+        # A lock that keeps waiters out, and is not known to be healthy, needs attention too.
+        wanted = sum(row.tone is Tone.NEUTRAL and row.facts.is_wanted for row in self._other_rows)
+        has_last_step = sum(bool(step.command) for step in self._steps) <= MIN_STEPS
+        has_last_step = has_last_step or self._steps[-1].is_revoke or not self._flagged[1:]
+        return _Content(
+            finding_rows=min(MIN_ROWS, len(self._flagged)),
+            other_rows=0 if self._flagged else min(MIN_ROWS, max(1, wanted)),
+            blocks=0,
+            steps=len(self._steps) if has_last_step else len(self._steps) - 1,
+            has_changes=not self._flagged,
+        )
+
+    def fill(self) -> list[RenderableType]:
+        """Add each part that fits, and return the screen."""
+        if self._add(finding_rows=len(self._flagged)):
+            self._add_most("blocks", len(self._by_importance))
+            self._add(steps=len(self._steps))
+            self._add_lesser_parts()
+        else:
+            self._add(steps=len(self._steps))
+            self._add_most("finding_rows", len(self._flagged))
+        return list(self._render(self._content))
+
+    def _add_lesser_parts(self) -> None:
+        """Add what gives way to the findings: notes, blank lines, healthy rows and the map."""
+        note_count = len(self._remarks(with_unjudged=True))
+        has_all_notes = self._add_most("notes", note_count)
+        self._add(has_changes=True)
+        self._add(is_tight=False)
+        if not has_all_notes or self._content.blocks < len(self._by_importance):
+            return
+        if self._report.unjudged_keys and not self._add(unjudged_keys=MAX_KEYS):
+            self._add(unjudged_keys=MAX_KEYS // 2)
+        if self._report.instances and self._add(has_map=True):
+            return  # it shows the healthy locks
+        if self._flagged[1:]:  # some of the healthy rows would say less than their count
+            self._add(other_rows=len(self._other_rows))
+        else:
+            self._add_most("other_rows", len(self._other_rows))
+
+    def _add_most(self, part: str, total: int) -> bool:
+        """Show as many of a part's items as fit, and return whether all do."""
+        # All may fit where fewer do not, since no line then has to count the rest.
+        if self._add(**{part: total}):
+            return True
+        fitting, too_many = getattr(self._content, part), min(total, self._lines)
+        while fitting + 1 < too_many:
+            number = (fitting + too_many) // 2
+            if self._add(**{part: number}):
+                fitting = number
+            else:
+                too_many = number
+        return False
+
+    def _add(self, **parts: int) -> bool:
+        """Change the content if the screen then fits, and return whether it has those parts."""
+        content = replace(self._content, **parts)
+        if content == self._content:
+            return True
+        if max(content.finding_rows, content.blocks) >= self._lines:
+            return False
+        if count_screen_lines(self._render(content), self._width) > self._lines:
+            return False
+        self._content = content
+        return True
+
+    def _render(self, content: _Content) -> Iterator[RenderableType]:
+        report = self._report
+        finding_rows = self._finding_rows(content.finding_rows)
+        rows = [*finding_rows, *self._other_rows[: content.other_rows]]
+        all_remarks = self._remarks(with_unjudged=not content.unjudged_keys)
+        remarks = _cut_notes(all_remarks, content.notes) if self._flagged else all_remarks
+        if content.has_map:
+            yield from (*render_map(report), Text(""))
+        if rows:
+            is_folded = report.lock_count > MAX_ROWS and len(rows) < report.lock_count
+            yield lock_table(rows, is_snapshot=not report.window_s, is_folded=is_folded)
+            yield Text("")
+        is_cut = remarks != all_remarks or bool(report.changes and not content.has_changes)
+        yield Text(table_summary(report, rows, is_cut=is_cut))
+        findings = self._finding_messages(content, finding_rows)
+        messages = [*alarm_messages(report), *findings, *remarks]
+        yield from message_parts(messages, is_tight=content.is_tight)
+        if content.has_changes:
+            yield from render_changes(report)
+        yield StepList(self._steps[: content.steps])
+        yield from self._unjudged(content.unjudged_keys)
+
+    def _finding_messages(self, content: _Content, rows: Sequence[LockRow]) -> Iterator[Message]:
+        """Yield the chosen blocks, worst first, and a line on the findings that are left out."""
+        chosen = set(map(id, (*self._essential, *self._by_importance[: content.blocks])))
+        shown = [block for block in self._blocks if id(block) in chosen]
+        yield from block_messages(shown, is_tight=content.is_tight)
+        named = {row.report.lock.id for row in rows if row.report}
+        unnamed = [
+            *(
+                Finding(main_verdict(lock), lock)
+                for lock in self._flagged
+                if lock.lock.id not in named
+            ),
+            *(block.finding for block in self._rowless if id(block) not in chosen),
+        ]
+        omitted = self._by_importance[content.blocks :]
+        if unnamed:
+            yield count_omitted(unnamed)
+        elif omitted and not (shown and omitted[0].is_plain):
+            findings = [finding for block in omitted for finding in block.findings]
+            yield count_omitted(findings, have_rows=True)
+
+
+def _cut_notes(remarks: Iterable[Message], max_notes: int) -> list[Message]:
+    """Return the essential remarks, and the first of the others."""
+    kept = []
+    for remark in remarks:
+        if remark.is_essential:
+            kept.append(remark)
+        elif max_notes:
+            kept.append(remark)
+            max_notes -= 1
+    return kept
