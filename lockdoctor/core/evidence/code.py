@@ -86,6 +86,8 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
     """If the call is to a lock helper: what the function fails to call, such as `Release`."""
     exits: tuple[CodePlace, ...] = ()
     """The first of the places where it can return without that."""
+    is_in_literal: bool = False
+    """The call is in a function literal, such as a handler, that `function` only contains."""
 
     @property
     def ends_doubt(self) -> bool:
@@ -105,9 +107,10 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
     def describe(self, format_path: FormatPath = safe) -> str:
         """Say where the call is and what is wrong with it, without the fix."""
         hedge = "probably " if self.creator is CreatorState.UNKNOWN else ""
-        text = (
-            f"{hedge}{format_path(self.file)}:{self.line}: {safe(self.function)} {self._problem}."
-        )
+        subject = safe(self.function)
+        if self.is_in_literal:
+            subject = f"a function literal in {subject}" if subject else "a function literal"
+        text = f"{hedge}{format_path(self.file)}:{self.line}: {subject} {self._problem}."
         if self.other_sessions:
             return f"{text} It has leaked {count(self.other_sessions, 'other session')}."
         return f"{text} A deliberate singleton looks the same." if self.may_be_for_life else text

@@ -251,6 +251,7 @@ def _describe_leak(
         creator=creator,
         may_be_for_life=may_be_for_life,
         release=release,
+        is_in_literal=leak.literal_line is not None,
         exits=tuple(CodePlace(place.file, place.line, leak.function) for place in exits),
     )
 

@@ -48,6 +48,7 @@ BODIES = {
     "lockToWorker": f"{OPEN}\n\t{TAKE}\n\tgo func() {{ work(); m.Unlock(ctx) }}()",
     "helper": f"{OPEN}\n\treturn s",
     "viaHelper": f"s := helper(ctx, name)\n\t{TAKE}\n\twork()",
+    "routes": f'http.HandleFunc("/", func() {{\n\t{OPEN}\n\t{TAKE}\n\twork()\n}})',
     "onShared": f"s := global\n\t{TAKE}\n\twork()",
 }
 
@@ -131,6 +132,15 @@ def test_function_that_can_release_or_means_to_keep_its_lock_is_still_running(fu
     program = Program("leak", function)
 
     assert program.answer(program.inside(function)) == ("running", function)
+
+
+@pytest.mark.parametrize(
+    ("function", "subject"), [("leak", "leak"), ("routes", "a function literal in routes")]
+)
+def test_return_of_a_literal_is_not_that_of_the_function_around_it(function, subject):
+    report = Program(function).trace({HELD: exited()})
+
+    assert f": {subject} has returned" in report.all_locks[0].verdict.evidence[-1].describe()
 
 
 def test_function_in_an_empty_loop_has_no_line_but_is_still_running():
