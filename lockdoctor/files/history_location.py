@@ -23,8 +23,16 @@ _PUBLIC_PARAMETERS = frozenset(
 PASSWORD_SETTING = re.compile(r"(?:password|pwd)\s*=", re.IGNORECASE)
 """The start of a password in a connection string, in the syntax of libpq, JDBC or ODBC."""
 
-_CONNECTION_STRING = re.compile(rf"://|:[^/]*@|{PASSWORD_SETTING.pattern}", re.IGNORECASE)
+_CONNECTION_STRING = re.compile(
+    rf"://|:[^/]*@|user=[^/\s]*:|{PASSWORD_SETTING.pattern}", re.IGNORECASE
+)
 """What a file's path does not contain: a URL's scheme, USER:PASSWORD@, or a password setting."""
+
+_PASSWORD_WITH_SLASH = re.compile(r"(?://)?(?!\d+:)[^/]*:.*@", re.DOTALL)
+"""USER:PASS/WORD@HOST. It is a path only if its directory exists."""
+
+_USER_AND_PASSWORD = re.compile(r"(?:user|dbname|service|port)=.*:|host=(?!/).*:.*@", re.DOTALL)
+"""A public parameter that may contain USER:PASSWORD. An IPv6 address or a socket has colons too."""
 
 _BAD_PORT = re.compile(r":(?!\d*(?:[,/]|$))(?![^\[]*\])")
 """A colon that starts no port and is not in an IPv6 address, as in USER:PASSWORD without a host."""
@@ -56,9 +64,13 @@ class DatabaseAddress:
         self.full_url = url
         user = f"{match['user']}@" if match["user"] else ""
         settings = (match["settings"] or "").split("&")
-        shown = "&".join(
+        public = [
             setting for setting in settings if setting.partition("=")[0] in _PUBLIC_PARAMETERS
-        )
+        ]
+        harmless = [setting for setting in public if not _USER_AND_PASSWORD.match(unquote(setting))]
+        self.may_misplace_password = harmless != public
+        """Whether a name may contain the password. It is still used: a role may have a colon."""
+        shown = "&".join(harmless)
         self._shown = f"postgresql://{user}{match['where']}{'?' if shown else ''}{shown}"
         # After a wrong separator, the password is part of the setting before it.
         if PASSWORD_SETTING.search(unquote(self._shown)):
@@ -104,7 +116,10 @@ def parse_history_location(text: str) -> HistoryLocation:
     settings = _SETTING.findall(text)
     is_database = {"host", "hostaddr", "dbname", "service"} & {name for name, _ in settings}
     if not is_database or _SETTING.sub("", text).strip():
-        if _CONNECTION_STRING.search(text):
+        has_directory = os.path.isdir(Path(text).parent)  # noqa: PTH112  # as above
+        if _CONNECTION_STRING.search(text) or (
+            _PASSWORD_WITH_SLASH.match(text) and not has_directory
+        ):
             raise ConfigError(_INVALID)
         return expand_home(text)
     pairs = [(name, _unquote(value)) for name, value in settings]

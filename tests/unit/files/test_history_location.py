@@ -2,15 +2,19 @@
 
 from __future__ import annotations
 
+import traceback
 from pathlib import Path
+from urllib.parse import unquote
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 
-from lockdoctor.errors import ConfigError
+from lockdoctor.errors import ConfigError, HistoryError
 from lockdoctor.files.history_location import parse_history_location
+from lockdoctor.history.sqlite_store import open_history
 from tests.support.commands.incident import open_incident
+from tests.support.factories.history import a_clock
 
 CONNECTION_STRINGS = [
     "postgresql://ops:geheim@db/locks",
@@ -24,17 +28,24 @@ CONNECTION_STRINGS = [
     "host=db password=geheim",
     "host=db,password=geheim",
     "user=ops password = 'geheim'",
+    "ops:geheim/geheim@db/locks",
+    "ops:12/geheim@db",
+    "host=db user=ops:geheim",
+    "host=ops:geheim@db",
+    "dbname=postgresql://ops:geheim@db/locks",
+    "postgresql://db/locks?user=ops%3Ageheim",
     "Host=db;Pwd=geheim",
 ]
 
 
+@pytest.mark.parametrize("text", CONNECTION_STRINGS)
+@example("", str, "")
 @given(
     st.sampled_from(["", '"', "'", " ", "jdbc:", "URL=", "//"]),
-    st.sampled_from(CONNECTION_STRINGS),
     st.sampled_from([str, str.upper]),
     st.sampled_from(["", '"', "'", "\n"]),
 )
-def test_password_is_in_neither_a_location_nor_an_error(before, text, change_case, after):
+def test_password_is_in_neither_a_location_nor_an_error(text, before, change_case, after):
     try:
         shown = str(parse_history_location(before + change_case(text) + after))
     except ConfigError as error:
@@ -60,3 +71,29 @@ def test_command_refuses_it_without_the_password(tmp_path, capfd, source, comman
 
     assert (incident.status, "geheim" in screen) == (status, False)
     assert "postgresql://USER@HOST/DATABASE" in screen
+
+
+def test_new_file_in_an_existing_directory_is_a_path(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("etcd:2379").mkdir()
+
+    assert parse_history_location("etcd:2379/ann@corp.db") == Path("etcd:2379/ann@corp.db")
+
+
+@pytest.mark.parametrize("host", ["::1", "fe80::1%eth0,db", "/cloudsql/shop:eu:main"])
+def test_colons_of_a_host_are_no_password(host):
+    assert unquote(str(parse_history_location(f"host={host}"))) == f"postgresql://?host={host}"
+
+
+def test_role_with_a_colon_is_still_sent():
+    assert "user=IAM:ann" in parse_history_location("host=db user=IAM:ann").full_url
+
+
+@pytest.mark.parametrize(("user", "is_named"), [("ops:geheim", False), ("geheim", True)])
+def test_servers_error_names_a_role_unless_it_may_contain_a_password(postgres, user, is_named):
+    address = parse_history_location(f"host=127.0.0.1 port={postgres.port} user={user} password=x")
+
+    with pytest.raises(HistoryError) as refusal:
+        open_history(address, a_clock())
+
+    assert ('geheim"' in "".join(traceback.format_exception(refusal.value))) is is_named
