@@ -14,6 +14,12 @@ TIMED_OUT = "timed out"
 TIMEOUT_S = 5.0
 """The timeout of one ping, including the DNS lookup."""
 
+IGNORED_PINGS = {
+    b"OK (not found)": "the service has no such check. Fix --ping-url",
+    b"OK (rate limited)": "it exceeded the service's rate limit",
+}
+"""The bodies with which healthchecks.io drops a ping although its status is 200, and why."""
+
 
 class Ping:
     """
@@ -70,9 +76,12 @@ class Ping:
             use_proxy=True,
         )
         try:
-            request.send()
+            body = request.fetch_start(max(map(len, IGNORED_PINGS)))
         except ProcessReadError as error:
             failures.append(str(error))
+        else:
+            if why := IGNORED_PINGS.get(body.strip()):
+                failures.append(why)
 
 
 def _parse_ping_url(url: str) -> SplitResult:

@@ -35,6 +35,7 @@ class Service(http.server.ThreadingHTTPServer):
         super().__init__((LOOPBACK, 0), Handler)
         self.status = status
         self.wait_s = wait_s
+        self.body = b""
         self.received: list[tuple[str, str, str]] = []
 
     @property
@@ -56,6 +57,7 @@ class Handler(http.server.BaseHTTPRequestHandler):
         self.send_response(self.server.status)
         self.send_header("Location", "/elsewhere")
         self.end_headers()
+        self.wfile.write(self.server.body)
 
     def log_message(self, *_: object) -> None:
         """Suppress request logging."""
@@ -208,3 +210,20 @@ def test_warning_that_a_closed_pipe_lost_pings_its_status(tmp_path):
         first, _ = ping_twice(WARNING, changes=ChangePrinter(), job=a_job(tmp_path))
 
     assert first == (1, "/1")
+
+
+@pytest.mark.parametrize(
+    ("body", "why"),
+    [
+        (b"OK (not found)", "no such check"),
+        (b"OK (rate limited)", "rate limit"),
+        (b"OK", None),
+        pytest.param(b"x" * 50_000, None, id="a page"),
+    ],
+)
+def test_ping_that_the_service_ignores_is_a_failure(body: bytes, why: str | None) -> None:
+    with service() as server:
+        server.body = body
+        failure = Ping(server.url).end(0, "OK")
+
+    assert why in failure if why else failure is None
