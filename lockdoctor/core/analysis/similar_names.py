@@ -1,8 +1,9 @@
-"""Find the names that differ from a written one only in slashes, case, punctuation or typos."""
+"""Find names that differ from another only in slashes, case, accents, punctuation or typos."""
 
 from __future__ import annotations
 
 import re
+import unicodedata
 from collections import defaultdict
 from collections.abc import Hashable, Iterable, Iterator
 from fnmatch import fnmatchcase
@@ -17,6 +18,7 @@ MAX_PLAIN_SEARCHES = 8
 
 _INDEXED_LETTERS = 24
 _GRAM = 3
+_ACCENT = re.compile(r"[\u0300-\u036f]")
 _WORD = re.compile(r"[^\W\d_]+|\d+|\*")
 
 Words = tuple[str, ...]
@@ -120,8 +122,10 @@ def _split_path(name: bytes) -> list[bytes]:
 
 
 def split_words(segment: bytes) -> Words:
-    """Return the words, numbers and wildcards of a path segment, in lowercase."""
-    return tuple(_WORD.findall(segment.decode("utf-8", "replace").casefold()))
+    """Return the words, numbers and wildcards of a path segment, in lowercase without accents."""
+    # An accent can be part of its letter or follow it, as in macOS's file names. Both look alike.
+    text = unicodedata.normalize("NFD", segment.decode("utf-8", "replace"))
+    return tuple(_WORD.findall(unicodedata.normalize("NFC", _ACCENT.sub("", text)).casefold()))
 
 
 def are_similar(written: Words, actual: Words) -> bool:

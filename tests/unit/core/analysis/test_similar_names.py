@@ -67,3 +67,10 @@ def test_comparisons_grow_with_the_number_of_tables_and_not_with_its_square(monk
 
     assert list(find_unmatched_tables(names[600:], Policy(tables=tuple(tables)))) == []
     assert len(compared) < 20 * 300
+
+
+def test_accents_match_whether_composed_or_not():
+    composed, decomposed = "/l/r\u00e9sum\u00e9".encode(), "/l/re\u0301sume\u0301".encode()
+
+    assert NameIndex([composed, b"/l/orders"]).find_similar(decomposed) == [composed]
+    assert NameIndex([decomposed, b"/l/orders"]).find_similar(composed) == [decomposed]
