@@ -323,6 +323,16 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
         """Return whether the kind comes from a flag or the policy, rather than from the recipe."""
         return self.basis is Basis.POLICY
 
+    @property
+    def is_padded_mutex(self) -> bool:
+        """
+        Return whether only zero-padded lease IDs in its keys make this a mutex.
+
+        Up to 0.8.0, such keys were of unknown kind. So a script deletes one only if a kind is
+        configured for the key itself.
+        """
+        return self.basis is Basis.LIKELY and self.layout == "mutex-padded"
+
     def kind_of(self, key: LockKey) -> KnownKind:
         """Return the kind of one of the lock's keys, which differs only for a foreign holder."""
         if self._is_foreign(key):

@@ -375,9 +375,9 @@ def _find_mismatched_lease(lock: Lock) -> str | None:
     key = lock.holder
     if lock.recipe not in (Recipe.GO_MUTEX, Recipe.GO_ELECTION) or key is None or not key.has_lease:
         return None
-    # Go's clients name the key <lock name>/<lease ID in hex>.
+    # Go's clients name the key <lock name>/<lease ID in hex>. Others pad that ID with zeros.
     suffix = key.key.rpartition(b"/")[2]
-    return None if suffix == b"%x" % key.lease_id else suffix.decode()
+    return None if suffix.lstrip(b"0") == b"%x" % key.lease_id else suffix.decode()
 
 
 def _contains(sorted_keys: Sequence[bytes], key: bytes) -> bool:

@@ -83,6 +83,10 @@ EXAMPLES: dict[str, tuple[LockKey, KnownKind]] = {
     "readers": (key(f"/readers/report/{LEASE:x}"), LIKELY),
     "valkeyrie": (key(f"traefik/acme___lock/{LEASE:x}"), LOCK),
     "mutex": (key(f"/my-lock/orders/{LEASE:x}"), LOCK),
+    "mutex-padded": (
+        key(f"/jobs/orders/{LEASE >> 4:016x}", b"", LEASE >> 4),
+        KnownKind(Kind.LOCK, Basis.LIKELY),
+    ),
     "rw-mutex": (key("/rw/read/1763942400000000000"), LOCK),
     "vitess": (key(f"/vitess/global/keyspaces/main/locks/{LEASE}", b"{}"), LOCK),
     "vitess-named": (

@@ -86,6 +86,8 @@ def _keeps_kind(lock: Lock, kind: Kind, policy: KindPolicy) -> bool:
     if lock.has_fixed_kind:
         return True
     keys = lock.contenders
+    if lock.is_padded_mutex and kind is Kind.LOCK:
+        return any(policy.kind_of(key.key) is not kind for key in keys)
     if any(map(policy.configures_key, (lock.name, *(key.key for key in keys)))):
         return False
     if lock.kind in {Kind.UNKNOWN, Kind.DATA}:

@@ -39,14 +39,17 @@ percent-encoded URL.
 
 _LEASE_TYPES: Mapping[str, str] = {
     "hex": r"-?[0-9a-f]{1,16}",
+    "padded": r"0[0-9a-f]{15}",
     "dec": r"-?[1-9][0-9]{0,18}",
 }
 _LOST_LEASE_TYPES: Mapping[str, str] = {
     "hex": r"[0-9a-f]{12,16}",
+    "padded": _LEASE_TYPES["padded"],
     "dec": r"[1-9][0-9]{0,18}",
 }
 """What a lease ID looks like in a key that lost its lease. Stricter, as etcd's IDs are large."""
 _LOST_LEASE = {form: re.compile(text.encode()) for form, text in _LOST_LEASE_TYPES.items()}
+_LEASE_FORMATS = {"hex": b"%x", "padded": b"%016x", "dec": b"%d"}
 
 _PLACEHOLDER = re.compile(r"\{([^{}]*)\}")
 _NAME = re.compile(r"[a-z][a-z0-9_]*")
@@ -161,8 +164,8 @@ def parse_pattern(text: str) -> KeyPattern:
 
 
 def format_lease_in_key(lease_id: LeaseId, form: str) -> bytes:
-    """Format a lease ID as it appears in keys: in decimal, or in hex without padding."""
-    return b"%x" % lease_id if form == "hex" else b"%d" % lease_id
+    """Format a lease ID as it appears in keys: in decimal, in hex, or in zero-padded hex."""
+    return _LEASE_FORMATS[form] % lease_id
 
 
 def looks_like_lease_id(text: bytes, form: str) -> bool:
@@ -208,7 +211,7 @@ def _parse_placeholder(inside: str) -> Placeholder:
         raise PatternError(
             f"{{{inside}}} cannot have the type {type_name}. Use {{lease:hex}} or {{lease:dec}}"
         )
-    if type_name not in TYPES and not _ALTERNATIVES.fullmatch(type_name):
+    if name != LEASE and type_name not in TYPES and not _ALTERNATIVES.fullmatch(type_name):
         known = ", ".join(TYPES)
         raise PatternError(
             f"{{{inside}}} has the unknown type {type_name!r}. Use one of {known},"

@@ -1,0 +1,64 @@
+"""Mutex keys that end in a lease ID with leading zeros, as `etcdctl lease grant` prints it."""
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.commands.incident import keys_of, open_incident, revoke_steps
+
+LEASE = 0x0D2A2C2CF5E8A8E1
+KEY = f"/l/job/{LEASE:016x}"
+
+
+@pytest.fixture
+def incident(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as opened:
+        yield opened
+
+
+def queue(incident, lease=LEASE, key=None, value=b""):
+    incident.cluster.renew_every(incident.cluster.grant(15, lease), 5)
+    incident.cluster.put((key or f"/l/job/{lease:016x}").encode(), value, lease)
+
+
+def test_holder_and_waiters_are_one_lock_that_the_printed_step_frees(incident):
+    for lease in (LEASE, LEASE + 1, LEASE >> 8):
+        queue(incident, lease)
+
+    (lock,) = incident.json("scan /l/")["locks"]
+    (step,) = revoke_steps(incident.run("scan /l/"))
+    incident.run(step, typed="/l/job\n")
+
+    assert (lock["name"], lock["verdict"]) == ("/l/job", "suspected-leak")
+    assert keys_of(incident) == {f"/l/job/{lease:016x}" for lease in (LEASE + 1, LEASE >> 8)}
+
+
+@pytest.mark.parametrize(("named", "value"), [(LEASE + 1, b""), (LEASE, b"worker-1")])
+def test_key_with_another_id_or_a_value_stays_a_lock_of_its_own(incident, named, value):
+    key = f"/locks/job/{named:016x}"
+    queue(incident, key=key, value=value)
+
+    assert [lock["name"] for lock in incident.json("scan /locks/")["locks"]] == [key]
+
+
+@pytest.mark.parametrize(
+    ("line", "deletes"),
+    [
+        ("revoke --prefix /l/ --max-hold 5s --yes", False),
+        ("revoke --prefix /l/ --config job.toml --yes", False),
+        ("revoke /l/job --max-hold 5s --yes", False),
+        ("revoke /l/job --force --yes", False),
+        (f"revoke {LEASE:016x} --force --yes", False),
+        ("revoke --prefix /l/ --kind lock --max-hold 5s --yes", True),
+        (f"revoke --lock-key {KEY} --kind lock --force --yes", True),
+    ],
+)
+def test_script_deletes_it_only_if_the_key_itself_is_declared_a_lock(incident, line, deletes):
+    """These are the results of 0.8.0, which did not know the layout."""
+    Path("job.toml").write_text('[[lock]]\nname = "/l/job"\nkind = "lock"\nmax_hold = "5s"\n')
+    queue(incident)
+
+    incident.run(line)
+
+    assert incident.status != 2
+    assert keys_of(incident) == (set() if deletes else {KEY})
