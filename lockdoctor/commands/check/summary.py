@@ -328,14 +328,14 @@ def _scope_parts(result: CheckResult) -> Iterator[str]:
 
 
 def _find_suspects(report: Report) -> Iterator[_Suspect]:
-    """Yield the suspects that are still OK, and the holds whose give-ups a limit still excuses."""
+    """Yield the suspects that are still OK, and the other holds behind which waiters gave up."""
     for lock in report.lock_groups:
         verdict = lock.verdict
         if verdict.kind is VerdictKind.SUSPECTED_LEAK and not verdict.severity:
             ages_s = (fact.after_s for fact in verdict.evidence if isinstance(fact, WarnsAfter))
             warns_at_s = next(ages_s, math.inf)
-        elif lock.gave_up_count and lock.max_hold_s is not None and lock.lock.kind is Kind.LOCK:
-            warns_at_s = lock.max_hold_s
+        elif lock.gave_up_count and lock.lock.kind is Kind.LOCK:
+            warns_at_s = math.inf if lock.max_hold_s is None else lock.max_hold_s
         else:
             continue
         yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), warns_at_s)

@@ -118,7 +118,7 @@ def render_revoke_plan(
     # Blocks are separated by a blank line, and empty blocks are dropped.
     blocks: list[Sequence[RenderableType]] = [
         list(_render_alarms(plan)),
-        [overview],
+        [overview, *_render_give_ups(targets)],
         [
             *map(Text, list_holders(unasked)),
             *(part for target in targets for part in _render_other_keys(target)),
@@ -139,6 +139,15 @@ def render_revoke_plan(
         if index:
             yield _BLANK
         yield from block
+
+
+def _render_give_ups(targets: Sequence[Target]) -> Parts:
+    """Count the waiters that gave up, for which the table has no room beside the lock's name."""
+    holds = [hold for target in targets for hold in target.approved_holds if hold.gave_up]
+    if holds:
+        waiters = count(sum(hold.gave_up for hold in holds), "waiter")
+        locks = join_names([display_name(hold.lock.name) for hold in holds])
+        yield Text(f"At least {waiters} gave up on {locks}.")
 
 
 def _render_alarms(plan: RevokePlan) -> Parts:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from lockdoctor.core.evidence.fact import Evidence
@@ -37,6 +38,7 @@ from lockdoctor.core.formatting import (
     lock_title,
     lower_bound,
 )
+from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
 from lockdoctor.core.locks.leases import LeaseId, hex_id
 from lockdoctor.core.locks.locks import Basis, Seniority
 from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
@@ -213,7 +215,7 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
     verdict, lock = finding = underlying_leak(finding)
     if lock is None:
         if isinstance(verdict.reason, SessionLeak):
-            yield _session_leak_context(verdict.reason, verdict)
+            yield _session_leak_context(verdict.reason, verdict, report)
         return
     blocking = [_as_sentence(explain_blocking(lock))] if lock.is_blocking else []
     match verdict.reason:
@@ -273,7 +275,7 @@ def _describe_impact(
         yield "It may be a leader: no regular releases were seen."
 
 
-def _session_leak_context(leak: SessionLeak, verdict: Verdict) -> str:
+def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -> str:
     """Return one sentence on the probable cause of a session leak."""
     if leak.locks:  # the locks on which some of the leaked sessions gave up waiting
         locks = join_names([brief_name(lock) for lock in leak.locks])
@@ -282,6 +284,16 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict) -> str:
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is not Confidence.POSSIBLE:
         return "These sessions were never closed."
+    # Sessions from before the first run blame no lock: standbys give up and keep theirs too.
+    leases = set(verdict.leases)
+    gave_up = Counter(
+        session.gave_up_on
+        for session in report.sessions
+        if session.gave_up_on and session.trace.lease_id in leases
+    )
+    for name, session_count in gave_up.most_common(1):
+        if session_count >= MIN_NEW_SESSIONS:
+            return f"Waiters that gave up on {brief_name(name)} are among them."
     if leak.is_not_growing:
         return f"Their number has not grown in {duration(leak.over_s)}, so they may be a pool."
     return "They may be a session pool, unless their number grows."
