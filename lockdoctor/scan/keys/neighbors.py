@@ -10,7 +10,7 @@ from lockdoctor.core.locks.locks import Lock, LockKey, Seniority
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.configured_kinds import Neighbor
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
-from lockdoctor.core.locks.recipes.hand_made import cuts_possible_queue
+from lockdoctor.core.locks.recipes.hand_made import cuts_possible_queue, find_keys_behind
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 from lockdoctor.errors import AccessDeniedError
 
@@ -73,7 +73,10 @@ async def read_later_keys(
     later: set[bytes] = set()
     for directory in sorted(directories):
         with contextlib.suppress(AccessDeniedError):
-            keys = (await cluster.keys(directory, lambda _: False)).keys  # those with a lease
+            keys = (await cluster.keys(directory, policy.may_matter)).keys
             locks = group_into_locks(keys, directory, policy)
             later.update(lock.name for lock in locks if lock.seniority is Seniority.LATER)
+            # A kind that is configured for one host's prefix leaves the other hosts' keys unknown.
+            by_prefix = (lock for lock in locks if policy.specific_kind_of(lock.name) is None)
+            later |= find_keys_behind(locks, by_prefix)
     return frozenset(later)

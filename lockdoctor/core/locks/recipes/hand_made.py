@@ -7,6 +7,7 @@ never to delete it without a person.
 
 from __future__ import annotations
 
+import math
 import re
 from collections.abc import Callable, Iterable, Sequence
 
@@ -166,12 +167,35 @@ def recognize_hand_made(
         result[index] = named
         if (queue := possible_queue_of(lock.name)) != lock.name:
             queues.setdefault(queue, []).append((named.holder.create_revision, index))
+    # The holder's key may lack a lease, and still blocks its queue.
+    unleased = (lock for lock in locks if queues and not lock.keys[0].has_lease)
+    behind_unleased = find_keys_behind(unleased, result)
     for members in queues.values():
         for position, (_, index) in enumerate(sorted(members)):
-            is_later = position or result[index].name in policy.later_keys
+            name = result[index].name
+            is_later = position or name in behind_unleased or name in policy.later_keys
             seniority = Seniority.LATER if is_later else Seniority.OLDEST
             result[index] = replace(result[index], seniority=seniority)
     return result
+
+
+def find_keys_behind(others: Iterable[Lock], locks: Iterable[Lock]) -> set[bytes]:
+    """Return the names of the locks that may be waiting behind one of some keys of any layout."""
+
+    def identify_queue(lock: Lock) -> tuple[bytes, bool]:
+        # /jobs/<ID>.lock guards /jobs/<ID>, and does not wait for it.
+        return possible_queue_of(lock.name), is_named_like_lock(lock.name)
+
+    oldest: dict[tuple[bytes, bool], int] = {}
+    for other in others:
+        if other.kind in {Kind.LOCK, Kind.UNKNOWN}:
+            queue, created = identify_queue(other), other.keys[0].create_revision
+            oldest[queue] = min(created, oldest.get(queue, created))
+    return {
+        lock.name
+        for lock in (locks if oldest else ())
+        if oldest.get(identify_queue(lock), math.inf) < lock.keys[0].create_revision
+    }
 
 
 def possible_queue_of(name: bytes) -> bytes:
@@ -181,9 +205,13 @@ def possible_queue_of(name: bytes) -> bytes:
 
 
 def cuts_possible_queue(prefix: bytes, name: bytes) -> bool:
-    """Return whether a prefix of a name reaches into its random ID, and so hides its queue."""
+    """Return whether a prefix of a name may hide a part of its queue, such as other hosts' keys."""
     start = _find_random_id(name)
-    return start is not None and len(prefix) > start
+    if start is None:
+        return False
+    # All keys of /app/lock-<ID> begin alike, which spares a read of all that is under /app/.
+    part = prefix[name.rfind(b"/") + 1 :].rstrip(b"-_:.").lower()
+    return len(prefix) > start or (bool(part) and not part.endswith(tuple(_LOCK_WORDS)))
 
 
 def _find_random_id(name: bytes) -> int | None:

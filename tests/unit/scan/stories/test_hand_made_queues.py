@@ -98,6 +98,42 @@ def test_prefix_that_ends_inside_an_id_frees_only_the_oldest_key(incident, key, 
     assert keys_of(incident) == set(left)
 
 
+@pytest.mark.parametrize("directory", ["/lock/stock/", "/stock/"])
+@pytest.mark.parametrize(("host", "freed"), [("web-", 1), ("api-", 0)])
+def test_prefix_of_one_host_frees_only_the_oldest_key_of_all_hosts(
+    incident, directory, host, freed
+):
+    keys = [directory + name + QUEUE[0][-36:] for name in ("web-", "api-")]
+    Path("lockdoctor.toml").write_text(f'[[prefix]]\nprefix = "{directory}{host}"\nkind = "lock"\n')
+    join(incident, *keys)
+
+    incident.run(f"revoke --prefix {directory}{host} --max-hold 10s --yes")
+
+    assert keys_of(incident) == set(keys[freed:])
+
+
+@pytest.mark.parametrize("value", [b"", b"web-1"])
+@pytest.mark.parametrize("prefix", ["/lock/", QUEUE[1][:-4]])
+def test_key_behind_one_without_a_lease_is_not_freed(incident, prefix, value):
+    incident.cluster.put(QUEUE[0].encode(), value)
+    join(incident, QUEUE[1])
+    check_for(incident, 15)
+
+    incident.run(f"revoke --prefix {prefix} --yes")
+
+    assert keys_of(incident) == set(QUEUE[:2])
+
+
+def test_data_beside_its_lock_is_no_older_key_of_a_queue(incident):
+    data = f"/jobs/{QUEUE[0][-36:]}"
+    incident.cluster.put(data.encode(), b"{}")
+    join(incident, f"{data}.lock")
+
+    incident.run("revoke --prefix /jobs/ --kind lock --max-hold 10s --yes")
+
+    assert keys_of(incident) == {data}
+
+
 def test_show_of_a_later_key_reuses_the_proof_of_a_scan(incident):
     Path("lockdoctor.toml").unlink()
     join(incident, *QUEUE)

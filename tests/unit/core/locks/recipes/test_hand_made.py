@@ -62,11 +62,16 @@ def test_ordinary_name_is_no_part_of_a_queue(name):
     assert not cuts_possible_queue(name, name)
 
 
-@given(st.uuids(), st.sampled_from(["/lock/a/", "/app/lock-", "lock:"]), st.integers(0, 50))
-def test_prefix_cuts_a_queue_once_it_reaches_into_the_id(uuid, constant, length):
-    name = f"{constant}{uuid}".encode()
+@given(
+    st.uuids(),
+    st.sampled_from(["/lock/a/", "/app/lock-", "lock:"]),
+    st.sampled_from(["", "web1-"]),
+    st.integers(0, 50),
+)
+def test_prefix_cuts_a_queue_once_it_reaches_into_the_host_or_id(uuid, constant, host, length):
+    name = f"{constant}{host}{uuid}".encode()
 
-    assert cuts_possible_queue(name[:length], name) is (length > len(constant))
+    assert cuts_possible_queue(name[: len(constant) + length], name) is (length > 0)
 
 
 @given(
