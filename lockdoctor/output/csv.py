@@ -89,7 +89,8 @@ def _report_rows(report: Report) -> Iterator[dict[str, Any]]:
         yield empty_row | _verdict_cells(lock.verdict) | _lock_cells(lock)
     for finding in report.located_findings:
         if finding.lock is None:
-            yield empty_row | _verdict_cells(finding.verdict)
+            leases = list(map(lease_id_json, finding.verdict.leases))
+            yield empty_row | _verdict_cells(finding.verdict) | {"lease": leases}
 
 
 def _verdict_cells(verdict: Verdict) -> dict[str, Any]:
@@ -99,7 +100,6 @@ def _verdict_cells(verdict: Verdict) -> dict[str, Any]:
         "severity": verdict.severity.name.lower(),
         "confidence": verdict.confidence,
         "accepted": verdict.accepted is not None,
-        "lease": [lease_id_json(lease_id) for lease_id in verdict.leases],
     }
 
 

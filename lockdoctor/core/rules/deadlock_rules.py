@@ -113,11 +113,11 @@ def analyze_waits(
         """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
         if not report.lock.waiters or report.age is None:
             return report  # it is not in the graph
-        if report.verdict.kind is VerdictKind.LOST_LOCK:
-            return report  # the verdict is about a previous holder
         lock_id = report.lock.id
         if lock_id in deadlocks:
             return _add_deadlock(report, deadlocks[lock_id])
+        if report.verdict.kind is VerdictKind.LOST_LOCK:
+            return report  # the verdict is about a previous holder
         report = doubt_repeated_value(report)
         if lock_id in awaited_locks:
             return _adjust_blocked(report, awaited_locks[lock_id])

@@ -166,6 +166,7 @@ class WaitGraph:
         held = (lock for lock in locks if can_deadlock(lock) and has_stood(lock, lock.keys[0]))
         contended = (lock for lock in held if lock.waiters or lock.id in retrying)
         self._locks = sorted(contended, key=lambda lock: lock.name)
+        self._index_of = {lock.id: index for index, lock in enumerate(self._locks)}
         # A key without a lease is a node of its own. Real lease IDs have only 64 bits.
         fake_ids = count(2**64)
         # Each lock's queue as lease IDs, holder first, in the same order as `_locks`.
@@ -213,8 +214,12 @@ class WaitGraph:
 
     def count_blocked(self, locks: Collection[LockId]) -> BlockedCount | None:
         """Count what some locks block, directly or indirectly; None if that takes too long."""
-        indexes = {index for index, lock in enumerate(self._locks) if lock.id in locks}
-        return BlockingTree(self._locks, self._locks_awaited_by_holders).count_blocked(indexes)
+        return self._counting_tree.count_blocked({self._index_of[lock] for lock in locks})
+
+    @cached_property
+    def _counting_tree(self) -> BlockingTree:
+        """One tree for all counts, which then share its budget of steps."""
+        return BlockingTree(self._locks, self._locks_awaited_by_holders)
 
     def map_awaited_locks(self) -> dict[LockId, LockId]:
         """Map each lock whose holder is itself waiting to the first lock that it waits for."""

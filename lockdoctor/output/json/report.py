@@ -15,9 +15,10 @@ from functools import partial
 from itertools import islice
 from typing import Any, TextIO
 
-from msgspec.structs import asdict
+from msgspec.structs import asdict, replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, part_text, reason_text
+from lockdoctor.core.evidence.queue import WaitCycle
 from lockdoctor.core.formatting import printable, safe
 from lockdoctor.core.inference.deadlines import is_usable
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
@@ -290,8 +291,21 @@ def _fields_after_waiters(report: LockReport) -> Json:
         "queue_has_gap": activity.has_gap,
         "hand_overs": activity.hand_overs if is_watched else None,
         "gave_up": activity.gave_up if is_watched else None,
-        "verdicts": [_verdict_json(verdict) for verdict in report.verdicts],
+        "verdicts": [_verdict_json(_abridge(verdict, report.lock)) for verdict in report.verdicts],
     }
+
+
+MAX_REPEATED_CYCLE = 100
+"""A longer cycle is written only under `findings`. A copy for each lock would be quadratic."""
+
+
+def _abridge(verdict: Verdict, lock: Lock) -> Verdict:
+    """Return a verdict as one lock shows it: of a huge deadlock, only that lock's holder."""
+    cycle = verdict.reason
+    if not isinstance(cycle, WaitCycle) or len(cycle.ring) <= MAX_REPEATED_CYCLE:
+        return verdict
+    evidence = tuple(fact for fact in verdict.evidence if fact is not cycle)
+    return replace(verdict, leases=(lock.keys[0].lease_id,), evidence=evidence)
 
 
 def _contender_json(key: LockKey, report: LockReport) -> Json:

@@ -326,6 +326,19 @@ def test_lost_lock_verdict_ignores_what_the_current_holder_blocks() -> None:
     assert (analyzed, len(tree)) == (reports, 2)
 
 
+def test_deadlock_is_a_finding_although_its_first_lock_was_lost_before() -> None:
+    report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1))
+    lost = [
+        replace(lock, verdicts=(a_verdict(VerdictKind.LOST_LOCK, lock=lock.lock),))
+        for lock in report.all_locks
+    ]
+
+    waits = analyze_waits(lost, {}, Policy(), window_s=60.0, compared_s=45.0)
+
+    kinds = [finding.kind for finding in replace(report, lock_groups=tuple(waits.reports)).findings]
+    assert kinds == [VerdictKind.DEADLOCK, VerdictKind.LOST_LOCK, VerdictKind.LOST_LOCK]
+
+
 @pytest.mark.parametrize(("name", "may_revoke"), [(b"/l/b", True), (b"/l/b-leader", False)])
 def test_steps_offer_init_for_the_whole_cycle_and_depose_no_leader(
     name: bytes, *, may_revoke: bool

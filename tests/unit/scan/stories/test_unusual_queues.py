@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import pytest
+
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.queue import OnlyWaits, Waiters, WaitersNotRenewed
 from lockdoctor.core.model.verdict import Severity, VerdictKind
@@ -86,3 +88,19 @@ def test_waiters_are_reported_as_not_renewed_unless_one_is_seen_alive() -> None:
     assert Waiters in map(type, ended)
     assert next(item.for_s for item in ended if isinstance(item, WaitersNotRenewed)) > 299.0
     assert WaitersNotRenewed not in map(type, waiting)
+
+
+@pytest.mark.parametrize(("size", "repeated"), [(100, 100), (101, 1)])
+def test_json_repeats_only_a_small_deadlock_with_each_of_its_locks(incident, size, repeated):
+    sessions = [incident.lock(f"/l/{number}") for number in range(size)]
+    for number in range(size):
+        incident.lock(f"/l/{number}", sessions[number - 1])
+    incident.run("check /l/")
+    incident.cluster.clock.advance(60)
+
+    report = incident.json("check /l/")
+
+    assert len(report["findings"][0]["evidence"][0]["ring"]) == size
+    for verdict in (lock["verdicts"][0] for lock in report["locks"]):
+        assert (verdict["verdict"], len(verdict["leases"])) == ("deadlock", repeated)
+        assert ("ring" in verdict["evidence"][0]) == (repeated == size)
