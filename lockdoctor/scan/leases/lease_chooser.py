@@ -106,11 +106,15 @@ class LeaseChooser:
                     self._sampler.track(key, renewal_count if awaits_renewals else 0, wait=wait)
                     if awaits_renewals and renewal_count and key is lock.holder:
                         chartable.append(lock)
-        # The same order as the table: locks before elections, the most waiters first.
+        # The same order as the table: locks before elections, the most waiters, then the oldest.
         on_screen = heapq.nsmallest(
             self._request.max_charted_holders if self._request.shows_ttl_history else 0,
             chartable,
-            key=lambda lock: (lock.kind is not Kind.LOCK, -len(lock.waiters)),
+            key=lambda lock: (
+                lock.kind is not Kind.LOCK,
+                -len(lock.waiters),
+                lock.keys[0].create_revision,
+            ),
         )
         # A lock's first key is its holder.
         self._sampler.chart([lock.keys[0].lease_id for lock in on_screen])

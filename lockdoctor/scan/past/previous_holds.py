@@ -72,7 +72,8 @@ class PreviousHoldsReader:
         candidates = [
             (lock, prefix) for prefix in prefixes for lock in self._find_candidates(prefix)
         ]
-        candidates.sort(key=lambda candidate: -len(candidate[0].waiters))
+        # In the order of the table: the most waiters, then the oldest.
+        candidates.sort(key=lambda pair: (-len(pair[0].waiters), pair[0].keys[0].create_revision))
         evidence: dict[LockId, Evidence] = {}
         for lock, prefix in candidates[:MAX_LOCKS]:
             assert lock.holder  # noqa: S101 - see _find_candidates

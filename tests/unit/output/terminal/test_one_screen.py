@@ -1,0 +1,154 @@
+"""What one screen shows of many findings, for a user who arrives long after the leak."""
+
+from __future__ import annotations
+
+import re
+from itertools import product
+
+import pytest
+from hypothesis import example, given, settings
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.report.findings import rank_lock
+from lockdoctor.core.report.notes import KeysOutside
+from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.terminal.layout import count_screen_lines, render_lines
+from lockdoctor.output.terminal.one_screen import fit_on_one_screen
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
+from tests.support.factories.report_examples import a_healthy_lock, leaked_sessions
+from tests.support.factories.reports import a_lock, a_lock_report, a_report, a_verdict
+
+WORDS = ["".join(letters) for letters in product("ghjkl", "mnpq", "xz")]
+"""Forty names that form no family."""
+
+SUSPECT = VerdictKind.SUSPECTED_LEAK, Severity.WARNING
+STATES = [
+    SUSPECT,
+    (VerdictKind.LEAKED_LOCK, Severity.CRITICAL),
+    (VerdictKind.ETERNAL_LOCK, Severity.WARNING),
+    (VerdictKind.LONG_TTL, Severity.WARNING),
+]
+
+finding_shapes = st.tuples(st.sampled_from(STATES), st.integers(0, 3), st.booleans())
+"""A finding's state, its waiters, and whether its lock belongs to the one family."""
+
+
+def crowded_report(shapes, **fields):
+    locks = []
+    for number, ((kind, severity), waiters, is_in_family) in enumerate(shapes):
+        name = f"/tenant/{1000 + number}" if is_in_family else f"/{WORDS[number]}/run"
+        holder = a_lock(name.encode()).holder
+        holder = replace(holder, lease_id=holder.lease_id + number)
+        lock = a_lock(name.encode(), holder=holder, waiters=waiters)
+        verdict = a_verdict(kind, lock=lock, severity=severity, has_blocked=bool(waiters))
+        locks.append(a_lock_report(lock, verdict))
+    return a_report(*sorted(locks, key=rank_lock), a_healthy_lock(), **fields)
+
+
+def screen_of(report, width=80, height=24):
+    parts = fit_on_one_screen(report, width, height)
+    assert count_screen_lines(parts, width) < height
+    return "\n".join(render_lines(parts, width=width, color=False))
+
+
+@settings(max_examples=40, derandomize=True)
+@given(
+    shapes=st.integers(1, 40).flatmap(lambda n: st.lists(finding_shapes, min_size=n, max_size=n)),
+    size=st.just((80, 24)) | st.tuples(st.integers(80, 200), st.integers(24, 70)),
+    is_noisy=st.booleans(),
+)
+@example(shapes=[(SUSPECT, 1, False)] * 7, size=(80, 24), is_noisy=True)
+@example(shapes=[(SUSPECT, 1, False)] * 12, size=(80, 24), is_noisy=False)
+def test_no_finding_is_unnamed_while_another_is_said_twice(shapes, size, is_noisy):
+    noise = {
+        "session_verdicts": (leaked_sessions(),),
+        "notes": (KeysOutside(5, 5),),
+        "user_flags": UserFlags(("--endpoints", "etcd.example.org:2379")),
+    }
+    report = crowded_report(shapes, **(noise if is_noisy else {}))
+
+    screen = screen_of(report, *size)
+
+    text = re.sub(r"lockdoctor .*", "", screen)  # a command says nothing about its lock
+    mentions = [text.count(lock.lock.name.decode()) for lock in report.flagged_locks]
+    counted = re.search(r"(\d+) more finding", text)
+    assert mentions[0]
+    assert all(mentions) or max(mentions) == 1
+    assert all(mentions) or len(shapes) > size[1] - (17 if is_noisy else 12)
+    assert (int(counted[1]) if counted else 0) == mentions.count(0)
+    assert ("session leak" in text) is is_noisy
+    assert report.severity.name in text
+
+
+def test_rows_displace_a_note_on_other_keys_but_not_a_warning_or_a_failure():
+    remarks = {"notes": (KeysOutside(5, 5), "A recipe was skipped."), "interrupted": "Ctrl-C"}
+    few, many = (screen_of(crowded_report([(SUSPECT, 0, False)] * n, **remarks)) for n in (2, 30))
+
+    assert "outside /" in few
+    assert "outside /" not in many
+    assert "A recipe was skipped." in many
+    assert "PARTIAL" in many
+
+
+def test_large_family_does_not_hide_a_lesser_finding():
+    report = crowded_report([(SUSPECT, 0, False), *[(SUSPECT, 1, True)] * 39])
+
+    assert f"\n/{WORDS[0]}/run " in screen_of(report)
+
+
+@pytest.mark.parametrize("is_one_session", [False, True])
+@pytest.mark.parametrize("jobs", [WORDS[:24], range(24)], ids=["unrelated", "family"])
+def test_old_leak_comes_before_new_jobs_and_its_steps_free_no_job(incident, jobs, is_one_session):
+    lease = incident.lock("/jobs/999")
+    for job in jobs:
+        incident.lock(f"/jobs/{job}", lease if is_one_session else None)
+    job_keys = {key for key in keys_of(incident) if "/999/" not in key}
+
+    screen = incident.run("scan /jobs/")
+    shown = incident.run(re.search(r"Inspect the first: +(.*)", screen)[1])
+    incident.run(*revoke_steps(shown), typed="/jobs/999\n")
+
+    first_row = screen.splitlines()[1]
+    assert first_row.startswith("/jobs/999 ")
+    assert "·" not in first_row  # its TTL history has no gaps
+    assert not revoke_steps(screen)
+    assert "24 revisions" in shown
+    assert keys_of(incident) == job_keys
+
+
+def test_blocking_locks_are_freed_together_and_a_suspect_is_only_inspected(incident):
+    for name in "xyyzz":
+        incident.lock(f"/jobs/{name}")
+
+    screen = incident.run("scan /jobs/")
+
+    assert revoke_steps(screen) == ["lockdoctor revoke /jobs/y /jobs/z"]
+    assert screen.endswith("lockdoctor show /jobs/x\n")
+
+
+def test_limit_that_cannot_decide_names_the_oldest_and_the_scan_that_can(incident):
+    for name in "zyxwv":
+        incident.lock(f"/jobs/{name}")
+    incident.cluster.clock.advance(840)
+
+    screen = incident.run("scan /jobs/ --max-hold 10m")
+
+    assert incident.status == 0
+    assert "UNKNOWN /jobs/z, /jobs/y and 3 more" in unwrapped(screen)
+    *time, command = re.search(r"Scan again after (..):(..):(..) UTC: +(.*)", screen).groups()
+    hours, minutes, seconds = map(int, time)
+    wait_s = (hours * 3600 + minutes * 60 + seconds - incident.cluster.clock.now()) % 86400
+    assert 570 < wait_s <= 600
+    incident.cluster.clock.advance(wait_s)
+    assert incident.run(command).count("  leaked  ") == 5
+
+
+def test_limit_promises_no_later_answer_without_a_history(incident):
+    incident.lock("/jobs/z")
+
+    screen = unwrapped(incident.run("scan /jobs/ --max-hold 10m --no-history"))
+
+    assert "--window" in screen
+    assert " after " not in screen
