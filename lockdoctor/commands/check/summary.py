@@ -25,7 +25,7 @@ from lockdoctor.core.evidence.cluster_changes import (
     LeaderEnded,
 )
 from lockdoctor.core.evidence.coverage import CoverageGap, Part, format_counted_part, reason_text
-from lockdoctor.core.evidence.holds import ReportedBefore, WarnsAfter
+from lockdoctor.core.evidence.holds import ReportedBefore
 from lockdoctor.core.formatting import (
     BRIEF_WIDTH,
     brief_name,
@@ -36,11 +36,16 @@ from lockdoctor.core.formatting import (
     safe,
     shorten_middle,
 )
-from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S
 from lockdoctor.core.model.verdict import Severity, Verdict, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.next_warning import (
+    format_next_warning,
+    is_young_suspect,
+    time_to_warning_s,
+)
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.run_notes import (
     empty_prefix_text,
@@ -49,7 +54,7 @@ from lockdoctor.output.messages.run_notes import (
 )
 from lockdoctor.output.messages.undetermined import describe_unjudged
 from lockdoctor.output.rows import count_kinds, format_kind_counts
-from lockdoctor.output.status import headline_status, verdict_status
+from lockdoctor.output.status import verdict_status
 
 MAX_WIDTH = 1000
 """The summary's length limit. Monitoring systems truncate long lines, and perfdata must fit."""
@@ -73,8 +78,8 @@ class _Suspect(NamedTuple):
     held_s: float
     queue: str
     """The waiters as text, such as "2 waiters"."""
-    warns_at_s: float
-    """The hold time at which it becomes a WARNING; infinite if it never will."""
+    warns_in_s: float
+    """How soon it becomes a WARNING; infinite if it never will."""
 
 
 def status_line(check: CheckOutcome) -> str:
@@ -113,12 +118,14 @@ def escape_pipes(text: str) -> str:
 
 
 def finding_summary(finding: Finding, report: Report) -> str:
-    """Describe a finding for a status line: /my-lock/ leaked: held 16m+ (max 30s), 5 waiters."""
-    if hold := summarize_hold(finding):
-        return f"{hold.title} {hold.status}: {hold.facts}"
-    from lockdoctor.output.messages.findings import finding_headline  # noqa: PLC0415  # few checks need it
+    """Return a finding's headline for a status line: /my-lock/ leaked: held 16m+, 5 waiters."""
+    from lockdoctor.output.messages.findings import build_headline  # noqa: PLC0415  # few checks need it
 
-    return finding_headline(drop_sampled_count(finding), report).removesuffix(".")
+    headline = build_headline(drop_sampled_count(finding), report)
+    if hold := summarize_hold(finding):
+        # Scripts match "/my-lock/ leaked: held", so this line has no verb.
+        headline = headline._replace(predicate=headline.predicate.removeprefix("is "), reason=hold)
+    return str(headline)
 
 
 def build_shown_report(result: CheckResult) -> Report:
@@ -163,23 +170,14 @@ def drop_sampled_count(finding: Finding) -> Finding:
     return Finding(finding.verdict, finding.lock and replace(finding.lock, gave_up_earlier=0))
 
 
-class HoldSummary(NamedTuple):
-    """A finding about a long hold, in three parts."""
-
-    title: str
-    status: str
-    facts: str
-
-
-def summarize_hold(finding: Finding) -> HoldSummary | None:
-    """Summarize a finding by its hold time and waiters; None if it is about something else."""
+def summarize_hold(finding: Finding) -> str | None:
+    """Say what a table's row would: hold time and waiters. None if the finding is not on those."""
     verdict, lock = finding
     # A queue can also be blocked by a succession of dead holders, none of which holds for long.
-    if lock is None or verdict.kind not in _SUMMARIZED_BY_HOLD_TIME or not _may_be_leaked(lock):
+    if lock is None or verdict.kind not in _SUMMARIZED_BY_HOLD_TIME or lock.leak is None:
         return None
     limit = "" if lock.max_hold_s is None else f" (max {duration(lock.max_hold_s)})"
-    facts = f"held {format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
-    return HoldSummary(lock_title(lock.lock, BRIEF_WIDTH), headline_status(verdict), facts)
+    return f"held {format_hold_time(lock.held_s)}{limit}, {_format_queue(lock)}"
 
 
 def find_recurrence(finding: Finding | None) -> ReportedBefore | None:
@@ -291,14 +289,14 @@ def _overview_parts(result: CheckResult) -> Iterator[str]:
     # The suspect closest to its warning comes first; among equals, the one held longest.
     suspects = sorted(
         _find_suspects(report),
-        key=lambda suspect: (suspect.warns_at_s - suspect.held_s, -suspect.held_s),
+        key=lambda suspect: (suspect.warns_in_s, -suspect.held_s),
     )
     if suspects:
         first, more = suspects[0], sum(suspect.number for suspect in suspects) - 1
         title = lock_title(first.lock, BRIEF_WIDTH)
         yield f"{title} held {format_hold_time(first.held_s)}, {first.queue}"
-        if math.isfinite(first.warns_at_s):
-            yield f"warns at {duration(first.warns_at_s)}"
+        if warning := format_next_warning(first.warns_in_s):
+            yield warning
         if more:
             yield count(more, "more suspect")
     elif not report.lock_count:
@@ -330,26 +328,13 @@ def _scope_parts(result: CheckResult) -> Iterator[str]:
 def _find_suspects(report: Report) -> Iterator[_Suspect]:
     """Yield the suspects that are still OK, and the other holds behind which waiters gave up."""
     for lock in report.lock_groups:
-        verdict = lock.verdict
-        if verdict.kind is VerdictKind.SUSPECTED_LEAK and not verdict.severity:
-            ages_s = (fact.after_s for fact in verdict.evidence if isinstance(fact, WarnsAfter))
-            warns_at_s = next(ages_s, math.inf)
-        elif lock.gave_up_count and lock.lock.kind is Kind.LOCK:
-            warns_at_s = math.inf if lock.max_hold_s is None else lock.max_hold_s
-        else:
-            continue
-        yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), warns_at_s)
+        left_s = time_to_warning_s(lock)
+        if is_young_suspect(lock) or math.isfinite(left_s):
+            yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), left_s)
     for cached in report.cached:
         if cached.verdict is VerdictKind.SUSPECTED_LEAK:
-            yield _Suspect(
-                cached.oldest, cached.lock_count, cached.oldest_s, "no waiters", cached.warns_at_s
-            )
-
-
-def _may_be_leaked(lock: LockReport) -> bool:
-    """Return whether any of the lock's verdicts is a proven or suspected leak."""
-    kinds = {verdict.kind for verdict in lock.verdicts}
-    return not kinds.isdisjoint({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK})
+            left_s = cached.warns_at_s - cached.oldest_s
+            yield _Suspect(cached.oldest, cached.lock_count, cached.oldest_s, "no waiters", left_s)
 
 
 def _format_queue(lock: LockReport) -> str:

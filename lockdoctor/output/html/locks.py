@@ -20,8 +20,13 @@ from lockdoctor.output.html.builder import (
     join_markup,
     tag,
 )
-from lockdoctor.output.html.status import is_young_suspect, recurrence_text, warning_text
+from lockdoctor.output.html.status import recurrence_text
 from lockdoctor.output.lock_facts import FACT_COLUMNS
+from lockdoctor.output.messages.next_warning import (
+    format_next_warning,
+    is_young_suspect,
+    time_to_warning_s,
+)
 from lockdoctor.output.rows import EMPTY_CELL, LockRow, family_row, lock_row, split_by_family
 from lockdoctor.output.status import Tone, lock_status, lock_tone
 
@@ -189,6 +194,6 @@ def _remark(lock: LockReport) -> Markup | None:
 
 
 def warns_in(lock: LockReport) -> Markup | None:
-    """Say when a young suspect becomes a warning; None for any other lock."""
-    text = warning_text(lock)
+    """Say when a hold becomes a warning; None if it is not heading for one."""
+    text = format_next_warning(time_to_warning_s(lock))
     return tag("small", text) if text else None

@@ -2,17 +2,21 @@
 
 from __future__ import annotations
 
-import math
 from collections.abc import Iterable, Iterator
 
-from lockdoctor.core.evidence.holds import ReportedBefore, WarnsAfter
-from lockdoctor.core.formatting import BRIEF_WIDTH, MINUTES_FROM_S, count, duration, lock_title
-from lockdoctor.core.model.verdict import Severity, VerdictKind, first_evidence
+from lockdoctor.core.evidence.holds import ReportedBefore
+from lockdoctor.core.formatting import count
+from lockdoctor.core.model.verdict import Severity, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.html.builder import Markup, badge, join_markup, tag
 from lockdoctor.output.messages.block import list_blocks
-from lockdoctor.output.messages.findings import finding_status
+from lockdoctor.output.messages.findings import build_headline
+from lockdoctor.output.messages.next_warning import (
+    format_next_warning,
+    is_young_suspect,
+    time_to_warning_s,
+)
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.messages.undetermined import describe_unjudged
@@ -81,7 +85,7 @@ def _counts(report: Report) -> Iterator[str]:
     suspects = [lock for lock in report.recognized_groups if is_young_suspect(lock)]
     if suspects:
         number = count_covered_locks(suspects)
-        warning = warning_text(min(suspects, key=time_to_warning_s))
+        warning = format_next_warning(min(map(time_to_warning_s, suspects)))
         subject = ", which" if number == 1 else "; the first"
         yield count(number, "suspect") + (f"{subject} {warning}." if warning else ".")
     if report.undetermined_count:
@@ -90,26 +94,6 @@ def _counts(report: Report) -> Iterator[str]:
         yield f"Skipped {describe_unjudged(report.unjudged)}."
     if report.accepted:
         yield f"{count(len(report.accepted), 'accepted finding')}."
-
-
-def is_young_suspect(lock: LockReport) -> bool:
-    """Return whether a lock is a suspect that `serve` does not warn about yet."""
-    return lock.verdict.kind is VerdictKind.SUSPECTED_LEAK and not lock.verdict.severity
-
-
-def time_to_warning_s(lock: LockReport) -> float:
-    """Return how soon a young suspect becomes a warning; infinity if never, or for other locks."""
-    warns = first_evidence(lock.verdicts, WarnsAfter) if is_young_suspect(lock) else None
-    return warns.after_s - lock.held_s if warns else math.inf
-
-
-def warning_text(lock: LockReport) -> str:
-    """Return "warns in 52m" for a young suspect, or else ""."""
-    left_s = time_to_warning_s(lock)
-    if math.isinf(left_s):
-        return ""
-    step_s = 60 if left_s > MINUTES_FROM_S else 1  # whole minutes keep a live page calm
-    return f"warns in {duration(max(1, round(left_s / step_s)) * step_s)}"
 
 
 def recurrence_text(lock: LockReport) -> str:
@@ -123,7 +107,7 @@ def _problems(report: Report) -> Iterator[str]:
     """Yield etcd's alarms, then each lock's worst finding and the findings that name no lock."""
     yield from map(alarm_text, report.cluster.alarms or ())
     for index, block in enumerate(list_blocks(report)):
-        yield tag("a", _name_finding(block.finding), href=f"#{finding_anchor(index)}")
+        yield tag("a", _name_finding(block.finding, report), href=f"#{finding_anchor(index)}")
     yield from map(similar_prefix_text, report.similar_prefixes)
 
 
@@ -132,10 +116,10 @@ def finding_anchor(index: int) -> str:
     return f"finding-{index + 1}"
 
 
-def _name_finding(finding: Finding) -> Markup:
-    status = tag("span", finding_status(finding), class_=verdict_tone(finding.verdict).value)
+def _name_finding(finding: Finding, report: Report) -> Markup:
+    headline = build_headline(finding, report)
+    state = tag("span", headline.predicate, class_=verdict_tone(finding.verdict).value)
     if finding.lock is None:
-        return status
-    again = recurrence_text(finding.lock)
-    name = tag("code", lock_title(finding.lock.lock, BRIEF_WIDTH))
-    return join_markup((name, " ", status, " ", tag("small", f"({again})") if again else None))
+        return state
+    again, name = recurrence_text(finding.lock), tag("code", headline.subject)
+    return join_markup((name, " ", state, " ", tag("small", f"({again})") if again else None))

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Sequence
+from typing import NamedTuple
 
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import (
@@ -174,28 +175,55 @@ def _is_untied_session_leak(verdict: Verdict, report: Report) -> bool:
     return gave_up.isdisjoint(verdict.leases)
 
 
-def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = True) -> str:
-    """
-    Say what is wrong in one sentence, naming the lock if the finding has one.
+class Headline(NamedTuple):
+    """What is wrong, in the words that the terminal, `check`, mails and pages share."""
 
-    Args:
-        is_hedged: A sentence follows that a suspect may be a long job or a leader.
-    """
+    subject: str
+    """The name of the lock, or of a deadlock's locks; "" for a finding without one."""
+    predicate: str
+    """Such as "is blocking"."""
+    reason: str = ""
+
+    @property
+    def title(self) -> str:
+        """The headline without its reason: /my-lock/ is blocking."""
+        return f"{self.subject} {self.predicate}" if self.subject else self.predicate
+
+    def __str__(self) -> str:
+        return f"{self.title}: {self.reason}" if self.reason else self.title
+
+
+def build_headline(finding: Finding, report: Report) -> Headline:
+    """Say what is wrong and why, naming the lock if the finding has one."""
     verdict, lock = finding
     if isinstance(cycle := verdict.reason, WaitCycle):  # a deadlock, which can span several locks
-        return f"{_cycle_subject(cycle)} deadlocked: {explain_reason(cycle)}."
+        # `ring` has an edge per session in the cycle, and `waits_for` is the name of a lock.
+        names = sorted(map(brief_name, {edge.waits_for for edge in cycle.ring}))
+        predicate = "are deadlocked" if names[1:] else "is deadlocked"
+        return Headline(join_names(names), predicate, explain_reason(cycle))
     if lock is None:
         return _group_headline(verdict)
-    status_word = status.headline_status(verdict)
-    if status_word == status.SUSPECT and verdict.confidence is Confidence.POSSIBLE and is_hedged:
+    if countdown := _find_leading_countdown(verdict, lock):
+        return Headline(brief_title(lock), "is not kept alive", explain_countdown(countdown, lock))
+    predicate = verdict.kind.headline.format(status=status.headline_status(verdict))
+    return Headline(brief_title(lock), predicate, explain_verdict(verdict, lock, report))
+
+
+def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = False) -> str:
+    """
+    Return a finding's headline as a sentence.
+
+    Args:
+        is_hedged: A sentence follows that a suspect may be a long job or a leader. It takes the
+            place of the word "suspect".
+    """
+    verdict, lock = finding
+    if lock and is_hedged and status.headline_status(verdict) == status.SUSPECT:
         released = "was never released"
         if _has_previous_holds(lock):
             released = f"has not been released for {lower_bound(lock.held_s)}"
         return f"{brief_title(lock)} {released}, and {describe_immortal_lease(lock, report)}."
-    if countdown := _find_leading_countdown(verdict, lock):
-        return f"{brief_title(lock)} is not kept alive: {explain_countdown(countdown, lock)}."
-    predicate = verdict.kind.headline.format(status=status_word)
-    return f"{brief_title(lock)} {predicate}: {explain_verdict(verdict, lock, report)}."
+    return f"{build_headline(finding, report)}."
 
 
 def _find_leading_countdown(verdict: Verdict, lock: LockReport) -> NotRenewed | None:
@@ -327,22 +355,16 @@ def _has_previous_holds(lock: LockReport) -> bool:
     return bool(lock.record or lock.activity.ends or (previous and previous.met))
 
 
-def _group_headline(verdict: Verdict) -> str:
+def _group_headline(verdict: Verdict) -> Headline:
     """Return the headline of a finding that has no single lock, such as a session leak."""
     fact = verdict.reason
     if verdict.kind not in SESSION_LEAKS and isinstance(fact, Evidence):
-        return fact.sentence()
+        return Headline("", fact.sentence().removesuffix("."))
     openings = {Confidence.LIKELY: "Likely session", Confidence.POSSIBLE: "Possible session"}
     # Keyless leases belong to no prefix, so they may come from any program.
     where = "" if isinstance(fact, SessionLeak) and fact.locks else " in this cluster"
-    return f"{openings.get(verdict.confidence, 'Session')} leak{where}: {explain_reason(fact)}."
-
-
-def _cycle_subject(cycle: WaitCycle) -> str:
-    """Return the subject and verb of a deadlock's headline: "/a/ and /b/ are"."""
-    # `ring` has an edge per session in the cycle, and `waits_for` is the name of a lock.
-    names = [brief_name(lock) for lock in dict.fromkeys(edge.waits_for for edge in cycle.ring)]
-    return f"{join_names(sorted(names))} {'are' if names[1:] else 'is'}"
+    opening = openings.get(verdict.confidence, "Session")
+    return Headline("", f"{opening} leak{where}", explain_reason(fact))
 
 
 def cycle_lines(verdict: Verdict) -> Iterator[str]:

@@ -213,11 +213,12 @@ class _Screen:
             *(block.finding for block in self._rowless if id(block) not in chosen),
         ]
         omitted = self._by_importance[content.blocks :]
-        if unnamed:
-            yield count_omitted(unnamed)
-        elif omitted and not (shown and omitted[0].is_plain):
-            findings = [finding for block in omitted for finding in block.findings]
-            yield count_omitted(findings, have_rows=True)
+        # A row is enough for a plain block, unless no line at all would give the severity.
+        has_severity = (
+            shown and shown[0].finding.verdict.severity is self._report.findings[0].severity
+        )
+        if unnamed or (omitted and not (has_severity and omitted[0].is_plain)):
+            yield count_omitted([found for block in omitted for found in block.findings], unnamed)
 
 
 def _cut_notes(remarks: Iterable[Message], max_notes: int) -> list[Message]:

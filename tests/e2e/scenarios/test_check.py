@@ -81,7 +81,9 @@ def test_suspect_warns_after_threshold_and_its_printed_commands_paste(checker, g
 
     with go.start("leak", name, ttl=TTL_S) as leak:
         lease = leak.wait_for("locked")[0]["lease"]
-        eventually(lambda: "no waiters; warns at 1h |" in check("1h").line, within_s=30)
+        eventually(
+            lambda: re.search(r"no waiters; warns in (1h|59m) \|", check("1h").line), within_s=30
+        )
         steady = [check("1h") for _ in range(2)]
         warning = eventually(lambda: unless_ok(check("1s")), within_s=30)
         (command,) = re.findall(r"Free the lock.*: lockdoctor (.*)", warning.stdout)
@@ -89,7 +91,10 @@ def test_suspect_warns_after_threshold_and_its_printed_commands_paste(checker, g
         check("1s")
         plan = run_in_process([*args.split("\0")[:-1], "--dry-run"])
 
-    assert all(result.status == 0 and "; warns at 1h |" in result.line for result in steady)
+    assert all(
+        result.status == 0 and re.search(r"; warns in (1h|59m) \|", result.line)
+        for result in steady
+    )
     assert warning.line.startswith(rf"LOCKDOCTOR WARNING - {checker.prefix.decode()}a\x7cb suspect")
     assert warning.stdout.count("|") == 1
     assert "lockdoctor init $'" in warning.stdout

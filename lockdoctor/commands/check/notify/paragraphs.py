@@ -23,7 +23,12 @@ from lockdoctor.core.evidence.holds import ReportedBefore
 from lockdoctor.core.formatting import brief_name, count, format_past_time
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.report.findings import Finding
-from lockdoctor.output.messages.findings import finding_context, list_caveats, underlying_leak
+from lockdoctor.output.messages.findings import (
+    build_headline,
+    finding_context,
+    list_caveats,
+    underlying_leak,
+)
 
 
 class Paragraph(NamedTuple):
@@ -102,9 +107,9 @@ def _write_open(alert: Alert, message: Message) -> Paragraph:
     tag, label = ", ".join(_list_tags(alert, now)), lead.severity.name
     if notification.subject == FAILURE_SUBJECT:
         headline, lines = "the check is failing", [as_sentence(notification.text)]
-    elif finding and (hold := summarize_hold(finding)):
-        headline = f"{hold.title} is {hold.status}"
-        facts = as_sentence(hold.facts[0].upper() + hold.facts[1:])
+    elif finding and message.check and (hold := summarize_hold(finding)):
+        headline = build_headline(finding, message.check.report).title
+        facts = as_sentence(hold[0].upper() + hold[1:])
         lines = [" ".join((facts, *_list_caveats(finding))), *_describe_past(lead, finding)]
     else:
         headline = _summarize(lead)

@@ -39,10 +39,10 @@ def render(write, checked, *more):
     ("locks", "line"),
     [
         ([a_healthy_lock()], "OK - 1 lock, 0 waiters"),
-        ([a_suspect()], "OK - /my-lock/ held 16m+, no waiters; warns at 1h"),
+        ([a_suspect()], "OK - /my-lock/ held 16m+, no waiters; warns in 44m"),
         (
             [a_suspect(b"/a", held_s=400.0), a_suspect(b"/b")],
-            "OK - /b held 16m+, no waiters; warns at 1h; 1 more suspect",
+            "OK - /b held 16m+, no waiters; warns in 44m; 1 more suspect",
         ),
         ([a_suspect(warns=True)], "WARNING - /my-lock/ suspect: held 16m+, no waiters"),
         (

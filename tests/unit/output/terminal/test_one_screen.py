@@ -6,7 +6,7 @@ import re
 from itertools import product
 
 import pytest
-from hypothesis import example, given, settings
+from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
@@ -53,7 +53,7 @@ def screen_of(report, width=80, height=24):
     return "\n".join(render_lines(parts, width=width, color=False))
 
 
-@settings(max_examples=40, derandomize=True)
+@settings(max_examples=40, derandomize=True, phases=[Phase.explicit, Phase.generate])
 @given(
     shapes=st.integers(1, 40).flatmap(lambda n: st.lists(finding_shapes, min_size=n, max_size=n)),
     size=st.just((80, 24)) | st.tuples(st.integers(80, 200), st.integers(24, 70)),

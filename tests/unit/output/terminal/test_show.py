@@ -148,4 +148,5 @@ def test_hold_age_is_shown_next_to_previous_holds() -> None:
 
     text = " ".join(page(a_report(lock)).split())
 
-    assert "Held: 5m30s+ (first seen 11:55:15 UTC; previous holds: 40s max)" in text
+    assert "Held: 5m30s+ (first seen 11:55:15 UTC; key created " in text
+    assert " ago; previous holds: 40s max)" in text

@@ -70,7 +70,7 @@ def test_give_ups_within_the_limit_stay_on_screen_with_the_time_of_the_limit(tmp
 
     assert (lock_status(report.lock_groups[0]), result.health) == ("ok", Health.OK)
     assert evidence(report, GaveUpEarlier) == [GaveUpEarlier(3)]
-    assert "others gave up waiting; warns at 10m" in status_line(result)
+    assert "others gave up waiting; warns in 9m" in status_line(result)
     screen = " ".join(page(scan_parts(report), 100).split())
     assert "/l/orders is within its limit of 10m until" in screen
     assert "but at least 3 waiters gave up" in screen

@@ -1,0 +1,33 @@
+"""When `check` and `serve` will warn about a hold that is no finding yet."""
+
+from __future__ import annotations
+
+import math
+
+from lockdoctor.core.evidence.holds import WarnsAfter
+from lockdoctor.core.formatting import MINUTES_FROM_S, duration
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import VerdictKind, first_evidence
+from lockdoctor.core.report.findings import LockReport
+
+
+def is_young_suspect(lock: LockReport) -> bool:
+    """Return whether a lock is a suspect that is not warned about yet."""
+    return lock.verdict.kind is VerdictKind.SUSPECTED_LEAK and not lock.verdict.severity
+
+
+def time_to_warning_s(lock: LockReport) -> float:
+    """Return how soon a young suspect warns, or a hold whose give-ups a limit excuses; else inf."""
+    if is_young_suspect(lock):
+        warns = first_evidence(lock.verdicts, WarnsAfter)
+        return warns.after_s - lock.held_s if warns else math.inf
+    is_excused = lock.gave_up_count and lock.lock.kind is Kind.LOCK and not lock.verdict.severity
+    return lock.max_hold_s - lock.held_s if is_excused and lock.max_hold_s else math.inf
+
+
+def format_next_warning(left_s: float) -> str:
+    """Return "warns in 52m", or "" for never."""
+    if math.isinf(left_s):
+        return ""
+    step_s = 60 if left_s > MINUTES_FROM_S else 1  # whole minutes keep a live page calm
+    return f"warns in {duration(max(1, round(left_s / step_s)) * step_s)}"
