@@ -36,6 +36,9 @@ LONG = f"--max-ttl {TTL_S}s"
 SCAN = f"scan /bench/ --no-history --timeout {TIMEOUT}"
 SNAPSHOT = f"{SCAN} --window 0"
 CHECK = f"check /bench/ --history HISTORY --timeout {TIMEOUT}"
+CHECKS = {"first": 0, "second": 5, "third": 10, "fourth": 15, "steady": 20}
+"""The minutes at which cron runs each check."""
+LATER = Path(__file__).with_name("later.py")
 
 
 class Job(NamedTuple):
@@ -49,6 +52,10 @@ class Job(NamedTuple):
     """Client activity that starts two seconds after the job does."""
     samples: int = 1
     """How many samples of each lease it needs."""
+    minutes: int = 0
+    """How far its clock is ahead."""
+    history: str = "history"
+    """Jobs with the same name here share a history within a round."""
 
 
 class Work(NamedTuple):
@@ -82,6 +89,10 @@ def _data(address: str, size: int, _: ExitStack) -> None:
     put_data(address, PREFIX + b"app/", size, 300)
 
 
+def _cron(job: Job) -> list[Job]:
+    return [job._replace(name=f"{nth} {job.name}", minutes=at) for nth, at in CHECKS.items()]
+
+
 WORKS = {
     "locks": Work(
         (1_000, 10_000, 100_000),
@@ -90,13 +101,20 @@ WORKS = {
             Job("snapshot", f"{SNAPSHOT} {LONG}", "{0:,} locks"),
             Job("as JSON", f"{SNAPSHOT} {LONG} -o json", '"lookups": {0},'),
             Job("first check", f"{CHECK} {LONG}", " lookups={0};"),
-            Job("next check", f"{CHECK} {LONG}", " locks={0};"),
         ],
     ),
     "renewed": Work(
         (1_000, 10_000),
         _renewed,
         [Job("snapshot", SNAPSHOT, "{0:,} locks"), Job("scan", SCAN, "{0:,} suspect", samples=3)],
+    ),
+    "checks": Work(
+        (1_000, 10_000),
+        _renewed,
+        [
+            *_cron(Job("check", CHECK, " locks={0};")),
+            *_cron(Job("as JSON", f"{CHECK} -o json", '"locks": {0},', history="JSON's history")),
+        ],
     ),
     "waiters": Work(
         (1_000, 10_000),
@@ -148,8 +166,10 @@ Rounds = dict[tuple[str, Path], list[Usage]]
 """Resource usage of each round, by job and checkout."""
 
 
-def measure(work: Work, size: int, rounds: int, checkouts: Sequence[Path]) -> tuple[Rounds, int]:
-    """Return the usage of the jobs and limit.py, and the first checkout's history size in bytes."""
+def measure(
+    work: Work, size: int, rounds: int, checkouts: Sequence[Path]
+) -> tuple[Rounds, list[int]]:
+    """Return the usage of the jobs and limit.py, and each checkout's history size in bytes."""
     usages: Rounds = defaultdict(list)
     with ExitStack() as stack:
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
@@ -161,16 +181,17 @@ def measure(work: Work, size: int, rounds: int, checkouts: Sequence[Path]) -> tu
                 usages[limit, ROOT].append(_python(ROOT, "-m", "tests.benchmarks.limit", *args))
             for job in work.jobs:
                 for number, checkout in enumerate(checkouts):
-                    history = directory / f"history-{round_number}-{number}"
+                    history = directory / f"{job.history}-{round_number}-{number}"
                     usages[job.name, checkout].append(_run(job, size, checkout, address, history))
-        return usages, sum(file.stat().st_size for file in directory.glob("history-0-0"))
+        return usages, [file.stat().st_size for file in sorted(directory.glob("history-0-?"))]
 
 
 def _run(job: Job, size: int, checkout: Path, address: str, history: Path) -> Usage:
     args = [str(history) if word == "HISTORY" else word for word in job.line.split()]
     if job.beside:
         threading.Timer(2, job.beside, (address, size)).start()
-    usage = _python(checkout, "-m", "lockdoctor", *args, "--endpoints", address)
+    program = (str(LATER), str(job.minutes)) if job.minutes else ("-m", "lockdoctor")
+    usage = _python(checkout, *program, *args, "--endpoints", address)
     if job.prints.format(size) not in usage.output:
         raise BenchError(f"{job.line} did not see all of {size}: {usage.output[:300]}")
     return usage
@@ -204,6 +225,8 @@ def cells(job: str, usages: Rounds, tenth: Rounds, before: Path | None) -> Itera
     if before and (job, before) in usages:
         theirs = RunSpread.of(usages[job, before])
         yield f"{theirs.cpu_s.median:.2f} s, {theirs.peak_mb.median:.0f} MB"
+        pairs = zip(usages[job, ROOT], usages[job, before], strict=True)
+        yield f"{Spread.of(own.cpu_s / other.cpu_s for own, other in pairs):.2f}"
 
 
 def main() -> None:
@@ -213,10 +236,18 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--size", type=int, help="measure only this size, and so no growth")
     parser.add_argument("--before", type=Path, help="another checkout, for the same rounds")
-    args, out = parser.parse_args(), Console(width=150)
+    args, out = parser.parse_args(), Console(width=180)
     checkouts = [ROOT, args.before] if args.before else [ROOT]
     ratios = (f"CPU / {limit}" for limit in LIMITS)
-    columns = ("job", "CPU s", "MB", *ratios, "growth of CPU, MB (linear: 1)", "before")
+    columns = (
+        "job",
+        "CPU s",
+        "MB",
+        *ratios,
+        "growth of CPU, MB (linear: 1)",
+        "before",
+        "CPU / before",
+    )
     table = Table(*columns, box=None)
     usages: Rounds = defaultdict(list)
     for job, python_args in STARTS.items():
@@ -230,8 +261,8 @@ def main() -> None:
             tenth, (usages, stored) = usages, measure(work, size, args.rounds, checkouts)
             for job in (*work.limits, *(work_job.name for work_job in work.jobs)):
                 table.add_row(f"{size:,}", job, *cells(job, usages, tenth, args.before))
-            if stored:
-                table.add_row(f"{size:,}", "history file", "", f"{stored / 1e6:.1f}")
+            for title, size_bytes in zip(("history file", "history before"), stored, strict=False):
+                table.add_row(f"{size:,}", title, "", f"{size_bytes / 1e6:.3f}")
         out.print(table)
 
 
