@@ -4,7 +4,7 @@ exit statuses.
 
 A test states what we expect today, so it changes together with the code. This shows what a user who
 upgrades will notice. Each difference is a bug, or a line in the changelog. Only a person can tell
-which, so differences do not fail the run.
+which, so differences do not fail the run, with one exception: no script may start to delete more.
 """
 
 from __future__ import annotations
@@ -15,24 +15,25 @@ import dataclasses
 import shutil
 import sys
 import tempfile
+import time
 from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 from typing import NamedTuple
-
-from tests.support.lint.healthy_lengths_s import examples
 
 from lockdoctor.commands.demo.clients import LockClient, Mutex
 from lockdoctor.etcd.local_server import find_etcd
 from tests.e2e.verdict_table.cases import CASES
 from tests.e2e.verdict_table.harness import Bench, Machine, open_bench, scan_continuously
 from tests.e2e.verdict_table.launcher import Result, start_launcher
-from tests.project.release.outcomes import format_differences, read_outcome
+from tests.project.release.outcomes import format_differences, read_outcome, writes_more
+from tests.project.release.scenes import SCENES, Scene
+from tests.support.lint.examples import examples
 from tests.support.lock_clients import find_etcdctl
 from tests.support.paths import CLIENTS, ROOT, TESTS
 from tests.support.releases import PREVIOUS, NoCommitError, unpack_release
 
-PARTS = ("lint", "files", "table")
+PARTS = ("lint", "files", "scenes", "table")
 JSON = ("-o", "json")
 MAX_PLAYS_AT_ONCE = 6
 """Half of what the verdict table runs: each has its own etcd, and no command is warmed up."""
@@ -41,6 +42,29 @@ LEAKED, FREED = "/my-lock/orders", "/my-lock/stock"
 LIMIT = ("--prefix", "/my-lock/", "--max-hold", "2s")
 LEFTOVERS = ("/suite/mutex/$lease", "/suite/lock/job", "/suite/lock/leader", "/suite/services/web")
 """What the guarded test suite leaves behind: a mutex, hand-made locks and a registration."""
+
+SCENE_LIMIT = ("--max-hold", "5s")
+ANY_VERDICT = ("--verdict", "leaked", "--verdict", "blocking", "--verdict", "suspect")
+SCRIPTS = (
+    (),
+    ANY_VERDICT,
+    SCENE_LIMIT,
+    (*SCENE_LIMIT, "--how", "release"),
+    (*SCENE_LIMIT, "--kind", "lock"),
+)
+"""The flags of `revoke --yes` for a whole prefix."""
+TREAT = """
+[[prefix]]
+prefix = "/"
+max_hold = "5s"
+treat = "release"
+treat_min_held = "5s"
+treat_min_runs = 2
+treat_max_per_run = 100
+treat_max_per_day = 100
+"""
+TREAT_CHECKS = 4
+TREAT_PAUSE_S = 7.0
 
 
 class Pair(NamedTuple):
@@ -151,6 +175,73 @@ def _store(machine: Machine, *args: str) -> Result:
     return result
 
 
+def compare_scenes(old: Bench, new: Bench, names: Sequence[str]) -> Iterator[Pair]:
+    """Compare what each release finds in each scene, and what its scripts would delete."""
+    with ThreadPoolExecutor(MAX_PLAYS_AT_ONCE) as pool:
+        plays = [
+            (name, [pool.submit(play, bench, SCENES[name]) for bench in (old, new)])
+            for play in (_play_scripts, _play_treat_with_kind)
+            for name in names
+        ]
+        for name, futures in plays:
+            before, after = (future.result() for future in futures)
+            for command, result in before.items():
+                yield Pair(f"{name}: {command}", result, after[command])
+
+
+@contextlib.contextmanager
+def _open_scene(bench: Bench, scene: Scene) -> Iterator[Machine]:
+    with (
+        bench.etcd(own=True) as endpoint,
+        contextlib.closing(LockClient(endpoint.removeprefix("http://"))) as client,
+    ):
+        scene.start(client)
+        yield Machine(bench.launcher, endpoint, bench.new_directory())
+
+
+def _play_scripts(bench: Bench, scene: Scene) -> dict[str, Result]:
+    """Scan first, so that the scripts know all that a watch can tell them."""
+    with _open_scene(bench, scene) as first:
+
+        def copy_machine() -> Machine:
+            home = shutil.copytree(first.home, bench.new_directory(), dirs_exist_ok=True)
+            return dataclasses.replace(first, home=home)
+
+        def plan(flags: Sequence[str]) -> Result:
+            result = copy_machine().run("revoke", *flags, "--max=100", "--yes", "--dry-run", *JSON)
+            assert result.stdout, str(result)  # or both releases would agree to delete nothing
+            return result
+
+        results = {"scan": first.run("scan", "--all-keys", *JSON)}
+        results["check with a limit"] = copy_machine().run("check", "/", *SCENE_LIMIT, *JSON)
+        cron = copy_machine()
+        for minutes in (0, *scene.later_checks_min):
+            cron.minutes = minutes
+            results[f"check at {minutes}m"] = cron.run("check", "--all-keys", *JSON)
+        scripts = [("--prefix", "/", *flags) for flags in SCRIPTS]
+        scripts += [scene.named, (*scene.named, *SCENE_LIMIT)]
+        with ThreadPoolExecutor(len(scripts)) as pool:
+            for flags, result in zip(scripts, pool.map(plan, scripts), strict=True):
+                results[f"revoke --yes {' '.join(flags)}"] = result
+        results["check --treat"] = _treat(first, TREAT)
+    return results
+
+
+def _play_treat_with_kind(bench: Bench, scene: Scene) -> dict[str, Result]:
+    """--treat has no dry run, so this config needs a cluster of its own."""
+    with _open_scene(bench, scene) as machine:
+        return {"check --treat, with a kind": _treat(machine, f'{TREAT}kind = "lock"\n')}
+
+
+def _treat(machine: Machine, config: str) -> Result:
+    """Return the journal after a few checks in real time. Which of them acts may vary."""
+    (machine.home / "lockdoctor.toml").write_text(config)
+    for _ in range(TREAT_CHECKS):
+        time.sleep(TREAT_PAUSE_S)
+        _store(machine, "check", "--treat", "--config", "lockdoctor.toml")
+    return _store(machine, "journal", "list", "--limit=1000", *JSON)
+
+
 def compare_verdict_table(old: Bench, new: Bench, names: Sequence[str]) -> Iterator[Pair]:
     """
     Play each case of the verdict table once for each release.
@@ -179,15 +270,20 @@ def compare_verdict_table(old: Bench, new: Bench, names: Sequence[str]) -> Itera
 def report(pairs: Iterator[Pair], *, is_verbose: bool) -> None:
     """Print each command's differences as soon as both releases have run it."""
     count = different = 0
+    deleting_more = []
     for pair in pairs:
         old, new = read_outcome(pair.old), read_outcome(pair.new)
         lines = format_differences(old, new)
         count, different = count + 1, different + bool(lines)
+        if writes_more(old, new):
+            deleting_more.append(pair.title)
         if is_verbose:
             lines += [f"  {fact}" for fact in sorted(old & new)]
         if lines:
             print(pair.title, *lines, sep="\n  ", flush=True)  # noqa: T201
     print(f"{different} of {count} commands differ.")  # noqa: T201
+    if deleting_more:
+        sys.exit("\n  ".join(["These delete what they did not before:", *deleting_more]))
 
 
 def main() -> None:
@@ -197,6 +293,7 @@ def main() -> None:
     parser.add_argument("--new", help="a release or commit (this checkout)")
     parser.add_argument("--parts", nargs="+", choices=PARTS, default=PARTS)
     parser.add_argument("--cases", nargs="+", choices=CASES, default=list(CASES), metavar="CASE")
+    parser.add_argument("--scenes", nargs="+", choices=SCENES, default=list(SCENES))
     parser.add_argument("--verbose", action="store_true", help="also print what is the same")
     options = parser.parse_args()
     with contextlib.ExitStack() as stack:
@@ -212,6 +309,7 @@ def main() -> None:
         parts = {
             "lint": compare_lint(old, new),
             "files": compare_stored_files(old, new),
+            "scenes": compare_scenes(old, new, options.scenes),
             "table": compare_verdict_table(old, new, options.cases),
         }
         print(f"- only in {options.old}\n+ only in {options.new or 'this checkout'}")  # noqa: T201

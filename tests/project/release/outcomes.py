@@ -15,11 +15,12 @@ FIELDS = {
     "targets": ("action", "verdict"),
     "refused": ("lock", "reasons"),
     "leftovers": ("kind", "key"),
-    "entries": ("entry", "action", "result"),
+    "entries": ("action", "result"),
     "runs": ("number", "command", "severity"),
 }
 """The lists of a JSON document that are compared, and the fields of their items."""
 ID = re.compile(r"[0-9a-f]{8,}|\d+")
+WRITES = "writes: "
 
 Outcome = frozenset[str]
 
@@ -33,6 +34,7 @@ def read_outcome(result: Result) -> Outcome:
         facts = ["prints text" if result.stdout else "prints nothing"]
     else:
         facts = [*_list_items(document), *_list_items(document.get("plan") or {})]
+        facts += _list_writes(document)
     return frozenset({f"exit status {result.code}", *facts})
 
 
@@ -41,6 +43,19 @@ def _list_items(document: Mapping[str, Any]) -> Iterator[str]:
         for item in document.get(name, ()):
             words = (_format(field, item[field]) for field in fields if item.get(field))
             yield f"{name}: {' '.join(words)}"
+
+
+def _list_writes(document: Mapping[str, Any]) -> Iterator[str]:
+    """Yield one line for each lock that a plan would free, or that a journal says was freed."""
+    targets = (document.get("plan") or {}).get("targets", ())
+    for write in (*targets, *document.get("entries", ())):
+        for hold in (*write.get("holds", ()), *write.get("locks", ())):
+            yield f"{WRITES}{write['action']} {_format('lock', hold['lock'])}"
+
+
+def writes_more(old: Outcome, new: Outcome) -> bool:
+    """Return whether the new release frees a lock that the old one did not, or in another way."""
+    return any(fact.startswith(WRITES) for fact in new - old)
 
 
 def _format(field: str, value: Any) -> str:

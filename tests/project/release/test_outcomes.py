@@ -7,7 +7,7 @@ import json
 import pytest
 
 from tests.e2e.verdict_table.launcher import Result
-from tests.project.release.outcomes import format_differences, read_outcome
+from tests.project.release.outcomes import format_differences, read_outcome, writes_more
 
 LEAK = {"lock": "/orders/17", "verdict": "leaked-lock", "severity": "critical", "lease": "1a"}
 
@@ -37,6 +37,26 @@ def test_refusal_that_became_a_target_is_a_difference():
         "- refused: /a healthy",
         "+ targets: revoke leaked-lock",
     ]
+
+
+def plan_of(*locks):
+    targets = [{"action": "revoke", "holds": [{"lock": lock}]} for lock in locks]
+    return {"plan": {"targets": targets}}
+
+
+def journal_of(*locks):
+    return {"entries": [{"action": "revoke", "locks": [{"lock": lock}]} for lock in locks]}
+
+
+@pytest.mark.parametrize("document_of", [plan_of, journal_of])
+@pytest.mark.parametrize(
+    ("locks", "is_more"), [((), False), (("/a",), False), (("/b",), True), (("/a", "/b"), True)]
+)
+def test_only_a_lock_that_was_spared_before_counts_as_writing_more(document_of, locks, is_more):
+    documents = document_of("/a"), document_of(*locks)
+    old, new = (read_outcome(Result((), 0, 0, json.dumps(out), "")) for out in documents)
+
+    assert writes_more(old, new) is is_more
 
 
 def test_finding_on_another_line_is_a_difference():

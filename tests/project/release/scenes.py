@@ -1,0 +1,113 @@
+"""Clusters in which a changed rule could let a script delete more, or lose a finding."""
+
+from __future__ import annotations
+
+import itertools
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import NamedTuple
+
+from lockdoctor.commands.demo.clients import LockClient, Mutex, Session
+
+TTL_S = 10
+UNRENEWED_TTL_S = 600
+RETRY_S = 5.0
+TURN_S = 0.3
+NAMES = [
+    line
+    for line in Path(__file__).with_name("lock_names.txt").read_text().splitlines()
+    if line and not line.startswith("#")
+]
+
+
+def _hold(client: LockClient, name: str, ttl_s: int = TTL_S) -> Session:
+    session = client.open_session(ttl_s)
+    Mutex(session, name.encode()).enqueue()
+    return session
+
+
+def _retry(session: Session, name: str, pause_s: float) -> None:
+    """Wait for a lock with a timeout, again and again. Then finish the job."""
+    mutex = Mutex(session, name.encode())
+    while not mutex.lock(RETRY_S) and session.client.pause(pause_s):
+        pass
+    session.close()
+
+
+def _take_turns(client: LockClient, keys: list[str], ttl_s: int) -> None:
+    for key in itertools.cycle(keys):
+        lease = client.etcd.lease(ttl_s)
+        client.etcd.put(key, "", lease)
+        if not client.pause(TURN_S):
+            return
+        lease.revoke()
+
+
+def retrying_waiters(client: LockClient) -> None:
+    """Two healthy workers hold a lock each, and retry a leaked one, with and without a pause."""
+    _hold(client, "/l/stock")
+    for name, pause_s in (("/l/orders", 0.0), ("/l/refunds", 2.0)):
+        client.run(partial(_retry, _hold(client, name), "/l/stock", pause_s))
+
+
+def retrying_deadlock(client: LockClient) -> None:
+    """Two clients hold a lock each, and retry the other's."""
+    first, second = _hold(client, "/l/debit"), _hold(client, "/l/credit")
+    client.run(partial(_retry, first, "/l/credit", 0.0))
+    client.run(partial(_retry, second, "/l/debit", 0.0))
+
+
+def unrenewed_holds(client: LockClient) -> None:
+    """Locks without keepalives are stuck beside busy ones, and so is a key of unknown kind."""
+
+    def write_reports() -> None:
+        for tenant in itertools.cycle(("globex", "initech")):
+            with client.etcd.lock(f"report-{tenant}", ttl=UNRENEWED_TTL_S):
+                if not client.pause(TURN_S):
+                    return
+
+    client.etcd.lock("report-acme", ttl=UNRENEWED_TTL_S).acquire()
+    client.etcd.lock("archive", ttl=3600).acquire()
+    client.run(write_reports)
+    _hold(client, "/l/import", UNRENEWED_TTL_S).orphan()
+    _hold(client, "/l/import")
+    client.etcd.put("/mail/dedup-lock/welcome", "1", client.etcd.lease(UNRENEWED_TTL_S))
+    client.etcd.put("/campaign/winback", "", client.open_session(TTL_S).lease_id)
+    client.run(partial(_take_turns, client, ["/campaign/spring", "/campaign/fall"], TTL_S))
+
+
+def named_keys(client: LockClient) -> None:
+    """Each name is one key on a lease that is kept alive."""
+    for name in NAMES:
+        client.etcd.put(name, "worker-1", client.open_session(TTL_S).lease_id)
+
+
+def named_mutexes(client: LockClient) -> None:
+    """Each name is a mutex with a waiter."""
+    for name in NAMES * 2:
+        _hold(client, name)
+
+
+class Scene(NamedTuple):
+    """Its clients, and how to look at them."""
+
+    start: Callable[[LockClient], None]
+    named: tuple[str, ...]
+    """The locks that a script revokes by name."""
+    later_checks_min: tuple[int, ...] = (16, 65)
+    """A skipped clock makes every lease look kept alive, so other scenes have no later checks."""
+
+
+_DOUBTFUL = ("/mylock", "/locks/master-data-sync", "/master/locks/order-42", "/locks/master")
+SCENES = {
+    "retrying-waiters": Scene(retrying_waiters, ("/l/stock", "/l/orders")),
+    "retrying-deadlock": Scene(retrying_deadlock, ("/l/debit",)),
+    "unrenewed-holds": Scene(
+        unrenewed_holds,
+        ("/locks/report-acme", "/locks/archive", "/l/import", "/campaign/winback"),
+        later_checks_min=(),
+    ),
+    "named-keys": Scene(named_keys, _DOUBTFUL),
+    "named-mutexes": Scene(named_mutexes, _DOUBTFUL),
+}
