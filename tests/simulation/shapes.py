@@ -173,7 +173,7 @@ class _Operators:
             environment = ScanEnvironment(
                 self._cluster, self._clock, history=history, read_expiry_state=counter
             )
-            self._note(mode, await scan(_build_request(mode), environment))
+            self._note(mode, await scan(build_request(mode), environment))
 
     async def _run_continuously(self, mode: ScanMode, from_s: float, to_s: float) -> None:
         def open_own_history() -> AbstractContextManager[History | None]:
@@ -183,7 +183,7 @@ class _Operators:
         stop = StopRequest()
         self._cluster.at(START + to_s, stop.end_sampling)
         async for state in continuous_scan.scan_continuously(
-            self._cluster, self._clock, _build_request(mode), stop, open_own_history
+            self._cluster, self._clock, build_request(mode), stop, open_own_history
         ):
             if state.report is not None:
                 self._note(mode, state.report)
@@ -209,7 +209,7 @@ class _Operators:
         self._seen[mode].append(Seen(report.ended_at - START, findings))
 
 
-def _build_request(mode: ScanMode) -> ScanRequest:
+def build_request(mode: ScanMode) -> ScanRequest:
     """Return what a command asks for if it is given only a prefix."""
     return ScanRequest(
         prefixes=(PREFIX,),
