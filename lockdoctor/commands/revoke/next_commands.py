@@ -105,8 +105,8 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
         """Yield commands that select the locks that this run left alone, by status or by key."""
-        if any(lock.is_presumed_leader for lock in left_alone):  # a status would select it too
-            others = (lock for lock in left_alone if not lock.is_presumed_leader)
+        if not all(lock.may_be_suggested for lock in left_alone):  # a status would select it too
+            others = (lock for lock in left_alone if lock.may_be_suggested)
             left_alone = [replace(lock, needs_name=True) for lock in others]
         if by_status := [lock for lock in left_alone if not lock.needs_name]:
             flags = {"--verdict": sorted({lock.status for lock in by_status})}
@@ -242,7 +242,7 @@ def _find_overrides(reason: refusals.RefusalReason) -> Flags | None:
             return {"--plan": None, "--verdict": None}  # these, like --yes, rule out a question
         case refusals.NotJudged(selector=str(selector)):
             return {"--verdict": [selector]}
-        case refusals.NotJudged() | refusals.NotOverLimit() | refusals.HolderIsWaiting():
+        case refusals.NotJudged() | refusals.NotOverLimit():
             return {"--force": True}
         case (
             refusals.TooManyKeys()

@@ -122,6 +122,7 @@ def render_revoke_plan(
         [
             *map(Text, list_holders(unasked)),
             *(part for target in targets for part in _render_other_keys(target)),
+            *(part for target in targets if target.kept for part in _render_kept_keys(target)),
         ],
         [Text(doubt, style="yellow") for doubt in list_doubts(unasked)],
         *(list(_render_refusal(refusal, commands)) for refusal in plan.refused[:MAX_REFUSALS]),
@@ -297,6 +298,14 @@ def _render_other_keys(target: Target) -> Parts:
         yield indented(and_more(len(keys) - MAX_KEYS, "more key", f"{where}{JSON_HINT}"))
 
 
+def _render_kept_keys(target: Target) -> Parts:
+    """Render the keys that a release leaves behind. One of them may go on blocking others."""
+    yield Text(f"For {format_target_name(target)}, it leaves on the lease:")
+    yield from (indented(display_name(key)) for key in target.kept[:MAX_KEYS])
+    if more := target.kept[MAX_KEYS:]:
+        yield indented(f"and {count(len(more), 'more key')}")
+
+
 def _has_unexpected_key(hold: ApprovedHold) -> bool:
     """Return whether a hold's key cannot be guessed from its row in the table."""
     return hold.lock.name not in {hold.hold.key, hold.hold.key.rpartition(b"/")[0]}
@@ -330,6 +339,8 @@ def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
         doubt = f"; may be healthy, and within its limit of {duration(limit_s)}" if limit_s else ""
         if lock.is_presumed_leader:
             doubt = "; its name suggests a leader"
+        elif lock.is_waiting:
+            doubt = "; its holder may be stuck behind another lock"
         yield indented(f"{display_name(lock.lock)} ({lock.status}{doubt})")
     if locks[MAX_NAMED_KEYS:]:
         yield indented(and_more(len(locks) - MAX_NAMED_KEYS, "more lock"))

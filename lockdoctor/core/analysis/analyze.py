@@ -44,7 +44,11 @@ from lockdoctor.core.report.duplicate_candidates import find_repeated_values
 from lockdoctor.core.report.findings import CachedLocks, LockReport, expand_locks, rank_lock
 from lockdoctor.core.report.notes import CycleNote, find_shared_names, find_unapplied_kinds
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.rules.deadlock_rules import analyze_waits, unify_foreign_holder_verdicts
+from lockdoctor.core.rules.deadlock_rules import (
+    analyze_waits,
+    note_awaited_readers,
+    unify_foreign_holder_verdicts,
+)
 from lockdoctor.core.rules.program_facts import add_program_facts, find_locks_that_leak_sessions
 from lockdoctor.core.rules.renewal_evidence import is_renewed
 from lockdoctor.core.rules.session_rules import report_session
@@ -88,7 +92,9 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
     waits = analyze_waits(
         per_lock, queued, data.policy, window_s=data.window_s, compared_s=compared_s
     )
-    reports = unify_foreign_holder_verdicts(waits.reports)
+    reports = unify_foreign_holder_verdicts(
+        note_awaited_readers(waits.reports, data.awaited_readers)
+    )
     losses = list_recent_losses(reports, data) if data.policy.is_alerting else []
     if losses:
         reports = list(warn_of_repeated_losses(reports, losses, data))

@@ -111,8 +111,8 @@ class _SpecialCases:
         # Also locks that were lost recently, and those whose waiters gave up before the run.
         followed = (*prior_runs.losses, *prior_runs.pending)
         self._names.update(finding.lock.name for finding in followed if finding.lock)
-        once_blocking = (*data.earlier_waiters, *prior_runs.queued_since)
-        self._names.update(hold.key.rpartition(b"/")[0] for hold in once_blocking)
+        with_waits = (*data.earlier_waiters, *prior_runs.queued_since, *data.awaited_readers)
+        self._names.update(hold.key.rpartition(b"/")[0] for hold in with_waits)
         with_give_ups = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
         keys = (key for prefix in data.prefixes for key in prefix.latest.keys if with_give_ups)
         self._leases.update(key.lease_id for key in keys if key.hold in with_give_ups)

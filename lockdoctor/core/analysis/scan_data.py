@@ -129,6 +129,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     """The waiters that gave up behind each hold before the run, as far as old revisions show."""
     confirmed_waits: frozenset[tuple[Hold, LeaseId]] = frozenset()
     """The sessions of `PriorRuns.queued_since` that were seen to wait behind those holds again."""
+    awaited_readers: Mapping[Hold, bytes] = {}
+    """For a writer that holds only its mutex so far: the key of the reader that it waits for."""
     previous_leaders: Mapping[LockId, LockKey] = {}
     """For some elections, the key of a previous leader in etcd's old revisions."""
 

@@ -22,6 +22,7 @@ from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
 from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.recipes.go_etcd_lock import name_intent_key
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, first_evidence
 from lockdoctor.core.report.findings import LockReport
 
@@ -35,7 +36,14 @@ def find_sharing(lock: LockReport) -> Evidence | None:
     if _is_deadlocked(lock):
         return None
     facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
-    return next((fact for fact in facts if isinstance(fact, _SHARING)), None)
+    sharing = (fact for fact in facts if isinstance(fact, _SHARING))
+    return next((fact for fact in sharing if not _is_part_of_hold(fact, lock)), None)
+
+
+def _is_part_of_hold(fact: Evidence, lock: LockReport) -> bool:
+    """Return whether the lease's only other key is a writer's intent, which blocks readers."""
+    holder = lock.lock.holder
+    return holder is not None and fact == OtherKeys(1, (name_intent_key(holder),))
 
 
 def _may_be_freed(lock: LockReport, policy: Policy) -> bool:
@@ -108,8 +116,9 @@ def mark_reused_leases(
     def mark(lock: LockReport, holder: LockKey | None) -> LockReport:
         if holder is None:
             return lock
-        own = holder.hold
-        other = next((hold for hold in holds[holder.lease_id] if hold != own), None)
+        own, intent = holder.hold, name_intent_key(holder)
+        others = (hold for hold in holds[holder.lease_id] if hold != own and hold.key != intent)
+        other = next(others, None)
         if other is None or find_holder_to_trace(lock, policy) is None:
             return lock
         worst, *rest = lock.verdicts

@@ -21,7 +21,7 @@ from lockdoctor.core.evidence.queue import (
 )
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Lock, LockId, LockKey
+from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.model.verdict import (
@@ -145,7 +145,7 @@ def _add_attempts(
         return report
     deadlock = retried.get(report.lock.id)
     if deadlock is None:
-        return _protect(report, tried[holder.lease_id])
+        return _protect(report, HolderWaits(tried[holder.lease_id].name, is_attempt=True))
     # No script acts on this deadlock, so one that names the lock still needs the leak's verdict.
     if policy.is_writing and policy.named_keys and not first_evidence(report.verdicts, HolderWaits):
         return replace(report, verdicts=(deadlock.verdict, *report.verdicts))
@@ -405,17 +405,28 @@ def _adjust_blocked(report: LockReport, awaited: LockId) -> LockReport:
     return replace(report, verdicts=(first.with_evidence(HolderWaits(awaited.name)), *others))
 
 
-def _protect(report: LockReport, tried: LockId) -> LockReport:
-    """Note on a leak that its holder has queued for a stuck lock, so that no step frees it."""
+def _protect(report: LockReport, wait: HolderWaits) -> LockReport:
+    """Note on a leak what its holder may be stuck behind, so that no step frees it."""
 
-    def add_attempt(verdict: Verdict) -> Verdict:
+    def add_wait(verdict: Verdict) -> Verdict:
         is_leak = verdict.kind in LOCK_LEAKS and verdict.is_finding
         if not is_leak or first_evidence([verdict], HolderWaits):
             return verdict
-        verdict = replace(verdict, remedy=Advice.FREE_OTHER_LOCK_FIRST)
-        return verdict.with_evidence(HolderWaits(tried.name, is_attempt=True))
+        return replace(verdict, remedy=Advice.FREE_OTHER_LOCK_FIRST).with_evidence(wait)
 
-    return replace(report, verdicts=tuple(map(add_attempt, report.verdicts)))
+    return replace(report, verdicts=tuple(map(add_wait, report.verdicts)))
+
+
+def note_awaited_readers(
+    reports: list[LockReport], readers: Mapping[Hold, bytes]
+) -> list[LockReport]:
+    """Protect the writers that wait for a reader. A freed one would enter beside the next."""
+
+    def note(report: LockReport) -> LockReport:
+        reader = readers.get(report.lock.holder.hold) if report.lock.holder else None
+        return _protect(report, HolderWaits(reader)) if reader else report
+
+    return list(map(note, reports)) if readers else reports
 
 
 KEY_VERDICTS = frozenset(

@@ -351,6 +351,13 @@ def inspect_step(finding: Finding, report: Report) -> Step:
     return Step(INSPECT, commands.show_command(finding.lock.lock, report.user_flags))
 
 
+def _stop_rewriter(finding: Finding, _: Report) -> Step | None:
+    """Say how to free a lock whose key changes too often for a `revoke`."""
+    if finding.lock is None or not commands.is_rewritten_often(finding.lock):
+        return None
+    return Step("Free the lock", text="stop its process, which keeps rewriting the key.")
+
+
 def _inspect_cause(finding: Finding, report: Report) -> Step | None:
     """Suggest a look at the lock that the holder waits for."""
     waits = first_evidence([finding.verdict], HolderWaits)
@@ -377,7 +384,10 @@ def _declare_cycle(finding: Finding, report: Report) -> Step | None:
     return Step("If they are healthy", command, "asks about each")
 
 
-def _fix_lock_order(_: Finding, __: Report) -> Step:
+def _fix_lock_order(finding: Finding, _: Report) -> Step:
+    cycle = finding.verdict.reason
+    if isinstance(cycle, WaitCycle) and cycle.has_retries:
+        return Step("Fix", text="acquire locks in one order, or unlock before a retry.")
     return Step("Fix", text="acquire locks in the same order everywhere, or use a timeout.")
 
 
@@ -398,8 +408,8 @@ _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] =
     Situation.HOLDER_WAITS: (_inspect_cause, find_holder),
     Situation.MAY_BE_WAITING: (),
     Situation.BEFORE_LIMIT: (find_holder, scan_at_limit),
-    Situation.KNOWN_LEAK: (find_holder, release_step),
-    Situation.POSSIBLE_LEAK: (find_holder, release_step, healthy_step),
+    Situation.KNOWN_LEAK: (find_holder, _stop_rewriter, release_step),
+    Situation.POSSIBLE_LEAK: (find_holder, _stop_rewriter, release_step, healthy_step),
     Situation.SLOW_HOLDER: (find_holder, advice_step),
     Situation.DEADLOCK: (release_step, _declare_cycle, _fix_lock_order),
     Situation.SESSION_LEAK: (find_process, _close_sessions),

@@ -6,9 +6,10 @@ import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 
 from lockdoctor.core.interfaces import Cluster
-from lockdoctor.core.locks.locks import Lock, LockKey, Seniority
+from lockdoctor.core.locks.locks import Hold, Lock, LockKey, Seniority
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.configured_kinds import Neighbor
+from lockdoctor.core.locks.recipes.go_etcd_lock import READERS_PREFIX, WRITERS_PREFIX, match_readers
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.locks.recipes.hand_made import cuts_possible_queue, find_keys_behind
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
@@ -53,6 +54,14 @@ async def _neighbor_exists(cluster: Cluster, neighbor: Neighbor, registry: Recip
         matches = (key for key in keys if recipe.lock_name(key) is not None)
         return any(recipe.directory_of(key.key) == neighbor.directory for key in matches)
     return False
+
+
+async def read_awaited_readers(cluster: Cluster, locks: Iterable[Lock]) -> dict[Hold, bytes]:
+    """Return the reader that each writer of a go-etcd-lock waits for, if the user may read it."""
+    if writers := [lock.keys[0] for lock in locks if lock.name.startswith(WRITERS_PREFIX)]:
+        with contextlib.suppress(AccessDeniedError):
+            return match_readers(writers, (await cluster.keys(READERS_PREFIX)).keys)
+    return {}
 
 
 async def read_later_keys(

@@ -1,0 +1,40 @@
+"""
+Relate the keys of Scalingo's read-write lock, which are in three unrelated directories.
+
+A writer puts an intent key that keeps new readers out, acquires a Go mutex on the same lease, and
+then waits until no reader has a key. So the holder of that mutex may still be waiting.
+
+Source: Scalingo/go-etcd-lock, lock/rwlock.go.
+"""
+
+from __future__ import annotations
+
+from base64 import urlsafe_b64encode
+from collections.abc import Iterable
+
+from lockdoctor.core.locks.locks import Hold, LockKey
+
+WRITERS_PREFIX = b"/etcd-lock/"
+READERS_PREFIX = b"/go-etcd-lock-rw/readers/"
+_INTENTS_PREFIX = b"/go-etcd-lock-rw/writer-intents/"
+
+
+def name_intent_key(writer: LockKey) -> bytes:
+    """Return the intent key that belongs to a mutex's key, if this library wrote it."""
+    return b"%s%s/%x" % (_INTENTS_PREFIX, _encode_lock_name(writer), writer.lease_id)
+
+
+def match_readers(writers: Iterable[LockKey], readers: Iterable[LockKey]) -> dict[Hold, bytes]:
+    """Return, for each writer that waits for readers, the key of the oldest."""
+    newest_first = sorted(readers, key=lambda key: -key.create_revision)
+    oldest = {reader.key.rpartition(b"/")[0]: reader for reader in newest_first}
+    return {
+        writer.hold: reader.key
+        for writer in writers
+        if (reader := oldest.get(READERS_PREFIX + _encode_lock_name(writer)))
+        if reader.create_revision < writer.create_revision  # a later one withdraws its key
+    }
+
+
+def _encode_lock_name(writer: LockKey) -> bytes:
+    return urlsafe_b64encode(writer.key.rpartition(b"/")[0]).rstrip(b"=")

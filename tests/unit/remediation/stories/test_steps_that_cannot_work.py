@@ -1,0 +1,76 @@
+"""No printed step deletes a key in vain: a waiting writer's, half a lock's, or one in motion."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
+
+LOCK = "/etcd-lock/stock"
+READERS = "/go-etcd-lock-rw/readers/L2V0Y2QtbG9jay9zdG9jaw"
+INTENTS = READERS.replace("readers", "writer-intents")
+
+
+def write(incident):
+    """Acquire go-etcd-lock's mutex for a writer, and return its intent key."""
+    return f"{INTENTS}/{incident.lock(LOCK, incident.lock(INTENTS)):x}"
+
+
+@pytest.mark.parametrize("limit", ["", "--max-hold 10s", "--max-hold 1h"])
+def test_writer_beside_a_reader_is_never_offered_and_the_reader_is_named(incident, limit):
+    reader = f"{READERS}/{incident.lock(READERS):x}"
+    write(incident)
+    write(incident)
+    before = keys_of(incident)
+
+    scan = incident.run(f"scan /etcd-lock/ {limit}")
+    screens = [
+        incident.run(f"revoke {target} {limit} {flags}", f"{LOCK}\n")
+        for target in (LOCK, "--prefix /etcd-lock/")
+        for flags in ("", "--yes --how release")
+    ]
+
+    assert f"lockdoctor show {reader}" in scan
+    assert revoke_steps("".join([scan, *screens])) == []
+    assert keys_of(incident) == before
+
+
+@pytest.mark.parametrize("prefix", ["/etcd-lock/", "/"])
+def test_step_for_a_leaked_writer_deletes_its_intent_too(incident, prefix):
+    other_reader = f"{READERS}x/{incident.lock(READERS + 'x'):x}"
+    write(incident)
+
+    (step,) = revoke_steps(incident.run(f"scan {prefix}"))
+    incident.run(step, f"{LOCK}\n")
+
+    assert keys_of(incident) == {other_reader}
+
+
+def test_script_deletes_no_intent_and_a_release_names_the_key_that_stays(incident):
+    intent = write(incident)
+
+    incident.run(f"revoke {LOCK} --max-hold 10s --yes")
+    screen = incident.run(f"revoke {LOCK} --max-hold 10s --yes --how release")
+
+    assert keys_of(incident) == {intent}
+    assert intent in screen
+
+
+@pytest.mark.parametrize(("every_s", "has_revoke"), [(2, False), (200, True)])
+def test_key_that_is_often_rewritten_gets_no_revoke_step(incident, every_s, has_revoke):
+    cluster = incident.cluster
+
+    def rewrite():
+        lease = cluster.session(every_s * 5)
+        cluster.stop_renewing(lease)
+        cluster.put(b"/locks/job", b"worker-1", lease)
+        cluster.at(cluster.now + every_s, rewrite)
+
+    rewrite()
+    incident.run("check /locks/")
+    cluster.clock.advance(every_s * 2.1)
+
+    screen = incident.run("scan /locks/ --max-hold 10s")
+
+    assert bool(revoke_steps(screen)) == has_revoke
+    assert ("stop its process" in unwrapped(screen)) != has_revoke
