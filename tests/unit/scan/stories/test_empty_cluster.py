@@ -10,5 +10,5 @@ def test_empty_etcd_is_called_empty(tmp_path, capfd, command):
     with open_incident(tmp_path, capfd) as incident:
         output = incident.run(f"{command} --all-keys")
 
-    assert "this etcd has no keys" in output.lower()
+    assert "this etcd has no v3 keys" in output.lower()
     assert "lockdoctor scan" not in output
