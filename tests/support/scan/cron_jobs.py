@@ -13,16 +13,11 @@ from lockdoctor.commands.check.job import Job
 from lockdoctor.commands.check.metrics import MetricLimits
 from lockdoctor.core.analysis.accepted_findings import apply_acceptances
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
-from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.errors import ClusterError, OutputError
-from lockdoctor.history.sqlite_store import open_history
-from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanMode, ScanRequest
-from lockdoctor.scan.single_scan import scan
-from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
+from tests.support.scan.scenario import CRON_S, Scenario
 
-CRON_S = 300.0
 TTL_S = 240
 
 
@@ -88,18 +83,12 @@ class CronJob:
             uses_verdict_cache=True,
             acceptances=self.acceptances,
         )
-        anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-        with open_history(self.job.history, anchor) as history:
-            environment = ScanEnvironment(
-                self.cluster,
-                clock,
-                history=history,
-                read_expiry_state=self.cluster.read_expiry_state,
-            )
-            try:
-                report = run(scan(request, environment))
-            except ClusterError as error:
-                return FailedCheck(at=clock.now(), took_s=0.0, reason=str(error))
+        scenario = Scenario(self.job.history.parent, self.cluster, reads_metrics=True)
+        scenario.history = self.job.history
+        try:
+            report = scenario.run(request)
+        except ClusterError as error:
+            return FailedCheck(at=clock.now(), took_s=0.0, reason=str(error))
         today = datetime.fromtimestamp(clock.now(), timezone.utc).date()
         return CheckResult(
             report=apply_acceptances(report, self.acceptances, today),

@@ -14,11 +14,8 @@ from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.output.status import lock_status
 from lockdoctor.processes.source_types import ProcessData
-from lockdoctor.scan.bootstrap import run_request
-from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.prepare import prepare_run
 from lockdoctor.scan.request import NamedRequest, ScanMode, Subject
-from tests.support.eventually import run
 from tests.support.scan.scans import REQUEST
 from tests.support.scan.scenario import Scenario
 
@@ -58,16 +55,9 @@ class LeakIncident(Scenario):
         """The PIDs that are proven to be gone."""
 
     def run(self, request, after_s=3.0, **environment):
-        self.clock.advance(after_s)
-        with self.open_history() as history:
-            given = ScanEnvironment(
-                self.cluster,
-                self.clock,
-                history=history,
-                has_exited=lambda process: process.pid in self.exited,
-                **environment,
-            )
-            return run(run_request(request, given))
+        return super().run(
+            request, after_s, has_exited=lambda process: process.pid in self.exited, **environment
+        )
 
     def kill_here(self):
         """Kill the process that `Search` finds, on the host where lockdoctor runs."""

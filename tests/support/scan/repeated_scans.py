@@ -9,23 +9,12 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.policy import Limits, Policy
-from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.core.report.report import Report
-from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.processes.progress_page import read_progress_page
-from lockdoctor.scan.environment import ScanEnvironment
-from lockdoctor.scan.request import ScanMode, ScanRequest
-from lockdoctor.scan.single_scan import scan
-from tests.support.eventually import run
+from lockdoctor.scan.request import ScanRequest
 from tests.support.fakes.cluster import FakeClock, FakeCluster
-
-UNLIMITED = ScanRequest(
-    prefixes=(b"/l/",),
-    policy=Policy(is_alerting=True),
-    window_s=0.0,
-    scans_sessions=True,
-    mode=ScanMode.CHECK,
-)
+from tests.support.scan.scenario import UNCACHED_CHECK as UNLIMITED
+from tests.support.scan.scenario import Scenario
 
 ONE_LOOK = replace(UNLIMITED, policy=Policy(overrides=Limits(max_hold_s=300.0), is_alerting=True))
 
@@ -38,25 +27,13 @@ def looks(
     kind: type[FakeCluster] = FakeCluster,
 ) -> list[Report]:
     """Run each step, wait `every_s` seconds and scan. All scans share one history."""
-
-    async def scenario() -> list[Report]:
-        clock = FakeClock()
-        cluster = kind(clock)
-        reports = []
-        for step in between:
-            step(cluster)
-            await clock.sleep(every_s)
-            anchor = ClockAnchor(wall_at=clock.now(), boot_id="boot", steady_at=clock.now())
-            with open_history(directory / "history", anchor) as history:
-                pages = partial(read_progress_page, clock=clock)
-                reports.append(
-                    await scan(
-                        request, ScanEnvironment(cluster, clock, history=history, read_page=pages)
-                    )
-                )
-        return reports
-
-    return run(scenario())
+    scenario = Scenario(directory, kind(FakeClock()))
+    read_page = partial(read_progress_page, clock=scenario.clock)
+    reports = []
+    for step in between:
+        step(scenario.cluster)
+        reports.append(scenario.run(request, every_s, read_page=read_page))
+    return reports
 
 
 def leak(cluster: FakeCluster) -> None:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable
+from functools import partial
 
 from msgspec.structs import replace
 
@@ -17,6 +18,7 @@ from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
 
+NAME = b"/l/orders"
 REQUEST = ScanRequest(prefixes=(b"/l/",), policy=Policy(), window_s=60.0, scans_sessions=True)
 
 
@@ -57,11 +59,17 @@ def lock(cluster: FakeCluster, name: bytes, lease_id: LeaseId) -> bytes:
     return cluster.put(name + b"/%x" % lease_id, lease_id=lease_id).key
 
 
-def leak(cluster: FakeCluster, name: bytes = b"/l/orders", ttl_s: int = 60) -> LeaseId:
+def leak(cluster: FakeCluster, name: bytes = NAME, ttl_s: int = 60) -> LeaseId:
     """Queue a new session for a lock and never release it."""
     lease_id = cluster.session(ttl_s)
     lock(cluster, name, lease_id)
     return lease_id
+
+
+def job(cluster: FakeCluster, work_s: float, ttl_s: int = 60, name: bytes = NAME) -> None:
+    """Acquire a lock on a new session, and close that after the work."""
+    lease_id = leak(cluster, name, ttl_s)
+    cluster.at(cluster.now + work_s, partial(cluster.revoke, lease_id))
 
 
 def with_limit(max_hold_s: float) -> ScanRequest:

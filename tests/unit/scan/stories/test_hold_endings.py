@@ -20,19 +20,19 @@ from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.output.status import lock_status
 from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
 from lockdoctor.scan import continuous_scan
-from tests.support.eventually import run
+from lockdoctor.scan.request import ScanMode
 from tests.support.fakes.cluster import START
 from tests.support.scan.continuous_scans import observed
 from tests.support.scan.repeated_scans import UNLIMITED as CHECK
-from tests.support.scan.scans import REQUEST, leak, lock, scanned
-from tests.support.scan.site import NAME, build_site, job
+from tests.support.scan.scans import NAME, REQUEST, job, leak, lock, scanned
+from tests.support.scan.scenario import Scenario
 
 WHOLE_WINDOW = replace(REQUEST, full_window=True)
 
 
 @pytest.fixture
 def site(tmp_path):
-    return build_site(tmp_path)
+    return Scenario(tmp_path, reads_metrics=True)
 
 
 @pytest.mark.parametrize(
@@ -137,7 +137,7 @@ def test_serve_stores_the_true_length_of_holds_that_span_its_intervals(site, mon
     monkeypatch.setattr(continuous_scan, "RUN_DURATION_S", 30.0)
     for number in range(7):
         site.cluster.at(START + 5 + 13 * number, partial(job, site.cluster, 12.0))
-    run(site.serve(100.0))
+    site.serve(100.0, mode=ScanMode.SERVE)
 
     bounds = site.record().measure(Ending.RELEASED)
 

@@ -20,18 +20,18 @@ from lockdoctor.core.model.run_record import ForceReleasedHold
 from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.output.status import lock_status
 from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
-from tests.support.eventually import run
+from lockdoctor.scan.request import ScanMode
 from tests.support.factories.past_holds import a_past_hold
 from tests.support.scan.repeated_scans import UNLIMITED as CHECK
-from tests.support.scan.scans import REQUEST, leak, lock
-from tests.support.scan.site import NAME, build_site, job
+from tests.support.scan.scans import NAME, REQUEST, job, leak, lock
+from tests.support.scan.scenario import Scenario
 
 MINUTE, DAY = 60.0, 86400.0
 
 
 @pytest.fixture
 def site(tmp_path):
-    return build_site(tmp_path)
+    return Scenario(tmp_path, reads_metrics=True)
 
 
 def count_checks_until_warning(site, request=CHECK):
@@ -235,7 +235,7 @@ def test_serve_judges_a_stuck_hold_after_brief_ones_as_check_does(site, waits_s)
     request = replace(CHECK, policy=policy)
     brief_holds_then(site.cluster, partial(leak, site.cluster), waits_s=waits_s)
 
-    (served,) = run(site.serve(120.0, request))[-1].report.all_locks
+    (served,) = site.serve(120.0, request, mode=ScanMode.SERVE)[-1].all_locks
     (checked,) = site.check(request, after_s=1).all_locks
 
     assert (lock_status(served), served.has_finding) == ("blocking", True)
@@ -247,7 +247,7 @@ def test_serve_judges_a_stuck_hold_after_brief_ones_as_check_does(site, waits_s)
 def test_release_clears_the_next_hold_only_while_that_is_young(site, for_s, status):
     brief_holds_then(site.cluster, partial(leak, site.cluster), waits_s=1.0)
 
-    assert lock_status(run(site.serve(for_s))[-1].report.all_locks[0]) == status
+    assert lock_status(site.serve(for_s, mode=ScanMode.SERVE)[-1].all_locks[0]) == status
 
 
 def tenant(number):
