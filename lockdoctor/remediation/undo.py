@@ -14,7 +14,7 @@ from lockdoctor.errors import JournalError
 from lockdoctor.remediation.context import RemediationContext, read_keys, require_cluster
 from lockdoctor.remediation.guarded_writer import GuardedWriter, make_moved_check
 from lockdoctor.remediation.plan.approval import find_key_changes
-from lockdoctor.remediation.plan.journal_entry import Entry, Intent
+from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import ActionResult
 from lockdoctor.remediation.plan.refusals import Drift, Failure, FailureKind, KeyGone, KeyRewritten
 
@@ -83,21 +83,12 @@ async def _move_keys_back(
         changed: The changes to the entry's other keys, which make the undo only partial.
     """
     original_lease, quarantine_lease = entry.intent.lease_id, entry.intent.new_lease_id
-    intent = Intent(
-        entry_id=context.journal.new_entry_id(),
-        at=context.clock.now(),
-        who=context.actor,
-        action=Action.UNDO,
-        why=entry.intent.why,
-        cluster_id=entry.intent.cluster_id,
-        endpoints=context.endpoints,
+    intent = replace(
+        context.build_reversal(entry.intent, Action.UNDO, keys),
         lease_id=quarantine_lease or NO_LEASE,
         granted_ttl_s=entry.intent.new_ttl_s,
-        locks=entry.intent.locks,
-        keys=keys,
         new_lease_id=original_lease,
         new_ttl_s=entry.intent.granted_ttl_s,
-        of=entry.intent.entry_id,
     )
     writer = GuardedWriter(context, entry)
 

@@ -9,13 +9,13 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.commands.journal.restore import execute_restore, plan_restore
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.errors import AccessDeniedError, JournalError, WrongClusterError
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import ActionResult, RestorePlan, RestoreSkipReason
+from lockdoctor.remediation.restore import execute_restore, plan_restore
 from tests.support.factories.remediation import OPERATOR, RemediationFixture
 from tests.support.factories.reports import a_key, an_intent, an_outcome
 
