@@ -8,6 +8,7 @@ from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
 from lockdoctor.core.rules.deadlock_rules import compute_min_stood_s
+from lockdoctor.core.rules.renewal_evidence import expires_slowly
 from lockdoctor.scan.collector import Collector
 from lockdoctor.scan.keys.pending_waits import PendingWaits
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
@@ -45,6 +46,7 @@ class OpenHolds:
         self._collector = collector
         self._sampler = collector.sampler
         self._policy = request.policy
+        self._awaits_stuck_holds = request.awaits_stuck_holds
         rewrites = self._count_rewrites()
         self._has_rewrites = bool(rewrites)
         self._limits = self._find_live_limits(rewrites)
@@ -81,7 +83,7 @@ class OpenHolds:
         )
 
     def _find_live_limits(self, rewrites: dict[LockId, int]) -> list[tuple[Lock, float]]:
-        """Return the limits of the holders that are alive: they renew a lease or rewrite a key."""
+        """Return the limits of the holders that will stay: by keepalives, rewrites or a TTL."""
         leadership, samples = self._collector.leadership(), self._sampler.samples
         exited = self._collector.prior_runs.follow_up.exited
         return [
@@ -89,6 +91,7 @@ class OpenHolds:
             for lock, at in find_hold_limits(self._collector)
             if (lease := lock.keys[0].lease_id) not in exited
             if lock.id in rewrites
+            or (self._awaits_stuck_holds and any(map(expires_slowly, samples.get(lease, ())[-1:])))
             or build_trace(lease, samples.get(lease, ()), leadership).renewals
         ]
 

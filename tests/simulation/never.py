@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.core.evidence import code, keys, leads, processes, queue, renewals
+from lockdoctor.core.evidence import code, keys, leads, processes, queue, renewals, turns
 from lockdoctor.core.evidence import coverage as coverage_gaps
 from lockdoctor.core.evidence import holds as held
 from lockdoctor.core.evidence.coverage import Part
@@ -83,6 +83,7 @@ SELDOM: frozenset[Sentence] = frozenset(
         UndeterminedReason.BLOCKED_BY_OTHER_KIND,
         keys.LeasesLeftBehind,
         held.ReportedBefore,
+        turns.BriefTurns,
         RepeatedValue,
         notes.UnleasedLockNames,
     }
@@ -91,8 +92,8 @@ SELDOM: frozenset[Sentence] = frozenset(
 Statements that are too rare in random worlds to require a minimum count.
 
 They need a key of a likely or configured kind that has no lease or lies under a lock's name, or a
-key with hundreds of leases, or hours of checks. The simulation checks them when they occur; unit
-tests and a fixed scene produce them on purpose.
+key with hundreds of leases, or hours of checks, or a long TTL beside brief turns. The simulation
+checks them when they occur; unit tests and a fixed scene produce them on purpose.
 """
 
 ASKS_ONLY: frozenset[Sentence] = frozenset(
@@ -104,6 +105,8 @@ ASKS_ONLY: frozenset[Sentence] = frozenset(
         Advice.DELETE_KEY,
         Advice.DELETE_REGISTRATION,
         Advice.FREE_AND_FIX,
+        Advice.REVOKE_AND_FIX,
+        Advice.FIT_TTL_TO_JOB,
         Advice.STATE_LIMIT,
         Advice.STATE_KIND,
         Advice.ASK_HOLDER,

@@ -36,6 +36,7 @@ from lockdoctor.core.inference.lease_origin import decode_lease_origin, group_by
 from lockdoctor.core.inference.sessions import find_previous_count
 from lockdoctor.core.locks.leases import LeaseId, NoSampleReason
 from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
+from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.model.prior_runs import PriorFinding
 from lockdoctor.core.model.verdict import Verdict
 from lockdoctor.core.report.blocking_tree import BlockedLock
@@ -64,6 +65,7 @@ class _LockAnalysis(NamedTuple):
     ownerships: tuple[OwnershipPeriod, ...]
     losses: list[PriorFinding]
     """The losses that count toward an alert; empty unless the run is alerting."""
+    unknown_turns: tuple[PastHold, ...]
 
 
 def analyze(data: ScanData) -> Report:
@@ -107,6 +109,11 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
         group_verdicts=[*pile_ups, *detect_duplicate_registrations(reports, data)],
         ownerships=periods,
         losses=losses,
+        unknown_turns=tuple(
+            past
+            for analyzer in analyzers.values()
+            for past in analyzer.context_builder.turns.list_turns_to_store()
+        ),
     )
 
 
@@ -151,6 +158,7 @@ def _build_report(
         changes=find_cluster_changes(locks.ownerships, data.disruptions, data.ended_at),
         is_address_reused=data.prior_runs.is_address_reused,
         past_runs=data.loaded_prior_runs.runs if data.loaded_prior_runs else None,
+        unknown_turns=locks.unknown_turns,
         ended_holds={
             past.hold: past
             for record in data.prior_runs.records.values()

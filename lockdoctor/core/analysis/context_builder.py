@@ -9,12 +9,14 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.across_runs.recurring import count_runs_with_expiring_waiters
+from lockdoctor.core.analysis.brief_turns import TurnFinder
 from lockdoctor.core.analysis.hold_age import HoldAgeCalculator
 from lockdoctor.core.analysis.limit_source import find_limit_source
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
 from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.keys import LeasesLeftBehind
 from lockdoctor.core.evidence.queue import Ending, SimilarReleased
+from lockdoctor.core.evidence.turns import BriefTurns
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S, gone_since
 from lockdoctor.core.inference.earlier_waiters import EarlierWaiters, find_recent_revision
 from lockdoctor.core.inference.holds import HoldAge
@@ -22,7 +24,7 @@ from lockdoctor.core.inference.queue_activity import QueueActivity, QueueActivit
 from lockdoctor.core.inference.sample_schedule import needed_window_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, NoSampleReason, is_quarantine_lease
-from lockdoctor.core.locks.locks import Kind, Lock, LockId, Recipe, Renewal
+from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId, Recipe, Renewal
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.locks.recipes.grouping import QueueId, queue_of
 from lockdoctor.core.model.hold_lengths import family_of
@@ -67,6 +69,7 @@ class LockContextBuilder:
         self.prefix = prefix
         self.activity = activity
         self.hold_ages = HoldAgeCalculator(data, prefix, activity)
+        self.turns = TurnFinder(data, prefix, activity)
 
     @cached_property
     def abandoned_queues(self) -> dict[LeaseId, set[QueueId]]:
@@ -105,7 +108,17 @@ class LockContextBuilder:
         return releases
 
     def build(self, lock: Lock, *, is_released: bool) -> LockContext:
-        """Gather everything that the run knows about one lock."""
+        """Gather everything that the run knows about one lock, or a key that behaves like one."""
+        turns = None if is_released else self.turns.find(lock)
+        if turns and lock.kind is Kind.UNKNOWN:
+            likely_lock = replace(lock, kind=Kind.LOCK, basis=Basis.TURNS)
+            context = self._gather(likely_lock, turns, is_released=False)
+            if context.stands_out and (context.is_kept_alive or context.slow_expiry):
+                return context
+            turns = None
+        return self._gather(lock, turns, is_released=is_released)
+
+    def _gather(self, lock: Lock, turns: BriefTurns | None, *, is_released: bool) -> LockContext:
         thresholds = self._resolve_thresholds(lock)
         lease = self._build_lease_context(lock, thresholds)
         hold = self._build_hold_context(lock, lease.trace, is_released=is_released)
@@ -118,6 +131,8 @@ class LockContextBuilder:
             history=self._build_history_context(lock, hold),
             progress=self._build_progress_context(thresholds),
             limit_source=find_limit_source(self.data.policy, self._name_for_hold_limits(lock)),
+            has_own_limit=self.data.policy.has_own_limit(lock.name),
+            turns=turns,
         )
 
     def _build_lease_context(self, lock: Lock, thresholds: Thresholds) -> LeaseContext:

@@ -20,11 +20,15 @@ from lockdoctor.core.inference.deadlines import is_expired_unrevoked
 from lockdoctor.core.inference.sample_schedule import is_overdue, needed_window_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseSample, Sample
-from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey, Renewal
+from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockId, LockKey, Renewal
 from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, PriorRuns
 from lockdoctor.core.rules.lease_rules import find_late_renewal
-from lockdoctor.core.rules.renewal_evidence import describe_renewals, explain_unproven_renewals
+from lockdoctor.core.rules.renewal_evidence import (
+    SLOW_EXPIRY_S,
+    describe_renewals,
+    explain_unproven_renewals,
+)
 
 MIN_LATENCY_S, MAX_LATENCY_S = 2e-5, 0.099
 """Within this range, the latency of a single sample is rounded away and changes no evidence."""
@@ -61,8 +65,9 @@ def _group_by_hold(
     }
     groups: dict[Hashable, list[Lock]] = defaultdict(list)
     for lock in locks:
-        key = lock.holder
-        if key is None or needs_own_analysis(lock, key):
+        key, turns = lock.holder, contexts.turns.find(lock)
+        # Turns can change the kind of a key, which a report does not pass on to its equivalents.
+        if key is None or needs_own_analysis(lock, key) or (turns and lock.kind is Kind.UNKNOWN):
             groups[None].append(lock)
             continue
         family = family_of(lock.id) if released else None
@@ -75,6 +80,7 @@ def _group_by_hold(
             id(lock.seniority),
             id(policy.settings_for(lock.name)),
             lock.queue_is_whole,
+            turns,
             # A key that may have waited in a queue can be older than its hold.
             contexts.hold_ages.can_have_waited(key, lock),
             # Keys created between the same two stored revisions get the same age bounds.
@@ -151,7 +157,11 @@ def _group_by_lease(locks: list[Lock], contexts: LockContextBuilder) -> dict[Has
     # These locks have the same age bounds and limits, so the first stands for all.
     data, age = contexts.data, contexts.hold_ages.compute_age(locks[0])
     held_since = contexts.prefix.latest.asked_at - (age.at_least_s if age else 0.0)
-    renewal_count = count_needed_renewals(locks[0], data.policy.thresholds_for(locks[0].name))
+    thresholds = data.policy.thresholds_for(locks[0].name)
+    renewal_count = count_needed_renewals(locks[0], thresholds)
+    limit_s = thresholds.configured_limit_s
+    is_over_limit = age is not None and limit_s is not None and age.at_least_s >= limit_s
+    may_be_stuck = locks[0].kind is Kind.LOCK and (is_over_limit or contexts.turns.find(locks[0]))
     groups: dict[Hashable, list[Lock]] = defaultdict(list)
     by_sample: dict[Hashable, list[Lock]] = {}  # shortcuts to the same lists as in `groups`
     for lock in locks:
@@ -159,9 +169,13 @@ def _group_by_lease(locks: list[Lock], contexts: LockContextBuilder) -> dict[Has
         sample_key = _make_single_sample_key(data.samples.get(lease_id, ()))
         # Leases with an equivalent single sample share a group, so only one trace is built.
         if sample_key is None or sample_key not in by_sample:
-            by_sample[sample_key] = groups[
-                _make_trace_key(data.traces.get(lease_id), held_since, renewal_count)
-            ]
+            trace = data.traces.get(lease_id)
+            trace_key = _make_trace_key(trace, held_since, renewal_count)
+            # The verdict on a stuck hold without keepalives says when its own lease expires.
+            is_unrenewed = may_be_stuck and trace and not trace.renewals
+            if trace and is_unrenewed and (trace.granted_ttl_s or 0) > SLOW_EXPIRY_S:
+                trace_key = None
+            by_sample[sample_key] = groups[trace_key]
         by_sample[sample_key].append(lock)
     return groups
 

@@ -114,8 +114,8 @@ def _find_uncleared_locks(
         not_before = -math.inf if at_most_s is None else snapshot.answered_at - at_most_s
         for lock in expand_locks([report]):
             if lock.holder and not lock.foreign_holder:
-                # Unlike an undetermined lock, a suspected leak has proven keepalives.
-                is_kept_alive = VerdictKind.SUSPECTED_LEAK in kinds
+                # Unlike an undetermined lock, most suspected leaks have proven keepalives.
+                is_kept_alive = VerdictKind.SUSPECTED_LEAK in kinds and not report.slow_expiry
                 yield _UnclearedLock(since_at, not_before, lock.id, lock.holder, is_kept_alive)
     # Add the locks that a check skipped because their verdict is cached.
     for key, cached in data.cached.skipped if data.cached else ():

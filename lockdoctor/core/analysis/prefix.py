@@ -180,7 +180,7 @@ class PrefixAnalyzer:
         context = self.context_builder.build(lock, is_released=is_released)
         verdicts = diagnose(context)
         return LockReport(
-            lock=lock,
+            lock=context.lock,
             prefix=self.prefix.prefix,
             verdicts=verdicts,
             age=context.hold.age,
@@ -190,6 +190,9 @@ class PrefixAnalyzer:
             usual_max_s=context.usual_max_s,
             is_reported=has_reached_warning(context, verdicts, self.data.policy),
             record=context.history.record,
+            turns=context.turns,
+            stands_out=context.stands_out,
+            is_stored=self.data.loaded_prior_runs is not None,
             blocking_for_s=context.queue.blocking_for_s,
             gave_up_earlier=context.queue.gave_up_earlier,
             max_hold_s=context.thresholds.configured_limit_s,

@@ -77,6 +77,10 @@ class Advice(enum.Enum):
         "Restart the process that holds the lock, or revoke the lease. Then fix the code:"
         " {release}."
     )
+    REVOKE_AND_FIX = (
+        "Check that the holder no longer uses the lock, then revoke the lease or let it expire."
+        " Fix the code: release the lock on error paths too, and give its job a timeout."
+    )
     STATE_LIMIT = (
         "Check what the holder is doing (lockdoctor help processes). If you know how long its"
         " longest job takes, set --max-hold: a longer hold is then a confirmed leak."
@@ -147,6 +151,7 @@ class Advice(enum.Enum):
         " client and for a slow network to etcd."
     )
     SHORTEN_TTL = "Use a shorter TTL, and send a keepalive every third of it."
+    FIT_TTL_TO_JOB = "Use a TTL that just covers the longest job, or raise max_ttl."
     KEEP_ONE_LEASE = (
         "Fix the client: grant one lease and keep it alive, or revoke the old one after each write."
     )

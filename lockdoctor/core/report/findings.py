@@ -15,8 +15,9 @@ from lockdoctor.core.evidence.code import LeakingCode
 from lockdoctor.core.evidence.queue import Blocks, Ending
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Seniority
+from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Renewal, Seniority
 from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS, MIN_HOLDS
 from lockdoctor.core.model.verdict import (
@@ -58,6 +59,12 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """The traces of all leases in the run. Every report shares this one mapping."""
     record: HoldRecord | None = None
     """The previous holds of the lock's family; None if the history has none."""
+    turns: BriefTurns | None = None
+    """The brief turns of the lock, or of its peers; None without any."""
+    stands_out: bool = False
+    """The hold is far older than those turns."""
+    is_stored: bool = True
+    """The run has a history, so the next command will know what this one saw."""
     usual_max_s: float = 0.0
     """The age up to which this hold is usual for its family; 0 if no age is."""
     is_reported: bool = False
@@ -143,6 +150,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
         is_declared = self.is_declared_job or self.lock.kind_is_configured
         if self.leak is None or self.leaks_sessions or is_declared:
             return False
+        if self.lock.renewal is Renewal.NEVER or (self.turns and self.turns.is_own):
+            return False
         has_usual_length = (
             self.record is not None and len(self.record.healthy_lengths_s) >= MIN_HEALTHY_HOLDS
         )
@@ -155,7 +164,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
         if leak is None or leak.kind is not VerdictKind.SUSPECTED_LEAK or self.is_declared_job:
             return False
         is_declared = self.lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
-        return not is_declared and has_leader_word(self.lock.name)
+        takes_turns = self.turns is not None and self.turns.is_own
+        return not is_declared and has_leader_word(self.lock.name, takes_turns=takes_turns)
 
     @property
     def has_own_proof(self) -> bool:
@@ -195,6 +205,11 @@ class LockReport(Struct, frozen=True, kw_only=True):
         missing = first_evidence(self.verdicts, NotRenewed)
         trace = self.holder_trace if missing and not self.is_released else None
         return missing if trace and not trace.is_gone else None
+
+    @property
+    def slow_expiry(self) -> SlowExpiry | None:
+        """The evidence that a stuck hold is not seen kept alive, and so is no orphaned lease."""
+        return first_evidence(self.verdicts, SlowExpiry)
 
     @property
     def is_not_kept_alive(self) -> bool:
@@ -308,6 +323,7 @@ def rank_finding(finding: Finding) -> tuple[int, ...]:
         SORT_POSITIONS[verdict.confidence],
         not (waiters or verdict.has_blocked),
         lock is not None and lock.is_presumed_leader,
+        not (lock and lock.stands_out),
         holder.create_revision if holder else 0,
     )
 

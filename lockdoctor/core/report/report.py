@@ -123,6 +123,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """Whether an earlier run reached another cluster ID at this address."""
     resolved: tuple[ResolvedFinding, ...] = ()
     """The earlier findings that this run is the first to see ended, or fixed."""
+    unknown_turns: tuple[PastHold, ...] = ()
+    """The latest brief turns of some keys of unknown kind, for the history."""
     ended_holds: Mapping[Hold, PastHold] = {}
     """The holds that this run found ended, and the reported ones that the history has kept."""
     keys: tuple[LockKey, ...] = ()

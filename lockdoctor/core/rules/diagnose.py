@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
-from lockdoctor.core.rules import lease_rules, lock_rules, orphaned_leases
+from lockdoctor.core.rules import lease_rules, lock_rules, orphaned_leases, stuck_holds
 from lockdoctor.core.rules.lock_context import LockContext, Rule
 
 STATE_RULES: tuple[Rule, ...] = (
@@ -15,6 +15,7 @@ STATE_RULES: tuple[Rule, ...] = (
     orphaned_leases.detect_leaked_lock,
     lease_rules.detect_reset_by_elections,
     orphaned_leases.detect_likely_leak,
+    stuck_holds.detect_unrenewed_hold,
     lease_rules.classify_slow_lease,
     lock_rules.detect_expiring,
     # The four reasons for which a lock with ordinary keepalives is called healthy:
@@ -23,6 +24,7 @@ STATE_RULES: tuple[Rule, ...] = (
     lock_rules.clear_if_within_limit,
     lock_rules.clear_if_usual_length,
     orphaned_leases.detect_suspected_leak,
+    stuck_holds.detect_standout,
     lock_rules.report_undetermined,
 )
 """The first rule that returns a verdict decides the lock's state. The last one always does."""

@@ -17,6 +17,7 @@ from lockdoctor.core.evidence.renewals import (
     ResetByLeaders,
     SlowByDesign,
 )
+from lockdoctor.core.evidence.turns import SlowExpiry
 from lockdoctor.core.inference.deadlines import (
     CONFIRM_AFTER_S,
     expired_for_s,
@@ -32,7 +33,14 @@ from lockdoctor.core.inference.sample_schedule import (
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, is_quarantine_lease
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Renewal
-from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.model.verdict import (
+    Advice,
+    Confidence,
+    Severity,
+    Verdict,
+    VerdictKind,
+    first_evidence,
+)
 from lockdoctor.core.rules.lock_context import LockContext
 from lockdoctor.core.rules.lock_rules import find_countdown
 from lockdoctor.core.rules.outlier_rules import detect_expiry_driven_queue
@@ -350,9 +358,10 @@ def detect_long_ttl(context: LockContext, state: Verdict) -> Verdict | None:
     if context.lock.kind is not Kind.LOCK or granted_s is None or granted_s <= limit_s:
         return None
     evidence = [LongTtl(granted_s, limit_s), *filter(None, [find_countdown(state)])]
-    return context.build_verdict(
-        VerdictKind.LONG_TTL, Severity.WARNING, evidence, Advice.SHORTEN_TTL
-    )
+    # With keepalives, a hold that its client never releases would not even expire.
+    is_stuck = first_evidence([state], SlowExpiry) is not None
+    remedy = Advice.FIT_TTL_TO_JOB if is_stuck else Advice.SHORTEN_TTL
+    return context.build_verdict(VerdictKind.LONG_TTL, Severity.WARNING, evidence, remedy)
 
 
 def detect_leases_left_behind(context: LockContext, _: Verdict) -> Verdict | None:

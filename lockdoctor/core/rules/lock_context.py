@@ -28,15 +28,16 @@ from lockdoctor.core.evidence.queue import (
     WaitersExpired,
     WaitersNotRenewed,
 )
+from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
 from lockdoctor.core.inference.sample_schedule import overdue_after_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NoSampleReason
-from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockKey, Recipe, Seniority
+from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, LockKey, Recipe, Seniority
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.locks.progress_page import PageSample
-from lockdoctor.core.model.hold_lengths import HoldRecord
+from lockdoctor.core.model.hold_lengths import STANDS_OUT_AFTER_S, HoldRecord
 from lockdoctor.core.model.verdict import (
     Confidence,
     Remedy,
@@ -46,7 +47,9 @@ from lockdoctor.core.model.verdict import (
     VerdictKind,
 )
 from lockdoctor.core.rules.renewal_evidence import (
+    SLOW_EXPIRY_S,
     describe_renewals,
+    expires_slowly,
     explain_unconfirmed_increases,
     is_renewed,
 )
@@ -175,6 +178,10 @@ class LockContext(NamedTuple):
     progress: ProgressContext = ProgressContext()
     limit_source: LimitSource | None = None
     """Where the hold limit comes from; None if there is none."""
+    has_own_limit: bool = False
+    """That limit was set for this very lock, rather than for all under a prefix."""
+    turns: BriefTurns | None = None
+    """The brief turns of the lock, or of its peers; None without any."""
 
     @property
     def held_at_least_s(self) -> float:
@@ -259,6 +266,28 @@ class LockContext(NamedTuple):
         return self.is_renewed or (self.hold.rewrites > 0 and not self.is_rewrite_overdue)
 
     @property
+    def stands_out(self) -> bool:
+        """Whether the hold is far older than the brief turns beside it, and not a usual job."""
+        if self.turns is None or self.held_at_least_s <= STANDS_OUT_AFTER_S:
+            return False
+        return self.held_at_least_s >= self.usual_max_s and not self.is_changing_hands
+
+    @property
+    def slow_expiry(self) -> SlowExpiry | None:
+        """The evidence that the hold is not seen kept alive, but will take long to expire."""
+        trace, holder = self.lease.trace, self.lock.holder
+        if not (trace and trace.last and trace.last_refresh and holder and self.hold.age):
+            return None
+        if trace.is_gone or trace.last.granted_ttl_s <= SLOW_EXPIRY_S or self.is_kept_alive:
+            return None
+        # A finding lasts through the hold's last minute. But if keepalives have stopped, the holder
+        # was restarted, and the user needs to see that this has worked.
+        is_open_finding = holder.hold in self.history.flagged and not trace.renewals
+        if not (expires_slowly(trace.last) or is_open_finding):
+            return None
+        return SlowExpiry(trace.remaining_s, trace.last.answered_at + trace.remaining_s)
+
+    @property
     def is_rewrite_overdue(self) -> bool:
         """Whether the lease is overdue for a client that rewrites its key at 2/3 of the TTL."""
         trace = self.lease.trace
@@ -295,6 +324,7 @@ class LockContext(NamedTuple):
             reason=reason or evidence[0],
             evidence=tuple(evidence),
             remedy=remedy,
+            needs_person=self.lock.basis is Basis.TURNS,
         )
 
     def hold_evidence(self) -> Iterator[Evidence]:
@@ -303,6 +333,9 @@ class LockContext(NamedTuple):
             yield Held(at_least_s=self.hold.age.at_least_s, at_most_s=self.hold.age.at_most_s)
             if self.hold.age.claimed_s is not None:
                 yield ClaimedAge(claimed_s=self.hold.age.claimed_s)
+            # Enough keepalives make a lock suspect by themselves, and its turns decide nothing.
+            if self.turns and (self.lock.basis is Basis.TURNS or not self.is_kept_alive):
+                yield self.turns
             if self.history.earlier is not None:
                 yield self.history.earlier
             if self.history.freed_before is not None:

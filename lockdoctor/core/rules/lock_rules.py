@@ -26,7 +26,15 @@ from lockdoctor.core.evidence.renewals import LeaseEnded, NotRenewed
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockKey
 from lockdoctor.core.locks.recipes.process_names import identifies_process
-from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
+from lockdoctor.core.model.hold_lengths import STANDS_OUT_AFTER_S
+from lockdoctor.core.model.verdict import (
+    Advice,
+    Confidence,
+    Severity,
+    Verdict,
+    VerdictKind,
+    WatchLonger,
+)
 from lockdoctor.core.report.duplicate_candidates import find_duplicates, is_value_shared_by_all
 from lockdoctor.core.rules.lock_context import LockContext
 from lockdoctor.core.rules.outlier_rules import (
@@ -35,14 +43,15 @@ from lockdoctor.core.rules.outlier_rules import (
     match_family_holds,
     match_released_holds,
 )
-from lockdoctor.core.rules.renewal_evidence import describe_missing_renewal, describe_renewals
+from lockdoctor.core.rules.renewal_evidence import (
+    SLOW_EXPIRY_S,
+    describe_missing_renewal,
+    describe_renewals,
+)
 from lockdoctor.core.rules.undetermined_rules import explain_undetermined
 
 HELD_BY_DESIGN = (Kind.ELECTION, Kind.REGISTRATION)
 """The kinds that are held for as long as their process lives, so age alone proves no leak."""
-
-SLOW_EXPIRY_S = 60.0
-"""A lease that expires within Go's default TTL is just waited for, as after any restart."""
 
 
 def detect_eternal_lock(context: LockContext) -> Verdict | None:
@@ -315,6 +324,18 @@ def find_countdown(state: Verdict) -> NotRenewed | None:
     return state.reason if isinstance(state.reason, NotRenewed) else None
 
 
+def _find_slow_expiry(context: LockContext, state: Verdict) -> Evidence | None:
+    """Return the evidence that a holder without keepalives keeps its waiters out for long."""
+    if countdown := find_countdown(state):
+        # What ran down while the scan waited for a keepalive counts, so its start does not matter.
+        sampled_s = min(context.queue.activity.watched_s, countdown.unrenewed_for_s)
+        left_s = min(countdown.remaining_s + sampled_s, countdown.granted_s)
+        return countdown if left_s > SLOW_EXPIRY_S else None
+    # With a long TTL, no keepalive is due for minutes. The waiters are blocked either way.
+    is_open = isinstance(state.remedy, WatchLonger) and context.can_leak_by_age
+    return context.slow_expiry if is_open and context.held_at_least_s > STANDS_OUT_AFTER_S else None
+
+
 def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None:
     """
     Report a lock that blocks waiters, unless its state is already a finding.
@@ -333,8 +354,8 @@ def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None
     causes = [cause for cause in (detect_long_blocking(context), expiries) if cause is not None]
     countdown = None if expiries else find_countdown(state)
     # An alert waits for the usual 10 minutes, because a restart is not an incident.
-    is_slow_expiry = countdown and countdown.remaining_s > SLOW_EXPIRY_S
-    if not (causes or is_waiting_long or (is_slow_expiry and not context.thresholds.is_alerting)):
+    expiry = None if context.thresholds.is_alerting else _find_slow_expiry(context, state)
+    if not (causes or is_waiting_long or expiry):
         return None
     remedy = Advice.WAIT_OR_REVOKE if countdown else Advice.ASK_HOLDER
     return context.build_verdict(
@@ -342,7 +363,7 @@ def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None
         Severity.WARNING,
         [
             *causes,
-            *filter(None, [countdown]),
+            *filter(None, [None if expiries else countdown or expiry]),
             *context.queue_evidence(),
             *context.release_evidence(),
             *context.hold_evidence(),

@@ -46,13 +46,18 @@ def detect_leaked_lock(context: LockContext) -> Verdict | None:
     """Report a hold that is kept alive and has lasted longer than the configured limit."""
     if not (context.is_kept_alive and context.can_leak_by_age and _count_keepalives(context)):
         return None
-    if context.hold.age is None or not _is_over_limit(context) or context.may_be_waiting:
+    if context.hold.age is None or not is_over_limit(context) or context.may_be_waiting:
         return None
+    return build_leaked_verdict(context)
+
+
+def build_leaked_verdict(context: LockContext) -> Verdict:
+    """Build the verdict on a hold that is over its limit: critical if others want the lock."""
     critical_s = context.thresholds.critical_hold_s
-    is_past_critical = critical_s is not None and context.hold.age.at_least_s >= critical_s
+    is_past_critical = critical_s is not None and context.held_at_least_s >= critical_s
     # Callers with a timeout come and go between two checks, so the queue can be empty just now.
     is_wanted = context.is_blocking or context.queue.gave_up_recently
-    never_released = NoHandOver(context.hold.age.at_least_s)
+    never_released = NoHandOver(context.held_at_least_s)
     return context.build_verdict(
         VerdictKind.LEAKED_LOCK,
         Severity.CRITICAL if is_wanted or is_past_critical else Severity.WARNING,
@@ -70,7 +75,8 @@ def detect_leaked_lock(context: LockContext) -> Verdict | None:
     )
 
 
-def _is_over_limit(context: LockContext) -> bool:
+def is_over_limit(context: LockContext) -> bool:
+    """Return whether the hold is proven to have lasted longer than the configured limit."""
     limit_s = context.thresholds.configured_limit_s
     return limit_s is not None and context.held_at_least_s >= limit_s
 
@@ -92,9 +98,14 @@ def detect_suspected_leak(context: LockContext) -> Verdict | None:
     jobs in progress. A hold that has a limit is left to that limit, unless it blocks others. One
     that is over its limit gets here only if it may be a waiter, and may be a lock of its own too.
     """
+    return judge_suspect(context) if _is_never_released(context) else None
+
+
+def judge_suspect(context: LockContext) -> Verdict | None:
+    """Return the verdict on a hold that may be leaked; None if it is left to its limit."""
     thresholds = context.thresholds
-    awaits_limit = thresholds.configured_limit_s is not None and not _is_over_limit(context)
-    if not _is_never_released(context) or (awaits_limit and not context.has_blocked):
+    awaits_limit = thresholds.configured_limit_s is not None and not is_over_limit(context)
+    if awaits_limit and not context.has_blocked:
         return None
     evidence: list[Evidence] = []
     if context.queue.blocking_for_s and not context.is_blocking:
@@ -134,7 +145,7 @@ def _build_leak_verdict(
 ) -> Verdict:
     """Build a suspected leak: likely if the hold is an outlier, and otherwise possible."""
     never_released = NoHandOver(context.held_at_least_s)
-    advice = Advice.ASK_HOLDER if _is_over_limit(context) else Advice.SCAN_AGAIN_PAST_LIMIT
+    advice = Advice.ASK_HOLDER if is_over_limit(context) else Advice.SCAN_AGAIN_PAST_LIMIT
     if context.thresholds.configured_limit_s is None:
         advice = Advice.STATE_LIMIT
     verdict = context.build_verdict(

@@ -20,6 +20,7 @@ from lockdoctor.core.evidence.holds import FarBeyondPast, KeptOut, MovesByExpiry
 from lockdoctor.core.evidence.queue import Ending, SimilarReleased
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import WatchedEnd
+from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.locks.durations import DAY_S, HOUR_S, MINUTE_S
 from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.locks.policy import Policy, Thresholds
@@ -274,11 +275,24 @@ def detect_expiry_driven_queue(context: LockContext) -> MovesByExpiry | None:
         else:
             others.append(end)
     if len(dead) < MIN_DEAD_HOLDERS:
-        return None
+        # With long TTLs, a scan sees only one or two expire. The next holder shows the pattern too.
+        dead = [end for end in ends if end.how.ending is Ending.EXPIRED]
+        if not (dead and _is_next_to_expire(context)):
+            return None
+        others = ends
     # A single live holder shows that the queue also advances normally.
     if any(end.is_released or (end.trace and end.trace.renewals) for end in others):
         return None
     return MovesByExpiry(holds=len(dead), watched_s=context.queue.activity.watched_s)
+
+
+def _is_next_to_expire(context: LockContext) -> bool:
+    """Return whether a scan found the holder overdue, and no key of its queue kept alive."""
+    trace = context.lease.trace
+    # An alert needs the whole pattern: after a restart, a queue looks the same for a moment.
+    if trace is None or context.thresholds.is_alerting or context.queue.has_live_waiter:
+        return False
+    return not trace.renewals and is_overdue(trace)
 
 
 def _was_dead_holder(previous: WatchedEnd, end: WatchedEnd) -> bool:

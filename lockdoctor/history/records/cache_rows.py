@@ -130,7 +130,7 @@ def _scope_name(judged_by: str, *, uses_cache: bool = True) -> str:
     Those must not outlive an upgrade, or reach a newer host through a shared history.
     """
     # A cache's count credits its holds with the checks that skipped them, so other runs stay out.
-    return f"{judged_by} rules=3" if uses_cache else f"{judged_by} uncached"
+    return f"{judged_by} rules=4" if uses_cache else f"{judged_by} uncached"
 
 
 def count_uncached_run(writer: RunWriter, judged_by: str) -> None:

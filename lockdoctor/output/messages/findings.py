@@ -30,6 +30,7 @@ from lockdoctor.core.evidence.queue import (
 )
 from lockdoctor.core.evidence.renewals import LongTtl, NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
+from lockdoctor.core.evidence.turns import BriefTurns
 from lockdoctor.core.formatting import (
     BRIEF_WIDTH,
     at_most,
@@ -44,6 +45,7 @@ from lockdoctor.core.locks.leases import LeaseId, hex_id
 from lockdoctor.core.locks.locks import Basis, Seniority
 from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
 from lockdoctor.core.model.verdict import (
+    FLAGGING_VERDICTS,
     LOCK_LEAKS,
     Confidence,
     Verdict,
@@ -69,6 +71,8 @@ MAX_LISTED = 2
 MAX_CYCLE_SESSIONS = 4
 
 NAME_ONLY = "Only its name says that it is a lock."
+TURNS_ONLY = "Nothing else shows that it is a lock."
+LOCK_AT_LEAST_FOR = "ShedLock also keeps a finished task's lock for lockAtLeastFor."
 MAY_BE_DATA = "It may be data rather than a hold."
 LEADER_NAME = "Its name suggests a leader, which is held by design."
 
@@ -139,7 +143,8 @@ def describe_state(verdict: Verdict, lock: LockReport, report: Report) -> str:
     if verdict.kind is VerdictKind.LEAKED_LOCK:
         return f"{word}{describe_limit(verdict, lock)}"
     # A remembered keepalive needs its time, which the follow-up's note gives once for all locks.
-    return word if is_keepalive_remembered(lock, report) else f"{word} and kept alive"
+    is_alive = not (lock.slow_expiry or is_keepalive_remembered(lock, report))
+    return f"{word} and kept alive" if is_alive else word
 
 
 def list_look_alikes(locks: Sequence[LockReport]) -> str:
@@ -222,7 +227,8 @@ def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = Fals
         released = "was never released"
         if _has_previous_holds(lock):
             released = f"has not been released for {lower_bound(lock.held_s)}"
-        return f"{brief_title(lock)} {released}, and {describe_immortal_lease(lock, report)}."
+        alive = "" if lock.slow_expiry else f", and {describe_immortal_lease(lock, report)}"
+        return f"{brief_title(lock)} {released}{alive}."
     return f"{build_headline(finding, report)}."
 
 
@@ -263,6 +269,8 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
 
 def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     """Yield the facts that change what the reader should do, such as a foreign holder."""
+    if verdict.kind in FLAGGING_VERDICTS:
+        yield from _describe_behavior(verdict, lock)
     if lock.is_presumed_leader:
         yield LEADER_NAME if is_named_like_leader(lock.lock.name) else MASTER_IN_NAME
     if lock.lock.basis is Basis.NAME:
@@ -276,6 +284,18 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
             or (isinstance(fact, LimitSource) and fact.overridden)
         ):
             yield fact.sentence()
+
+
+def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:
+    """Yield when a hold without keepalives expires, and the turns that made it a finding."""
+    if lock.slow_expiry and not lock.has_holder_exited:  # or the Holder line has the expiry
+        yield lock.slow_expiry.sentence()
+        if lock.lock.layout == "shedlock":
+            yield LOCK_AT_LEAST_FOR
+    if turns := first_evidence([verdict], BriefTurns):
+        yield turns.sentence()
+        if lock.lock.basis is Basis.TURNS:
+            yield TURNS_ONLY
 
 
 def _describe_impact(
@@ -336,6 +356,9 @@ def _describe_possible_causes(verdict: Verdict, lock: LockReport, report: Report
     elif lock.max_hold_s is not None:
         left = at_most(max(0.0, lock.max_hold_s - lock.held_s))
         yield f"It may be within its limit of {duration(lock.max_hold_s)} for up to {left} more."
+    elif lock.slow_expiry:  # nothing is seen to keep its lease alive, so that is no orphan
+        if not (lock.has_own_proof or lock.has_holder_exited):
+            yield "It may be a long job."
     elif lock.has_own_proof or lock.is_presumed_leader:
         if is_blocking:
             yield _as_sentence(describe_immortal_lease(lock, report, with_resets=False))

@@ -136,13 +136,15 @@ def _explain_leak(verdict: Verdict, lock: LockReport, report: Report) -> str:
     held = lower_bound(lock.held_s)
     if verdict.kind is VerdictKind.LEAKED_LOCK:
         limit = describe_limit(verdict, lock)
-        return f"held for {held}{limit}, and {_describe_keepalives(lock, report)}"
+        alive = "" if lock.slow_expiry else f", and {_describe_keepalives(lock, report)}"
+        return f"held for {held}{limit}{alive}"
     if isinstance(outlier := verdict.reason, FarBeyondPast):
         holds, longest = count(outlier.released, "previous hold"), at_most(outlier.longest_s)
         return f"held for {held}, after {holds} of {longest} at most"
     if verdict.has_blocked:
         return explain_blocking(lock)
-    return f"no release seen for {held}, and {describe_immortal_lease(lock, report)}"
+    alive = "" if lock.slow_expiry else f", and {describe_immortal_lease(lock, report)}"
+    return f"no release seen for {held}{alive}"
 
 
 def _explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:

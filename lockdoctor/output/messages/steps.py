@@ -119,7 +119,7 @@ def classify_finding(finding: Finding) -> Situation:
     facts = set(map(type, verdict.evidence))
     situations = {
         Situation.HOLDER_EXITED: lock.has_holder_exited,
-        Situation.NOT_KEPT_ALIVE: lock.is_not_kept_alive and not moves_by_expiry,
+        Situation.NOT_KEPT_ALIVE: lock.is_not_kept_alive and not (moves_by_expiry or is_leak),
         Situation.PRESUMED_LEADER: is_leak and lock.is_presumed_leader,
         Situation.HOLDER_WAITS: is_leak and HolderWaits in facts,
         Situation.MAY_BE_WAITING: is_leak and lock.lock.seniority is Seniority.LATER,
@@ -177,7 +177,7 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
             return None
         where = "in its Go module" if collect_evidence(finding, KeptAliveBy) else "in its source"
         return Step("Find the code", build({"--source": "."}), "" if is_here else where)
-    if report.local_processes is not None and lock.is_not_kept_alive:
+    if report.local_processes is not None and (lock.is_not_kept_alive or lock.slow_expiry):
         return None  # every other way needs a keepalive too
     # If no process here had a sign of the lease, the holder is elsewhere, or was not read.
     if not list_unproven(report, [lease_id]):
@@ -213,7 +213,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
 
     It covers the other leaked locks of the same session, or a waiter would only block on the next.
     """
-    if finding.lock and finding.lock.is_not_kept_alive:
+    if finding.lock and finding.lock.is_not_kept_alive and not finding.lock.leak:
         return _free_now(finding, report)
     suggestions = suggest_commands(finding, report.user_flags)
     command = next((other.lines[0] for other in suggestions if other.is_revoke), None)

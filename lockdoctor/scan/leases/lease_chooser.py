@@ -119,6 +119,12 @@ class LeaseChooser:
         # A lock's first key is its holder.
         self._sampler.chart([lock.keys[0].lease_id for lock in on_screen])
 
+    def chart_more(self, locks: Sequence[Lock]) -> None:
+        """Record the TTL history of these holders too, since they may turn out to be findings."""
+        if locks and self._request.shows_ttl_history:
+            leases = (lock.keys[0].lease_id for lock in locks)
+            self._sampler.chart_more(leases, self._request.max_charted_holders)
+
     def track_waiters(self, locks: Iterable[Lock]) -> list[Lock]:
         """
         Sample the first waiters of each lock until a keepalive, without making the run wait.

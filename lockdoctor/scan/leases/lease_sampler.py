@@ -132,6 +132,11 @@ class LeaseSampler:
         """Sample these leases every second, because their TTL history is on screen."""
         self._charted = leases
 
+    def chart_more(self, leases: Iterable[LeaseId], max_count: int) -> None:
+        """Add to the charted leases, as far as there is room beside those that still have keys."""
+        kept = (lease for lease in (*self._charted, *leases) if not self.has_lost_keys(lease))
+        self._charted = list(dict.fromkeys(kept))[:max_count]
+
     def replace_charted(self, old: LeaseId, new: LeaseId) -> None:
         """Chart a lock's next holder in place of the previous one, if that was charted."""
         self._charted = [new if lease_id == old else lease_id for lease_id in self._charted]
@@ -370,6 +375,10 @@ class LeaseSampler:
     async def sample_as_sessions(self, leases: set[LeaseId]) -> None:
         """Sample leases once, right now, to find out which of them are keyless."""
         self._tracked.update((lease, TrackedLease(LeaseRole.SESSION, 1)) for lease in leases)
+        await self._request_samples(leases, with_keys=True)
+
+    async def sample_with_keys(self, leases: set[LeaseId]) -> None:
+        """Sample tracked leases once, right now, along with their attached keys."""
         await self._request_samples(leases, with_keys=True)
 
     async def list_leases(self) -> None:

@@ -4,11 +4,12 @@ from __future__ import annotations
 
 from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
-from itertools import islice
+from itertools import chain, islice
 
 from lockdoctor.core.inference.deadlines import infer_deadline, is_usable
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockId, LockKey
+from lockdoctor.core.locks.recipes.hand_made import may_be_unnamed_lock
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 
 MAX_HOLDERS = 4
@@ -24,6 +25,10 @@ MAX_MOVING_KEYS = 100
 """How many keys of queues that move are sampled at a time, which is about once a second."""
 
 
+MAX_MOVING_UNKNOWN_KEYS = 10
+"""How many new keys of unknown kind are sampled along with them, to tell if they take turns."""
+
+
 def find_keys_near_deadline(
     prefixes: Sequence[PrefixReader], samples: Mapping[LeaseId, Sequence[Sample]], now: float
 ) -> Iterator[LockKey]:
@@ -33,14 +38,20 @@ def find_keys_near_deadline(
     Close deletes a key and its lease together, as an expiry does. Only a sample from before that
     shows that the lease had time left.
     """
-    locks = (lock for reader in prefixes for lock in reader.find_moving_queues(now))
+    locks = [lock for reader in prefixes for lock in reader.find_moving_queues(now)]
     keys = (key for lock in locks if lock.kind in CONTENDED_KINDS for key in lock.keys)
     due = (
         key
         for key in keys
         if key.has_lease and _may_have_expired(samples.get(key.lease_id, ()), now)
     )
-    return islice(due, MAX_MOVING_KEYS)
+    unknown = (
+        lock.holder
+        for lock in locks
+        if lock.holder and lock.holder.lease_id not in samples
+        if may_be_unnamed_lock(lock, lock.holder)
+    )
+    return chain(islice(due, MAX_MOVING_KEYS), islice(unknown, MAX_MOVING_UNKNOWN_KEYS))
 
 
 class NextHolders:

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.core.evidence import renewals
+from lockdoctor.core.evidence import renewals, turns
 from lockdoctor.core.locks.leases import NoSampleReason
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End
@@ -40,6 +40,20 @@ def _not_renewed(claim: Claim) -> bool | None:
         and lease.ttl_s == evidence.granted_s
         and sampled_at + claim.truth.left_s(lease, sampled_at)
         <= claim.run.true(evidence.ends_at) + NEAR_S
+    )
+
+
+@holds(turns.SlowExpiry)
+def _slow_expiry(claim: Claim) -> bool | None:
+    """Check that the lease has a long TTL, and had no more time left than was said."""
+    trace = claim.lock.holder_trace
+    lease = claim.truth.leases[trace.lease_id]  # a blocked queue's verdict names a waiter's lease
+    sampled_at = claim.run.true(trace.last.asked_at)
+    left_s = claim.truth.left_s(lease, sampled_at)
+    return (
+        lease.ttl_s > 60
+        and left_s <= claim.said.remaining_s + NEAR_S
+        and sampled_at + left_s <= claim.run.true(claim.said.ends_at) + NEAR_S
     )
 
 

@@ -7,7 +7,7 @@ from math import inf
 from typing import NamedTuple
 
 from lockdoctor.core.evidence import holds as held
-from lockdoctor.core.evidence import renewals
+from lockdoctor.core.evidence import renewals, turns
 from lockdoctor.core.evidence.holds import UnreadReason
 from tests.simulation.predicates.reasons import RELEASED, SIMILAR, longest_released_s, without_ids
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
@@ -134,6 +134,22 @@ def _list_family_lengths_s(claim: Claim) -> list[float]:
         *(life.ended_at - life.held_from for life in ended if without_ids(life.queue) == family),
         *(use.end - use.start for each in aged for use in each.past),
     ]
+
+
+@holds(turns.BriefTurns)
+def _brief_turns(claim: Claim) -> bool | None:
+    """Check that its family, or else its directory, had that many brief holds of that length."""
+    group_of = without_ids if claim.said.is_own else lambda name: name.rpartition(b"/")[0]
+    lengths_s = [
+        life.ended_at - (life.held_from if life.queue else life.created_at)
+        for life in claim.truth.lives
+        if group_of(life.queue or life.key) == group_of(claim.name)
+        if life.end in RELEASED and life.ended_at <= claim.run.ended_at
+    ]
+    brief_s = [length_s for length_s in lengths_s if 0 <= length_s < 6]  # with a watch's jitter
+    if len(brief_s) < max(3, claim.said.holds):
+        return False
+    return min(brief_s) - 1 <= claim.said.median_s <= max(brief_s) + 1
 
 
 @holds(held.UsualLength)

@@ -17,6 +17,7 @@ from lockdoctor.core.evidence.coverage import Part
 from lockdoctor.core.evidence.holds import KeptOut, MovesByExpiry
 from lockdoctor.core.evidence.queue import HandedOver, WaitersExpired
 from lockdoctor.core.evidence.renewals import NotRenewed
+from lockdoctor.core.evidence.turns import SlowExpiry
 from lockdoctor.core.inference.earlier_waiters import MAX_LOCKS
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.verdict import Advice, Confidence, VerdictKind
@@ -29,14 +30,15 @@ from tests.simulation.truth import End, Purpose, Truth
 
 @holds(VerdictKind.LEAKED_LOCK)
 def _leaked_lock(claim: Claim) -> bool | None:
-    """Check that it is a lock, held past its configured limit and kept alive while held."""
+    """Check that it is a lock, held past its limit, and kept alive unless it needs a person."""
     limit_s = claim.stated.hold_s
     held_s, first, lease = claim.held_s, next(iter(claim.queue), None), claim.lease
     if held_s is None or first is None or lease is None or limit_s is None:
         return False
     renewed = lease.renewed_between(claim.at - held_s - NEAR_S, claim.run.ended_at)
     renewed += first.writes[1:]  # a rewrite on a new lease keeps the hold alive, too
-    return first.purpose is Purpose.LOCK and held_s >= limit_s - NEAR_S and bool(renewed)
+    stays = bool(renewed) or (claim.verdict.needs_person and lease.ttl_s > 60)
+    return first.purpose is Purpose.LOCK and held_s >= limit_s - NEAR_S and stays
 
 
 @holds(VerdictKind.SUSPECTED_LEAK)
@@ -134,7 +136,7 @@ def _blocked_queue(claim: Claim) -> bool | None:
     """Check that a waiter exceeded the configured wait, unless other evidence is the cause."""
     assert claim.verdict is not None
     if any(
-        isinstance(evidence, KeptOut | MovesByExpiry | NotRenewed)
+        isinstance(evidence, KeptOut | MovesByExpiry | NotRenewed | SlowExpiry)
         for evidence in claim.verdict.evidence
     ):
         return bool(claim.queue)

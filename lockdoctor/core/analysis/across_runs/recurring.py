@@ -11,11 +11,12 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.holds import KeptOut, ReportedBefore, SeenInEarlierRuns, UsualLength
 from lockdoctor.core.evidence.renewals import NotRenewed
+from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
 from lockdoctor.core.locks.locks import Hold, LockId
 from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold, family_of, order_by_end
 from lockdoctor.core.model.prior_runs import PriorFinding, PriorRuns
 from lockdoctor.core.model.run_record import FindingSeen
-from lockdoctor.core.model.verdict import FLAGGING_VERDICTS, Verdict, VerdictKind
+from lockdoctor.core.model.verdict import FLAGGING_VERDICTS, Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 
@@ -35,7 +36,8 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
     # This evidence says that the holder blocks others, so identify the finding by the holder.
     is_about_queue = verdict.kind is VerdictKind.EXPIRING_WAITERS
     if holder and (
-        is_about_queue or any(isinstance(fact, KeptOut | NotRenewed) for fact in verdict.evidence)
+        is_about_queue
+        or any(isinstance(fact, KeptOut | NotRenewed | SlowExpiry) for fact in verdict.evidence)
     ):
         subject = holder.key  # waiters come and go, but the finding stays the same
     holds = (key.hold for key in keys if key.key == subject)
@@ -54,7 +56,9 @@ def add_family_history(report: LockReport, now: float) -> LockReport:
     # A hold within today's limit was a job, even if it was reported before that limit was set.
     limit_s = report.max_hold_s or 0.0
     too_long = HoldRecord(tuple(past for past in record.reported if past.at_least_s >= limit_s))
-    facts = too_long.count_recurrences(report.lock.id, report.held_s, now), record.usual
+    turns = first_evidence(report.verdicts, BriefTurns)
+    usual = None if turns and turns.is_own else record.usual  # those turns say the same
+    facts = too_long.count_recurrences(report.lock.id, report.held_s, now), usual
 
     def add_facts(verdict: Verdict) -> Verdict:
         others = (f for f in verdict.evidence if not isinstance(f, ReportedBefore | UsualLength))

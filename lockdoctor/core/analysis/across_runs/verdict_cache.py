@@ -151,6 +151,8 @@ def _build_entry(
     # Without a proven keepalive in this hold, the first one can change the verdict too. Cache the
     # lock only if none can show for a long time, as with a lease of several hours.
     if not trace.renewals_since(held_since):
+        if report.record and report.record.has_brief_turn:  # it stands out, or soon will
+            return None
         renewal_shows_at = next_sample_at(trace.samples, trace.renewals + 1)
         if (
             renewal_shows_at is None

@@ -25,6 +25,8 @@ EVIDENCE = {
     "claimed-age",
     "earlier-holds",
     "usual-length",
+    "brief-turns",
+    "slow-expiry",
     "lease-reused",
     "code-lead",
     "code-callers",

@@ -366,7 +366,10 @@ def test_key_update_on_same_lease_is_not_a_keepalive(scenario):
     scenario.run(check, after_s=5.0)
     scenario.cluster.put(key.key, lease_id=key.lease_id)
 
-    assert scenario.run(check, after_s=MINUTE).findings == ()
+    (lock,) = scenario.run(check, after_s=MINUTE).all_locks
+
+    assert lock.slow_expiry is not None
+    assert lock.verdict.needs_person
 
 
 def test_full_window_keeps_sampling_suspect_until_late_release(scenario):

@@ -67,6 +67,18 @@ def test_missing_keepalive_comes_before_the_long_ttl(tmp_path, ttl_s, has_waiter
         assert first_evidence([finding], NotRenewed).unrenewed_for_s >= 6 * MINUTE - 1
 
 
+@pytest.mark.parametrize("after_s", [0, 3, 8])
+@pytest.mark.parametrize("ttls_s", [[70], [180], [600], [50, 55, 60, 65, 70, 75], [50, 100, 150]])
+def test_unrenewed_holder_is_blocking_whenever_the_scan_starts(ttls_s, after_s):
+    def setup(cluster):
+        for ttl_s in ttls_s:
+            lock(cluster, NAME, cluster.grant(ttl_s))
+        if len(ttls_s) == 1:
+            leak(cluster)
+
+    assert finding_kinds(scanned(setup, after_s=after_s)) == [VerdictKind.BLOCKED_QUEUE]
+
+
 def test_serve_does_not_warn_at_once_about_a_restarted_holder(tmp_path):
     scenario = Scenario(tmp_path)
     scenario.cluster.stop_renewing(scenario.lock(ttl_s=600).lease_id)

@@ -54,6 +54,9 @@ HISTORY = {"record", "span_s", "usual_max_s", "flagged"}
 IDENTITY = {"key", "create_revision", "lease_id"}
 """Different for every lock. The rules below use them only to follow a key through events."""
 
+TURNS = {"turns", "has_own_limit"}
+"""In the grouping keys. A hold without keepalives that may stand out is not grouped or cached."""
+
 REVIEWED = {
     "detect_dangling_holder": {"key"},
     "detect_dangling_waiter": {"key"},
@@ -62,6 +65,8 @@ REVIEWED = {
     "detect_leaked_lock": AGE | SAMPLES,
     "detect_reset_by_elections": AGE | SAMPLES,
     "detect_likely_leak": AGE | SAMPLES | HISTORY,
+    "detect_unrenewed_hold": AGE | SAMPLES | HISTORY | IDENTITY | TURNS,
+    "detect_standout": AGE | SAMPLES | HISTORY | IDENTITY | TURNS,
     "classify_slow_lease": SAMPLES,
     "detect_expiring": AGE | SAMPLES | IDENTITY,
     "clear_if_released": AGE | SAMPLES | IDENTITY,
@@ -73,7 +78,7 @@ REVIEWED = {
     "detect_lost_lock": SAMPLES | HISTORY | IDENTITY | {"has_client_exited"},  # needs an event
     "detect_duplicate_candidate": {"value", "value_size", "version"},  # needs a waiter
     "detect_stalled_holder": AGE | {"page", "stalled_s"},  # with a stall limit, nothing is cached
-    "detect_blocked_queue": SAMPLES | HISTORY | IDENTITY,  # needs a waiter
+    "detect_blocked_queue": AGE | SAMPLES | HISTORY | IDENTITY,  # needs a waiter
     "detect_expiring_waiters": HISTORY | IDENTITY,  # needs a waiter
 }
 """What else each rule reads, and both shortcuts allow for."""
