@@ -4,8 +4,8 @@ from __future__ import annotations
 
 import pytest
 
-from tests.simulation.clients.shapes import Service
-from tests.simulation.shapes import LULLS_S, draw_service, find_mistakes
+from tests.simulation.clients.shapes import LONG_JOBS, Service
+from tests.simulation.shapes import END_S, LULLS_S, draw_service, find_mistakes
 from tests.support.shapes import AXES, EXPORT, Shape
 
 pytestmark = pytest.mark.slow
@@ -36,3 +36,26 @@ def test_replicas_that_take_turns_on_one_session_each_are_no_deadlock(leak: str)
     shape = Shape(leak=leak)
 
     assert find_mistakes(Service(shape=shape, ttl_s=60, lulls_s=LULLS_S)) == set()
+
+
+@pytest.mark.parametrize(
+    ("call", "long_jobs_s", "alerts"),
+    [
+        ("try", 500.0, set()),
+        ("try", 2 * END_S, {"blocked-queue"}),
+        ("timeout", 500.0, {"deadlock"}),
+    ],
+    ids=["polling", "polling for over 10m", "retrying"],
+)
+def test_long_jobs_on_shared_sessions_are_a_deadlock_only_if_they_wait_for_each_other(
+    call: str, long_jobs_s: float, alerts: set[str]
+) -> None:
+    shape = Shape(call=call, replicas=2, goroutines=1)
+    service = Service(shape=shape, ttl_s=60, lulls_s=LULLS_S, long_jobs_s=long_jobs_s)
+
+    found = find_mistakes(service)
+
+    for command in ("check", "serve"):
+        assert {mistake.what for mistake in found if mistake.command == command} == alerts
+    assert any(mistake.what == "deadlock" for mistake in found) == (call == "timeout")
+    assert {mistake.lock for mistake in found} == {service.home + job.encode() for job in LONG_JOBS}

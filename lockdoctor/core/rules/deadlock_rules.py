@@ -407,10 +407,11 @@ def _adjust_blocked(report: LockReport, awaited: LockId) -> LockReport:
 
 def _protect(report: LockReport, wait: HolderWaits) -> LockReport:
     """Note on a leak what its holder may be stuck behind, so that no step frees it."""
+    if not report.has_finding:
+        return report
 
     def add_wait(verdict: Verdict) -> Verdict:
-        is_leak = verdict.kind in LOCK_LEAKS and verdict.is_finding
-        if not is_leak or first_evidence([verdict], HolderWaits):
+        if verdict.kind not in LOCK_LEAKS or first_evidence([verdict], HolderWaits):
             return verdict
         return replace(verdict, remedy=Advice.FREE_OTHER_LOCK_FIRST).with_evidence(wait)
 

@@ -10,8 +10,10 @@ from typing import Any
 
 import pytest
 
+from tests.support.commands.revoke import Operator
 from tests.support.commands.scan import scan
 from tests.support.etcd.servers import EtcdServer
+from tests.support.go_programs import build
 from tests.support.lock_clients import GoClient, LockClientProcess, eventually
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.timeout(300)]
@@ -98,6 +100,28 @@ def test_wait_chain_behind_leaked_lock_is_a_critical_leak_and_no_deadlock(
         assert [
             (node["level"], node["lock"], node["blocks"]) for node in result.document["blocking"]
         ] == [(0, names[0].decode(), 3), (1, names[1].decode(), None), (2, names[2].decode(), None)]
+
+
+@pytest.mark.slow
+@pytest.mark.usefixtures("go")
+@pytest.mark.parametrize(
+    ("call", "findings"), [("timeout", ["deadlock"]), ("try", ["leaked-lock"] * 2)]
+)
+def test_retries_deadlock_but_polls_do_not_and_a_prefix_frees_neither(
+    etcd: EtcdServer, prefix: bytes, tmp_path: Path, call: str, findings: list[str]
+) -> None:
+    flags = {"endpoint": etcd.endpoint, "prefix": prefix.decode(), "ttl": 10, "call": call}
+    flags |= {"cross": "a,b", "replicas": 2, "goroutines": 0, "hold": "1s"}
+    command = [str(build("shapes")), *(f"-{name}={value}" for name, value in flags.items())]
+    with LockClientProcess(command, read=lambda line: {"event": line}) as service:
+        service.wait_for("ready")
+        limits = ("--max-hold=3s", "--window=12s")
+        result = scan(etcd.endpoint, prefix, *limits)
+        operator = Operator(tmp_path, etcd.endpoint)
+        revoked = operator.revoke("--prefix", prefix, *limits, "--yes", "--how=release")
+
+    assert result.findings == findings
+    assert (revoked.planned, revoked.refused) == ([], ["holder-is-stuck"] * 2)
 
 
 def waiters(etcd: EtcdServer, prefix: bytes) -> int:

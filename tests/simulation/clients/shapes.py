@@ -7,6 +7,7 @@ from collections import defaultdict, deque
 from collections.abc import Callable, Generator, Sequence
 from dataclasses import dataclass, field
 from functools import partial
+from itertools import permutations
 from random import Random
 from typing import Any, TypeAlias, TypeVar
 
@@ -17,6 +18,7 @@ from tests.simulation.truth import START, KeyLife, LeaseLife, Purpose, Truth
 from tests.support.shapes import LEDGER, Shape
 
 SEVERAL = (LEDGER, "counter", "index")
+LONG_JOBS = ("backup", "reindex")
 ROUND_TRIP_S = 0.004
 """How long the key of a failed TryLock exists."""
 
@@ -66,6 +68,8 @@ class Service(Client):
     lulls_s: tuple[tuple[float, float], ...] = ()
     """Periods in which no job starts. They make a simulated hour cheap."""
     leaks_after_s: float = 0.0
+    long_jobs_s: float = 0.0
+    """For this long, two replicas each hold one of LONG_JOBS, and keep asking for the other."""
     seed: int = 0
 
     def begin(self, truth: Truth) -> None:
@@ -76,6 +80,10 @@ class Service(Client):
             _go(running.leak(first.new_source()))
             for other in others:
                 _go(running.work(other.new_source(), lambda: [shape.leak]))
+        if self.long_jobs_s:
+            for replica, (own, wanted) in zip(replicas, permutations(LONG_JOBS), strict=False):
+                _go(running.run_long_job(replica.new_source(), own))
+                _go(running.work(replica.new_source(), partial(list, [wanted])))
         for replica in replicas:
             for number in range(shape.goroutines):
                 _go(running.work(replica.new_source(), partial(running.choose_locks, number)))
@@ -168,6 +176,11 @@ class _Running:
         call = "rw" if self.shape.call == "rw" else "lock"
         life = yield from self._lock(session, self.shape.leak, call)
         life.forgotten_at = self.truth.now
+
+    def run_long_job(self, source: _Channel, name: str) -> Goroutine[None]:
+        life = yield from self._lock((yield source.receive), name, "lock")
+        yield from self._sleep(self.service.long_jobs_s)
+        self._unlock(life)
 
     def _run_job(self, lent: LeaseLife | None, names: Sequence[str]) -> Goroutine[None]:
         if not names:

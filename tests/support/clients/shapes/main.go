@@ -6,6 +6,7 @@
 //	shapes -leak ledger -nested                     a busy lock leaks, and others are stuck behind it
 //	shapes -cross accounts,stock                    a deadlock beside busy locks on the same sessions
 //	shapes -cross accounts,stock -goroutines 0      a deadlock alone
+//	shapes -cross accounts,stock -call timeout      a deadlock of replicas that keep retrying
 //	shapes -cross indexer,scheduler -goroutines 0   two leaders, which look the same from etcd
 //
 // It prints "ready" once all replicas have started, and runs until it is killed.
@@ -74,7 +75,13 @@ func waitInCircle(all []*replica, names []string) {
 		held[number] = all[number].keep(all[number].newSource(), name)
 	}
 	for number := range names {
-		go all[number].acquire(held[number], names[(number+1)%len(names)])
+		go func() {
+			next := names[(number+1)%len(names)]
+			for all[number].acquire(held[number], next) == nil {
+				sleepAbout(*rest)
+			}
+			fmt.Println("acquired", next)
+		}()
 	}
 }
 

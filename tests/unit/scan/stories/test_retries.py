@@ -51,6 +51,16 @@ def test_worker_that_retries_a_leaked_lock_keeps_its_own(incident, timeout_s, pa
     assert f"/l/stock/{leaker:x}" not in keys_of(incident)
 
 
+def test_step_of_a_check_without_limits_spares_the_worker(incident):
+    incident.lock("/l/stock")
+    retry(incident, "/l/stock", incident.lock("/l/orders"))
+    incident.lock("/l/orders")
+    incident.run("check /l/")
+    incident.cluster.clock.advance(660)
+
+    assert revoke_steps(incident.run("check /l/ -o table")) == ["lockdoctor revoke /l/stock"]
+
+
 def test_attempt_that_only_the_history_knows_protects_except_by_name(incident):
     incident.lock("/l/stock")
     retry(incident, "/l/stock", incident.lock("/l/orders"), times=1)
