@@ -30,7 +30,7 @@ from lockdoctor.output.status import (
 from lockdoctor.output.ttl_history import TtlHistory, ttl_history
 
 if TYPE_CHECKING:
-    from lockdoctor.core.evidence.process_data import SessionOpener
+    from lockdoctor.core.evidence.process_data import SessionCreator
     from lockdoctor.core.report.report import Report
 
 MAX_ROWS = 12
@@ -122,14 +122,14 @@ def ttl_text(history: TtlHistory | None) -> str:
 def lock_row(
     lock: LockReport,
     since: float = -math.inf,
-    openers: Mapping[LeaseId, SessionOpener] | None = None,
+    creators: Mapping[LeaseId, SessionCreator] | None = None,
 ) -> LockRow:
     """Return the row of one lock, with its TTL samples from the POSIX time `since` on."""
     # A released lock was held during the run but has no keys now, so it shows no holder.
     key = None if lock.is_released else lock.lock.holder
     lease_id = key.lease_id if key and key.has_lease else None
     trace = None if lease_id is None else lock.traces.get(lease_id)
-    opener = openers.get(lease_id) if openers and lease_id else None
+    creator = creators.get(lease_id) if creators and lease_id else None
     age = lock.age if key else None
     return LockRow(
         name=formatting.lock_title(lock.lock),
@@ -141,7 +141,7 @@ def lock_row(
         held_s=age.at_least_s if age else None,
         # The age is exact, rather than a lower bound, if the etcd watch saw the hold begin.
         is_held_exact=bool(key and key.hold in lock.activity.began),
-        holder=formatting.safe(opener.process) if opener else read_holder_name(lock.lock),
+        holder=formatting.safe(creator.process) if creator else read_holder_name(lock.lock),
         # Accepted in the config file, with no other finding left on the lock.
         is_accepted=lock.verdict.accepted is not None and not lock.has_finding,
         report=lock,
@@ -173,14 +173,14 @@ def read_holder_name(lock: Lock, *, is_requested: bool = False) -> str:
 
 def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[LockRow]:
     """Return the rows of a report's lock table, with this run's TTL samples. See `lock_rows`."""
-    return lock_rows(report.listed_groups, max_rows, report.sampled_since, report.openers)
+    return lock_rows(report.listed_groups, max_rows, report.sampled_since, report.creators)
 
 
 def lock_rows(
     locks: Sequence[LockReport],
     max_rows: int | None = MAX_ROWS,
     since: float = -math.inf,
-    openers: Mapping[LeaseId, SessionOpener] | None = None,
+    creators: Mapping[LeaseId, SessionCreator] | None = None,
 ) -> list[LockRow]:
     """
     Return one row per lock, folding each family if there are more than max_rows.
@@ -191,12 +191,12 @@ def lock_rows(
     if max_rows is None or sum(lock.lock_count for lock in locks) <= max_rows:
         return [
             # A report can cover many equivalent locks; `for_lock` narrows it to one.
-            lock_row(report.for_lock(lock), since, openers)
+            lock_row(report.for_lock(lock), since, creators)
             for lock, report in expand_in_order(locks)
         ]
     # A fold is the group of locks behind one row. A fold of one gets an ordinary row.
     return [
-        lock_row(fold.first_report.for_lock(fold.first), since, openers)
+        lock_row(fold.first_report.for_lock(fold.first), since, creators)
         if fold.count == 1
         else fold.row()
         for fold in _fold_locks(locks, max_rows)
@@ -351,7 +351,7 @@ class WorstRows:
         report = self._report
         locks = [report.flagged_locks[index] for index in positions]
         if len(locks) == 1:
-            return lock_row(locks[0], report.sampled_since, report.openers)
+            return lock_row(locks[0], report.sampled_since, report.creators)
         return family_row(
             family_pattern(locks[0].lock.name), [(lock, [lock.lock]) for lock in locks]
         )

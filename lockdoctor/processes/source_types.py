@@ -15,8 +15,8 @@ from lockdoctor.core.evidence.process_data import (
 )
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.processes.evidence import LeaseClient
-from lockdoctor.processes.session_openers import (
-    OpenerHistory,
+from lockdoctor.processes.session_creators import (
+    CreatorHistory,
 )
 
 
@@ -29,7 +29,7 @@ class ProcessSnapshot(Struct, frozen=True, kw_only=True):
     seen_at: float | None
     """When the dump was taken, or None for a saved dump."""
     counts: GoroutineCounts
-    opener_history: OpenerHistory = field(default_factory=OpenerHistory)
+    creator_history: CreatorHistory = field(default_factory=CreatorHistory)
     """The goroutines that created sessions, across all dumps of this process in the run."""
 
 

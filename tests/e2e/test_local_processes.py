@@ -239,8 +239,8 @@ def test_sigquit_traceback_is_parsed_as_a_profile(program, server):
         counts = parse_dump(process.communicate()[1])
 
     assert (counts.sessions, counts.keepalives, counts.is_whole) == (1, 1, True)
-    opener = counts.openers[counts.opened_by[LeaseId(int(ready["lease"], 16))]]
-    assert (opener.parked_in, opener.frames[0].function) == ("select {}", "main.leak")
+    creator = counts.creators[counts.opened_by[LeaseId(int(ready["lease"], 16))]]
+    assert (creator.parked_in, creator.frames[0].function) == ("select {}", "main.leak")
 
 
 def test_finds_go_client_in_a_shared_library_that_python_loaded(server, start):

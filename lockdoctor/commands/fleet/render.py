@@ -22,11 +22,11 @@ from lockdoctor.core.formatting import (
 from lockdoctor.core.model.fleet import (
     TREND_DAYS,
     FleetCluster,
+    find_shared_creators,
     find_shared_locks,
-    find_shared_openers,
     list_findings_by_age,
 )
-from lockdoctor.core.model.history_rows import StoredFinding, StoredOpener
+from lockdoctor.core.model.history_rows import StoredCreator, StoredFinding
 from lockdoctor.output.html.builder import Markup, html_table, join_markup, tag
 from lockdoctor.output.html.page import page_title
 from lockdoctor.output.html.status import UNKNOWN, status_badge
@@ -108,11 +108,11 @@ def fleet_parts(clusters: Sequence[FleetCluster], now: float) -> Iterator[Render
         yield Text(f"\n{SHARED_LOCKS_TITLE}", style="bold")
     for lock, affected in shared.items():
         yield Text(f"{display_name(lock)}: {', '.join(safe(cluster.name) for cluster in affected)}")
-    if shared_code := find_shared_openers(clusters):
+    if shared_code := find_shared_creators(clusters):
         yield Text(f"\n{SHARED_CODE_TITLE}", style="bold")
-    for code, openers in shared_code.items():
+    for code, creators in shared_code.items():
         processes = "; ".join(
-            _describe_process(opener, cluster, now) for opener, cluster in openers
+            _describe_process(creator, cluster, now) for creator, cluster in creators
         )
         yield Text(f"{_format_function(*code)}: {processes}")
 
@@ -183,9 +183,9 @@ def fleet_sections(
         [
             (
                 _format_function(*code),
-                join_markup(tag("div", _describe_process(*pair, now)) for pair in openers),
+                join_markup(tag("div", _describe_process(*pair, now)) for pair in creators),
             )
-            for code, openers in find_shared_openers(clusters).items()
+            for code, creators in find_shared_creators(clusters).items()
         ],
     )
 
@@ -226,10 +226,10 @@ def _format_function(function: str, file: str) -> str:
     return safe(f"{function} ({file})" if file else function)
 
 
-def _describe_process(opener: StoredOpener, cluster: FleetCluster, now: float) -> str:
+def _describe_process(creator: StoredCreator, cluster: FleetCluster, now: float) -> str:
     """Describe a process that leaks sessions: its cluster, session count and when it was seen."""
-    where = f"{safe(opener.process)} in {safe(cluster.name)}"
-    return f"{where} ({count(opener.sessions, 'session')}, {format_ago(opener.seen_at, now)})"
+    where = f"{safe(creator.process)} in {safe(cluster.name)}"
+    return f"{where} ({count(creator.sessions, 'session')}, {format_ago(creator.seen_at, now)})"
 
 
 def _trend_bar(finding_count: int | None, max_count: int) -> str:

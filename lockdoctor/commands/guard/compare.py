@@ -28,7 +28,7 @@ from lockdoctor.core.locks.locks import Hold, Recipe
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.grouping import group_into_locks, queue_of_key
 from lockdoctor.errors import AccessDeniedError, WrongClusterError
-from lockdoctor.processes.correlate import find_openers
+from lockdoctor.processes.correlate import find_creators
 from lockdoctor.processes.source_types import ProcessData, ProcessSource
 
 FIRST_PAUSE_S = 0.1
@@ -125,7 +125,7 @@ async def find_leftovers(
         watched_s=clock.now() - started_at,
         has_written=writes.has_written,
         unattributed_count=len(list(sampler.sessions(sampler.new_lease_ids - own_leases))),
-        openers=find_openers(processes),
+        creators=find_creators(processes),
         coverage_gaps=processes.coverage_gaps,
     )
 

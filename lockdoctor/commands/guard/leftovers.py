@@ -11,7 +11,7 @@ from msgspec import Struct
 
 from lockdoctor.core.evidence.code import LeakingCode
 from lockdoctor.core.evidence.coverage import CoverageGap
-from lockdoctor.core.evidence.process_data import SessionOpener
+from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.inference.ttl_resets import RenewalTrace, Traces
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, Kind, Lock, LockKey, Recipe
@@ -201,7 +201,7 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     """The number of leftovers that the baseline accepts."""
     unused_entries: tuple[BaselineEntry, ...] = ()
     """The baseline entries that matched no leftover."""
-    openers: Mapping[LeaseId, SessionOpener] = {}
+    creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each session, where a profile shows it."""
     suspect_code: tuple[LeakingCode, ...] = ()
     """The source locations that probably caused the leftovers, according to the linter."""

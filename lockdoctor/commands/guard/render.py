@@ -9,7 +9,7 @@ from xml.etree import ElementTree as ET
 
 from lockdoctor.commands.guard.leftovers import GuardReport, Leftover, LeftoverKind
 from lockdoctor.core.evidence.coverage import gap_text
-from lockdoctor.core.evidence.process_data import SessionOpener
+from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.formatting import brief_name, count, display_name, lease_name, safe
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.output.json.values import (
@@ -43,7 +43,7 @@ def table_lines(report: GuardReport) -> Iterator[str]:
     shown = report.leftovers[:MAX_LISTED]
     if not shown:
         return
-    openers = [_format_opener(report.openers.get(leftover.lease_id)) for leftover in shown]
+    creators = [_format_creator(report.creators.get(leftover.lease_id)) for leftover in shown]
     columns = [
         Column(
             "NAME",
@@ -53,7 +53,11 @@ def table_lines(report: GuardReport) -> Iterator[str]:
         Column("LEASE", [lease_id_json(leftover.lease_id) or EMPTY_CELL for leftover in shown]),
         Column("TTL", [_format_ttl(leftover) for leftover in shown]),
         Column("KEEPALIVE", [_format_keepalive(leftover) for leftover in shown]),
-        *([Column("CREATED BY", [text or EMPTY_CELL for text in openers])] if any(openers) else []),
+        *(
+            [Column("CREATED BY", [text or EMPTY_CELL for text in creators])]
+            if any(creators)
+            else []
+        ),
     ]
     yield from (line.plain for line in PlainTable(columns).lines(TABLE_WIDTH))
     if omitted := len(report.leftovers) - len(shown):
@@ -117,12 +121,12 @@ def _format_keepalive(leftover: Leftover) -> str:
     return {True: "running", False: "stopped", None: "unknown"}[leftover.is_renewed]
 
 
-def _format_opener(opener: SessionOpener | None) -> str:
+def _format_creator(creator: SessionCreator | None) -> str:
     """Describe the goroutine that created a session: its process and source location."""
-    if opener is None:
+    if creator is None:
         return ""
-    location = f" at {safe(opener.frames[0].text)}" if opener.frames else ""
-    return f"{safe(opener.process)}{location}{' (goroutine exited)' if opener.has_ended else ''}"
+    location = f" at {safe(creator.frames[0].text)}" if creator.frames else ""
+    return f"{safe(creator.process)}{location}{' (goroutine exited)' if creator.has_ended else ''}"
 
 
 def write_guard_json(report: GuardReport, command_status: int, out: TextIO) -> None:
@@ -130,7 +134,7 @@ def write_guard_json(report: GuardReport, command_status: int, out: TextIO) -> N
     write_list(
         "leftovers",
         (
-            _leftover_json(leftover, report.openers.get(leftover.lease_id))
+            _leftover_json(leftover, report.creators.get(leftover.lease_id))
             for leftover in report.leftovers
         ),
         out,
@@ -148,7 +152,7 @@ def write_guard_json(report: GuardReport, command_status: int, out: TextIO) -> N
     )
 
 
-def _leftover_json(leftover: Leftover, opener: SessionOpener | None) -> Json:
+def _leftover_json(leftover: Leftover, creator: SessionCreator | None) -> Json:
     key, last = leftover.key, leftover.last_sample
     return {
         "kind": leftover.kind.value,
@@ -160,15 +164,15 @@ def _leftover_json(leftover: Leftover, opener: SessionOpener | None) -> Json:
         "renewed": leftover.is_renewed,
         "granted_ttl_s": last.granted_ttl_s if last else None,
         "remaining_ttl_s": last.remaining_ttl_s if last else None,
-        "opener": _opener_json(opener) if opener else None,
+        "opener": _creator_json(creator) if creator else None,
     }
 
 
-def _opener_json(opener: SessionOpener) -> Json:
+def _creator_json(creator: SessionCreator) -> Json:
     frames = [
-        {"function": safe(frame.function), "place": safe(frame.place)} for frame in opener.frames
+        {"function": safe(frame.function), "place": safe(frame.place)} for frame in creator.frames
     ]
-    return {**pick_fields(opener, "process", "has_ended"), "frames": frames}
+    return {**pick_fields(creator, "process", "has_ended"), "frames": frames}
 
 
 JUNIT_SUITE = "lockdoctor guard"
@@ -187,7 +191,7 @@ def write_junit(report: GuardReport, out: TextIO) -> None:
         case = ET.SubElement(
             suite, "testcase", {"classname": JUNIT_SUITE, "name": _junit_case_name(leftover)}
         )
-        text = _junit_failure_message(leftover, report.openers.get(leftover.lease_id))
+        text = _junit_failure_message(leftover, report.creators.get(leftover.lease_id))
         ET.SubElement(case, "failure", {"message": text, "type": leftover.kind.value})
     root = ET.Element("testsuites", {"name": JUNIT_SUITE})
     root.append(suite)
@@ -200,8 +204,8 @@ def _junit_case_name(leftover: Leftover) -> str:
     return f"{_NOUNS[leftover.kind]}{where}, {lease_name(leftover.lease_id)}"
 
 
-def _junit_failure_message(leftover: Leftover, opener: SessionOpener | None) -> str:
+def _junit_failure_message(leftover: Leftover, creator: SessionCreator | None) -> str:
     state = f"TTL {_format_ttl(leftover)}, keepalive {_format_keepalive(leftover)}"
     if leftover.lease_id == NO_LEASE:
         state = "never expires"
-    return f"{state}; created by {_format_opener(opener)}" if opener else state
+    return f"{state}; created by {_format_creator(creator)}" if creator else state

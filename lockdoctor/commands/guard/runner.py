@@ -87,8 +87,8 @@ def run_guard(flags: GuardFlags) -> int:
         finally:
             interruptions.install()
         if source and report.leftovers:
-            openers = (report.openers.get(leftover.lease_id) for leftover in report.leftovers)
-            report = replace(report, suspect_code=tuple(find_leaking_code(openers, source)))
+            creators = (report.creators.get(leftover.lease_id) for leftover in report.leftovers)
+            report = replace(report, suspect_code=tuple(find_leaking_code(creators, source)))
         return _report_result(flags, report, baseline, status)
 
 

@@ -12,7 +12,7 @@ from lockdoctor.core.evidence.cluster_changes import ClusterChange
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.leases import NO_LEASE, padded_hex_id
-from lockdoctor.core.model.fleet import FleetCluster, find_shared_locks, find_shared_openers
+from lockdoctor.core.model.fleet import FleetCluster, find_shared_creators, find_shared_locks
 from lockdoctor.core.model.history_rows import Stored, StoredRun
 from lockdoctor.output.json.evidence import change_json
 from lockdoctor.output.json.values import (
@@ -54,7 +54,7 @@ def write_fleet(clusters: Sequence[FleetCluster], out: TextIO) -> None:
             _json_record(asdict(cluster))
             | {
                 "findings": [_json_record(asdict(finding)) for finding in cluster.findings],
-                "openers": [_json_record(asdict(opener)) for opener in cluster.openers],
+                "openers": [_json_record(asdict(creator)) for creator in cluster.openers],
             }
             for cluster in clusters
         ],
@@ -70,11 +70,11 @@ def write_fleet(clusters: Sequence[FleetCluster], out: TextIO) -> None:
                 "function": safe(function),
                 "file": safe(file),
                 "processes": [
-                    {"cluster_id": f"{cluster.cluster_id:x}", "process": safe(opener.process)}
-                    for opener, cluster in openers
+                    {"cluster_id": f"{cluster.cluster_id:x}", "process": safe(creator.process)}
+                    for creator, cluster in creators
                 ],
             }
-            for (function, file), openers in find_shared_openers(clusters).items()
+            for (function, file), creators in find_shared_creators(clusters).items()
         ],
     }
     write_indented(document, out)

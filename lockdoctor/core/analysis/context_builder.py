@@ -169,7 +169,7 @@ class LockContextBuilder:
             held_since = max(held_since, began.seen_at)
         # The end of its creator means nothing for a session that other code has gone on using.
         is_in_use = self.activity.used_at.get(lease_id, -math.inf) > held_since
-        exited_creators = summarize_exited_creators([lease_id], self.data.openers)
+        exited_creators = summarize_exited_creators([lease_id], self.data.creators)
         is_moved = lock.kind is Kind.LOCK and self._was_moved_between_runs(lock, trace, age)
         return HoldContext(
             age=age,
@@ -183,7 +183,7 @@ class LockContextBuilder:
             is_released=is_released,
             # A key that still exists although its lease is gone.
             dangling=None if is_released else self._find_dangling_key(lock),
-            opener_ended=None if is_in_use else next(exited_creators, None),
+            creator_ended=None if is_in_use else next(exited_creators, None),
         )
 
     def _build_queue_context(self, lock: Lock, hold: HoldContext) -> QueueContext:

@@ -102,9 +102,9 @@ class _SpecialCases:
         data, prior_runs = contexts.data, contexts.data.prior_runs
         contended = (lock for _, last in data.locks.values() for lock in last if lock.waiters)
         # Leases that are in a queue with waiters, gave up waiting, are unread, or have a known
-        # opener.
+        # creator.
         self._leases = {key.lease_id for lock in contended for key in lock.keys}
-        self._leases.update(contexts.abandoned_queues, data.unread, data.openers)
+        self._leases.update(contexts.abandoned_queues, data.unread, data.creators)
         # Locks with watch events, with previous holds in old revisions, or once force-released.
         self._names = {
             name

@@ -15,7 +15,7 @@ from lockdoctor.core.analysis.unleased_locks import recognize_unleased
 from lockdoctor.core.evidence.cluster_changes import Disruption, DisruptionKind
 from lockdoctor.core.evidence.coverage import CoverageGap
 from lockdoctor.core.evidence.fact import Evidence
-from lockdoctor.core.evidence.process_data import SessionOpener
+from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.inference.earlier_waiters import EarlierWaiters
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.sample_schedule import is_overdue
@@ -113,7 +113,7 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     """The samples of the configured progress keys, by their prefix."""
     progress_pages: Mapping[str, PageSample] = {}
     """The responses of the configured progress URLs, by URL."""
-    openers: Mapping[LeaseId, SessionOpener] = {}
+    creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each lease's session, for the processes that were profiled."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process that was last found behind each hold that existed when the run began."""

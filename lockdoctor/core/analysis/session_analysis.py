@@ -43,7 +43,7 @@ def analyze_keyless_leases(
     window = ScanWindow(
         data.started_at, data.watched_s, data.sessions.first_count, data.sessions.last_listed_at
     )
-    leaks = analyze_sessions(contexts, thresholds, window, data.prior_runs, data.openers)
+    leaks = analyze_sessions(contexts, thresholds, window, data.prior_runs, data.creators)
     verdicts = [_add_origin_evidence(verdict, data) for verdict in leaks]
     # `still_listed` reveals ghost leases: those that etcd lists although a sample found them gone.
     verdicts += analyze_expiry(data.traces, data.sessions.keyless, data.sessions.still_listed)

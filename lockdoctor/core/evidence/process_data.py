@@ -47,7 +47,7 @@ class CallSite(NamedTuple):
     goroutines: int
 
 
-class Opener(NamedTuple):
+class Creator(NamedTuple):
     """A goroutine that created sessions."""
 
     sessions: int
@@ -64,7 +64,7 @@ class Opener(NamedTuple):
     """All its calls in the application's own code now; None if it exited or some are missing."""
 
 
-class SessionOpener(NamedTuple):
+class SessionCreator(NamedTuple):
     """The goroutine that created the session of one lease."""
 
     process: str
@@ -85,7 +85,7 @@ class SessionOpener(NamedTuple):
     """Its stack when it created this session. Needs GODEBUG=tracebackancestors=1."""
 
 
-class OpenerSite(Struct, frozen=True, kw_only=True):
+class CreatorSite(Struct, frozen=True, kw_only=True):
     """A place in the application's code whose goroutines created sessions."""
 
     frame: Frame | None
@@ -131,7 +131,7 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     """
     is_whole: bool
     """False if the dump is truncated, so that every count is a lower bound."""
-    openers: Mapping[int, Opener] = {}
+    creators: Mapping[int, Creator] = {}
     """By goroutine ID. This needs Go 1.21 or later, and a complete dump with debug=2."""
     opened_by: Mapping[LeaseId, int] = {}
     """The ID of the goroutine that created each lease's session. This needs Go 1.22 or later."""
@@ -222,7 +222,7 @@ class ProcessReport(Struct, frozen=True, kw_only=True):
     """The report's locks that it holds; None unless the dump shows every lease ID."""
     agreement: CountComparison | None
     """How its session count compares with etcd's keyless leases; None if those are unknown."""
-    openers: tuple[OpenerSite, ...] = ()
+    creators: tuple[CreatorSite, ...] = ()
     """Where its live sessions were created."""
     profiles: int = 0
     """The number of dumps for which Go paused the process."""

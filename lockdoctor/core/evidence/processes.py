@@ -88,7 +88,7 @@ class WrittenFrom(Evidence, frozen=True, tag="written-from"):
         return f"etcd's log shows that {safe(self.address)} wrote a key with {leases}."
 
 
-class OpenerPlace(Struct, frozen=True):
+class CreatorPlace(Struct, frozen=True):
     """A place in the application's own code where session-creating goroutines were seen."""
 
     function: str
@@ -107,7 +107,7 @@ class OpenerEnded(Evidence, frozen=True, tag="opener-ended"):
     process: str
     sessions: int
     """The number of the verdict's leases with such a session."""
-    openers: tuple[OpenerPlace, ...]
+    openers: tuple[CreatorPlace, ...]
     """Where earlier dumps showed those goroutines."""
 
     def sentence(self) -> str:
@@ -238,8 +238,8 @@ MIN_CONVINCING_COUNT = 20
 """Counts below this can agree by coincidence."""
 
 
-def _format_place(opener: OpenerPlace) -> str:
-    return shorten_middle(safe(f"{opener.function} ({opener.place})"), MAX_CALL_LENGTH)
+def _format_place(creator: CreatorPlace) -> str:
+    return shorten_middle(safe(f"{creator.function} ({creator.place})"), MAX_CALL_LENGTH)
 
 
 def _describe_leases(evidence: KeptAliveFrom | WrittenFrom) -> str:

@@ -6,7 +6,7 @@ from collections.abc import Iterable
 
 from msgspec import Struct
 
-from lockdoctor.core.model.history_rows import StoredFinding, StoredOpener
+from lockdoctor.core.model.history_rows import StoredCreator, StoredFinding
 from lockdoctor.core.model.verdict import Severity
 
 TREND_DAYS = 14
@@ -38,7 +38,7 @@ class FleetCluster(Struct, frozen=True, kw_only=True):
     The highest number of findings in any run, per day and ending today; None for a day without
     runs.
     """
-    openers: tuple[StoredOpener, ...] = ()
+    openers: tuple[StoredCreator, ...] = ()
     """The places in its clients' code that left sessions open."""
 
     @property
@@ -82,22 +82,22 @@ def find_shared_locks(clusters: Iterable[FleetCluster]) -> dict[bytes, tuple[Fle
     return dict(sorted(shared.items(), key=lambda item: (-len(item[1]), item[0])))
 
 
-def find_shared_openers(
+def find_shared_creators(
     clusters: Iterable[FleetCluster],
-) -> dict[tuple[str, str], tuple[tuple[StoredOpener, FleetCluster], ...]]:
+) -> dict[tuple[str, str], tuple[tuple[StoredCreator, FleetCluster], ...]]:
     """
     Return the code that left sessions open in several processes, most widespread first.
 
     The key is (function, file). It omits the line, which differs between versions of a program.
     """
-    by_location: dict[tuple[str, str], list[tuple[StoredOpener, FleetCluster]]] = {}
+    by_location: dict[tuple[str, str], list[tuple[StoredCreator, FleetCluster]]] = {}
     for cluster in clusters:
-        for opener in cluster.openers:
-            file = opener.place.partition(":")[0]
-            by_location.setdefault((opener.function, file), []).append((opener, cluster))
+        for creator in cluster.openers:
+            file = creator.place.partition(":")[0]
+            by_location.setdefault((creator.function, file), []).append((creator, cluster))
     shared = {
         location: tuple(occurrences)
         for location, occurrences in by_location.items()
-        if len({(opener.process, cluster.cluster_id) for opener, cluster in occurrences}) > 1
+        if len({(creator.process, cluster.cluster_id) for creator, cluster in occurrences}) > 1
     }
     return dict(sorted(shared.items(), key=lambda item: (-len(item[1]), item[0])))

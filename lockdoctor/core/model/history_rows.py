@@ -104,7 +104,7 @@ class StoredFinding(Struct, frozen=True, kw_only=True):
     runs: int
 
 
-class StoredOpener(Struct, frozen=True, kw_only=True):
+class StoredCreator(Struct, frozen=True, kw_only=True):
     """A place in a process's code that left sessions open, according to its last profile."""
 
     process: str

@@ -9,7 +9,7 @@ from msgspec import Struct
 
 from lockdoctor.core.evidence.cluster_changes import Disruption, OwnershipPeriod
 from lockdoctor.core.evidence.leads import SharedSession
-from lockdoctor.core.evidence.processes import OpenerPlace
+from lockdoctor.core.evidence.processes import CreatorPlace
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.core.locks.locks import Hold, LockId
 from lockdoctor.core.locks.policy import Limits
@@ -120,7 +120,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     ownerships: Sequence[OwnershipPeriod] = ()
     disruptions: Sequence[Disruption] = ()
     progress_pages: Iterable[PageSample] = ()
-    openers: Mapping[str, Sequence[OpenerPlace]] = {}
+    creators: Mapping[str, Sequence[CreatorPlace]] = {}
     """By process name: where its sessions were created, if its profile shows that."""
     findings: Sequence[FindingSeen] = ()
     facts: RunFacts | None = None

@@ -44,7 +44,7 @@ if TYPE_CHECKING:
         CounterChanges,
         LocalProcess,
         ProcessReport,
-        SessionOpener,
+        SessionCreator,
     )
     from lockdoctor.core.locks.alarms import ClusterAlarm
     from lockdoctor.core.locks.leases import LeaseId
@@ -137,7 +137,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The processes whose goroutines were read."""
     local_processes: tuple[LocalProcess, ...] | None = None
     """The processes on this host that were inspected; None without --pid or --local."""
-    openers: Mapping[LeaseId, SessionOpener] = {}
+    creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each lease's session, as far as profiles show."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process that an earlier run found behind each holder's lease."""

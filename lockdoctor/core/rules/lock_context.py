@@ -93,7 +93,7 @@ class HoldContext(NamedTuple):
     is_released: bool = False
     """The lock was held during the run and has no keys now."""
     dangling: DanglingKey | None = None
-    opener_ended: OpenerEnded | None = None
+    creator_ended: OpenerEnded | None = None
     """A profile shows that the goroutine that created the holder's session has exited."""
 
 

@@ -158,7 +158,7 @@ def _build_leak_verdict(
             never_released,
             *context.queue_evidence(),
             *context.hold_evidence(),
-            *([context.hold.opener_ended] if context.hold.opener_ended else []),
+            *([context.hold.creator_ended] if context.hold.creator_ended else []),
             *context.abandoned_key_evidence(),
             *context.other_keys_evidence(),
         ],

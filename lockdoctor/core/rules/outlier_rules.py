@@ -225,7 +225,7 @@ def detect_history_outlier(context: LockContext) -> FarBeyondPast | None:
     by_history = context.history.span_s >= MIN_HISTORY_S and LEAK_BY_HISTORY.is_exceeded(
         record, held_s
     )
-    by_profile = context.hold.opener_ended is not None and LEAK_WITH_PROFILE.is_exceeded(
+    by_profile = context.hold.creator_ended is not None and LEAK_WITH_PROFILE.is_exceeded(
         record, held_s
     )
     if not (by_history or by_profile):

@@ -16,8 +16,8 @@ from lockdoctor.core.evidence.keys import (
     SessionsGrew,
     SessionsIdle,
 )
-from lockdoctor.core.evidence.process_data import SessionOpener
-from lockdoctor.core.evidence.processes import OpenerEnded, OpenerPlace
+from lockdoctor.core.evidence.process_data import SessionCreator
+from lockdoctor.core.evidence.processes import CreatorPlace, OpenerEnded
 from lockdoctor.core.evidence.renewals import LeaseEnded
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.inference.lease_origin import LeaseOrigin
@@ -75,23 +75,23 @@ def build_leases_verdict(
 
 
 def summarize_exited_creators(
-    leases: Iterable[LeaseId], openers: Mapping[LeaseId, SessionOpener]
+    leases: Iterable[LeaseId], creators: Mapping[LeaseId, SessionCreator]
 ) -> Iterator[OpenerEnded]:
     """Yield, per process, the sessions among `leases` whose creating goroutine has exited."""
-    if not openers:  # fast path: most runs have no profiles, and this is called for every lock
+    if not creators:  # fast path: most runs have no profiles, and this is called for every lock
         return
-    by_process: dict[str, list[SessionOpener]] = defaultdict(list)
+    by_process: dict[str, list[SessionCreator]] = defaultdict(list)
     for lease in leases:
-        if (opener := openers.get(lease)) and opener.has_ended:
-            by_process[opener.process].append(opener)
+        if (creator := creators.get(lease)) and creator.has_ended:
+            by_process[creator.process].append(creator)
     for process, ended in sorted(by_process.items()):
         # A place is the code location that created a session.
-        places = Counter(opener.frames[0] for opener in ended if opener.frames)
+        places = Counter(creator.frames[0] for creator in ended if creator.frames)
         yield OpenerEnded(
             process=process,
             sessions=len(ended),
             openers=tuple(
-                OpenerPlace(frame.function, frame.place, count)
+                CreatorPlace(frame.function, frame.place, count)
                 for frame, count in places.most_common(MAX_PLACES)
             ),
         )
@@ -114,7 +114,7 @@ def analyze_sessions(
     thresholds: Thresholds,
     window: ScanWindow,
     prior_runs: PriorRuns = NO_PRIOR_RUNS,
-    openers: Mapping[LeaseId, SessionOpener] = MappingProxyType({}),
+    creators: Mapping[LeaseId, SessionCreator] = MappingProxyType({}),
 ) -> Iterator[Verdict]:
     """
     Analyze all keyless leases together, and yield the session leaks among them.
@@ -124,7 +124,7 @@ def analyze_sessions(
     scaling up grows too.
     """
     growth_verdicts = list(_detect_growth(contexts, thresholds.pile_up, window, prior_runs))
-    verdicts = list(_add_orphaned_sessions(growth_verdicts, contexts, openers))
+    verdicts = list(_add_orphaned_sessions(growth_verdicts, contexts, creators))
     if thresholds.max_idle_session_s is not None:  # that limit decides, however many there are
         verdicts += _detect_idle_past_limit(contexts, thresholds.max_idle_session_s)
     elif not verdicts or verdicts[0].confidence is Confidence.POSSIBLE:
@@ -258,7 +258,7 @@ def _explain_left_open(
 def _add_orphaned_sessions(
     growth_verdicts: Sequence[Verdict],
     contexts: Iterable[SessionContext],
-    openers: Mapping[LeaseId, SessionOpener],
+    creators: Mapping[LeaseId, SessionCreator],
 ) -> Iterator[Verdict]:
     """
     Yield the growth verdicts, extended by the sessions whose creating goroutine has exited.
@@ -269,18 +269,18 @@ def _add_orphaned_sessions(
     """
     idle = (context for context in contexts if context.is_unused)
     kept_alive = [context.trace.lease_id for context in idle if is_renewed(context.trace)]
-    orphaned = {lease for lease in kept_alive if lease in openers and openers[lease].has_ended}
+    orphaned = {lease for lease in kept_alive if lease in creators and creators[lease].has_ended}
     exited_goroutines = {
-        (openers[lease].process, openers[lease].goroutine_id) for lease in orphaned
+        (creators[lease].process, creators[lease].goroutine_id) for lease in orphaned
     }
     if len(exited_goroutines) < MIN_NEW_SESSIONS:  # too few for a leak: only add them as evidence
         yield from (
-            verdict.with_evidence(*summarize_exited_creators(verdict.leases, openers))
+            verdict.with_evidence(*summarize_exited_creators(verdict.leases, creators))
             for verdict in growth_verdicts
         )
         return
     leases = tuple(sorted(orphaned.union(*(verdict.leases for verdict in growth_verdicts))))
-    evidence = tuple(summarize_exited_creators(leases, openers))
+    evidence = tuple(summarize_exited_creators(leases, creators))
     if growth_verdicts:
         verdict = replace(growth_verdicts[0], leases=leases, confidence=Confidence.LIKELY)
         yield verdict.with_evidence(*evidence)

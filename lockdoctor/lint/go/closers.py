@@ -61,12 +61,12 @@ def _leaves_held_lock_open(
     package: Package, use: Node, function: Function | None, acquirer: Resource
 ) -> bool:
     """Return whether a use of a session's field cannot close it once its lock is handed out."""
-    types, opener = package.module.types, acquirer.function
+    types, creator = package.module.types, acquirer.function
     member = types.find_member(
         types.type_of(get_field(use, "operand"), function.file) if function else None,
         name := node_text(get_field(use, "field")),
     )
-    known = {types.type_of(node, opener.file) for node in _list_values(opener)}
+    known = {types.type_of(node, creator.file) for node in _list_values(creator)}
     owners = {found.owner for kind in known if (found := types.find_member(kind, name))}
     if member is not None and member.node is not None and owners and member.owner not in owners:
         return True  # another type's field of the same name

@@ -140,10 +140,10 @@ class CriticalSection:
                 for helper in self.helpers
             )
         function, call = self.function, self._session_call
-        opener = self.package.resolve_call(call, function) if call is not None else None
+        creator = self.package.resolve_call(call, function) if call is not None else None
         return (
             bool(function.find_calls(f"{self.acquisition.session}.Orphan"))
-            or (opener is not None and bool(_SELF_ENDING_SESSION.search(node_text(opener.node))))
+            or (creator is not None and bool(_SELF_ENDING_SESSION.search(node_text(creator.node))))
             or find_session_context(call) is not None
             or self._session_release.ends_by_itself
         )

@@ -22,7 +22,7 @@ from lockdoctor.core.evidence.code import (
     LeakingCode,
     StillRunning,
 )
-from lockdoctor.core.evidence.process_data import Frame, SessionOpener
+from lockdoctor.core.evidence.process_data import Frame, SessionCreator
 from lockdoctor.lint.findings import Cause, LintRule, Role, Violation
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, concatenate
 from lockdoctor.lint.messages import format_fix
@@ -43,28 +43,28 @@ class SessionTracer:
     lock: str | None
     """The name of the lock; None for keyless sessions."""
 
-    def trace(self, opener: SessionOpener | None, *, is_leaking: bool) -> CodeAnswer:
+    def trace(self, creator: SessionCreator | None, *, is_leaking: bool) -> CodeAnswer:
         """
         Return what the source says about one session.
 
         Args:
-            opener: The goroutine that created it, if a dump shows that.
+            creator: The goroutine that created it, if a dump shows that.
             is_leaking: Whether other evidence shows that the process leaks.
         """
-        if opener is None or (opener.stack is None and not opener.has_ended):
+        if creator is None or (creator.stack is None and not creator.has_ended):
             return self._trace_without_stack(is_leaking=is_leaking)
-        running = self.program.find_open_sites(opener.stack or ())
-        if opener.sessions > len(running) and opener.later_sessions is None:
+        running = self.program.find_open_sites(creator.stack or ())
+        if creator.sessions > len(running) and creator.later_sessions is None:
             # Some of the goroutine's sessions are left from earlier calls, but which is unknown.
             if any(site in self._sites for site, _ in running):
                 return self._undecided(CodeDoubt.EARLIER_CALL)
-            return self._trace_returned(opener)
-        if opener.sessions >= len(running) and opener.later_sessions is not None:
-            running = running[opener.later_sessions : opener.later_sessions + 1]
+            return self._trace_returned(creator)
+        if creator.sessions >= len(running) and creator.later_sessions is not None:
+            running = running[creator.later_sessions : creator.later_sessions + 1]
         if not running:
-            return self._trace_returned(opener)
+            return self._trace_returned(creator)
         answers = [
-            self._trace_running(site, frame, opener)
+            self._trace_running(site, frame, creator)
             for site, frame in running
             if site in self._sites
         ]
@@ -102,11 +102,13 @@ class SessionTracer:
         # A helper's caller that skips the release leaves a session that still has its key.
         return fitting or (list(site.leaks) if self.lock is None and not site.release else [])
 
-    def _trace_running(self, site: SessionSite, frame: Frame, opener: SessionOpener) -> CodeAnswer:
+    def _trace_running(
+        self, site: SessionSite, frame: Frame, creator: SessionCreator
+    ) -> CodeAnswer:
         """Judge a session whose creator is still inside the function that created it."""
         leaks, is_shared = self._find_leaks(site), site.escapes or site.lock_escapes
         parks = [leak for leak in leaks if leak.cause is Cause.PARKS]
-        if opener.parked_in and parks and not is_shared:
+        if creator.parked_in and parks and not is_shared:
             return self._blame(site, parks[0], CreatorState.PARKED)
         can_end = site.closes if self.lock is None else site.can_release
         if leaks and not is_shared and not can_end:
@@ -116,24 +118,26 @@ class SessionTracer:
         if self.lock is not None and self.program.other_leaks and may_lock_elsewhere:
             return self._undecided(CodeDoubt.HANDED_ON, [site])
         line = site.place.line if frame.line == NO_LINE else frame.line
-        return StillRunning(site.place.file, line, site.function, opener.parked_in, is_shared)
+        return StillRunning(site.place.file, line, site.function, creator.parked_in, is_shared)
 
-    def _trace_returned(self, opener: SessionOpener) -> CodeAnswer:
+    def _trace_returned(self, creator: SessionCreator) -> CodeAnswer:
         """Judge a session whose creator has left the call that created it."""
         # An earlier dump may have seen the creator, but maybe in a call for another session.
-        frames = opener.origin or (opener.frames if opener.sessions == 1 else ())
+        frames = creator.origin or (creator.frames if creator.sessions == 1 else ())
         sites = self._find_seen_sites(frames)
-        creators = [site for site, _ in self.program.find_open_sites(opener.origin, at_call=True)]
-        if not sites and creators and creators[-1].is_in_helper:  # lint missed this caller
-            answer: CodeAnswer = _list_candidates(CodeDoubt.HANDED_ON, (), creators[-1:])
+        origin_sites = [
+            site for site, _ in self.program.find_open_sites(creator.origin, at_call=True)
+        ]
+        if not sites and origin_sites and origin_sites[-1].is_in_helper:  # lint missed this caller
+            answer: CodeAnswer = _list_candidates(CodeDoubt.HANDED_ON, (), origin_sites[-1:])
         else:
             # The stack that created the session rules out every call that is not on it.
-            answer = self._choose_call(sites if sites or creators else self._sites, opener)
+            answer = self._choose_call(sites if sites or origin_sites else self._sites, creator)
         if isinstance(answer, CodeUndecided) and len(answer.handed_on) == 1:
             answer = replace(answer, handed_to=self._find_receiver(answer.handed_on[0], frames))
         if self.lock is None and isinstance(answer, CodeUndecided):
             # These sessions are a finding already, so the best guess is worth more than none.
-            for site in self._find_seen_sites(opener.frames)[:1]:
+            for site in self._find_seen_sites(creator.frames)[:1]:
                 for leak in self._find_leaks(site)[:1]:
                     return self._blame(site, leak, CreatorState.UNKNOWN)
         return answer
@@ -154,7 +158,7 @@ class SessionTracer:
         seen = (site for site, _ in self.program.find_open_sites(frames, at_call=True))
         return [site for site in seen if site in self._sites and (site.leaks or site.escapes)]
 
-    def _choose_call(self, sites: Sequence[SessionSite], opener: SessionOpener) -> CodeAnswer:
+    def _choose_call(self, sites: Sequence[SessionSite], creator: SessionCreator) -> CodeAnswer:
         """Name the one site that can have leaked a session, if no other can have kept it."""
         if handed_on := list(filter(self._is_handed_on, sites)):
             return self._undecided(CodeDoubt.HANDED_ON, handed_on, sites)
@@ -168,7 +172,7 @@ class SessionTracer:
             why = CodeDoubt.SEVERAL_CALLS if leaks else CodeDoubt.NO_CALL
             return _list_candidates(why, [leak for _, leak in leaks])
         site, leak = leaks[0]
-        is_inside = leak.cause in _LEAKS_WHILE_RUNNING and not opener.has_ended
+        is_inside = leak.cause in _LEAKS_WHILE_RUNNING and not creator.has_ended
         return self._blame(site, leak, CreatorState.INSIDE if is_inside else CreatorState.RETURNED)
 
     def _trace_without_stack(self, *, is_leaking: bool) -> CodeAnswer:
@@ -214,9 +218,11 @@ class SessionTracer:
         return _describe_leak(leak, site, creator, may_be_for_life=may_be_for_life)
 
 
-def trace_leftover(program: Program, opener: SessionOpener | None) -> LeakingCode | None:
+def trace_leftover(program: Program, creator: SessionCreator | None) -> LeakingCode | None:
     """Name the call that left a session open when its program ended; None if it is unclear."""
-    seen = program.find_open_sites(opener.origin or opener.frames, at_call=True) if opener else []
+    seen = (
+        program.find_open_sites(creator.origin or creator.frames, at_call=True) if creator else []
+    )
     if site := next((site for site, _ in seen if site.leaks), None):
         return _describe_leak(site.leaks[0], site, CreatorState.RETURNED)
     leaks: list[tuple[SessionSite | None, Violation]] = [

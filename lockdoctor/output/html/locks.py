@@ -155,7 +155,7 @@ class _Table(NamedTuple):
         return [self._family_cells(family), *rows, *rest]
 
     def _lock_cells(self, lock: LockReport) -> Sequence[str]:
-        row = lock_row(lock, self.report.sampled_since, self.report.openers)
+        row = lock_row(lock, self.report.sampled_since, self.report.creators)
         status = badge(f"{row.status} (accepted)" if row.is_accepted else row.status, row.tone)
         return self._cells(self.title(lock.lock), join_markup((status, _remark(lock))), row, lock)
 

@@ -5,8 +5,8 @@ from __future__ import annotations
 from lockdoctor.core.evidence.process_data import (
     CallSite,
     CounterChanges,
+    CreatorSite,
     LocalProcess,
-    OpenerSite,
     ProcessReport,
 )
 from lockdoctor.core.formatting import safe
@@ -26,7 +26,7 @@ def process_json(process: ProcessReport) -> Json:
         "oldest_keepalive_s": counts.oldest_keepalive_s,
         **pick_fields(process, "keyless_kept", "locks_held", "agreement"),
         "callers": [_caller_json(caller) for caller in counts.callers],
-        "openers": [_opener_json(site) for site in process.openers],
+        "openers": [_creator_json(site) for site in process.creators],
         **pick_fields(process, "profiles", "paused_at_most_s"),
     }
 
@@ -55,7 +55,7 @@ def server_json(server: CounterChanges | None) -> Json | None:
     return {**pick_fields(server, *field_names), "members": members}
 
 
-def _opener_json(site: OpenerSite) -> Json:
+def _creator_json(site: CreatorSite) -> Json:
     return {
         "function": safe(site.frame.function) if site.frame else None,
         "place": safe(site.frame.place) if site.frame else None,

@@ -7,7 +7,7 @@ from collections.abc import Iterator
 from lockdoctor.core.evidence.process_data import (
     CallSite,
     CounterChanges,
-    OpenerSite,
+    CreatorSite,
     ProcessReport,
 )
 from lockdoctor.core.evidence.processes import MAX_CALL_LENGTH, format_ended_leases
@@ -27,10 +27,10 @@ def process_lines(process: ProcessReport) -> Iterator[str]:
     name = safe(process.name)
     yield f"{name}: {'; '.join(_summary_clauses(process))}"
     for caller in process.counts.callers:
-        if caller.call != "NewSession" or not process.openers:
+        if caller.call != "NewSession" or not process.creators:
             yield f"{name}: {_describe_caller(caller)}"
-    for site in process.openers:
-        yield f"{name}: {_describe_opener(site)}"
+    for site in process.creators:
+        yield f"{name}: {_describe_creator(site)}"
 
 
 def describe_counters(server: CounterChanges) -> str:
@@ -84,7 +84,7 @@ def _summary_clauses(process: ProcessReport) -> Iterator[str]:
         yield f"paused for at most {format_latency(process.paused_at_most_s)} by {dumps}"
 
 
-def _describe_opener(site: OpenerSite) -> str:
+def _describe_creator(site: CreatorSite) -> str:
     """Describe the sessions that were created by goroutines at one code location."""
     text = f"{count(site.sessions, 'session')} created by goroutines"
     if site.frame is None:

@@ -83,7 +83,7 @@ class _Screen:
         self._finding_rows = cache(WorstRows(report).take)
         others = [lock for lock in report.listed_groups if not lock.has_finding]
         max_others = max(1, MAX_ROWS + lines - SCREEN_LINES - len(self._flagged))
-        self._other_rows = lock_rows(others, max_others, report.sampled_since, report.openers)
+        self._other_rows = lock_rows(others, max_others, report.sampled_since, report.creators)
         blocks = fold_blocks(report)
         self._steps = next_steps(report, blocks)
         self._blocks = merge_plain_blocks(blocks) if len(self._flagged) < lines else blocks

@@ -10,7 +10,7 @@ from itertools import islice
 
 from msgspec import Struct
 
-from lockdoctor.core.evidence.process_data import CallSite, Frame, GoroutineCounts, Opener
+from lockdoctor.core.evidence.process_data import CallSite, Creator, Frame, GoroutineCounts
 from lockdoctor.core.locks.leases import LeaseId
 
 _CLIENT = (
@@ -119,7 +119,7 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
     callers: Counter[tuple[str, Frame]] = Counter()
     stacks_by_number: dict[int, Stack] = {}
     origins: dict[int, tuple[Frame, ...]] = {}
-    sessions_by_opener: Counter[int] = Counter()
+    sessions_by_creator: Counter[int] = Counter()
     opened_by: dict[LeaseId, int] = {}
     lease_origins: dict[LeaseId, tuple[Frame, ...]] = {}
     waiting_frames: set[Frame] = set()
@@ -135,7 +135,7 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
         if role in _CALL_BY_WAITER_ROLE and caller is not None:
             callers[_CALL_BY_WAITER_ROLE[role], caller] += stack.count
         if role == "session" and stack.parent_number is not None:
-            sessions_by_opener[stack.parent_number] += stack.count
+            sessions_by_creator[stack.parent_number] += stack.count
             origins[stack.parent_number] = stack.parent_frames
         words |= stack.keepalive_arguments
         waiting_frames.update(_list_waiting_frames(stack))
@@ -147,13 +147,13 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
                 opened_by |= dict.fromkeys(stack.lease_ids, stack.parent_number)
                 origin = _application_frames(stack.parent_frames)
                 lease_origins |= dict.fromkeys(stack.lease_ids, origin)
-    session_openers = {
-        number: _describe_opener(sessions, stacks_by_number.get(number), origins[number])
-        for number, sessions in sessions_by_opener.items()
+    session_creators = {
+        number: _describe_creator(sessions, stacks_by_number.get(number), origins[number])
+        for number, sessions in sessions_by_creator.items()
     }
-    for opener in session_openers.values():
-        if opener.frames and not opener.has_ended:
-            callers["NewSession", opener.frames[0]._replace(directory="")] += opener.sessions
+    for creator in session_creators.values():
+        if creator.frames and not creator.has_ended:
+            callers["NewSession", creator.frames[0]._replace(directory="")] += creator.sessions
     return GoroutineCounts(
         goroutines=counts["all"],
         sessions=counts["session"],
@@ -166,11 +166,11 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
         callers=_top_call_sites(callers),
         argument_values=frozenset(map(_to_lease_id, words)),
         is_whole=is_complete,
-        openers=session_openers if is_complete else {},
+        creators=session_creators if is_complete else {},
         opened_by={
             lease: number
             for lease, number in opened_by.items()
-            if is_complete and number in session_openers
+            if is_complete and number in session_creators
         },
         origins=lease_origins,
         waiting_frames=frozenset(waiting_frames),
@@ -214,15 +214,15 @@ def _classify_stack(frames: tuple[Frame, ...]) -> str:
     return "other"
 
 
-def _describe_opener(sessions: int, stack: Stack | None, origin: tuple[Frame, ...]) -> Opener:
+def _describe_creator(sessions: int, stack: Stack | None, origin: tuple[Frame, ...]) -> Creator:
     """Describe the goroutine that created some sessions. `stack` is None if it has exited."""
     if stack is None:
-        return Opener(sessions, has_ended=True, frames=_application_frames(origin))
+        return Creator(sessions, has_ended=True, frames=_application_frames(origin))
     parked_in = _name_endless_wait(stack.state)
     frames = stack.frames if parked_in else origin or stack.frames
     # After SIGQUIT, a goroutine that is running on another thread has no frames at all.
     is_known = stack.is_complete and bool(stack.frames)
-    return Opener(
+    return Creator(
         sessions,
         has_ended=False,
         frames=_application_frames(frames),

@@ -21,7 +21,7 @@ from lockdoctor.core.interfaces import Clock
 from lockdoctor.errors import ConfigError, ProcessReadError
 from lockdoctor.files.inputs import GOROUTINE_DUMP, STDIN, read_bytes
 from lockdoctor.processes.pprof.pprof_parser import MAX_BYTES, parse_dump
-from lockdoctor.processes.session_openers import OpenerHistory
+from lockdoctor.processes.session_creators import CreatorHistory
 from lockdoctor.processes.source_types import ProcessData, ProcessSnapshot
 from lockdoctor.runtime.http_client import Address, http_get, parse_address
 from lockdoctor.runtime.thread import run_in_thread
@@ -97,7 +97,7 @@ class PprofProcesses:
         self._timeout_s = timeout_s
         self._context = context
         self._clock = clock
-        self._sightings = {target.name: OpenerHistory() for target in targets}
+        self._sightings = {target.name: CreatorHistory() for target in targets}
         self._sampling_tasks: list[asyncio.Future[None]] = []
 
     async def poll(self, *, is_last: bool) -> ProcessData:
@@ -121,7 +121,7 @@ class PprofProcesses:
             source=target.address.display_url,
             seen_at=self._clock.now(),
             counts=counts,
-            opener_history=self._sightings[target.name],
+            creator_history=self._sightings[target.name],
         )
 
     async def _sample_creators(self, target: PprofTarget) -> None:
@@ -165,7 +165,7 @@ class PprofProcesses:
         raw = await http_get(address, self._context, until=until, max_bytes=MAX_BYTES)
         took_s = time.monotonic() - started_at
         counts = await _parse_in_thread(raw, until)
-        if counts.openers:
+        if counts.creators:
             self._sightings[target.name].add(counts, took_s)
         return counts
 

@@ -34,11 +34,11 @@ from lockdoctor.core.evidence.process_data import (
 )
 from lockdoctor.core.evidence.processes import (
     CountComparison,
+    CreatorPlace,
     KeptAliveBy,
     KeptAliveFrom,
     OpenerEnded,
     OpenerParked,
-    OpenerPlace,
     ProcessSessions,
     ServerCounted,
     UnattributedSessions,
@@ -104,13 +104,13 @@ PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     WrittenFrom("10.0.3.7:46730", kept=1, of=1),
     WrittenFrom("10.0.3.7:46730", kept=2, of=3),
     OpenerEnded("orders-7f", 1, ()),
-    OpenerEnded("orders-7f", 1, (OpenerPlace("main.request", "orders.go:82", 1),)),
+    OpenerEnded("orders-7f", 1, (CreatorPlace("main.request", "orders.go:82", 1),)),
     OpenerEnded(
         "orders-7f",
         24,
         (
-            OpenerPlace("main.request", "orders.go:82", 4),
-            OpenerPlace("main.retry", "retry.go:9", 1),
+            CreatorPlace("main.request", "orders.go:82", 4),
+            CreatorPlace("main.retry", "retry.go:9", 1),
         ),
     ),
     OpenerParked("orders-7f", "select {}", "main.main", "main.go:28"),

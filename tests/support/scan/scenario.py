@@ -61,10 +61,10 @@ class Scenario:
         stop = StopRequest()
         self.later(for_s, stop.end_sampling)
         request = replace(request, mode=mode, uses_verdict_cache=False)
-        opener = self.open_history if has_history else nullcontext
+        creator = self.open_history if has_history else nullcontext
 
         async def collect():
-            states = scan_continuously(self.cluster, self.clock, request, stop, opener)
+            states = scan_continuously(self.cluster, self.clock, request, stop, creator)
             return [state.report async for state in states if state.report]
 
         return run(collect())

@@ -10,12 +10,12 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.fleet.render import fleet_parts
 from lockdoctor.commands.history.json_output import write_fleet
-from lockdoctor.core.evidence.processes import OpenerPlace
+from lockdoctor.core.evidence.processes import CreatorPlace
 from lockdoctor.core.model.fleet import (
     TREND_DAYS,
     FleetCluster,
+    find_shared_creators,
     find_shared_locks,
-    find_shared_openers,
 )
 from lockdoctor.core.model.run_record import FindingSeen
 from lockdoctor.core.model.verdict import Severity, VerdictKind
@@ -92,22 +92,22 @@ def test_accepted_finding_is_hidden_but_keeps_its_age(history_place: HistoryLoca
 
 def test_function_leaking_in_several_processes_is_reported(history_place: HistoryLocation) -> None:
     """Each process's latest profile counts, and line numbers are ignored."""
-    take = OpenerPlace("acme/locks.(*Pool).Take", "pool.go:40", 12)
-    own = OpenerPlace("main.run", "main.go:9", 3)
+    take = CreatorPlace("acme/locks.(*Pool).Take", "pool.go:40", 12)
+    own = CreatorPlace("main.run", "main.go:9", 3)
     check(history_place, 1, 900)
     check(history_place, 2, 900)
-    check(history_place, 1, 600, command="scan", openers={"orders": [take, own], "old": [take]})
+    check(history_place, 1, 600, command="scan", creators={"orders": [take, own], "old": [take]})
     other_line = replace(take, place="pool.go:41")
-    check(history_place, 2, 500, command="scan", openers={"jobs": [other_line]})
+    check(history_place, 2, 500, command="scan", creators={"jobs": [other_line]})
 
-    openers = find_shared_openers(fleet(history_place))
-    check(history_place, 1, 300, command="scan", openers={"old": []})
-    later = find_shared_openers(fleet(history_place))
+    creators = find_shared_creators(fleet(history_place))
+    check(history_place, 1, 300, command="scan", creators={"old": []})
+    later = find_shared_creators(fleet(history_place))
 
-    assert openers.keys() == later.keys() == {(take.function, "pool.go")}
-    (places,), (later_places,) = openers.values(), later.values()
-    assert {opener.process for opener, _ in places} == {"orders", "old", "jobs"}
-    assert {(opener.process, opener.sessions) for opener, _ in later_places} == {
+    assert creators.keys() == later.keys() == {(take.function, "pool.go")}
+    (places,), (later_places,) = creators.values(), later.values()
+    assert {creator.process for creator, _ in places} == {"orders", "old", "jobs"}
+    assert {(creator.process, creator.sessions) for creator, _ in later_places} == {
         ("orders", 12),
         ("jobs", 12),
     }

@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodeUndecided, LeakingCode, StillRunning
 from lockdoctor.core.evidence.leads import CodeLead
-from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionOpener
+from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCreator
 from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
 from lockdoctor.lint.tracing.source_map import map_source_sessions
@@ -81,15 +81,15 @@ class Program:
 
     def inside(self, *functions, **fields):
         stack = tuple(map(self.frame, functions))
-        return SessionOpener("app", 1, False, stack, stack=stack, later_sessions=0)._replace(
+        return SessionCreator("app", 1, False, stack, stack=stack, later_sessions=0)._replace(
             **fields
         )
 
-    def trace(self, openers, *, sources=None, lock=LOCK):
-        """Add the source to a report on this program. Without openers, only --local saw it."""
-        keyless = [lease for lease in KEYLESS if openers and lease in openers]
+    def trace(self, creators, *, sources=None, lock=LOCK):
+        """Add the source to a report on this program. Without creators, only --local saw it."""
+        keyless = [lease for lease in KEYLESS if creators and lease in creators]
         counts = goroutine_counts(
-            argument_values=frozenset(openers or ()),
+            argument_values=frozenset(creators or ()),
             waiting_frames=frozenset({self.frame("main", "select")}),
         )
         local = LocalProcess(pid=1, program="app", user="app", leases=frozenset({HELD}))
@@ -98,18 +98,18 @@ class Program:
             a_healthy_lock(),
             sessions=tuple(map(a_session, keyless)),
             session_verdicts=(leaked_sessions(),) if keyless else (),
-            processes=(a_process(name="app", counts=counts),) if openers else (),
-            local_processes=None if openers else (local,),
-            openers=openers or {},
+            processes=(a_process(name="app", counts=counts),) if creators else (),
+            local_processes=None if creators else (local,),
+            creators=creators or {},
         )
         source = map_source_sessions(sources or [self.source])
         traced = add_lint_evidence(report, source, self.functions)
         assert traced.all_locks[1] == a_healthy_lock()
         return traced
 
-    def answer(self, opener, **options):
-        """Return the answer for the lock, whose session `opener` created."""
-        report = self.trace(opener and {HELD: opener}, **options)
+    def answer(self, creator, **options):
+        """Return the answer for the lock, whose session `creator` created."""
+        report = self.trace(creator and {HELD: creator}, **options)
         facts = report.all_locks[0].verdict.evidence
         return summarize(next(fact for fact in facts if isinstance(fact, CodeAnswer)))
 
@@ -124,7 +124,7 @@ def summarize(answer):
 
 
 def exited(number=1, **fields):
-    return SessionOpener("app", number, True, (), later_sessions=0)._replace(**fields)
+    return SessionCreator("app", number, True, (), later_sessions=0)._replace(**fields)
 
 
 @pytest.mark.parametrize("function", ["job", "partly", "unlocks", "leads", "ignored"])
@@ -218,14 +218,14 @@ def test_without_stacks_a_call_is_named_only_if_no_other_could_hold_the_lock():
     assert Program("leak", "leakToo").answer(None) == ("no-stack", "leak", "leakToo")
 
 
-@pytest.mark.parametrize("opener", [None, exited()], ids=["executable", "dump"])
-def test_only_the_source_of_the_running_program_is_used(opener):
+@pytest.mark.parametrize("creator", [None, exited()], ids=["executable", "dump"])
+def test_only_the_source_of_the_running_program_is_used(creator):
     program, other = Program("leak"), Program("leakToo", "toGlobal", path="other/main.go")
     edited = replace(program.source, text=b"\n" + program.source.text)
 
-    assert program.answer(opener, sources=[other.source, program.source])[1] == "leak"
-    assert program.answer(opener, sources=[other.source]) == ("other-source",)
-    assert program.answer(opener, sources=[edited]) == ("other-source",)
+    assert program.answer(creator, sources=[other.source, program.source])[1] == "leak"
+    assert program.answer(creator, sources=[other.source]) == ("other-source",)
+    assert program.answer(creator, sources=[edited]) == ("other-source",)
 
 
 def test_library_that_no_stack_shows_is_not_taken_for_the_running_code():
@@ -243,8 +243,8 @@ def test_lease_of_another_process_gets_only_a_lead():
 
 
 def confidence(program, holder, others, lock=LOCK):
-    openers = {HELD: holder, **dict(zip(KEYLESS, others, strict=False))}
-    return program.trace(openers, lock=lock).all_locks[0].verdict.confidence
+    creators = {HELD: holder, **dict(zip(KEYLESS, others, strict=False))}
+    return program.trace(creators, lock=lock).all_locks[0].verdict.confidence
 
 
 def test_leak_is_likely_only_if_the_same_call_has_leaked_other_sessions():
@@ -276,12 +276,12 @@ def test_leak_is_likely_if_the_lock_was_regularly_released_before(releases, is_l
 def test_session_leak_lists_its_calls_by_their_number_of_sessions():
     program = Program("leak", "unlocks")
     seen = ["leak", "unlocks", "unlocks"]
-    openers = {
+    creators = {
         lease: exited(frames=(program.frame(function),))
         for lease, function in zip(KEYLESS, seen, strict=False)
     }
 
-    (verdict,) = program.trace(openers).session_verdicts
+    (verdict,) = program.trace(creators).session_verdicts
 
     calls = [fact for fact in verdict.evidence if isinstance(fact, LeakingCode)]
     assert [(call.function, call.sessions) for call in calls] == [("unlocks", 2), ("leak", 1)]
@@ -289,9 +289,9 @@ def test_session_leak_lists_its_calls_by_their_number_of_sessions():
 
 def test_keyless_session_of_a_goroutine_with_several_is_only_probably_from_where_it_was_seen():
     program = Program("leak", "unlocks")
-    opener = exited(frames=(program.frame("unlocks"),), sessions=2)
+    creator = exited(frames=(program.frame("unlocks"),), sessions=2)
 
-    (verdict,) = program.trace({KEYLESS[0]: opener}).session_verdicts
+    (verdict,) = program.trace({KEYLESS[0]: creator}).session_verdicts
 
     assert summarize(verdict.evidence[-1]) == ("leak, unknown", "unlocks")
 
@@ -307,9 +307,9 @@ def test_leftover_of_a_python_command_is_traced_to_its_only_leak():
 def test_leftover_of_a_command_is_traced_by_its_stack_or_to_the_only_leak():
     one, two = Program("leak", "job"), Program("leak", "leakToo")
 
-    def blamed(program, opener):
+    def blamed(program, creator):
         source = map_source_sessions([program.source])
-        return [code.function for code in find_leaking_code([opener], source)]
+        return [code.function for code in find_leaking_code([creator], source)]
 
     assert blamed(one, None) == ["leak"]
     assert blamed(two, None) == []

@@ -10,7 +10,7 @@ from lockdoctor.core.analysis.across_runs.recurring import identify_finding
 from lockdoctor.core.analysis.across_runs.verdict_cache import select_cacheable_locks
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
 from lockdoctor.core.evidence.cluster_changes import merge_ownerships
-from lockdoctor.core.evidence.processes import OpenerPlace
+from lockdoctor.core.evidence.processes import CreatorPlace
 from lockdoctor.core.evidence.queue import HoldExpired, LossSeenBefore
 from lockdoctor.core.inference.hold_end import MAX_BRIEF_HOLD_S
 from lockdoctor.core.inference.holds import HoldTimes, hold_age_bounds
@@ -59,10 +59,10 @@ def build_run_record(data: ScanData, report: Report, command: str, judged_by: st
         progress_pages=data.progress_pages.values(),
         # Per profiled process: where sessions were created by goroutines that have since exited,
         # and how many (`site.ended`).
-        openers={
+        creators={
             process.name: [
-                OpenerPlace(site.frame.function, site.frame.place, site.ended)
-                for site in process.openers
+                CreatorPlace(site.frame.function, site.frame.place, site.ended)
+                for site in process.creators
                 if site.frame and site.ended
             ]
             for process in report.processes

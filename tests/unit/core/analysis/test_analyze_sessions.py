@@ -22,7 +22,7 @@ from lockdoctor.core.evidence.keys import (
     SessionsGrew,
     SessionsIdle,
 )
-from lockdoctor.core.evidence.process_data import SessionOpener
+from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.inference.lease_origin import CYCLE_MS, LeaseOrigin
 from lockdoctor.core.inference.sample_schedule import needed_window_s
 from lockdoctor.core.inference.watch_events import (
@@ -281,8 +281,8 @@ def test_replaced_lease_is_leaked_only_if_renewed_after_the_rewrite() -> None:
 
 def test_three_sessions_whose_creating_goroutines_exited_are_leaked() -> None:
     leases = [LeaseId(n) for n in (1, 2, 3)]
-    openers = {lease: SessionOpener("p", lease, True, ()) for lease in leases}
-    data = replace(with_sessions(*map(idle, leases)), openers=openers)
+    creators = {lease: SessionCreator("p", lease, True, ()) for lease in leases}
+    data = replace(with_sessions(*map(idle, leases)), creators=creators)
 
     assert [verdict.leases for verdict in analyze(data).session_verdicts] == [tuple(leases)]
 

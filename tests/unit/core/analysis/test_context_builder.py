@@ -12,7 +12,7 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.context_builder import count_needed_renewals
 from lockdoctor.core.analysis.hold_age import MAX_NEW_HOLD_AGE_S
 from lockdoctor.core.analysis.scan_data import ProgressSample, ScanData
-from lockdoctor.core.evidence.process_data import SessionOpener
+from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.evidence.processes import OpenerEnded
 from lockdoctor.core.evidence.queue import EndingDetail
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S
@@ -509,20 +509,23 @@ def test_context_has_the_progress_source_configured_for_its_lock() -> None:
     assert results == [(None, 40.0), (page, 140.0), (None, 0.0)]
 
 
-def test_context_has_previous_holds_opener_and_interruption() -> None:
+def test_context_has_previous_holds_creator_and_interruption() -> None:
     record = a_record()
     data = replace(
         scan_data_of([HOLDER]),
         loaded_prior_runs=replace(
             NO_PRIOR_RUNS, records={LockId(b"/l/q", Recipe.GO_MUTEX): record}
         ),
-        openers={LEASE: SessionOpener("p", 7, True, ())},
+        creators={LEASE: SessionCreator("p", 7, True, ())},
         interrupted="Ctrl-C",
         unread={LEASE: NoSampleReason.KEYS_HIDDEN},
     )
     context = context_of(data)
 
-    assert (context.history.record, context.hold.opener_ended) == (record, OpenerEnded("p", 1, ()))
+    assert (context.history.record, context.hold.creator_ended) == (
+        record,
+        OpenerEnded("p", 1, ()),
+    )
     assert (
         context.lease.was_cut_short,
         context_of(scan_data_of([HOLDER])).lease.was_cut_short,
@@ -693,9 +696,9 @@ def test_exited_creator_counts_only_if_the_session_has_not_been_used_since(
     events = KeyPut(seen_at=20.0, key=other), KeyDeleted(seen_at=21.0, key=other.key, revision=301)
     data = scan_data_of([HOLDER], None, *(events if is_shared else ()))
 
-    context = context_of(replace(data, openers={LEASE: SessionOpener("p", 7, True, ())}))
+    context = context_of(replace(data, creators={LEASE: SessionCreator("p", 7, True, ())}))
 
-    assert context.hold.opener_ended == (None if is_shared else OpenerEnded("p", 1, ()))
+    assert context.hold.creator_ended == (None if is_shared else OpenerEnded("p", 1, ()))
 
 
 @pytest.mark.parametrize(("began_at", "renewals"), [(0.05, 2), (44.0, 0)])

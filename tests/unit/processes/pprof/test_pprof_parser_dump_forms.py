@@ -81,6 +81,6 @@ def test_creator_is_parked_only_in_a_state_that_it_cannot_leave(state, parked_in
     header = LISTED.partition("\n")[0]
     assert header.startswith("goroutine 1 [")
 
-    openers = parse(LISTED.replace(header, f"goroutine 1 [{state}]:", 1)).openers
+    creators = parse(LISTED.replace(header, f"goroutine 1 [{state}]:", 1)).creators
 
-    assert openers[1].parked_in == parked_in
+    assert creators[1].parked_in == parked_in

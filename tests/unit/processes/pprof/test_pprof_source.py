@@ -69,9 +69,9 @@ def test_profiles_are_sampled_between_first_and_last_poll(monkeypatch: pytest.Mo
         (process,) = run(watched(server.url)).processes
         took_s = time.monotonic() - started_at
         requests = server.asked.count(full_dump)
-        assert 4 <= process.opener_history.dump_count <= requests <= 2 + took_s / 0.05
-        assert 0 < process.opener_history.paused_at_most_s < took_s
-        assert [frames[0].function for frames in process.opener_history.last_stacks.values()] == [
+        assert 4 <= process.creator_history.dump_count <= requests <= 2 + took_s / 0.05
+        assert 0 < process.creator_history.paused_at_most_s < took_s
+        assert [frames[0].function for frames in process.creator_history.last_stacks.values()] == [
             "main.(*Server).handle[...]"
         ]
 

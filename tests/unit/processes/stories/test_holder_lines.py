@@ -8,7 +8,12 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.code import CodeDoubt, CodeUndecided, StillRunning
 from lockdoctor.core.evidence.coverage import CoverageGap, Part, ProcessPart
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
-from lockdoctor.core.evidence.processes import KeptAliveBy, KeptAliveFrom, OpenerParked, WrittenFrom
+from lockdoctor.core.evidence.processes import (
+    KeptAliveBy,
+    KeptAliveFrom,
+    OpenerParked,
+    WrittenFrom,
+)
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
 from lockdoctor.processes.awaited_replies import find_awaited_replies

@@ -5,7 +5,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodeUndecided, CreatorState, LeakingCode, StillRunning
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, Fit, SharedSession
-from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionOpener
+from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCreator
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
@@ -67,19 +67,19 @@ def origin(code, function, helpers=HELPERS):
 
 
 def exited(**fields):
-    return SessionOpener("app", 1, True, (), later_sessions=0)._replace(**fields)
+    return SessionCreator("app", 1, True, (), later_sessions=0)._replace(**fields)
 
 
-def scan(code, name=b"/locks/stock/7", *, opener=None, helpers=HELPERS, main=None, **fields):
+def scan(code, name=b"/locks/stock/7", *, creator=None, helpers=HELPERS, main=None, **fields):
     lock = a_leak(name)
     lock = replace(lock, verdicts=(replace(lock.verdict, confidence=Confidence.POSSIBLE),))
     lock = replace(lock, lock=replace(lock.lock, **fields))
     report = a_report(lock)
-    if opener:
+    if creator:
         lease, waiting = lock.lock.holder.lease_id, main or frame(code, "main", "select {}")
         counts = goroutine_counts(argument_values={lease}, waiting_frames=frozenset({waiting}))
         dump = a_process(name="app", counts=counts)
-        report = replace(report, processes=(dump,), openers={lease: opener})
+        report = replace(report, processes=(dump,), creators={lease: creator})
     return add_lint_evidence(report, map_module(code, helpers))
 
 
@@ -264,8 +264,8 @@ def test_profile_confirms_the_caller_and_keeps_all_that_the_lead_said(has_origin
     code = RESTOCK + INVOICE + RESERVE
     # Without the stack, a shared session in the program could be the holder's.
     helpers = HELPERS if has_origin else HELPERS.partition("var shared")[0]
-    opener = exited(origin=origin(code, "reserve") if has_origin else ())
-    report = scan(code, opener=opener, helpers=helpers)
+    creator = exited(origin=origin(code, "reserve") if has_origin else ())
+    report = scan(code, creator=creator, helpers=helpers)
 
     leak, lead = fact(report, LeakingCode), fact(scan(code), CodeLead)
     assert (leak.line, leak.creator, leak.fix) == (lead.line, CreatorState.RETURNED, lead.fix)
@@ -274,11 +274,11 @@ def test_profile_confirms_the_caller_and_keeps_all_that_the_lead_said(has_origin
 
 def test_profile_traces_keyless_sessions_to_the_helper_although_a_caller_leaks_its_lock():
     helpers = HELPERS.partition("var shared")[0].replace("\t\tsession.Close()\n", "")
-    openers = dict.fromkeys(leaked_sessions().leases, exited())
+    creators = dict.fromkeys(leaked_sessions().leases, exited())
     waiting = frozenset({frame(RESERVE, "main", "select {}")})
-    counts = goroutine_counts(argument_values=set(openers), waiting_frames=waiting)
+    counts = goroutine_counts(argument_values=set(creators), waiting_frames=waiting)
     dumps = (a_process(name="app", counts=counts),)
-    report = a_report(session_verdicts=(leaked_sessions(),), processes=dumps, openers=openers)
+    report = a_report(session_verdicts=(leaked_sessions(),), processes=dumps, creators=creators)
 
     leak = add_lint_evidence(report, map_module(RESERVE, helpers)).session_verdicts[0].evidence[-1]
 
@@ -290,14 +290,14 @@ def test_profile_traces_keyless_sessions_to_the_helper_although_a_caller_leaks_i
 def test_profile_that_shows_a_running_caller_overrules_the_lead():
     code = RESTOCK + RESERVE
     stack = (frame(code, "restock", "\twork()"),)
-    report = scan(code, opener=exited(has_ended=False, stack=stack))
+    report = scan(code, creator=exited(has_ended=False, stack=stack))
 
     assert fact(report, StillRunning).function == "restock"
     assert "Fix:" not in screen(report)
 
 
 def test_profile_that_cannot_decide_keeps_the_lead():
-    report = scan(STORES + RESERVE, opener=exited())
+    report = scan(STORES + RESERVE, creator=exited())
 
     assert fact(report, CodeUndecided).handed_on[0].function == "stores"
     assert screen(report).startswith(screen(scan(STORES + RESERVE)).partition(" Fix:")[0])
@@ -306,7 +306,7 @@ def test_profile_that_cannot_decide_keeps_the_lead():
 
 def test_stack_through_another_caller_drops_the_lead():
     code = STORES + RESERVE
-    report = scan(code, opener=exited(origin=origin(code, "stores")))
+    report = scan(code, creator=exited(origin=origin(code, "stores")))
 
     assert fact(report, CodeUndecided).handed_on[0].function == "stores"
     assert "reserve" not in screen(report)
@@ -314,7 +314,7 @@ def test_stack_through_another_caller_drops_the_lead():
 
 def test_stack_through_a_caller_without_a_leak_blames_no_other():
     code, helpers = RESTOCK + RESERVE, HELPERS.partition("var shared")[0]
-    report = scan(code, opener=exited(origin=origin(code, "restock")), helpers=helpers)
+    report = scan(code, creator=exited(origin=origin(code, "restock")), helpers=helpers)
 
     assert "restock" in screen(report)
     assert "reserve" not in screen(report)
@@ -322,7 +322,7 @@ def test_stack_through_a_caller_without_a_leak_blames_no_other():
 
 def test_caller_that_lint_cannot_follow_is_named_by_its_frame():
     code = "func dynamic() {\n\tplugins.Find()(nil, name) // dynamic\n}\n" + RESERVE
-    report = scan(code, opener=exited(origin=origin(code, "dynamic")))
+    report = scan(code, creator=exited(origin=origin(code, "dynamic")))
 
     assert fact(report, CodeUndecided).handed_to[0].line == frame(code, "dynamic").line
     assert "reserve" not in screen(report)
@@ -331,11 +331,11 @@ def test_caller_that_lint_cannot_follow_is_named_by_its_frame():
 def test_creator_of_a_shared_session_does_not_displace_the_lead():
     code = on_shared("reserve", FORGETS)
 
-    assert screen(scan(code, opener=exited())).startswith(screen(scan(code)).partition(" Fix:")[0])
+    assert screen(scan(code, creator=exited())).startswith(screen(scan(code)).partition(" Fix:")[0])
 
 
 def test_source_of_another_version_gives_no_lead():
-    report = scan(RESERVE, opener=exited(), main=Frame("main.main", "main.go:900", "/build/cmd"))
+    report = scan(RESERVE, creator=exited(), main=Frame("main.main", "main.go:900", "/build/cmd"))
 
     assert "does not match the running program" in screen(report)
     assert "reserve" not in screen(report)

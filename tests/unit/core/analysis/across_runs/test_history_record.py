@@ -9,8 +9,8 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.across_runs.history_record import build_run_record
 from lockdoctor.core.analysis.analyze import analyze
 from lockdoctor.core.analysis.scan_data import ScanData, SessionData
-from lockdoctor.core.evidence.process_data import Frame, OpenerSite
-from lockdoctor.core.evidence.processes import OpenerPlace
+from lockdoctor.core.evidence.process_data import CreatorSite, Frame
+from lockdoctor.core.evidence.processes import CreatorPlace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Kind, LockId, Recipe
@@ -78,12 +78,12 @@ def test_record_has_the_severity_and_findings() -> None:
 def test_record_has_the_call_sites_that_leaked_sessions() -> None:
     frame = Frame("acme/locks.Take", "take.go:40")
     places = (
-        OpenerSite(frame=frame, sessions=9, added=None, ended=4),
-        OpenerSite(frame=None, sessions=3, added=None, ended=3),
-        OpenerSite(frame=frame._replace(place="take.go:50"), sessions=2, added=None, ended=0),
+        CreatorSite(frame=frame, sessions=9, added=None, ended=4),
+        CreatorSite(frame=None, sessions=3, added=None, ended=3),
+        CreatorSite(frame=frame._replace(place="take.go:50"), sessions=2, added=None, ended=0),
     )
     processes = (
-        a_process(name="orders", openers=places, profiles=1),
+        a_process(name="orders", creators=places, profiles=1),
         a_process(name="jobs", profiles=1),
         a_process(name="old Go"),
     )
@@ -93,8 +93,8 @@ def test_record_has_the_call_sites_that_leaked_sessions() -> None:
         scan_data, replace(analyze(scan_data), processes=processes), "scan", "limits"
     )
 
-    leaking = OpenerPlace("acme/locks.Take", "take.go:40", 4)
-    assert record.openers == {"orders": [leaking], "jobs": []}
+    leaking = CreatorPlace("acme/locks.Take", "take.go:40", 4)
+    assert record.creators == {"orders": [leaking], "jobs": []}
 
 
 def test_single_key_read_records_one_revision_time() -> None:

@@ -26,7 +26,7 @@ SAFE_FIELDS = {
     *("was_cut_short", "unconfirmed_s", "is_densely_sampled"),
     # Empty or usual for a lock that is grouped or cached: it has one key, and nothing happens.
     *("waiters", "sharers", "foreign_holder", "foreign_kind", "foreign_basis", "renewal"),
-    *("rewrites", "is_written_again", "is_new", "is_released", "dangling", "opener_ended"),
+    *("rewrites", "is_written_again", "is_new", "is_released", "dangling", "creator_ended"),
     *("unread", "left_behind", "unconfirmed", "term_changed", "activity", "ended", "waited_s"),
     *("has_live_waiter", "unrenewed_waiters", "blocking_for_s", "gave_up_earlier", "similar"),
     *("gave_up_recently", "unclosed", "gave_up_elsewhere", "expiring_waiter_runs"),

@@ -7,10 +7,10 @@ from collections.abc import Iterator, Mapping
 from dataclasses import dataclass, field
 
 from lockdoctor.core.evidence.process_data import (
+    CreatorSite,
     Frame,
     GoroutineCounts,
-    OpenerSite,
-    SessionOpener,
+    SessionCreator,
 )
 from lockdoctor.core.locks.leases import LeaseId
 
@@ -19,7 +19,7 @@ MAX_SITES = 5
 
 
 @dataclass(slots=True, kw_only=True)
-class OpenerHistory:
+class CreatorHistory:
     """The goroutines that created a process's sessions, across all its debug=2 dumps so far."""
 
     first_dump: GoroutineCounts | None = None
@@ -37,57 +37,59 @@ class OpenerHistory:
         self.dump_count += 1
         self.paused_at_most_s += took_s
         self.last_stacks |= {
-            number: opener.frames for number, opener in counts.openers.items() if opener.frames
+            number: creator.frames for number, creator in counts.creators.items() if creator.frames
         }
 
 
-def match_openers_to_leases(
+def match_creators_to_leases(
     process: str, counts: GoroutineCounts, last_stacks: Mapping[int, tuple[Frame, ...]]
-) -> Iterator[tuple[LeaseId, SessionOpener]]:
+) -> Iterator[tuple[LeaseId, SessionCreator]]:
     """
     Yield each lease ID in a dump with the goroutine that created its session.
 
     Args:
         last_stacks: Stacks from earlier dumps, for goroutines that have since exited.
     """
-    leases_by_opener: dict[int, list[LeaseId]] = defaultdict(list)
+    leases_by_creator: dict[int, list[LeaseId]] = defaultdict(list)
     for lease, number in counts.opened_by.items():
-        leases_by_opener[number].append(lease)
-    for number, leases in leases_by_opener.items():
-        opener = counts.openers[number]
+        leases_by_creator[number].append(lease)
+    for number, leases in leases_by_creator.items():
+        creator = counts.creators[number]
         # A member grants IDs in ascending order, after 16 bits of its own ID. Source: Generator in
         # etcd's pkg/idutil/id.go.
-        is_ordered = len(leases) == opener.sessions and len({lease >> 48 for lease in leases}) == 1
+        is_ordered = len(leases) == creator.sessions and len({lease >> 48 for lease in leases}) == 1
         for later, lease in enumerate(sorted(leases, reverse=True)):
             yield (
                 lease,
-                SessionOpener(
+                SessionCreator(
                     process,
                     number,
-                    opener.has_ended,
-                    opener.frames or last_stacks.get(number, ()),
-                    opener.parked_in,
-                    stack=opener.stack,
-                    sessions=opener.sessions,
+                    creator.has_ended,
+                    creator.frames or last_stacks.get(number, ()),
+                    creator.parked_in,
+                    stack=creator.stack,
+                    sessions=creator.sessions,
                     later_sessions=later if is_ordered else None,
                     origin=counts.origins.get(lease, ()),
                 ),
             )
 
 
-def rank_opener_sites(counts: GoroutineCounts, sightings: OpenerHistory) -> tuple[OpenerSite, ...]:
+def rank_creator_sites(
+    counts: GoroutineCounts, sightings: CreatorHistory
+) -> tuple[CreatorSite, ...]:
     """Group the live sessions by the call site that created them, and return the top MAX_SITES."""
-    first_openers = sightings.first_dump.openers if sightings.first_dump else {}
+    first_creators = sightings.first_dump.creators if sightings.first_dump else {}
     totals: dict[Frame | None, Counter[str]] = defaultdict(Counter)
-    for number, opener in counts.openers.items():
-        frames = opener.frames or sightings.last_stacks.get(number, ())
+    for number, creator in counts.creators.items():
+        frames = creator.frames or sightings.last_stacks.get(number, ())
         total = totals[frames[0] if frames else None]
-        total["sessions"] += opener.sessions
-        total["ended"] += opener.sessions * opener.has_ended
-        before = first_openers[number].sessions if number in first_openers else 0
-        total["added"] += max(0, opener.sessions - before)
+        total["sessions"] += creator.sessions
+        total["ended"] += creator.sessions * creator.has_ended
+        before = first_creators[number].sessions if number in first_creators else 0
+        total["added"] += max(0, creator.sessions - before)
     call_sites = [
-        OpenerSite(
+        CreatorSite(
             frame=frame,
             sessions=total["sessions"],
             added=total["added"] if sightings.dump_count > 1 else None,
@@ -98,6 +100,6 @@ def rank_opener_sites(counts: GoroutineCounts, sightings: OpenerHistory) -> tupl
     return tuple(sorted(call_sites, key=_site_rank)[:MAX_SITES])
 
 
-def _site_rank(site: OpenerSite) -> tuple[int, int, str]:
+def _site_rank(site: CreatorSite) -> tuple[int, int, str]:
     """Sort key: most new sessions first, then most sessions, then by location."""
     return (-(site.added or 0), -site.sessions, site.frame.text if site.frame else "")

@@ -7,20 +7,20 @@ import time
 
 import pytest
 
-from lockdoctor.core.evidence.process_data import Frame, GoroutineCounts, OpenerSite
+from lockdoctor.core.evidence.process_data import CreatorSite, Frame, GoroutineCounts
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.processes.pprof.pprof_parser import parse_dump
-from lockdoctor.processes.session_openers import (
-    OpenerHistory,
-    match_openers_to_leases,
-    rank_opener_sites,
+from lockdoctor.processes.session_creators import (
+    CreatorHistory,
+    match_creators_to_leases,
+    rank_creator_sites,
 )
 from tests.support.processes.inputs import CLIENT, session
 from tests.support.processes.recordings import Recording, recordings
 
 ALL = {recording.build: recording for recording in recordings()}
-NAMES_THE_OPENER = [b for b in ALL if int(b.partition("-")[0][4:].partition(".")[0]) >= 21]
-NAMES_THE_LEASE = [build for build in NAMES_THE_OPENER if not build.startswith("go1.21")]
+NAMES_THE_CREATOR = [b for b in ALL if int(b.partition("-")[0][4:].partition(".")[0]) >= 21]
+NAMES_THE_LEASE = [build for build in NAMES_THE_CREATOR if not build.startswith("go1.21")]
 
 ORIGIN = f"""[originating from goroutine 8]:
 {CLIENT}/concurrency.NewSession(...)
@@ -50,24 +50,24 @@ def parsed(*goroutines: str) -> GoroutineCounts:
 @pytest.mark.parametrize("build", NAMES_THE_LEASE)
 def test_each_lease_maps_to_the_goroutine_that_created_it(build: str) -> None:
     recording: Recording = ALL[build]
-    openers = dict(match_openers_to_leases("p", parse_dump(recording.raw), {}))
+    creators = dict(match_creators_to_leases("p", parse_dump(recording.raw), {}))
 
-    assert set(openers) == recording.leases
-    assert all(openers[lease].has_ended for lease in recording.requests)
-    assert len({openers[lease].goroutine_id for lease in recording.requests}) == len(
+    assert set(creators) == recording.leases
+    assert all(creators[lease].has_ended for lease in recording.requests)
+    assert len({creators[lease].goroutine_id for lease in recording.requests}) == len(
         recording.requests
     )
-    assert not openers[recording.holder].has_ended
-    assert [frame.function for frame in openers[recording.waiter].frames] == ["main.wait"]
-    assert openers[recording.waiter].frames[0].directory.startswith("lockdoctor.test/")
+    assert not creators[recording.holder].has_ended
+    assert [frame.function for frame in creators[recording.waiter].frames] == ["main.wait"]
+    assert creators[recording.waiter].frames[0].directory.startswith("lockdoctor.test/")
 
 
 @pytest.mark.parametrize("build", ALL)
 def test_creators_need_go_1_21_and_lease_ids_go_1_22(build: str) -> None:
     counts = parse_dump(ALL[build].raw)
 
-    assert sum(opener.sessions for opener in counts.openers.values()) == (
-        10 if build in NAMES_THE_OPENER else 0
+    assert sum(creator.sessions for creator in counts.creators.values()) == (
+        10 if build in NAMES_THE_CREATOR else 0
     )
     assert bool(counts.opened_by) == (build in NAMES_THE_LEASE)
 
@@ -75,7 +75,7 @@ def test_creators_need_go_1_21_and_lease_ids_go_1_22(build: str) -> None:
 def test_truncated_profile_reports_no_creators() -> None:
     """A creator that seems to have exited may be in the missing part."""
     raw = ALL[NAMES_THE_LEASE[-1]].raw
-    assert parse_dump(raw[: len(raw) // 2]).openers == {}
+    assert parse_dump(raw[: len(raw) // 2]).creators == {}
 
 
 def test_exited_creator_keeps_frames_from_earlier_profile() -> None:
@@ -84,17 +84,17 @@ def test_exited_creator_keeps_frames_from_earlier_profile() -> None:
         running(8, f"{CLIENT}/concurrency.(*Mutex).Lock(0x1)", "main.Take[...](0x2)", "main.do()"),
     )
     after = parsed(session(10, 8, 7 << 56), session(20, 9, 8 << 56), running(30, "main.idle()"))
-    sightings = OpenerHistory()
+    sightings = CreatorHistory()
     for counts in (before, after):
         sightings.add(counts, 0.25)
 
-    (first, second) = dict(match_openers_to_leases("p", after, sightings.last_stacks)).values()
+    (first, second) = dict(match_creators_to_leases("p", after, sightings.last_stacks)).values()
     place = Frame("main.Take[...]", "orders.go:82", "/src/orders")
     assert first.frames == (place, Frame("main.do", "orders.go:82", "/src/orders"))
     assert (first.has_ended, second.has_ended, second.frames) == (True, True, ())
-    assert rank_opener_sites(after, sightings) == (
-        OpenerSite(frame=None, sessions=1, added=1, ended=1),
-        OpenerSite(frame=place, sessions=1, added=0, ended=1),
+    assert rank_creator_sites(after, sightings) == (
+        CreatorSite(frame=None, sessions=1, added=1, ended=1),
+        CreatorSite(frame=place, sessions=1, added=0, ended=1),
     )
     assert (sightings.dump_count, sightings.paused_at_most_s) == (2, 0.5)
 
@@ -102,9 +102,9 @@ def test_exited_creator_keeps_frames_from_earlier_profile() -> None:
 def test_tracebackancestors_locates_exited_creator() -> None:
     counts = parsed(session(10, 8, 7 << 56, origin=ORIGIN))
 
-    (opener,) = counts.openers.values()
-    assert opener.has_ended
-    assert [frame.text for frame in opener.frames] == [
+    (creator,) = counts.creators.values()
+    assert creator.has_ended
+    assert [frame.text for frame in creator.frames] == [
         "main.options.session (session.go:119)",
         "main.(*Server[...]).request (orders.go:63)",
     ]
@@ -117,7 +117,7 @@ def test_vendored_client_frames_are_not_program_code() -> None:
         session(10, 8, 7 << 56, client=vendored),
         running(8, f"{vendored}/concurrency.(*Mutex).Lock(0x1)", "main.request(0x1)"),
     )
-    assert [opener.frames[0].function for opener in counts.openers.values()] == ["main.request"]
+    assert [creator.frames[0].function for creator in counts.creators.values()] == ["main.request"]
 
 
 @pytest.mark.benchmark
@@ -128,7 +128,7 @@ def test_profile_of_20_000_goroutines_parses_within_10s() -> None:
 
     assert time.process_time() - began < 10
     assert (counts.goroutines, len(counts.opened_by)) == (20_000, 10_000)
-    assert all(opener.has_ended for opener in counts.openers.values())
+    assert all(creator.has_ended for creator in counts.creators.values())
     assert re.match(r"goroutine 0 ", dump)
 
 
@@ -159,7 +159,7 @@ _JOB = "main.job()\n\t/src/main.go:7 +0x1\n"
     ],
 )
 def test_creator_has_a_stack_only_if_the_dump_shows_all_of_it(frames: str, depth: int) -> None:
-    stack = parse_dump(_session_dump(frames, 7 << 56)).openers[1].stack
+    stack = parse_dump(_session_dump(frames, 7 << 56)).creators[1].stack
 
     assert (stack and len(stack)) == depth
 
@@ -169,6 +169,6 @@ def test_sessions_of_one_goroutine_are_ordered_only_if_one_member_granted_them(
     member: int, expected: list[int | None]
 ) -> None:
     leases = (7 << 56, (member << 56) + 1)
-    openers = dict(match_openers_to_leases("p", parse_dump(_session_dump(_JOB, *leases)), {}))
+    creators = dict(match_creators_to_leases("p", parse_dump(_session_dump(_JOB, *leases)), {}))
 
-    assert [openers[LeaseId(lease)].later_sessions for lease in leases] == expected
+    assert [creators[LeaseId(lease)].later_sessions for lease in leases] == expected
