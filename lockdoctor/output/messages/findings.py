@@ -177,7 +177,8 @@ def _is_untied_session_leak(verdict: Verdict, report: Report) -> bool:
     if any(isinstance(fact, AbandonedSessions | ReplacedSessions) for fact in verdict.evidence):
         return False
     gave_up = {session.trace.lease_id for session in report.sessions if session.gave_up_on}
-    return gave_up.isdisjoint(verdict.leases)
+    held = (ended.key.lease_id for lock in report.lock_groups for ended in lock.activity.ended)
+    return gave_up.union(held).isdisjoint(verdict.leases)
 
 
 class Headline(NamedTuple):

@@ -95,3 +95,14 @@ def test_session_of_the_last_release_is_counted(incident):
     incident.cluster.clock.advance(245)
 
     assert "14 keyless leases" in unwrapped(incident.run("scan /my-lock/ --window 17s --details"))
+
+
+@pytest.mark.parametrize(("prefix", "is_tied"), [("/my-lock/", True), ("/other/", False)])
+def test_leaked_sessions_are_tied_to_the_lock_that_they_held(incident, prefix, is_tied):
+    serve_requests(incident, 20)
+    incident.cluster.clock.advance(10)
+
+    screen = unwrapped(incident.run(f"scan {prefix} --window 2m"))
+
+    assert "Likely session leak" in screen
+    assert ("Nothing ties them" in screen) is not is_tied
