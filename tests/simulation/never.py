@@ -84,6 +84,7 @@ SELDOM: frozenset[Sentence] = frozenset(
         keys.LeasesLeftBehind,
         held.ReportedBefore,
         turns.BriefTurns,
+        turns.SlowExpiry,
         RepeatedValue,
         notes.UnleasedLockNames,
     }
@@ -92,7 +93,7 @@ SELDOM: frozenset[Sentence] = frozenset(
 Statements that are too rare in random worlds to require a minimum count.
 
 They need a key of a likely or configured kind that has no lease or lies under a lock's name, or a
-key with hundreds of leases, or hours of checks, or a long TTL beside brief turns. The simulation
+key with hundreds of leases, or hours of checks, or a long TTL, or busy peers. The simulation
 checks them when they occur; unit tests and a fixed scene produce them on purpose.
 """
 

@@ -75,17 +75,16 @@ class TurnFinder:
         holder, policy = lock.holder, self._data.policy
         if holder is None or lock.foreign_holder or lock.kind not in (Kind.LOCK, Kind.UNKNOWN):
             return None
-        is_unknown = lock.kind is Kind.UNKNOWN
-        # A presence key whose client reconnected three times looks the same, so no alert rests on
-        # turns alone.
-        if is_unknown and policy.is_alerting and not policy.has_own_limit(lock.name):
+        # A presence key whose client reconnected three times looks the same, and so does a key that
+        # suppresses duplicates after three failed attempts. So no alert rests on their turns.
+        if _may_be_no_lock(lock) and policy.is_alerting and not policy.has_own_limit(lock.name):
             return None
         if not self._holds:
             return None
         turns = self._find_own(lock, holder)
         if turns is None and not policy.is_alerting:
             turns = self._find_among_peers(lock, holder)
-        if turns and is_unknown:
+        if turns and lock.kind is Kind.UNKNOWN:
             is_guarded = lock.name in self._queue_names  # the data that a mutex protects
             return turns if may_be_unnamed_lock(lock, holder) and not is_guarded else None
         return turns
@@ -113,7 +112,7 @@ class TurnFinder:
         if _may_be_queued(lock):
             return None
         # Keys that suppress duplicates, or announce visitors, form families too.
-        if lock.kind is Kind.UNKNOWN or lock.basis is Basis.NAME:
+        if _may_be_no_lock(lock):
             return _summarize(select_brief_turns(self._holds.get(lock.id, ())), is_own=True)
         # A finding stays when another stuck hold of its family ends.
         prior_runs, family = self._data.prior_runs, family_of(lock.id)
@@ -246,6 +245,10 @@ class TurnFinder:
             watch_revision=end.revision,
             was_reported=end.key.hold in prior_runs.reported,
         )
+
+
+def _may_be_no_lock(lock: Lock) -> bool:
+    return lock.kind is Kind.UNKNOWN or lock.basis is Basis.NAME
 
 
 def _may_be_queued(lock: Lock) -> bool:

@@ -23,12 +23,25 @@ from lockdoctor.core.evidence import (
     renewals,
     sessions,
     shared_sessions,
+    turns,
 )
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import VerdictKind
 
-_MODULES = (renewals, holds, queue, keys, shared_sessions, sessions, groups, processes, code, leads)
+_MODULES = (
+    renewals,
+    holds,
+    turns,
+    queue,
+    keys,
+    shared_sessions,
+    sessions,
+    groups,
+    processes,
+    code,
+    leads,
+)
 
 EVIDENCE_TYPES = tuple(
     evidence_type

@@ -185,20 +185,21 @@ def test_scan_waits_for_the_limit_of_an_unrenewed_hold(incident):
 
 
 @pytest.mark.parametrize(
-    ("table", "turns", "is_found"),
+    ("table", "turns", "in_check", "in_scan"),
     [
-        ('[[prefix]]\nprefix = "/locks/"', 2, False),
-        ('[[prefix]]\nprefix = "/locks/"', 3, True),
-        ('[[lock]]\nname = "/locks/mail"', 0, True),
+        ('[[prefix]]\nprefix = "/locks/"', 2, False, False),
+        ('[[prefix]]\nprefix = "/locks/"', 3, False, True),
+        ('[[lock]]\nname = "/locks/mail"', 0, True, True),
     ],
 )
-def test_lock_by_its_name_needs_its_own_limit_or_turns(incident, table, turns, is_found):
+def test_lock_by_its_name_needs_its_own_limit_or_turns(incident, table, turns, in_check, in_scan):
     watch_own_turns(incident, "/locks/mail", times=turns, ttl_s=600)
     Path("lockdoctor.toml").write_text(f'{table}\nmax_hold = "1m"\n')
     hold(incident, "/locks/mail", 600)
     check_after(incident, 0)
 
-    assert bool(check_after(incident, 120)) is is_found
+    assert bool(check_after(incident, 120)) is in_check
+    assert bool(leaks(incident)) is in_scan
 
 
 @pytest.mark.parametrize(("longer_s", "is_found"), [(0, True), (60, False)])
