@@ -31,6 +31,7 @@ from lockdoctor.output.messages.code_lines import (
 from lockdoctor.output.messages.findings import (
     MAX_LISTED,
     NAME_ONLY,
+    TURNS_ONLY,
     brief_title,
     cycle_lines,
     describe_state,
@@ -107,7 +108,7 @@ class Block(Struct, frozen=True, dict=True):
 
     @cached_property
     def is_plain(self) -> bool:
-        """Whether it is one of several, and would say no more about its locks than their rows."""
+        """Whether it is one of several, and has nothing to say that others could not share."""
         if not (len(self.report.flagged_locks) > 1 and is_told_by_row(self.finding)):
             return False
         if self.is_one_session and self.alike:
@@ -115,19 +116,33 @@ class Block(Struct, frozen=True, dict=True):
         return not (self._caveats or self._lesser_findings or self.holder or self.code)
 
     @property
+    def repeats_rows(self) -> bool:
+        """Whether it has no fact that the table lacks."""
+        if self.finding.verdict.kind is VerdictKind.LONG_TTL:
+            return not (self.holder or self.code or self.finding.blocked_waiters)
+        return self.is_plain and not self.contrast
+
+    @property
+    def contrast(self) -> str:
+        """The sentence on the brief turns from which the hold stands out; "" if it does not."""
+        lock = self.finding.lock
+        return lock.turns.sentence() if lock and lock.turns and lock.stands_out else ""
+
+    @property
     def doubted_locks(self) -> list[LockReport]:
-        """Those of its locks that may be healthy, unless a Code line settles that or says it."""
+        """Those of its locks that may be healthy, unless a Code line or brief turns say more."""
         return [
             finding.lock
-            for finding in (self.findings if self.states_doubt else ())
+            for finding in (self.findings if self.states_doubt and not self.contrast else ())
             if finding.lock and classify_finding(finding) is Situation.POSSIBLE_LEAK
         ]
 
     @property
     def _caveats(self) -> list[str]:
-        # That only a name makes it a lock matters before a write: `show` and `revoke` say it.
         verdict, lock = underlying_leak(self.finding)
-        return [text for text in list_caveats(verdict, lock) if text != NAME_ONLY] if lock else []
+        # Why a key counts as a lock matters before a write, and `show` and `revoke` say it.
+        omitted = {NAME_ONLY, TURNS_ONLY, self.contrast}
+        return [text for text in list_caveats(verdict, lock) if text not in omitted] if lock else []
 
     @property
     def _lesser_findings(self) -> list[Finding]:
@@ -137,6 +152,8 @@ class Block(Struct, frozen=True, dict=True):
             for other in (lock.verdicts if lock else ())
             if other.is_finding and other not in (verdict, underlying_leak(self.finding).verdict)
             if underlying_leak(Finding(other, lock)).verdict is not verdict
+            # A stuck hold's own sentence says when it expires.
+            if not (other.kind is VerdictKind.LONG_TTL and lock and lock.slow_expiry)
         ]
 
     @property
@@ -160,28 +177,33 @@ class Block(Struct, frozen=True, dict=True):
         if self.is_plain and self.alike:
             subject, pronoun = f"{self._name_locks()} are", "Each"
         sentences = [f"{subject} {describe_state(verdict, lock, self.report)}."]
+        if self.contrast:
+            sentences.append(self.contrast.replace("It", pronoun))
         if with_doubt and (look_alikes := list_look_alikes(self.doubted_locks)):
             sentences.append(f"{pronoun} may be {look_alikes}.")
         return " ".join([*sentences, *self._caveats])
 
     def _name_locks(self) -> str:
-        """Count its locks if the STATUS column shows which they are, and otherwise name them."""
+        """Count its locks if the table shows which they are, and otherwise name them."""
         locks = [finding.lock for finding in self.findings if finding.lock]
         word = lock_status(locks[0])
-        if len(locks) == sum(lock_status(lock) == word for lock in self.report.flagged_locks):
+        listed = [lock for lock in self.report.flagged_locks if lock_status(lock) == word]
+        if len(locks) == len(listed):
             return count(len(locks), "lock")
+        if self.repeats_rows and locks[0] is listed[-len(locks) :][0]:  # those above have blocks
+            return count(len(locks), "other lock")
         return join_names(list(map(brief_title, locks[:MAX_LISTED])), len(locks))
 
 
 def merge_plain_blocks(blocks: Sequence[Block]) -> list[Block]:
-    """Let the blocks that would only repeat their rows share one sentence for each state."""
+    """Let the plain blocks that would say the same of their locks share one message."""
     groups: dict[object, list[Block]] = defaultdict(list)
     for block in blocks:
         verdict, lock = underlying_leak(block.finding)
         key: object = id(block)
         if lock and block.is_plain:
             state = describe_state(verdict, lock, block.report)
-            key = block.finding.verdict.severity, state, classify_finding(block.finding)
+            key = block.finding.verdict.severity, state, block.contrast, bool(block.doubted_locks)
         groups[key].append(block)
     merged = []
     for first, *others in groups.values():
@@ -208,12 +230,8 @@ def fold_blocks(report: Report) -> list[Block]:
             key = possible_queue_of(lock.lock.name), finding_status(findings[0])
         elif lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
             state = finding_status(findings[0]), verdict.severity, verdict.confidence
-            key = (
-                family_pattern(lock.lock.name),
-                state,
-                lock.max_hold_s,
-                is_told_by_row(findings[0]),
-            )
+            facts = lock.max_hold_s, lock.stands_out, lock.slow_expiry is None
+            key = family_pattern(lock.lock.name), state, facts, is_told_by_row(findings[0])
         groups[key].append(findings)
     blocks = []
     for sessions in groups.values():

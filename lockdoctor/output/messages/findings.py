@@ -129,9 +129,11 @@ def find_leaking_lease(finding: Finding) -> LeaseId | None:
 
 
 def is_told_by_row(finding: Finding) -> bool:
-    """Return whether a finding's reason is in its row: a lock that is held, and kept alive."""
+    """Return whether the numbers behind a finding are in its row: a hold's age and its waiters."""
     verdict, lock = underlying_leak(finding)
-    if lock is None or verdict.kind not in LOCK_LEAKS or lock.is_not_kept_alive:
+    if lock is None or verdict.kind not in LOCK_LEAKS:
+        return False
+    if lock.is_not_kept_alive and not lock.slow_expiry:
         return False
     is_before_limit = lock.max_hold_s is not None and verdict.kind is VerdictKind.SUSPECTED_LEAK
     return not (is_before_limit or isinstance(verdict.reason, FarBeyondPast))
@@ -143,8 +145,9 @@ def describe_state(verdict: Verdict, lock: LockReport, report: Report) -> str:
     if verdict.kind is VerdictKind.LEAKED_LOCK:
         return f"{word}{describe_limit(verdict, lock)}"
     # A remembered keepalive needs its time, which the follow-up's note gives once for all locks.
-    is_alive = not (lock.slow_expiry or is_keepalive_remembered(lock, report))
-    return f"{word} and kept alive" if is_alive else word
+    if lock.slow_expiry or is_keepalive_remembered(lock, report):
+        return word
+    return "kept alive" if word == status.SUSPECT else f"{word} and kept alive"
 
 
 def list_look_alikes(locks: Sequence[LockReport]) -> str:

@@ -182,7 +182,9 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
     # If no process here had a sign of the lease, the holder is elsewhere, or was not read.
     if not list_unproven(report, [lease_id]):
         command = build({"--local": True, "--source": "." if is_here else None})
-        return Step(f"Find the holder{'s' if for_all else ''}", command, ON_EACH_HOST)
+        if for_all:  # this note fits 80 columns beside `scan --all-keys --local`
+            return Step("Find the holders", command, "as root on each host")
+        return Step("Find the holder", command, ON_EACH_HOST)
     # The holder may be here, but the search cannot prove it, and would fail again.
     label = "Find the holder"
     endpoint = report.cluster.endpoint

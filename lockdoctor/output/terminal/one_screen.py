@@ -65,7 +65,7 @@ class _Content(Struct, frozen=True, kw_only=True):
     has_changes: bool = False
     has_map: bool = False
     is_tight: bool = True
-    """Without blank lines between blocks, and with brief Code lines."""
+    """Without blank lines above blocks, and with brief Code lines."""
 
 
 def fit_on_one_screen(report: Report, width: int, height: int) -> list[RenderableType]:
@@ -106,7 +106,7 @@ class _Screen:
         # No row answers --local or --source, so the worst lock's answer outranks the last rows.
         if on_locks and (not self._flagged[1:] or has_searched(self._report) or on_locks[0].code):
             essential.append(on_locks.pop(0))
-        on_locks.sort(key=lambda block: block.is_plain)
+        on_locks.sort(key=lambda block: block.repeats_rows)
         return essential, [*self._rowless[MIN_ROWLESS_BLOCKS:], *on_locks]
 
     def _choose_least_content(self) -> _Content:
@@ -192,7 +192,9 @@ class _Screen:
         yield Text(table_summary(report, rows, is_cut=is_cut))
         findings = self._finding_messages(content, finding_rows)
         messages = [*alarm_messages(report), *findings, *remarks]
-        yield from message_parts(messages, is_tight=content.is_tight)
+        is_crowded = content.is_tight and len(self._flagged) > 1
+        parts = list(message_parts(messages, is_tight=content.is_tight))
+        yield from parts[1:] if is_crowded else parts  # the first is a blank line
         if content.has_changes:
             yield from render_changes(report)
         yield StepList(self._steps[: content.steps])
@@ -217,7 +219,7 @@ class _Screen:
         has_severity = (
             shown and shown[0].finding.verdict.severity is self._report.findings[0].severity
         )
-        if unnamed or (omitted and not (has_severity and omitted[0].is_plain)):
+        if unnamed or (omitted and not (has_severity and omitted[0].repeats_rows)):
             yield count_omitted([found for block in omitted for found in block.findings], unnamed)
 
 

@@ -10,6 +10,7 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.turns import BriefTurns
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import rank_lock
 from lockdoctor.core.report.notes import KeysOutside
@@ -152,3 +153,17 @@ def test_limit_promises_no_later_answer_without_a_history(incident):
 
     assert "--window" in screen
     assert " after " not in screen
+
+
+def test_holds_that_stand_out_are_told_apart_from_possible_jobs():
+    locks = crowded_report([(SUSPECT, 0, False)] * 5).flagged_locks
+    turns = BriefTurns(holds=9, median_s=0.3, is_own=False)
+    stuck = [replace(lock, turns=turns, stands_out=True) for lock in locks[3:]]
+
+    screen = screen_of(a_report(*sorted([*locks[:3], *stuck], key=rank_lock)))
+
+    _, on_stuck, on_others = unwrapped(screen.rpartition("\n\n")[0]).split("WARNING ")
+    assert all(lock.lock.name.decode() in on_stuck for lock in stuck)
+    assert ("0.3s" in on_stuck, "job" in on_stuck) == (True, False)
+    assert ("0.3s" in on_others, "job" in on_others) == (False, True)
+    assert on_others.startswith("3 other locks ")
