@@ -10,7 +10,7 @@ from __future__ import annotations
 import heapq
 from functools import cached_property
 
-from lockdoctor.core.analysis.brief_turns import directory_of
+from lockdoctor.core.analysis.brief_turns import peer_prefix_of
 from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.inference.sample_schedule import ROUND_TRIP_S
 from lockdoctor.core.inference.watch_events import KeyPut
@@ -81,7 +81,7 @@ class Standouts:
         )
         is_alone = self._reader.prefix == holder.key  # so the watch sees no peer and no waiter
         if not (was_watched or is_alone) and self._may_have_deletions:
-            self._quiet.setdefault(directory_of(lock.name), []).append(lock)
+            self._quiet.setdefault(peer_prefix_of(lock.name), []).append(lock)
 
     @cached_property
     def _may_have_deletions(self) -> bool:
@@ -96,7 +96,7 @@ class Standouts:
         for event in events[max(0, self._event_count - 1) :]:
             if isinstance(event, KeyPut) and event.key.version == 1 and event.key.has_lease:
                 _, name = recipes.match_key(event.key)
-                locks = self._quiet.pop(directory_of(name), ())
+                locks = self._quiet.pop(peer_prefix_of(name), ())
                 at = self._reader.first.answered_at + STANDS_OUT_AFTER_S
                 self._awaited += ((at, lock) for lock in locks)
                 self._collector.leases.chart_more(locks)

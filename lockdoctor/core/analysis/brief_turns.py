@@ -39,13 +39,13 @@ MAX_STORED_UNKNOWN_KEYS = 100
 """For how many keys of unknown kind under a prefix one run stores the turns."""
 
 
-def directory_of(name: bytes) -> bytes:
+def peer_prefix_of(name: bytes) -> bytes:
     """Return what peers have in common: a name up to its last slash, or else its last colon."""
     return name[: name.rfind(b"/" if b"/" in name else b":") + 1]
 
 
 def _peer_group(lock: LockId) -> LockId:
-    return LockId(directory_of(lock.name), lock.recipe)
+    return LockId(peer_prefix_of(lock.name), lock.recipe)
 
 
 class _Peers(NamedTuple):
@@ -72,14 +72,14 @@ class TurnFinder:
 
     def find(self, lock: Lock) -> BriefTurns | None:
         """Return the brief turns of a held lock, or of a key that may be one; None without any."""
+        if not self._holds:
+            return None
         holder, policy = lock.holder, self._data.policy
         if holder is None or lock.foreign_holder or lock.kind not in (Kind.LOCK, Kind.UNKNOWN):
             return None
         # A presence key whose client reconnected three times looks the same, and so does a key that
         # suppresses duplicates after three failed attempts. So no alert rests on their turns.
         if _may_be_no_lock(lock) and policy.is_alerting and not policy.has_own_limit(lock.name):
-            return None
-        if not self._holds:
             return None
         turns = self._find_own(lock, holder)
         if turns is None and not policy.is_alerting:
@@ -173,15 +173,16 @@ class TurnFinder:
 
     @cached_property
     def _holds(self) -> dict[LockId, list[PastHold]]:
-        """Each lock's brief turns and longer holds, oldest first; empty if no lock had a turn."""
+        """Each lock's brief turns and longer holds, oldest first; empty if no watch saw any."""
+        records = self._data.prior_runs.records.values()
+        if not (self._activity.active or any(record.has_brief_turn for record in records)):
+            return {}
         holds: dict[Hold, PastHold] = {}
         for queue, activity in self._activity.active.items():
             lock = LockId(*queue)
             holds.update((end.key.hold, self._measure(lock, end)) for end in activity.ended)
-        for record in self._data.prior_runs.records.values():
+        for record in records:
             holds.update((past.hold, past) for past in record.holds)
-        if not any(past.is_brief_turn for past in holds.values()):
-            return {}
         by_lock = defaultdict(list)
         for past in sorted(holds.values(), key=order_by_end):
             if past.is_brief_turn or past.cancels_turns:

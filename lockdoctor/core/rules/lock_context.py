@@ -333,8 +333,9 @@ class LockContext(NamedTuple):
             yield Held(at_least_s=self.hold.age.at_least_s, at_most_s=self.hold.age.at_most_s)
             if self.hold.age.claimed_s is not None:
                 yield ClaimedAge(claimed_s=self.hold.age.claimed_s)
-            # Enough keepalives make a lock suspect by themselves, and its turns decide nothing.
-            if self.turns and (self.lock.basis is Basis.TURNS or not self.is_kept_alive):
+            # For an orphaned lease, the lock's usual length already tells of its own turns.
+            is_orphan = self.is_kept_alive and self.lock.basis is not Basis.TURNS
+            if self.turns and self.stands_out and not (is_orphan and self.turns.is_own):
                 yield self.turns
             if self.history.earlier is not None:
                 yield self.history.earlier

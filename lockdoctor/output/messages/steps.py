@@ -172,8 +172,10 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
 
     is_here = user_flags.is_in_project and not user_flags.is_portable
     lease_id = lock.lock.holder.lease_id
-    if is_holder_known(finding, report):
-        if answer or not (is_here or name_lease_holder(report, lease_id)):
+    # Only keepalives give a process away, unless it has a session of Go's, whose locks have queues.
+    is_untraceable = lock.slow_expiry is not None and not (lock.lock.has_queue or for_all)
+    if is_untraceable or is_holder_known(finding, report):
+        if answer or not (is_here or is_untraceable or name_lease_holder(report, lease_id)):
             return None
         where = "in its Go module" if collect_evidence(finding, KeptAliveBy) else "in its source"
         return Step("Find the code", build({"--source": "."}), "" if is_here else where)

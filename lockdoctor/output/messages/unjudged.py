@@ -42,7 +42,10 @@ def list_unjudged(report: Report, max_keys: int) -> UnjudgedList:
     rest = report.unjudged - Counter(directory_of(key.lock.name) for key in named)
     for name, key_count in fold_directories(rest, max(1, max_keys // 2)):
         rows.append((name, count(key_count, "key")))
-    example = pick_key_to_declare(key.lock for key in chain(named, *report.unjudged_keys))
+    # A key that this run saw take brief turns is not the one that is stuck.
+    busy = {past.lock for past in report.unknown_turns}
+    locks = (key.lock for key in chain(named, *report.unjudged_keys))
+    example = pick_key_to_declare(lock for lock in locks if lock.id not in busy)
     steps = [unknown_key_step(example, report, "one" if rows[1:] else "it")] if example else []
     return UnjudgedList(rows, steps)
 

@@ -109,6 +109,7 @@ def test_unrenewed_hold_is_no_orphan_and_gets_its_expiry(incident, after_s):
         text = unwrapped(incident.run(line))
         assert "A restart will not free it sooner." in text
         assert "lockdoctor revoke" in text
+        assert ("--source ." in text, "Find the holder" in text) == (True, False)
         assert not any(words in text for words in ("orphan", "kept alive,", "send a keepalive"))
 
 
@@ -171,8 +172,8 @@ def test_hung_shedlock_task_is_freed_by_the_step_of_its_mail(incident):
     check_after(incident, 0)
     incident.cluster.clock.advance(720)
 
-    mail = incident.run("check --all-keys --max-hold 5m")
-    incident.run(revoke_steps(mail)[0], f"{TASK}\n")
+    mail = incident.run("check --all-keys --max-hold 5m --changes")
+    incident.run(revoke_steps(mail)[0] + " --no-history", f"{TASK}\n")
 
     assert "lockAtLeastFor" in mail
     assert keys_of(incident) == set()
@@ -254,6 +255,20 @@ def test_look_alike_of_unknown_kind_is_not_judged(incident, steady, brief, clien
     take_turns(incident, *brief, **client)
 
     assert leaks(incident) == {}
+
+
+def test_orphaned_lease_is_compared_with_its_peers_too(incident):
+    leak_in_python(incident, ttl_s=30)
+
+    assert "Similar locks are held for 0.3s." in unwrapped(incident.run("scan /locks/"))
+
+
+def test_no_step_proposes_a_peer_that_is_taking_its_turn(incident):
+    leak_in_node(incident, held_s=2.8)
+
+    screen = incident.run("scan")
+
+    assert ("Not judged" in screen, "--kind lock" in screen) == (True, False)
 
 
 def test_locks_with_another_ttl_are_no_peers(incident):
