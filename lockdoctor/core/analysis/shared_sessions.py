@@ -17,6 +17,7 @@ from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.keys import OtherKeys
 from lockdoctor.core.evidence.leads import SharedSession
+from lockdoctor.core.evidence.queue import WaitCycle
 from lockdoctor.core.evidence.shared_sessions import LeaseReused
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
@@ -33,7 +34,7 @@ _NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
 
 def find_sharing(lock: LockReport) -> Evidence | None:
     """Return the evidence that the holder's session is shared and worth keeping, or None."""
-    if _is_deadlocked(lock):
+    if _must_end_session(lock):
         return None
     facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
     sharing = (fact for fact in facts if isinstance(fact, _SHARING))
@@ -61,17 +62,20 @@ def find_holder_to_trace(lock: LockReport, policy: Policy) -> LockKey | None:
     holder = lock.lock.holder
     if not _may_be_freed(lock, policy) or holder is None or not holder.has_lease:
         return None
-    if _is_deadlocked(lock):
+    if _must_end_session(lock):
         return None
     is_held = not (lock.is_released or lock.lock.foreign_holder)
     is_open = is_held and lock.lock.kind in CONTENDED_KINDS and find_sharing(lock) is None
     return holder if is_open else None
 
 
-def _is_deadlocked(lock: LockReport) -> bool:
+def _must_end_session(lock: LockReport) -> bool:
     # Ending a session is what breaks a deadlock. If it lost only one key, its pending Lock would
-    # succeed, and it would go on as if it held both locks.
-    return lock.verdict.kind in DEADLOCK_VERDICTS
+    # succeed, and it would go on as if it held both locks. But no guarded revoke can end a session
+    # that retries: its keys change while a person reads the plan.
+    cycle = lock.verdict.reason
+    has_retries = isinstance(cycle, WaitCycle) and cycle.has_retries
+    return lock.verdict.kind in DEADLOCK_VERDICTS and not has_retries
 
 
 def list_shown_sharing(locks: Iterable[LockReport]) -> Iterator[tuple[Hold, SharedSession]]:

@@ -95,8 +95,9 @@ def analyze_waits(
     min_stood_s = compute_min_stood_s(window_s, policy)
     graph = analyzer.build_graph(min_stood_s)
     deadlocks, notes = analyzer.find_deadlocks(graph)
-    retried = analyzer.find_retried_deadlocks(min_stood_s, deadlocks)
-    if not retried:
+    retried, excused = analyzer.find_retried_deadlocks(min_stood_s, deadlocks)
+    notes = excused or notes  # the second search finds the first one's excused cycles again
+    if not (retried or excused):
         notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports), min_stood_s)
     # A scan that was cut short, or a write without a window, has not seen whether its waits stand.
     # Those that outlasted it accuse nobody, but they still protect the locks behind them.
@@ -202,7 +203,7 @@ class _WaitAnalyzer:
 
     def find_retried_deadlocks(
         self, min_stood_s: float, known: Collection[LockId]
-    ) -> dict[LockId, _Deadlock]:
+    ) -> tuple[dict[LockId, _Deadlock], list[CycleNote]]:
         """Return the further deadlocks that there are if a session's retries count as one wait."""
 
         def has_stood(lock: Lock, key: LockKey) -> bool:
@@ -218,9 +219,9 @@ class _WaitAnalyzer:
                 if retrying_s >= min_stood_s and session not in steady
             }
         if not any(retrying.values()):
-            return {}
+            return {}, []
         graph = WaitGraph(locks, self.count_keys, has_stood, retrying)
-        return self.find_deadlocks(graph, has_retries=True)[0]
+        return self.find_deadlocks(graph, has_retries=True)
 
     def map_tried_locks(self, min_stood_s: float) -> dict[LeaseId, LockId]:
         """Map each session that has queued behind another's stuck hold, even once, to that lock."""

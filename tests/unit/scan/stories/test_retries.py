@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from functools import partial
+from pathlib import Path
 
 import pytest
 
@@ -101,6 +102,26 @@ def test_crossed_retries_are_a_deadlock_that_the_step_breaks_at_one_place(incide
 
     assert "/l/a and /l/b are deadlocked" in screen
     assert len(holders & keys_of(incident)) == 1
+
+
+def test_prompt_for_crossed_retries_deletes_only_the_key_that_does_not_change(incident):
+    cross(incident)
+
+    (step,) = revoke_steps(incident.run("revoke --prefix /l/"))
+
+    assert step.endswith("--how release")
+
+
+def test_crossed_retries_within_their_own_limits_are_only_a_note(incident):
+    Path("lockdoctor.toml").write_text('[[lock]]\npattern = "/l/*"\nmax_hold = "1h"\n')
+    cross(incident)
+    incident.run("check /l/")
+    incident.cluster.clock.advance(60)
+
+    screen = incident.run("check /l/")
+
+    assert (incident.status, "wait for each other" in screen) == (0, True)
+    assert "--window 30s" not in screen
 
 
 def test_cycle_of_one_wait_and_one_retry_is_broken_by_its_step(incident):
