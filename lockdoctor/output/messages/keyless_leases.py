@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections import Counter
 
 from lockdoctor.core.formatting import count, duration
-from lockdoctor.core.locks.locks import Recipe
+from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import SESSION_VERDICTS, VerdictKind
 from lockdoctor.core.report.report import Report
 
@@ -52,16 +52,16 @@ def _count_possible_sessions(report: Report) -> int:
     """
     Count the keyless leases that are kept alive, or may be.
 
-    python-etcd3 leaves the lease of each hold to expire, so some are always too young to tell.
-    Such a lease is taken to go the way of most others with its TTL.
+    python-etcd3 and etcd3gw leave the lease of each attempt to expire, so some are always too
+    young to tell. Such a lease is taken to go the way of most others with its TTL.
     """
-    unlocked = {
-        ended.key.lease_id
-        for lock in report.lock_groups
-        if lock.lock.recipe is Recipe.PYTHON_ETCD3
-        for ended in lock.activity.ended
-    }
-    kept, expiring, young = Counter[int | None](), Counter[int | None](), Counter[int | None]()
+    recipes = (Recipe.PYTHON_ETCD3, Recipe.SINGLE_KEY)
+    locks = [lock for lock in report.lock_groups if lock.lock.recipe in recipes]
+    unlocked = {ended.key.lease_id for lock in locks for ended in lock.activity.ended}
+    # A failed attempt writes no key, but has the TTL of the hold that it ran into.
+    holders = (lock.holder_trace for lock in locks if lock.lock.kind is Kind.LOCK)
+    expiring = Counter(trace.granted_ttl_s for trace in holders if trace and not trace.renewals)
+    kept, young = Counter[int | None](), Counter[int | None]()
     for session in report.sessions:
         kind, ttl_s = session.verdict.kind, session.trace.granted_ttl_s
         if kind is VerdictKind.IDLE_SESSION:

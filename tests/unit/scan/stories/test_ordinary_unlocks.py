@@ -106,3 +106,12 @@ def test_leaked_sessions_are_tied_to_the_lock_that_they_held(incident, prefix, i
 
     assert "Likely session leak" in screen
     assert ("Nothing ties them" in screen) is not is_tied
+
+
+def test_failed_attempts_of_etcd3gw_are_no_hint_at_a_leak(incident):
+    cluster = incident.cluster
+    cluster.put(b"/locks/volume", str(uuid.UUID(bytes=PYTHON_VALUE)).encode(), cluster.grant(600))
+    for _ in range(20):
+        cluster.grant(600)
+
+    assert "keyless leases in the cluster" not in unwrapped(incident.run("scan --details"))

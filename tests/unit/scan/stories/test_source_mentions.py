@@ -198,3 +198,12 @@ def test_python_leak_is_blamed_only_for_names_that_fit(name, beginning, tmp_path
 )
 def test_python_lead_tells_an_exception_from_a_return(statement, problem, tmp_path):
     assert problem in describe_python_lock(tmp_path, b"/locks/report-acme", statement)
+
+
+@pytest.mark.parametrize(("layout", "is_lead"), [("etcd3gw", True), ("single-key-empty", False)])
+def test_python_leak_is_a_lead_for_the_single_keys_of_etcd3gw_only(layout, is_lead, tmp_path):
+    key = replace(LOCK.lock, name=b"/locks/report-acme", recipe=Recipe.SINGLE_KEY, layout=layout)
+
+    report, _ = scan(tmp_path, {"jobs.py": REPORTS}, replace(LOCK, lock=key))
+
+    assert ("without releasing it" in code_lines(report)[0].text) is is_lead
