@@ -4,9 +4,12 @@ from __future__ import annotations
 
 from lockdoctor.commands.check.finding_details import block_lines, format_step, login_lines
 from lockdoctor.commands.check.health import CheckResult
+from lockdoctor.commands.check.notify.long_ttl import MIN_UNRENEWED_S
 from lockdoctor.commands.check.notify.model import SESSIONS_SUBJECT, Change, Message
 from lockdoctor.commands.check.summary import find_recurrence
+from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.holder import is_holder_known
@@ -66,7 +69,12 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
 def _show_step(lock: Lock, report: Report) -> Step:
     if lock.kind is Kind.UNKNOWN:
         return unknown_key_step(lock, report)
-    return Step(INSPECT, show_command(lock, report.user_flags))
+    if has_leader_word(lock.name):
+        return Step(INSPECT, show_command(lock, report.user_flags))
+    # Without a limit, `show` would only repeat that the TTL is long.
+    limit = format_duration(MIN_UNRENEWED_S)
+    command = show_command(lock, report.user_flags, {"--max-hold": limit})
+    return Step(f"If its job takes under {limit}", command)
 
 
 def _offer_restart(step: Step, block: Block) -> Step:

@@ -1,7 +1,10 @@
 """A long TTL is mailed once. A hold that sits it out is an incident."""
 
+import re
+
 import pytest
 
+from tests.support.commands.incident import revoke_steps
 from tests.support.factories.notifications import PROGRAM, Recipient
 from tests.support.scan.cron_jobs import CronJob
 
@@ -92,3 +95,16 @@ def test_program_still_gets_the_finding(cron):
     acquire(cron)
 
     assert Recipient(PROGRAM).events(cron.check()) == ["opened"]
+
+
+@pytest.mark.parametrize(("name", "is_freed"), [("/l/report", True), ("/l/leader", False)])
+def test_steps_of_the_mail_free_an_unrenewed_hold_but_no_leader(incident, name, is_freed):
+    incident.lock(name, incident.cluster.grant(3600))
+    incident.run("check /l/ --changes")
+    incident.cluster.clock.advance(610)
+
+    (show,) = re.findall("lockdoctor show .*", incident.run("check /l/ --changes"))
+    for step in revoke_steps(incident.run(show)):
+        incident.run(step, f"{name}\n")
+
+    assert (not incident.cluster.key_names) is is_freed
