@@ -230,7 +230,7 @@ def fold_blocks(report: Report) -> list[Block]:
             key = possible_queue_of(lock.lock.name), finding_status(findings[0])
         elif lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
             state = finding_status(findings[0]), verdict.severity, verdict.confidence
-            facts = lock.max_hold_s, lock.stands_out, lock.slow_expiry is None
+            facts = lock.max_hold_s, lock.stands_out, describe_state(verdict, lock, report)
             key = family_pattern(lock.lock.name), state, facts, is_told_by_row(findings[0])
         groups[key].append(findings)
     blocks = []

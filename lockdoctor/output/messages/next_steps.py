@@ -95,7 +95,8 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     ]
     # What may be a healthy job is not freed along with a known leak, or with a worse finding.
     to_free = [block for block in leaks if classify_finding(block.finding) is Situation.KNOWN_LEAK]
-    if not to_free or first.finding.verdict.kind is VerdictKind.LEAKED_LOCK:
+    is_stuck = first.contrast and not is_only_suspect(first.finding)  # it blocks, and stands out
+    if not to_free or is_stuck or first.finding.verdict.kind is VerdictKind.LEAKED_LOCK:
         status = finding_status(first.finding)
         to_free = [block for block in leaks if finding_status(block.finding) == status]
     if to_free[0].is_one_session and to_free[0].alike:

@@ -6,6 +6,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.code import StillRunning
 from lockdoctor.core.evidence.leads import CodeLead, Fit
 from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.evidence.turns import BriefTurns
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.html.page import render_lock_article
 from lockdoctor.output.messages.next_steps import next_steps
@@ -85,6 +86,18 @@ def test_call_that_may_acquire_another_lock_ends_no_doubt():
         "lockdoctor revoke /shop/wallet/1042",
         "lockdoctor show /shop/invoice/acme",
     ]
+
+
+@pytest.mark.parametrize(("stands_out", "freed"), [(True, "wallet/1042"), (False, "settlement")])
+def test_lead_on_a_suspect_does_not_displace_a_blocking_hold_that_stands_out(stands_out, freed):
+    unsure = a_lead("run.go", Fit.POSSIBLE_NAME)
+    report = traced(unsure, unsure, a_lead("job.go"))
+    worst, *others = report.lock_groups
+    worst = replace(worst, turns=BriefTurns(9, 0.3, is_own=True), stands_out=stands_out)
+
+    revoke, _ = commands(replace(report, lock_groups=(worst, *others)))
+
+    assert revoke.startswith(f"lockdoctor revoke /shop/{freed}")
 
 
 def test_page_of_a_lock_names_its_own_holder_and_code():
