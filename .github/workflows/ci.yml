@@ -73,6 +73,7 @@ jobs:
           go-version: stable
           cache: false
       - run: sudo .ci/install
+      - run: sudo sysctl kernel.yama.ptrace_scope=0 # --pid reads the memory of the test clients
       - run: .ci/run
 
   long:
