@@ -129,9 +129,17 @@ class _Screen:
             self._add(steps=len(self._steps))
             self._add_lesser_parts()
         else:
-            self._add(steps=len(self._steps))
-            self._add_most("finding_rows", len(self._flagged))
+            self._add_worst_rows()
         return list(self._render(self._content))
+
+    def _add_worst_rows(self) -> None:
+        """Fill the screen with rows. Each attempt goes through all findings, so start close."""
+        with_steps = replace(self._content, steps=len(self._steps))
+        spare_lines = self._lines - count_screen_lines(self._render(with_steps), self._width)
+        most = min(MIN_ROWS + spare_lines, len(self._flagged))
+        for row_count in range(most, MIN_ROWS - 1, -1):
+            if self._add(finding_rows=row_count, steps=with_steps.steps):
+                return
 
     def _add_lesser_parts(self) -> None:
         """Add what gives way to the findings: notes, blank lines, healthy rows and the map."""

@@ -150,3 +150,13 @@ def test_hold_age_is_shown_next_to_previous_holds() -> None:
 
     assert "Held: 5m30s+ (first seen 11:55:15 UTC; key created " in text
     assert " ago; previous holds: 40s max)" in text
+
+
+def test_unrenewed_hold_with_a_long_ttl_gets_its_expiry_and_its_ttl_once(incident):
+    incident.lock("/jobs/report", incident.cluster.grant(3600))
+    incident.cluster.clock.advance(2400)
+
+    text = " ".join(incident.run("show /jobs/report").split())
+
+    assert "expires within" in text
+    assert text.count("max_ttl: 10m") == 1
