@@ -10,8 +10,8 @@ judge them again, under this run's settings.
 from __future__ import annotations
 
 import math
+from collections import Counter
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
-from itertools import islice
 
 from msgspec.structs import replace
 
@@ -27,7 +27,7 @@ from lockdoctor.core.inference.ttl_resets import RenewalTrace, build_trace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.model.recent_runs import REUSED_FOR_S, FollowUp, HoldFacts, RecentRun, RunFacts
-from lockdoctor.core.model.verdict import Verdict, first_evidence
+from lockdoctor.core.model.verdict import Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import LockReport, expand_locks
 from lockdoctor.core.report.notes import SamplesReused
 from lockdoctor.core.report.report import Report
@@ -69,11 +69,10 @@ def shows_more(
     return last is not None and last.is_repeatable and bool(views - last.views)
 
 
-def list_released(prefixes: tuple[bytes, ...], recent: Sequence[RecentRun]) -> frozenset[bytes]:
-    """Return the locks that recent scans of these prefixes saw released."""
-    return frozenset(
-        name for run in recent if run.prefixes == prefixes for name in run.facts.released
-    )
+def list_released(prefixes: tuple[bytes, ...], recent: Sequence[RecentRun]) -> dict[bytes, bool]:
+    """Return the locks that scans of these prefixes saw released, and if the TTL was long."""
+    scans = (run.facts for run in reversed(recent) if run.prefixes == prefixes)
+    return {name: name in facts.long_ttl for facts in scans for name in facts.released}
 
 
 def find_log_continuous_since(raft_index: int | None, recent: Sequence[RecentRun]) -> float | None:
@@ -162,7 +161,25 @@ def _are_sessions_decided(data: ScanData) -> bool:
         return False
     if proven >= MIN_NEW_SESSIONS and first_evidence(verdicts, SessionsGrew):
         return True  # the newest sessions only add to a growth that is known
-    return len(alive) - proven < MIN_NEW_SESSIONS and not proven < limits.pile_up <= len(alive)
+    possible = len(alive) - _count_left_to_expire(contexts, data.window_s)
+    return possible - proven < MIN_NEW_SESSIONS and not proven < limits.pile_up <= possible
+
+
+def _count_left_to_expire(contexts: Sequence[SessionContext], window_s: float) -> int:
+    """
+    Count the young leases whose keepalive is not worth a second wait, like python-etcd3's.
+
+    Of the leases with their TTL, more ran down unrenewed than were kept alive. Or none was kept
+    alive, and a keepalive would take longer than the window.
+    """
+    kept = Counter(context.trace.granted_ttl_s for context in contexts if context.trace.renewals)
+    unrenewed = [context for context in contexts if not context.trace.renewals]
+    expiring = Counter(context.trace.granted_ttl_s for context in unrenewed if not context.is_alive)
+    return sum(
+        expiring[ttl_s] > kept[ttl_s] or (not kept[ttl_s] and context.needed_window_s > window_s)
+        for context in unrenewed
+        if context.is_alive and (ttl_s := context.trace.granted_ttl_s)
+    )
 
 
 def _may_pass_idle_limit(
@@ -258,18 +275,21 @@ def describe_reuse(
             size = listed.facts.leak_size
         if size or (follow_up.settles_sessions and leaks):
             sampled.append((listed.started_at, listed.ended_at))
+    shown = {lock.name for lock in expand_locks(locks)} if follow_up.released else ()
+    free = {name: is_long for name, is_long in follow_up.released.items() if name not in shown}
+    if free and not sampled:
+        sampled = [(run.started_at, run.ended_at) for run in recent if run.facts.released]
     if not sampled:
         return
     renewed_at = [trace.increases[-1].last_renewal.earliest for trace in reused.values()]
     since_at, until_at = min(sampled, key=lambda span: span[1])
-    listed_names = (lock.name for lock in expand_locks(locks)) if follow_up.released else ()
     yield SamplesReused(
         since_at=since_at,
         until_at=until_at,
         holds=tuple(reused),
         keepalive_ago_s=data.ended_at - min(renewed_at) if renewed_at else None,
         leak=size,
-        free_locks=tuple(sorted(follow_up.released.difference(listed_names))),
+        free_locks=tuple(sorted(free.items(), key=lambda item: (not item[1], item[0]))),
     )
 
 
@@ -302,15 +322,23 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
         if lock.gave_up_count or lock.leaks_sessions or lock.family_releases
         if lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
     )
-    released = (lock.lock.name for lock in report.lock_groups if lock.activity.releases)
+    released = [lock for lock in report.lock_groups if lock.activity.releases][:MAX_RELEASED_NAMES]
+    long_ttl = tuple(
+        lock.lock.name
+        for lock in released
+        if {verdict.kind for verdict in lock.verdicts if verdict.severity} == {VerdictKind.LONG_TTL}
+    )
+    lasting, passing = set[bytes](), set[bytes]()
+    for lock in report.lock_groups:
+        if any(verdict.severity for verdict in lock.verdicts):
+            is_held = lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
+            (lasting if is_held else passing).add(lock.lock.name)
     return RunFacts(
         options=options,
-        is_repeatable=all(
-            lock.lock.holder and lock.lock.holder.hold in sampled and not lock.is_released
-            for lock in report.lock_groups
-            if any(verdict.severity for verdict in lock.verdicts)
-        ),
-        released=tuple(islice(released, MAX_RELEASED_NAMES)),
+        # A note can repeat a long TTL, but only a lasting finding keeps the exit status the same.
+        is_repeatable=passing.issubset(long_ttl) and (bool(lasting) or not passing),
+        released=tuple(lock.lock.name for lock in released),
+        long_ttl=long_ttl,
         holds=tuple(holds),
         sessions=report.session_facts,
         leak_size=first_evidence(report.session_verdicts, SessionLeak),

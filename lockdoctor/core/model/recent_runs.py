@@ -48,9 +48,11 @@ class RunFacts(Struct, frozen=True, kw_only=True):
     views: frozenset[str] = frozenset()
     """For `scan`, the flags on its command line that only show more of the report."""
     is_repeatable: bool = False
-    """Whether each finding on a lock is about a hold that lasted all the run, and may still."""
+    """Whether each finding on a lock is about a hold that lasted all the run, or in `long_ttl`."""
     released: tuple[bytes, ...] = ()
     """The names of the first locks that it saw released. A moment's look may find them free."""
+    long_ttl: tuple[bytes, ...] = ()
+    """Those of them that it reported for their long TTL."""
     raft_index: int | None = None
     """The length of the raft log when the run began; None if its user could not read that."""
     holds: tuple[HoldFacts, ...] = ()
@@ -98,8 +100,8 @@ class FollowUp(Struct, frozen=True, kw_only=True):
     """Those of them whose process has exited."""
     settles_sessions: bool = False
     """Whether more samples of the keyless leases could not change their verdict."""
-    released: frozenset[bytes] = frozenset()
-    """If the run is to show more of earlier scans: the locks that they saw released."""
+    released: Mapping[bytes, bool] = {}
+    """To show more of earlier scans: the locks that they saw released, and if the TTL was long."""
 
 
 NO_FOLLOW_UP = FollowUp()

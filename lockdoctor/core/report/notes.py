@@ -86,8 +86,8 @@ class SamplesReused(Struct, frozen=True, kw_only=True):
     """Each of them had a keepalive within this time before the run ended; None without any."""
     leak: SessionLeak | None = None
     """The session leak of those locks that was reported then, if this run listed no leases."""
-    free_locks: tuple[bytes, ...] = ()
-    """Locks that recent scans saw released, and that have no row because they are free now."""
+    free_locks: tuple[tuple[bytes, bool], ...] = ()
+    """The locks that recent scans saw but that are free now, each with whether its TTL was long."""
 
 
 class SimilarPrefix(Struct, frozen=True, kw_only=True):

@@ -1,5 +1,7 @@
 """A scan that only shows more of the last one answers at once, and leaves nothing out."""
 
+import uuid
+
 import pytest
 
 from tests.support.commands.incident import unwrapped
@@ -46,3 +48,26 @@ def test_finding_that_only_a_watch_can_see_is_sampled_for_again(incident):
     assert len(incident.json("scan --all-keys")["findings"]) == 2
 
     assert waits(incident, "scan --all")
+
+
+@pytest.mark.parametrize("ttl_s", [60, 3600])
+def test_python_locks_and_their_leftover_leases_add_no_wait(incident, ttl_s):
+    cluster, value = incident.cluster, uuid.UUID("5f0c2a3e-9b1d-11ee-8c90-0242ac120002").bytes
+
+    def take_turn(key, again_s):
+        cluster.put(key, value, cluster.grant(ttl_s))
+        cluster.at(cluster.now + 0.2, lambda: cluster.delete(key))
+        cluster.at(cluster.now + again_s, lambda: take_turn(key, again_s))
+
+    cluster.put(b"/locks/report-1", value, cluster.grant(3600))
+    take_turn(b"/locks/report-2", 1.3)
+    cluster.clock.advance(70)
+    cluster.put(b"/locks/export", value, cluster.grant(ttl_s))
+    cluster.at(cluster.now + 5, lambda: cluster.delete(b"/locks/export"))
+    incident.run("scan")
+
+    screen = unwrapped(incident.run("scan --all"))
+
+    assert incident.took_s < 4
+    assert "/locks/export" in screen
+    assert ("/locks/export (long-ttl)" in screen) is (ttl_s == 3600)
