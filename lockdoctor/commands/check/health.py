@@ -14,7 +14,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.metrics import ExceededLimit, MetricLimits, Metrics, compute_metrics
 from lockdoctor.core.evidence.coverage import CoverageGap
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.model.verdict import Confidence, Severity
+from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 
@@ -105,12 +105,15 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
         """
         Return the findings that count toward the status.
 
-        In a first run only proven findings count; an unproven one can wait for the next run.
+        In a first run only proven findings count; an unproven one can wait for the next run. A
+        deadlock always counts, because it replaces the proven leaks that it explains.
         """
         return tuple(
             finding
             for finding in self.report.located_findings
-            if not self.is_first_run or finding.verdict.confidence is Confidence.PROVEN
+            if not self.is_first_run
+            or finding.verdict.confidence is Confidence.PROVEN
+            or finding.verdict.kind is VerdictKind.DEADLOCK
         )
 
     @cached_property

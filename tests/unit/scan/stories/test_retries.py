@@ -104,6 +104,15 @@ def test_crossed_retries_are_a_deadlock_that_the_step_breaks_at_one_place(incide
     assert len(holders & keys_of(incident)) == 1
 
 
+def test_script_revokes_no_lease_of_crossed_retries(incident):
+    cross(incident, timeout_s=20)
+    incident.run("scan /l/")
+
+    plan = incident.json("revoke /l/a --max-hold 10s --yes --dry-run")["plan"]
+
+    assert [reason["kind"] for reason in plan["refused"][0]["reasons"]] == ["other-keys"]
+
+
 def test_prompt_for_crossed_retries_deletes_only_the_key_that_does_not_change(incident):
     cross(incident)
 
@@ -162,6 +171,13 @@ def test_second_check_reports_crossed_retries_even_in_a_pause(incident, after_s,
     assert verdicts(incident, "check /l/") == []
     incident.cluster.clock.advance(after_s)
     assert verdicts(incident, "check /l/") == expected
+
+
+def test_first_check_of_a_prefix_is_critical_for_crossed_retries_that_a_scan_saw(incident):
+    cross(incident)
+    incident.run("scan /")
+
+    assert (verdicts(incident, "check /l/"), incident.status) == (["deadlock"], 2)
 
 
 def test_polls_that_two_checks_happen_to_see_are_no_deadlock(incident):
