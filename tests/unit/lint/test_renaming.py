@@ -4,10 +4,10 @@ import random
 from pathlib import Path
 
 import pytest
-from tests.support.lint.healthy_lengths_s import examples
 
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.source_files import Source
+from tests.support.lint.examples import examples
 from tests.support.lint.go_module import HANDLE, LOCKS_HEAD, caller
 from tests.support.lint.go_source import go
 from tests.support.lint.renaming import MISLEADING_NAMES, rename_variables, restore_names
