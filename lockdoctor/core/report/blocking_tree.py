@@ -46,36 +46,43 @@ class BlockedCount(NamedTuple):
 class BlockingTree:
     """Arranges locks into trees: a lock's children are the locks whose holders wait for it."""
 
-    def __init__(self, locks: Sequence[Lock], waits: Mapping[int, Sequence[int]]) -> None:
+    def __init__(self, locks: Sequence[Lock], waits: Mapping[LockId, Sequence[LockId]]) -> None:
         """
         Build the tree.
 
         Args:
-            waits: For each lock, the locks that its holder waits for, all as indexes into `locks`.
+            waits: For each lock, the locks that its holder waits for.
         """
-        self.locks = locks
+        self.locks = {lock.id: lock for lock in locks}
         self.waits = waits
-        self.children: dict[int, list[int]] = {}
+        self.children: dict[LockId, list[LockId]] = {}
         for child, parents in waits.items():
             for parent in parents:
                 self.children.setdefault(parent, []).append(child)
         self.steps = 0  # edges followed so far by all counts, limited by MAX_COUNT_STEPS
-        self.shown: set[int] = set()  # the locks that already have a row
+        self.shown: set[LockId] = set()  # the locks that already have a row
 
     def list_rows(self) -> Iterator[BlockedLock]:
-        """Yield the rows depth first, starting with the root that blocks the most waiters."""
+        """
+        Yield the rows depth first, starting with the root that blocks the most waiters.
+
+        Each lock appears once. One that neither blocks another lock nor is blocked is omitted.
+        """
         # A root blocks the holders of other locks, while its own holder waits for none.
-        roots = [index for index in self.children if index not in self.waits]
-        waiter_counts = {index: self._count_waiters(index) for index in roots}
-        for index in sorted(roots, key=lambda index: (-(waiter_counts[index] or 0), index)):
-            yield from self._walk(index, waiter_counts[index])
+        roots = [lock_id for lock_id in self.children if lock_id not in self.waits]
+        waiter_counts = {lock_id: self._count_waiters(lock_id) for lock_id in roots}
+        for lock_id in sorted(
+            roots, key=lambda lock_id: (-(waiter_counts[lock_id] or 0), lock_id.name)
+        ):
+            yield from self._walk(lock_id, waiter_counts[lock_id])
         # The remaining locks are in or behind a deadlock, which has no natural root. Components
         # come sinks first, so reversing starts with the cycles that block the others.
         for cycle in reversed(find_strong_components(self.children)):
             if self.shown.isdisjoint(cycle):
-                yield from self._walk(min(cycle), self._count_waiters(min(cycle)))
+                first = min(cycle, key=lambda lock_id: lock_id.name)
+                yield from self._walk(first, self._count_waiters(first))
 
-    def _walk(self, root: int, blocks: int | None) -> Iterator[BlockedLock]:
+    def _walk(self, root: LockId, blocks: int | None) -> Iterator[BlockedLock]:
         """
         Yield the rows of a root and its descendants, skipping those already yielded.
 
@@ -86,31 +93,31 @@ class BlockingTree:
         yield self._build_row(root, level=0, parent=None, blocks=blocks)
         pending = [(child, root, 1) for child in reversed(self.children[root])]
         while pending:
-            index, parent, level = pending.pop()
-            if index in self.shown:
+            lock_id, parent, level = pending.pop()
+            if lock_id in self.shown:
                 continue
-            self.shown.add(index)
-            yield self._build_row(index, level, parent, blocks=None)
-            children = self.children.get(index, ())
-            pending += [(child, index, level + 1) for child in reversed(children)]
+            self.shown.add(lock_id)
+            yield self._build_row(lock_id, level, parent, blocks=None)
+            children = self.children.get(lock_id, ())
+            pending += [(child, lock_id, level + 1) for child in reversed(children)]
 
     def _build_row(
-        self, index: int, level: int, parent: int | None, blocks: int | None
+        self, lock_id: LockId, level: int, parent: LockId | None, blocks: int | None
     ) -> BlockedLock:
-        """Build the row for the lock at `index`, whose holder waits for the lock at `parent`."""
-        lock = self.locks[index]
+        """Build the row for a lock whose holder waits for `parent`."""
+        lock = self.locks[lock_id]
         return BlockedLock(
             lock=lock.id,
             level=level,
-            behind=None if parent is None else self.locks[parent].id,
+            behind=parent,
             session=lock.holder.lease_id if lock.holder and lock.holder.has_lease else None,
             waiters=len(lock.waiters),
             total_waiters=blocks,
         )
 
-    def count_blocked(self, indexes: Collection[int]) -> BlockedCount | None:
+    def count_blocked(self, lock_ids: Collection[LockId]) -> BlockedCount | None:
         """Count the waiters and locks behind some locks; None if that takes too many steps."""
-        reached, pending = set(indexes), list(indexes)
+        reached, pending = set(lock_ids), list(lock_ids)
         while pending:
             for child in self.children.get(pending.pop(), ()):
                 self.steps += 1
@@ -119,9 +126,9 @@ class BlockingTree:
                 if child not in reached:
                     reached.add(child)
                     pending.append(child)
-        waiters = sum(len(self.locks[index].waiters) for index in reached)
-        return BlockedCount(waiters, locks=len(reached) - len(indexes))  # only the further ones
+        waiters = sum(len(self.locks[lock_id].waiters) for lock_id in reached)
+        return BlockedCount(waiters, locks=len(reached) - len(lock_ids))  # only the further ones
 
-    def _count_waiters(self, index: int) -> int | None:
-        blocked = self.count_blocked([index])
+    def _count_waiters(self, lock_id: LockId) -> int | None:
+        blocked = self.count_blocked([lock_id])
         return blocked.waiters if blocked else None

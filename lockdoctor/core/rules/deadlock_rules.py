@@ -33,11 +33,17 @@ from lockdoctor.core.model.verdict import (
     VerdictKind,
     first_evidence,
 )
-from lockdoctor.core.report.blocking_tree import BlockedLock
+from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
 from lockdoctor.core.report.duplicate_candidates import doubt_repeated_value
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
-from lockdoctor.core.rules.wait_graph import Cycle, WaitEdge, WaitGraph
+from lockdoctor.core.rules.wait_graph import (
+    Cycle,
+    WaitEdge,
+    WaitGraph,
+    can_deadlock,
+    map_awaited_locks,
+)
 
 MIN_WINDOW_S = 5.0
 """The shortest --window that takes the place of MIN_STOOD_S."""
@@ -89,26 +95,23 @@ def analyze_waits(
         compared_s: The time between the run's first and last read of the keys.
     """
     # Only a lock that has a holder has an age.
-    analyzer = _WaitAnalyzer(
-        [report for report in reports if report.age is not None], queued, policy
-    )
+    held = [report for report in reports if report.age is not None]
     min_stood_s = compute_min_stood_s(window_s, policy)
-    graph = analyzer.build_graph(min_stood_s)
-    deadlocks, notes = analyzer.find_deadlocks(graph)
-    retried, excused = analyzer.find_retried_deadlocks(min_stood_s, deadlocks)
+    analyzer = _WaitAnalyzer(held, queued, policy, min_stood_s)
+    deadlocks, notes = analyzer.find_deadlocks(analyzer.contended, {})
+    retried, excused = analyzer.find_retried_deadlocks(deadlocks)
     notes = excused or notes  # the second search finds the first one's excused cycles again
     if not (retried or excused):
-        notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports), min_stood_s)
+        notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports))
     # A scan that was cut short, or a write without a window, has not seen whether its waits stand.
     # Those that outlasted it accuse nobody, but they still protect the locks behind them.
     if (window_s or policy.is_writing) and compared_s < min_stood_s:
-        min_stood_s = compared_s
-        graph = analyzer.build_graph(min_stood_s)
-    tree = graph.build_blocking_tree()
-    awaited_locks = graph.map_awaited_locks()  # lock -> the one its holder waits for
+        analyzer = _WaitAnalyzer(held, queued, policy, compared_s)
+    tree = analyzer.tree
+    rows = list(tree.list_rows())
+    roots = {row.lock for row in rows if not row.level}  # the locks at the top of the tree
     # A long wait in a queue that moves is stuck behind nothing, but it can explain a long hold.
-    queued_for = analyzer.build_graph(min_stood_s, behind_any_hold=True).map_awaited_locks()
-    roots = {row.lock for row in tree if not row.level}  # the locks at the top of the tree
+    queued_for = map_awaited_locks(analyzer.contended, analyzer.has_stood)
 
     def adjust(report: LockReport) -> LockReport:
         """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
@@ -120,18 +123,18 @@ def analyze_waits(
         if report.verdict.kind is VerdictKind.LOST_LOCK:
             return report  # the verdict is about a previous holder
         report = doubt_repeated_value(report)
-        if lock_id in awaited_locks:
-            return _adjust_blocked(report, awaited_locks[lock_id])
+        if lock_id in tree.waits:
+            return _adjust_blocked(report, tree.waits[lock_id][0])
         if lock_id in roots:
-            report = _adjust_root(report, _describe_blocked(graph, [lock_id]))
+            report = _adjust_root(report, _describe_blocked(tree, [lock_id]))
         may_be_freed = policy.is_writing or report.verdict.kind is VerdictKind.LEAKED_LOCK
         if may_be_freed and lock_id in queued_for:
-            return _adjust_blocked(report, queued_for[lock_id])
+            return _adjust_blocked(report, queued_for[lock_id][0])
         return report
 
-    tried = analyzer.map_tried_locks(min_stood_s)
+    tried = analyzer.map_tried_locks()
     adjusted = [_add_attempts(adjust(report), tried, retried, policy) for report in reports]
-    return WaitAnalysis(adjusted, tree, notes)
+    return WaitAnalysis(adjusted, rows, notes)
 
 
 def _add_attempts(
@@ -158,14 +161,10 @@ def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:
     return {family_of(report.lock.id) for report in reports if report.activity.ends}
 
 
-def _describe_blocked(graph: WaitGraph, locks: Collection[LockId]) -> list[Evidence]:
+def _describe_blocked(tree: BlockingTree, locks: Collection[LockId]) -> list[Evidence]:
     """Return the evidence of what some locks block in total; empty if it was not counted."""
-    blocked = graph.count_blocked(locks)
-    return (
-        [Blocks(waiters=blocked.waiters, locks=blocked.locks)]
-        if blocked and blocked.waiters
-        else []
-    )
+    blocked = tree.count_blocked(locks)
+    return [Blocks(**blocked._asdict())] if blocked and blocked.waiters else []
 
 
 class _Deadlock(NamedTuple):
@@ -175,14 +174,23 @@ class _Deadlock(NamedTuple):
     keys: frozenset[bytes]
 
 
+_Cycles: TypeAlias = tuple[dict[LockId, _Deadlock], list[CycleNote]]
+
+
 class _WaitAnalyzer:
     """Turns the cycles of the wait-for graph into deadlock verdicts and notes."""
 
-    def __init__(self, held: Sequence[LockReport], queued: QueuedSessions, policy: Policy) -> None:
+    def __init__(
+        self, held: Sequence[LockReport], queued: QueuedSessions, policy: Policy, min_stood_s: float
+    ) -> None:
         self.held = held
+        self.min_stood_s = min_stood_s
         self.queued = queued
         self.policy = policy
         self.reports = {report.lock.id: report for report in held if report.is_blocking}
+        locks = filter(can_deadlock, (report.lock for report in self.reports.values()))
+        self.locks = sorted(locks, key=lambda lock: lock.name)
+        self.contended = [lock for lock in self.locks if lock.waiters]
         self.traces = held[0].traces if held else {}  # all reports share one mapping
         self.waited_s = {
             waiter.key: waited_s
@@ -190,53 +198,44 @@ class _WaitAnalyzer:
             for waiter, waited_s in zip(report.lock.waiters, report.waited_s, strict=True)
         }
 
-    def build_graph(self, min_stood_s: float, *, behind_any_hold: bool = False) -> WaitGraph:
-        """Build the graph of the waits that have been unchanged for some time."""
+    def has_stood(self, lock: Lock, key: LockKey) -> bool:
+        """Return whether a key has held a lock, or has waited for it, for long enough."""
+        stood_s = self.reports[lock.id].held_s if key is lock.holder else self.waited_s[key.key]
+        return stood_s >= self.min_stood_s
 
-        def has_stood(lock: Lock, key: LockKey) -> bool:
-            is_exempt = behind_any_hold and key is lock.holder
-            return is_exempt or self._measure_stood_s(lock, key) >= min_stood_s
+    @cached_property
+    def tree(self) -> BlockingTree:
+        """Which locks are stuck behind which, going by the holds and waits that have stood."""
+        stuck = [lock for lock in self.contended if self.has_stood(lock, lock.keys[0])]
+        return BlockingTree(self.locks, map_awaited_locks(stuck, self.has_stood))
 
-        # The graph uses key counts to choose the session that is cheapest to revoke.
-        locks = (report.lock for report in self.reports.values())
-        return WaitGraph(locks, self.count_keys, has_stood)
-
-    def find_retried_deadlocks(
-        self, min_stood_s: float, known: Collection[LockId]
-    ) -> tuple[dict[LockId, _Deadlock], list[CycleNote]]:
+    def find_retried_deadlocks(self, known: Collection[LockId]) -> _Cycles:
         """Return the further deadlocks that there are if a session's retries count as one wait."""
-
-        def has_stood(lock: Lock, key: LockKey) -> bool:
-            return self._measure_stood_s(lock, key) >= min_stood_s
-
-        locks = [report.lock for lock_id, report in self.reports.items() if lock_id not in known]
+        locks = [lock for lock in self.locks if lock.id not in known]
         retrying = {}
         for lock in locks:
-            steady = {key.lease_id for key in lock.keys if has_stood(lock, key)}
-            retrying[lock.id] = {
-                session: retrying_s
+            steady = {key.lease_id for key in lock.keys if self.has_stood(lock, key)}
+            retrying[lock.id] = [
+                session
                 for session, retrying_s in self.queued.get(lock.id, {}).items()
-                if retrying_s >= min_stood_s and session not in steady
-            }
-        if not any(retrying.values()):
-            return {}, []
-        graph = WaitGraph(locks, self.count_keys, has_stood, retrying)
-        return self.find_deadlocks(graph, has_retries=True)
+                if retrying_s >= self.min_stood_s and session not in steady
+            ]
+        return self.find_deadlocks(locks, retrying) if any(retrying.values()) else ({}, [])
 
-    def map_tried_locks(self, min_stood_s: float) -> dict[LeaseId, LockId]:
+    def map_tried_locks(self) -> dict[LeaseId, LockId]:
         """Map each session that has queued behind another's stuck hold, even once, to that lock."""
         tried: dict[LeaseId, LockId] = {}
         for lock_id, sessions in self.queued.items():
             report = self.reports[lock_id]
-            if report.leak or report.held_s >= min_stood_s:
+            if report.leak or report.held_s >= self.min_stood_s:
                 for session in sessions.keys() - {key.lease_id for key in report.lock.owners}:
                     tried.setdefault(session, lock_id)
         return tried
 
-    def find_deadlocks(
-        self, graph: WaitGraph, *, has_retries: bool = False
-    ) -> tuple[dict[LockId, _Deadlock], list[CycleNote]]:
+    def find_deadlocks(self, among: list[Lock], retrying: dict[LockId, list[LeaseId]]) -> _Cycles:
         """Return each deadlocked lock's deadlock, and a note for each cycle that limits excuse."""
+        # The graph uses key counts to choose the session that is cheapest to revoke.
+        graph = WaitGraph(among, self.count_keys, self.has_stood, retrying)
         deadlocks, excused = {}, []
         for cycle in self._find_lasting_cycles(graph):
             locks = graph.find_involved_locks(cycle)
@@ -246,15 +245,12 @@ class _WaitAnalyzer:
                 continue
             keys = (key for lock in locks for key in self.reports[lock].lock.keys)
             cycle_keys = frozenset(key.key for key in keys if key.lease_id in cycle.sessions)
-            verdict = self._build_verdict(
-                cycle, _describe_blocked(graph, locks), has_retries=has_retries
-            )
+            blocked = _describe_blocked(self.tree, locks)
+            verdict = self._build_verdict(cycle, blocked, has_retries=bool(retrying))
             deadlocks.update(dict.fromkeys(locks, _Deadlock(verdict, cycle_keys)))
         return deadlocks, excused[:MAX_CYCLE_NOTES]
 
-    def find_unconfirmed_cycle(
-        self, released_families: Collection[LockId], min_stood_s: float
-    ) -> list[CycleNote]:
+    def find_unconfirmed_cycle(self, released_families: Collection[LockId]) -> list[CycleNote]:
         """Return a note on the first cycle that has not stood yet, among locks never released."""
         locks = (
             report.lock
@@ -263,7 +259,7 @@ class _WaitAnalyzer:
             if not (released_families and family_of(report.lock.id) in released_families)
         )
         for cycle in self._find_lasting_cycles(WaitGraph(locks)):
-            if self._measure_cycle_age_s(cycle) < min_stood_s:
+            if self._measure_cycle_age_s(cycle) < self.min_stood_s:
                 return [CycleNote(_name_locks(cycle), is_excused=False)]
         return []
 
@@ -354,12 +350,6 @@ class _WaitAnalyzer:
                 waits_s.append(self.queued[lock.id][waiter])
             ages_s += [self.reports[lock.id].held_s, max(waits_s)]
         return min(ages_s)
-
-    def _measure_stood_s(self, lock: Lock, key: LockKey) -> float:
-        """Return how long a key has held a lock, or has waited for it, at least."""
-        if key is lock.holder:
-            return self.reports[lock.id].held_s
-        return self.waited_s[key.key]
 
     def _is_expiring(self, edge: WaitEdge) -> bool:
         """Return whether either lease of an edge is gone or expiring, which breaks the cycle."""

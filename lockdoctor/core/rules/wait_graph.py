@@ -19,7 +19,6 @@ from __future__ import annotations
 
 from collections import deque
 from collections.abc import Callable, Collection, Iterable, Mapping, Sequence
-from functools import cached_property
 from itertools import count, pairwise
 from types import MappingProxyType
 from typing import NamedTuple
@@ -28,7 +27,6 @@ from msgspec import Struct
 
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey, Recipe
-from lockdoctor.core.report.blocking_tree import BlockedCount, BlockedLock, BlockingTree
 from lockdoctor.core.report.strong_components import find_strong_components
 
 
@@ -139,6 +137,22 @@ def list_links(locks: Iterable[Lock]) -> list[Link]:
     return [link for link in links.values() if link.waits]
 
 
+def map_awaited_locks(locks: Sequence[Lock], has_stood: HasStood) -> dict[LockId, list[LockId]]:
+    """Map each lock whose holder itself waits to the other locks that it waits for, in order."""
+    waits: dict[LeaseId, dict[LockId, None]] = {}
+    for lock in locks:
+        for key in lock.waiters:
+            if key.has_lease and has_stood(lock, key):
+                waits.setdefault(key.lease_id, {})[lock.id] = None
+    return {
+        lock.id: awaited
+        for lock in locks
+        if (
+            awaited := [other for other in waits.get(lock.keys[0].lease_id, ()) if other != lock.id]
+        )
+    }
+
+
 class WaitGraph:
     """
     Which session waits for which.
@@ -166,7 +180,6 @@ class WaitGraph:
         held = (lock for lock in locks if can_deadlock(lock) and has_stood(lock, lock.keys[0]))
         contended = (lock for lock in held if lock.waiters or lock.id in retrying)
         self._locks = sorted(contended, key=lambda lock: lock.name)
-        self._index_of = {lock.id: index for index, lock in enumerate(self._locks)}
         # A key without a lease is a node of its own. Real lease IDs have only 64 bits.
         fake_ids = count(2**64)
         # Each lock's queue as lease IDs, holder first, in the same order as `_locks`.
@@ -203,31 +216,6 @@ class WaitGraph:
             cycles.append(Cycle(edges=edges, sessions=sessions, breaker=breaker))
         return sorted(cycles, key=lambda cycle: _list_waits(cycle.edges))
 
-    def build_blocking_tree(self) -> list[BlockedLock]:
-        """
-        Return the blocking tree, flattened: each root, then the locks blocked behind it.
-
-        The roots that block the most waiters come first, and each lock appears once. A lock that
-        neither blocks another lock nor is blocked by one is omitted.
-        """
-        return list(BlockingTree(self._locks, self._locks_awaited_by_holders).list_rows())
-
-    def count_blocked(self, locks: Collection[LockId]) -> BlockedCount | None:
-        """Count what some locks block, directly or indirectly; None if that takes too long."""
-        return self._counting_tree.count_blocked({self._index_of[lock] for lock in locks})
-
-    @cached_property
-    def _counting_tree(self) -> BlockingTree:
-        """One tree for all counts, which then share its budget of steps."""
-        return BlockingTree(self._locks, self._locks_awaited_by_holders)
-
-    def map_awaited_locks(self) -> dict[LockId, LockId]:
-        """Map each lock whose holder is itself waiting to the first lock that it waits for."""
-        return {
-            self._locks[index].id: self._locks[awaited[0]].id
-            for index, awaited in self._locks_awaited_by_holders.items()
-        }
-
     def find_involved_locks(self, cycle: Cycle) -> frozenset[LockId]:
         """
         Return the locks that one of a deadlock's sessions holds, and that one of them waits for.
@@ -240,20 +228,6 @@ class WaitGraph:
             for index in held
             if not cycle.sessions.isdisjoint(self._queues[index][1:])
         )
-
-    @cached_property
-    def _locks_awaited_by_holders(self) -> dict[int, list[int]]:
-        """For each lock whose holder waits elsewhere, the indexes of the awaited locks."""
-        # Locks are identified by their index in `_locks`.
-        waits: dict[int, list[int]] = {}
-        for index, lock in enumerate(self._locks):
-            if lock.holder and lock.holder.has_lease:
-                positions = self._get_positions(lock.holder.lease_id)
-                # Position 0 is the holder, so any other position is a wait.
-                awaited = {other for other, position in positions if position} - {index}
-                if awaited:
-                    waits[index] = sorted(awaited)
-        return waits
 
     def _get_positions(self, lease: LeaseId) -> Sequence[tuple[int, int]]:
         """Return (lock index, position) for each queue that a session is in."""

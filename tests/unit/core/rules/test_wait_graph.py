@@ -14,7 +14,8 @@ from msgspec.structs import replace
 
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
-from lockdoctor.core.rules.wait_graph import Cycle, WaitGraph, list_links
+from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
+from lockdoctor.core.rules.wait_graph import Cycle, WaitGraph, list_links, map_awaited_locks
 from tests.support.analysis.graphs import mutually_reachable, reach_from
 from tests.support.effort import examples
 from tests.support.factories.reports import a_key
@@ -38,6 +39,10 @@ def a_queue(name: bytes, leases: Sequence[int], kind: Kind = Kind.LOCK) -> Lock:
 
 def cycles(queues: Queues) -> list[Cycle]:
     return WaitGraph(mutexes(queues)).find_cycles()
+
+
+def tree_rows(locks: list[Lock]) -> list[BlockedLock]:
+    return list(BlockingTree(locks, map_awaited_locks(locks, lambda *_: True)).list_rows())
 
 
 def edges(cycle: Cycle) -> list[tuple[int, str, int]]:
@@ -196,7 +201,7 @@ def test_cycles_do_not_depend_on_lock_order(queues: Queues) -> None:
 @given(some_queues())
 @examples(200)
 def test_tree_lists_each_lock_once_under_a_lock_its_holder_waits_for(queues: Queues) -> None:
-    rows = WaitGraph(mutexes(queues)).build_blocking_tree()
+    rows = tree_rows(mutexes(queues))
     names = [row.lock.name for row in rows]
     behind = {
         name: {n for n, other in queues.items() if n != name and leases[0] in other[1:]}
@@ -222,11 +227,11 @@ def test_tree_lists_each_lock_once_under_a_lock_its_holder_waits_for(queues: Que
 
 
 def test_tree_roots_are_sorted_by_blocked_waiters() -> None:
-    rows = WaitGraph(
+    rows = tree_rows(
         mutexes({
             "a": [1, 2], "b": [2, 9], "x": [5, 6, 3], "y": [6, 7], "z": [7, 8], "alone": [4, 10],
         })
-    ).build_blocking_tree()  # fmt: skip
+    )  # fmt: skip
 
     assert [(row.level, row.lock.name, row.total_waiters) for row in rows] == [
         (0, b"x", 4),
@@ -238,7 +243,7 @@ def test_tree_roots_are_sorted_by_blocked_waiters() -> None:
 
 
 def test_locks_blocked_by_a_cycle_are_nested_under_it() -> None:
-    rows = WaitGraph(mutexes({"p": [1, 2], "q": [2, 1, 3], "c": [3, 4]})).build_blocking_tree()
+    rows = tree_rows(mutexes({"p": [1, 2], "q": [2, 1, 3], "c": [3, 4]}))
 
     assert [(row.level, row.lock.name, row.total_waiters) for row in rows] == [
         (0, b"p", 4),
@@ -255,7 +260,7 @@ def test_cycle_with_100_000_waiters_is_found_in_seconds() -> None:
     started = time.process_time()
     graph = WaitGraph(locks)
     (cycle,) = graph.find_cycles()
-    tree = graph.build_blocking_tree()
+    tree = tree_rows(locks)
 
     assert cycle.sessions == {1, 2}
     assert cycle.breaker == 2
