@@ -14,10 +14,9 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.scan_data import ScanData
-from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.keys import OtherKeys
 from lockdoctor.core.evidence.leads import SharedSession
-from lockdoctor.core.evidence.queue import WaitCycle
+from lockdoctor.core.evidence.queue import CheapestBreak, WaitCycle
 from lockdoctor.core.evidence.shared_sessions import LeaseReused
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
@@ -32,19 +31,30 @@ _SHARING = (OtherKeys, LeaseReused, SharedSession)
 _NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
 
 
-def find_sharing(lock: LockReport) -> Evidence | None:
-    """Return the evidence that the holder's session is shared and worth keeping, or None."""
-    if _must_end_session(lock):
-        return None
-    facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
-    sharing = (fact for fact in facts if isinstance(fact, _SHARING))
-    return next((fact for fact in sharing if not _is_part_of_hold(fact, lock)), None)
+KEYS_PER_SESSION_IN_CYCLE = 2
+"""One that holds a lock, and one that waits for the next."""
 
 
-def _is_part_of_hold(fact: Evidence, lock: LockReport) -> bool:
-    """Return whether the lease's only other key is a writer's intent, which blocks readers."""
+def is_session_shared(lock: LockReport, key: LockKey | None = None) -> bool:
+    """Return whether the holder's session is shared and worth keeping; False for any other key."""
     holder = lock.lock.holder
-    return holder is not None and fact == OtherKeys(1, (name_intent_key(holder),))
+    if holder is None or (key or holder) != holder or _must_end_session(lock):
+        return False
+    # A writer's intent is part of its hold, and would go on blocking readers.
+    intent = OtherKeys(1, (name_intent_key(holder),))
+    facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
+    return any(isinstance(fact, _SHARING) and fact != intent for fact in facts)
+
+
+def is_breaker_shared(cycle: WaitCycle, breaker: CheapestBreak) -> bool:
+    """
+    Return whether the cheapest session of a deadlock serves more, and one key alone breaks it.
+
+    Revoking that session would end healthy holds or registrations, so `revoke` would refuse. It
+    would also refuse a session that retries, whose keys change before the plan is confirmed.
+    """
+    is_one_ring = 1 < len(cycle.ring) == cycle.sessions  # else it waits for itself, or they overlap
+    return cycle.has_retries or (is_one_ring and breaker.keys > KEYS_PER_SESSION_IN_CYCLE)
 
 
 def _may_be_freed(lock: LockReport, policy: Policy) -> bool:
@@ -65,7 +75,7 @@ def find_holder_to_trace(lock: LockReport, policy: Policy) -> LockKey | None:
     if _must_end_session(lock):
         return None
     is_held = not (lock.is_released or lock.lock.foreign_holder)
-    is_open = is_held and lock.lock.kind in CONTENDED_KINDS and find_sharing(lock) is None
+    is_open = is_held and lock.lock.kind in CONTENDED_KINDS and not is_session_shared(lock)
     return holder if is_open else None
 
 

@@ -6,6 +6,7 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
+from lockdoctor.core.analysis.shared_sessions import is_breaker_shared
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.recipes.hand_made import has_leader_word
@@ -22,9 +23,6 @@ from lockdoctor.output.messages.suggested_commands import (
     release_command,
     revoke_command,
 )
-
-KEYS_PER_SESSION_IN_CYCLE = 2
-"""One that holds a lock, and one that waits for the next."""
 
 MAX_LEASE_COMMANDS = 3
 """The most leases per finding for which a command is suggested."""
@@ -156,12 +154,14 @@ def _suggest_release(finding: Finding, user_flags: UserFlags) -> SuggestedComman
 def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
     """Suggest revoking the session that the analysis chose as the cheapest way out."""
     verdict, label = finding.verdict, "Break the deadlock (asks first)"
-    breaker = first_evidence([verdict], CheapestBreak)
-    if breaker is None or _may_depose_leader(verdict):
+    cycle, breaker = verdict.reason, first_evidence([verdict], CheapestBreak)
+    if not isinstance(cycle, WaitCycle) or breaker is None or _may_depose_leader(verdict):
         return SuggestedCommand(label, (), is_revoke=True)
     user_flags = user_flags.for_several_locks()
-    if (name := _find_lock_to_release(verdict, breaker)) is not None:
-        queues = _list_retried_queues(verdict)
+    name = next(edge.waits_for for edge in cycle.ring if edge.behind == breaker.lease)
+    if is_breaker_shared(cycle, breaker) and is_nameable(name):
+        # Between two attempts of a session that retries, no key leads `revoke` to the other queues.
+        queues = sorted(edge.waits_for + b"/" for edge in cycle.ring) if cycle.has_retries else []
         user_flags = user_flags if queues else user_flags.for_lock(name)
         line = revoke_command(user_flags, [name], {"--how": "release"}, prefixes=queues)
     else:
@@ -174,31 +174,6 @@ def _may_depose_leader(verdict: Verdict) -> bool:
     """Return whether a cycle of several sessions has a lock that is named like a leader."""
     ring = verdict.reason.ring if isinstance(verdict.reason, WaitCycle) else ()
     return len(ring) > 1 and any(has_leader_word(edge.waits_for) for edge in ring)
-
-
-def _list_retried_queues(verdict: Verdict) -> list[bytes]:
-    """Return the queues of a cycle of retries. Between attempts, no key leads `revoke` to them."""
-    cycle = verdict.reason
-    if not isinstance(cycle, WaitCycle) or not cycle.has_retries:
-        return []
-    return sorted(edge.waits_for + b"/" for edge in cycle.ring)
-
-
-def _find_lock_to_release(verdict: Verdict, breaker: CheapestBreak) -> bytes | None:
-    """
-    Return the lock whose key alone breaks a deadlock, if the cheapest session serves more.
-
-    Revoking that session would end healthy holds or registrations, so `revoke` would refuse. It
-    would also refuse a session that retries, whose keys change before the plan is confirmed.
-    """
-    cycle = verdict.reason
-    if not isinstance(cycle, WaitCycle):
-        return None
-    is_one_ring = 1 < len(cycle.ring) == cycle.sessions  # else it waits for itself, or they overlap
-    if not (cycle.has_retries or (is_one_ring and breaker.keys > KEYS_PER_SESSION_IN_CYCLE)):
-        return None
-    name = next(edge.waits_for for edge in cycle.ring if edge.behind == breaker.lease)
-    return name if is_nameable(name) else None
 
 
 def _prefix_if_keys_are_hidden(report: LockReport | None, lease: LeaseId) -> list[bytes]:

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import NamedTuple
 
-from lockdoctor.core.analysis.shared_sessions import find_sharing
+from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.locks.locks import CONTENDED_KINDS
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.report.findings import Finding, LockReport
@@ -50,7 +50,7 @@ def release_group(
     first = next(releases)
     if first is None:
         return None
-    keeps_session = first.keeps_session or any(find_sharing(lock) for lock, _ in leaks)
+    keeps_session = first.keeps_session or any(is_session_shared(lock) for lock, _ in leaks)
     flags = {"--how": "release" if keeps_session else None}
     command = revoke_command(report.user_flags, (), flags, prefixes=[prefix], count=len(leaks))
     return GroupRelease(command, len(leaks), keeps_session)

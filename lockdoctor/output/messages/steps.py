@@ -13,7 +13,7 @@ import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import NamedTuple
 
-from lockdoctor.core.analysis.shared_sessions import find_sharing
+from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import FreedBefore, MovesByExpiry
 from lockdoctor.core.evidence.leads import CodeLead
@@ -231,7 +231,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
 def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
     """Return a finding, and after it the other leaks whose locks the same session holds."""
     lease_id, lock = find_leaking_lease(finding), finding.lock
-    if lease_id is None or lock is None or find_sharing(lock) is None:
+    if lease_id is None or lock is None or not is_session_shared(lock):
         return [finding]
     held = report.findings_by_holder.get(lease_id, [])
     # Alertmanager gets the steps of every finding, and one session can leak thousands of locks.
@@ -267,7 +267,7 @@ def release_group_step(
     is_confirmed = verdict.kind is VerdictKind.LEAKED_LOCK
     note = "asks for each" if is_offered_singly and not is_confirmed else "asks first"
     if release.keeps_session and any(
-        other.lock and find_sharing(other.lock) for other in releasable
+        other.lock and is_session_shared(other.lock) for other in releasable
     ):
         note = f"asks first; deletes only the key{'s' if release.lock_count > 1 else ''}"
     if (lock and lock.leaks_sessions) or first_evidence([verdict], FreedBefore):

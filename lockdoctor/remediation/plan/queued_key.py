@@ -4,7 +4,7 @@ from __future__ import annotations
 
 from msgspec import Struct
 
-from lockdoctor.core.analysis.shared_sessions import find_sharing
+from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.renewals import SlowByDesign, Unobservable
 from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, LockKey, Seniority
@@ -175,7 +175,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     @property
     def is_session_shared(self) -> bool:
         """Return whether the key holds its lock on a session that is known to serve more."""
-        return self.key == self.report.lock.holder and find_sharing(self.report) is not None
+        return is_session_shared(self.report, self.key)
 
     @property
     def status(self) -> str:

@@ -6,7 +6,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.core.analysis.shared_sessions import find_sharing
+from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.past.earlier_keys import MAX_READS, MAX_VALUE_BYTES, choose_revisions
@@ -26,7 +26,7 @@ REQUEST = ScanRequest(
 def is_shared(cluster):
     report = run(scan(REQUEST, ScanEnvironment(cluster, cluster.clock)))
     (lock,) = (lock for lock in report.lock_groups if lock.leak)
-    return find_sharing(lock) is not None
+    return is_session_shared(lock)
 
 
 def job(cluster, name, lease):
