@@ -19,8 +19,9 @@ Examples:
   lockdoctor revoke -p /jobs/ --max-hold 10m --yes   # confirmed leaks only
 
 \b
-Exit status: 0 done, or nothing to do; 1 declined, refused or failed, or the
-leak came back; 2 usage; 3 etcd or the journal failed; 130 interrupted.
+Exit status: 0 done, nothing to do, or only planned (as without a terminal or
+--yes); 1 declined at the prompt, refused or failed, or the leak came back;
+2 usage; 3 etcd or the journal failed; 130 interrupted.
 """
 
 
