@@ -15,6 +15,7 @@ from lockdoctor.core.inference.queue_activity import Move, QueueActivity, Queues
 from lockdoctor.core.inference.watch_events import WatchGap
 from lockdoctor.core.locks.locks import Basis, Hold, KeySnapshot, Kind, Lock, LockKey
 from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.recipes.configured_kinds import Surroundings
 from lockdoctor.core.locks.recipes.grouping import (
     QueueId,
     build_released_lock,
@@ -109,7 +110,7 @@ class _OwnershipTracker:
             for lock in (*known, *prefix.first_locks)
             for neighbor in find_neighbors(lock, registry)
         )
-        policy = replace(self._policy, neighbors=self._policy.neighbors.union(neighbors))
+        policy, outside = self._policy, Surroundings(prefix.outside.neighbors.union(neighbors))
         queues = Queues(prefix.first_locks, prefix.first.answered_at, registry)
         for event in events:
             at = event.seen_at
@@ -118,7 +119,8 @@ class _OwnershipTracker:
                 if move in {Move.TOOK, Move.MOVED_UP}:
                     if queue not in lock_by_queue:
                         # The queue is not a known election or registration, so classify its key.
-                        (lock_by_queue[queue],) = group_into_locks([key], prefix.prefix, policy)
+                        (lock,) = group_into_locks([key], prefix.prefix, policy, outside)
+                        lock_by_queue[queue] = lock
                     self._open_period(lock_by_queue[queue], key, at)
                 elif move in {Move.ENDED, Move.GAVE_UP} and key.hold in self.open_periods:
                     self.ended.append(

@@ -25,6 +25,7 @@ from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, NoSampleReaso
 from lockdoctor.core.locks.locks import Hold, KeySnapshot, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.progress_page import PageSample
+from lockdoctor.core.locks.recipes.configured_kinds import NO_SURROUNDINGS, Surroundings
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.locks.recipes.hand_made import list_holds
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
@@ -45,6 +46,7 @@ class PrefixData(Struct, frozen=True, kw_only=True):
     """The keys of the first snapshot, grouped into locks."""
     last_locks: list[Lock] | None = None
     """The keys of the last snapshot, grouped into locks; None if that has not been done yet."""
+    outside: Surroundings = NO_SURROUNDINGS
 
     @property
     def latest(self) -> KeySnapshot:
@@ -241,7 +243,7 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         if prefix_data.last.keys == prefix_data.first.keys:  # saves 2% of a scan in `make bench`
             return prefix_data.first_locks, list(prefix_data.first_locks)
         return prefix_data.first_locks, group_into_locks(
-            prefix_data.last.keys, prefix_data.prefix, self.policy
+            prefix_data.last.keys, prefix_data.prefix, self.policy, prefix_data.outside
         )
 
     @property

@@ -13,7 +13,6 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import Kind, LockKey
 from lockdoctor.core.locks.name_pattern import WILDCARD, PatternSet
-from lockdoctor.core.locks.recipes.configured_kinds import Neighbor
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
 
 DEFAULT_MAX_HOLD_S = 300.0
@@ -264,10 +263,6 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     The keys named individually on the command line. --kind applies to them even if they look like
     data.
     """
-    neighbors: frozenset[Neighbor] = frozenset()
-    """Keys outside the scanned range that reveal the kind of keys inside it."""
-    later_keys: frozenset[bytes] = frozenset()
-    """The keys in the scanned range that may be waiting behind an older key outside it."""
     warnings: tuple[str, ...] = ()
     """The parts of lockdoctor.toml that have no effect, one sentence each."""
 

@@ -77,7 +77,7 @@ async def read_later_keys(
         prefix[: prefix.rfind(b"/") + 1]
         for prefix, locks in scanned.items()
         for lock in locks
-        if lock.seniority is Seniority.OLDEST and cuts_possible_queue(prefix, lock.name)
+        if lock.seniority is not Seniority.NONE and cuts_possible_queue(prefix, lock.name)
     }
     later: set[bytes] = set()
     for directory in sorted(directories):

@@ -16,6 +16,7 @@ from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, KeySnapshot, Kind, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.recipes.configured_kinds import Surroundings
 from lockdoctor.core.locks.recipes.grouping import group_into_locks, queue_of, queue_of_key
 from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.core.rules.session_rules import find_replaced_leases
@@ -26,21 +27,26 @@ from lockdoctor.scan.keys.key_watcher import KeyWatcher, is_after
 class PrefixReader:
     """The keys under one prefix during a run: the first read, the watch events, the last read."""
 
-    def __init__(self, prefix: bytes, first: KeySnapshot, policy: Policy) -> None:
+    def __init__(
+        self, prefix: bytes, first: KeySnapshot, policy: Policy, outside: Surroundings
+    ) -> None:
         self.prefix = prefix
         self._policy = policy
+        self._outside = outside
         self.first = first
-        self.locks = group_into_locks(first.keys, prefix, policy)
+        self.locks = group_into_locks(first.keys, prefix, policy, outside)
         """The locks that the keys formed at the first read."""
         self._latest_grouping: tuple[tuple[LockKey, ...], list[Lock]] = first.keys, self.locks
         """The watch's latest keys and the locks they form, cached because grouping is expensive."""
         self._last: KeySnapshot | None = None
         self._watch: KeyWatcher | None = None
 
-    def regroup(self, policy: Policy) -> None:
-        """Group the keys by a policy that knows more about their neighbors."""
-        self._policy = policy
-        self.locks = group_into_locks(self.first.keys, self.prefix, policy)
+    def set_later_keys(self, later_keys: frozenset[bytes]) -> None:
+        """Group the keys again if others now wait behind a key outside the prefix."""
+        if later_keys == self._outside.later_keys:
+            return
+        self._outside = self._outside._replace(later_keys=later_keys)
+        self.locks = group_into_locks(self.first.keys, self.prefix, self._policy, self._outside)
         self._latest_grouping = self.first.keys, self.locks
 
     def watch(
@@ -78,7 +84,7 @@ class PrefixReader:
         """
         if self._watch is None or self._last is None:
             return None
-        successor = PrefixReader(self.prefix, self._last, policy)
+        successor = PrefixReader(self.prefix, self._last, policy, self._outside)
         successor._watch, self._watch = self._watch, None
         successor._watch.hand_over(self._last, on_last_key_deleted, stop)
         return successor
@@ -154,7 +160,9 @@ class PrefixReader:
     def has_seen_lock(self) -> bool:
         """Return whether a lock or an election has had a key at any time during the run."""
         written = {event.key.key: event.key for event in self.events if isinstance(event, KeyPut)}
-        new_locks = group_into_locks(list(written.values()), self.prefix, self._policy)
+        new_locks = group_into_locks(
+            list(written.values()), self.prefix, self._policy, self._outside
+        )
         return any(lock.kind in CONTENDED_KINDS for lock in (*self.locks, *new_locks))
 
     def find_leases_missing_from_last_read(self) -> set[LeaseId]:
@@ -276,13 +284,15 @@ class PrefixReader:
             events=self.events,
             first_locks=self.locks,
             last_locks=last_locks,
+            outside=self._outside,
         )
 
     def _group_into_locks(self, keys: tuple[LockKey, ...]) -> list[Lock]:
         """Group keys into locks, reusing the previous result if no key has changed."""
         # The watch returns the same tuple until a key changes, so identity is enough.
         if self._latest_grouping[0] is not keys:
-            self._latest_grouping = keys, group_into_locks(keys, self.prefix, self._policy)
+            locks = group_into_locks(keys, self.prefix, self._policy, self._outside)
+            self._latest_grouping = keys, locks
         return list(self._latest_grouping[1])
 
     async def close(self) -> None:

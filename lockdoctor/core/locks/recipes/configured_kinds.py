@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections.abc import Set as AbstractSet
 from typing import NamedTuple, Protocol
 
 from msgspec.structs import replace
@@ -18,6 +17,18 @@ class Neighbor(NamedTuple):
     """The unique name of the recipe that the key matched."""
     directory: bytes
     """The prefix that the key shares with those other keys."""
+
+
+class Surroundings(NamedTuple):
+    """What a scan has read outside its prefixes that matters for the keys inside."""
+
+    neighbors: frozenset[Neighbor] = frozenset()
+    """Keys outside the scanned range that reveal the kind of keys inside it."""
+    later_keys: frozenset[bytes] = frozenset()
+    """The keys in the scanned range that may be waiting behind an older key outside it."""
+
+
+NO_SURROUNDINGS = Surroundings()
 
 
 class KindPolicy(Protocol):
@@ -45,14 +56,6 @@ class KindPolicy(Protocol):
 
     def is_configured_by_flag(self, name: bytes) -> bool:
         """Return whether a lock's kind comes only from --kind, which applies to every key."""
-
-    @property
-    def neighbors(self) -> AbstractSet[Neighbor]:
-        """Return the neighbors that are known to exist, even outside the scanned range."""
-
-    @property
-    def later_keys(self) -> AbstractSet[bytes]:
-        """Return the keys that may be waiting behind an older key outside the scanned range."""
 
 
 def with_configured_kind(lock: Lock, policy: KindPolicy, *, is_data: bool = False) -> Lock:

@@ -14,8 +14,10 @@ from msgspec.structs import replace
 
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, Lock, LockId, LockKey, Recipe
 from lockdoctor.core.locks.recipes.configured_kinds import (
+    NO_SURROUNDINGS,
     KindPolicy,
     Neighbor,
+    Surroundings,
     with_configured_kind,
 )
 from lockdoctor.core.locks.recipes.hand_made import recognize_hand_made, with_kind_from_name
@@ -53,7 +55,12 @@ def queue_of_key(key: LockKey, registry: RecipeRegistry = BUILT_IN) -> QueueId:
     return QueueId(name, recipe.recipe)
 
 
-def group_into_locks(keys: Sequence[LockKey], prefix: bytes, policy: KindPolicy) -> list[Lock]:
+def group_into_locks(
+    keys: Sequence[LockKey],
+    prefix: bytes,
+    policy: KindPolicy,
+    outside: Surroundings = NO_SURROUNDINGS,
+) -> list[Lock]:
     """
     Group the keys under one prefix, read at one revision, into locks sorted by name.
 
@@ -65,8 +72,8 @@ def group_into_locks(keys: Sequence[LockKey], prefix: bytes, policy: KindPolicy)
     registry = policy.recipes
     queues: _Queues = defaultdict(dict)
     # Neighbors are keys that reveal the kind of other keys in their directory, as Patroni's member
-    # keys do for its leader key. The policy supplies those outside the scanned range.
-    neighbors = set(policy.neighbors)
+    # keys do for its leader key.
+    neighbors = set(outside.neighbors)
     for key in keys:
         recipe, name = registry.match_key(key)
         queue = queues[recipe.recipe].get(name)
@@ -101,7 +108,8 @@ def group_into_locks(keys: Sequence[LockKey], prefix: bytes, policy: KindPolicy)
         return name in queues[Recipe.GO_MUTEX] or policy.kind_of(name) not in {None, Kind.LOCK}
 
     # A name is only a guess, so it changes nothing about a mutex that its key blocks.
-    return sorted(recognize_hand_made(grouped, policy, is_excluded), key=attrgetter("name"))
+    grouped = recognize_hand_made(grouped, policy, is_excluded, outside.later_keys)
+    return sorted(grouped, key=attrgetter("name"))
 
 
 def _find_guarded_data(

@@ -148,7 +148,10 @@ def with_kind_from_name(lock: Lock, policy: KindPolicy) -> Lock:
 
 
 def recognize_hand_made(
-    locks: Sequence[Lock], policy: KindPolicy, is_excluded: Callable[[bytes], bool]
+    locks: Sequence[Lock],
+    policy: KindPolicy,
+    is_excluded: Callable[[bytes], bool],
+    later_keys: frozenset[bytes],
 ) -> list[Lock]:
     """
     Return the locks with kinds from their names, and with their seniority in a possible queue.
@@ -169,11 +172,10 @@ def recognize_hand_made(
             queues.setdefault(queue, []).append((named.holder.create_revision, index))
     # The holder's key may lack a lease, and still blocks its queue.
     unleased = (lock for lock in locks if queues and not lock.keys[0].has_lease)
-    behind_unleased = find_keys_behind(unleased, result)
+    later_keys |= find_keys_behind(unleased, result)
     for members in queues.values():
         for position, (_, index) in enumerate(sorted(members)):
-            name = result[index].name
-            is_later = position or name in behind_unleased or name in policy.later_keys
+            is_later = position or result[index].name in later_keys
             seniority = Seniority.LATER if is_later else Seniority.OLDEST
             result[index] = replace(result[index], seniority=seniority)
     return result
