@@ -29,28 +29,33 @@ async def check_empty_prefix(
             return SimilarPrefix(prefix=prefix, similar=stored, keys=keys)
     for similar in suggest_prefixes(prefix):
         with contextlib.suppress(AccessDeniedError):
-            key_count = await cluster.count_keys(similar)
-            if key_count and prefix.startswith(similar):
-                # Keys created under the prefix since it was read are no sign of a typo.
-                key_count -= await cluster.count_keys(prefix)
-            if key_count > 0:
-                note = SimilarPrefix(prefix=prefix, similar=similar, keys=key_count)
-                return await _complete_last_segment(note, cluster)
+            if note := await _try_suggestion(prefix, similar, cluster):
+                return note
     return EmptyPrefix(prefix)
 
 
-async def _complete_last_segment(note: SimilarPrefix, cluster: Cluster) -> SimilarPrefix:
-    """Extend a suggestion that ends in the middle of a name: /app/ instead of /ap."""
-    if note.similar.endswith(b"/") or note.keys > MAX_KEYS_TO_COMPLETE:
+async def _try_suggestion(prefix: bytes, similar: bytes, cluster: Cluster) -> SimilarPrefix | None:
+    """Return a note if the similar prefix has keys, and they are not those of `prefix` itself."""
+    note = SimilarPrefix(prefix=prefix, similar=similar, keys=await cluster.count_keys(similar))
+    if not note.keys:
+        return None
+    is_whole_name, includes_prefix = similar.endswith(b"/"), prefix.startswith(similar)
+    if note.keys > MAX_KEYS_TO_COMPLETE or (is_whole_name and not includes_prefix):
         return note
-    revision = (await cluster.read_revision(note.similar)).revision
-    oldest = await cluster.oldest_keys(note.similar, revision)
+    revision = (await cluster.read_revision(similar)).revision
+    oldest = await cluster.oldest_keys(similar, revision)
+    # The count of /locks includes any lock under /locks/ that was held at that moment. So only
+    # the name of another key shows a typo there, and no difference between two counts does.
     if oldest is None or not oldest.keys:
+        return None if includes_prefix else note
+    key = oldest.keys[0].key
+    if key.startswith(prefix):
+        return None
+    if is_whole_name:
         return note
-    rest, slash, _ = oldest.keys[0].key.removeprefix(note.similar).partition(b"/")
-    completed = note.similar + rest + slash
-    if completed == note.prefix:  # a key was created under it in the meantime
-        return note
+    # Extend a suggestion that ends in the middle of a name: /app/ instead of /ap.
+    rest, slash, _ = key.removeprefix(similar).partition(b"/")
+    completed = similar + rest + slash
     return replace(note, similar=completed, keys=await cluster.count_keys(completed))
 
 

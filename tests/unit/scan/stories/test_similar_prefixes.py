@@ -58,6 +58,17 @@ def test_lock_acquired_during_scan_is_not_suggested_as_similar_prefix(after_s: f
     assert scan_prefix(b"/new/", setup).similar_prefixes == ()
 
 
+@pytest.mark.parametrize("prefix", [b"/new/", b"/new//"])
+@pytest.mark.parametrize("after_s", [number / 1000 for number in range(1, 25)])
+def test_lock_held_between_two_requests_is_no_sign_of_a_typo(prefix: bytes, after_s: float) -> None:
+    def setup(cluster: FakeCluster) -> None:
+        lease_id = cluster.session(60)
+        cluster.at(START + after_s, lambda: cluster.put(prefix + b"lock", lease_id=lease_id))
+        cluster.at(START + after_s + 0.001, lambda: cluster.revoke(lease_id))
+
+    assert scanned(setup, replace(ONE_LOOK, prefixes=(prefix,))).similar_prefixes == ()
+
+
 @pytest.mark.parametrize(
     ("prefix", "similar"),
     [
