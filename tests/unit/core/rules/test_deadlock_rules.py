@@ -17,17 +17,25 @@ from lockdoctor.core.evidence.queue import (
     NoSingleBreak,
     WaitCycle,
 )
+from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.core.locks.locks import KeySnapshot, Kind, Lock, LockKey
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
 from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorRuns
-from lockdoctor.core.model.verdict import Advice, Confidence, Severity, VerdictKind
+from lockdoctor.core.model.verdict import (
+    Advice,
+    Confidence,
+    Severity,
+    Verdict,
+    VerdictKind,
+    first_evidence,
+)
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.report.report import ClusterInfo, Report
-from lockdoctor.core.rules.deadlock_rules import analyze_waits
+from lockdoctor.core.rules.deadlock_rules import analyze_waits, compute_min_stood_s
 from lockdoctor.output.messages.block import list_blocks
 from lockdoctor.output.messages.findings import MAY_BE_NO_DEADLOCK
 from lockdoctor.output.messages.next_steps import next_steps
@@ -366,3 +374,102 @@ def test_doubt_about_deadlocks_is_stated_once() -> None:
     messages = block_messages(list_blocks(report))
 
     assert [MAY_BE_NO_DEADLOCK in message.text for message in messages] == [True, False]
+
+
+LEAKED, SUSPECT, HEALTHY = VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.HEALTHY
+
+
+def a_hold(
+    name: bytes,
+    *leases: int,
+    kind: VerdictKind = SUSPECT,
+    held_s: float = 45.0,
+    waited_s: float = 45.0,
+) -> LockReport:
+    """Return the report on a mutex for which somebody has waited."""
+    holder, *waiters = a_queue(name, *leases)
+    lock = replace(a_lock(name, holder=holder), waiters=tuple(waiters))
+    severity = Severity.OK if kind is HEALTHY else Severity.WARNING
+    verdict = a_verdict(kind, lock=lock, severity=severity, confidence=Confidence.LIKELY)
+    report = a_lock_report(lock, verdict, age=HoldAge(at_least_s=held_s))
+    return replace(report, waited_s=(waited_s,) * len(waiters), gave_up_earlier=1)
+
+
+def judge(
+    *reports: LockReport,
+    retrying_s: Sequence[dict[int, float]] = (),
+    is_writing: bool = False,
+    window_s: float = 45.0,
+) -> list[Verdict]:
+    """Return each lock's verdict. `retrying_s` has the sessions seen behind the first locks."""
+    queued = dict(zip((report.lock.id for report in reports), retrying_s, strict=False))
+    policy = Policy(is_writing=is_writing)
+    waits = analyze_waits(reports, queued, policy, window_s=window_s, compared_s=window_s)
+    return [report.verdict for report in waits.reports]
+
+
+@pytest.mark.parametrize(
+    ("window_s", "is_writing", "expected_s"), [(4.9, False, 30), (5, False, 5), (5, True, 30)]
+)
+def test_short_window_replaces_the_30s_except_for_a_write(window_s, is_writing, expected_s):
+    assert compute_min_stood_s(window_s, Policy(is_writing=is_writing)) == expected_s
+
+
+@pytest.mark.parametrize(("stood_s", "kind"), [(29.9, SUSPECT), (30.0, VerdictKind.DEADLOCK)])
+def test_cycle_is_a_deadlock_once_each_hold_wait_and_retry_has_stood(stood_s, kind):
+    other = a_hold(b"/l/b", 2, 1)
+    held, _ = judge(a_hold(b"/l/a", 1, 2, held_s=stood_s), other)
+    waited, _ = judge(a_hold(b"/l/a", 1, 2, waited_s=stood_s), other)
+    retried, _ = judge(a_hold(b"/l/a", 1), other, retrying_s=[{2: stood_s}, {1: 0.0}])
+
+    assert {held.kind, waited.kind, retried.kind} == {kind}
+    assert retried.confidence is Confidence.LIKELY
+
+
+def test_retries_of_a_third_session_leave_a_deadlock_proven():
+    locks = a_hold(b"/l/a", 1, 2), a_hold(b"/l/b", 2, 1)
+
+    assert judge(*locks, retrying_s=[{2: 0.0, 3: 45.0}, {1: 0.0}]) == judge(*locks)
+
+
+@pytest.mark.parametrize("is_writing", [False, True])
+def test_wait_in_a_single_read_counts_only_against_a_write(is_writing):
+    locks = a_hold(b"/l/a", 1, 2, waited_s=0.0), a_hold(b"/l/b", 2, 3)
+
+    _, behind = judge(*locks, is_writing=is_writing, window_s=0.0)
+
+    assert (HolderWaits(b"/l/a") in behind.evidence) == is_writing
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_writing", "is_protected"),
+    [(SUSPECT, False, False), (SUSPECT, True, True), (LEAKED, False, True)],
+)
+def test_long_wait_in_a_moving_queue_protects_what_may_be_freed(kind, is_writing, is_protected):
+    locks = a_hold(b"/l/a", 1, 2, held_s=1.0), a_hold(b"/l/b", 2, 3, kind=kind)
+
+    _, behind = judge(*locks, is_writing=is_writing)
+
+    assert (HolderWaits(b"/l/a") in behind.evidence) == is_protected
+
+
+@pytest.mark.parametrize(
+    ("kind", "severity"), [(SUSPECT, Severity.CRITICAL), (HEALTHY, Severity.OK)]
+)
+def test_likely_leak_is_critical_as_a_root_and_only_possible_behind_one(kind, severity):
+    root, behind = judge(a_hold(b"/l/a", 1, 2, kind=kind), a_hold(b"/l/b", 2, 3))
+
+    assert (root.severity, behind.confidence) == (severity, Confidence.POSSIBLE)
+
+
+@pytest.mark.parametrize(
+    ("kind", "held_s", "is_stuck"),
+    [(HEALTHY, 29.9, False), (HEALTHY, 30.0, True), (LEAKED, 5.0, True)],
+)
+def test_one_attempt_protects_only_behind_a_stuck_hold(kind, held_s, is_stuck):
+    ahead = a_hold(b"/l/a", 1, kind=kind, held_s=held_s)
+
+    _, own = judge(ahead, a_hold(b"/l/b", 2), retrying_s=[{2: 0.0}])
+
+    attempt = HolderWaits(b"/l/a", is_attempt=True)
+    assert first_evidence([own], HolderWaits) == (attempt if is_stuck else None)
