@@ -43,7 +43,7 @@ async def _replace_keys(address: str, leases: list[int], turn: int) -> None:
         await asyncio.gather(*map(work, range(CONCURRENCY)))
 
 
-def main(keys: int = 20_000, checks: int = 5) -> int:
+def main(keys: int = 20_000, checks: int = 6) -> int:
     """Print the median CPU time of a check and the size of the history, for both versions."""
     with tempfile.TemporaryDirectory() as name, EtcdServer(Path(name)) as server:
         sources = {"old": unpack_release(PREVIOUS, Path(name, "source")), "new": ROOT}
@@ -51,7 +51,8 @@ def main(keys: int = 20_000, checks: int = 5) -> int:
         leases = [0] * keys
         for turn in range(checks + 1):
             asyncio.run(_replace_keys(server.address, leases, turn))
-            for version, source in sources.items():
+            # Whichever runs first competes with etcd, which is still busy with those writes.
+            for version, source in sorted(sources.items(), reverse=bool(turn % 2)):
                 command = [sys.executable, "-c", _RUN, str(source), "check", "/app/", "--changes"]
                 command += ["--endpoints", server.endpoint, "--timeout", "5m"]
                 usage = measured([*command, "--history", str(Path(name, version))])
