@@ -33,6 +33,8 @@ def test_writer_beside_a_reader_is_never_offered_and_the_reader_is_named(inciden
     assert f"lockdoctor show {reader}" in scan
     assert revoke_steps("".join([scan, *screens])) == []
     assert keys_of(incident) == before
+    incident.run(f"revoke --lock-key {reader} --force --yes")
+    assert keys_of(incident) == before - {reader}
 
 
 @pytest.mark.parametrize("prefix", ["/etcd-lock/", "/"])
