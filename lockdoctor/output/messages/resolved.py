@@ -17,8 +17,14 @@ RESOLVED = "RESOLVED"
 
 def describe_resolved(report: Report) -> str:
     """Say which findings have ended, and what was seen since; empty if none has."""
+    # A long TTL is a setting, which the next hold will have too.
+    resolved = [
+        found
+        for found in report.resolved
+        if not (found.lock and found.kind is VerdictKind.LONG_TTL) or found.force_released_at
+    ]
     # A lock can have had two findings, such as a suspected leak and its blocked queue.
-    on_locks = list({found.lock: found for found in report.resolved if found.lock}.values())
+    on_locks = list({found.lock: found for found in resolved if found.lock}.values())
     sentences = list(_describe_ended(on_locks))
     # A restart of the same program looks like a fix, so releases are only counted.
     busiest = max(on_locks, key=lambda found: found.releases, default=None)
@@ -30,7 +36,7 @@ def describe_resolved(report: Report) -> str:
         sentences.append(f"Since then, {holds} {verb} seen released.")
     elif any(found.kind in STUCK_VERDICTS for found in on_locks):
         sentences.append("No release has been seen since.")
-    others = (found for found in report.resolved if found.lock is None)
+    others = (found for found in resolved if found.lock is None)
     return " ".join([*sentences, *dict.fromkeys(map(_describe_ended_group, others))])
 
 

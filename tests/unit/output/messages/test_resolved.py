@@ -20,3 +20,11 @@ def test_releases_of_one_lock_are_not_credited_to_another(tmp_path, capfd, names
             cluster.at(cluster.clock.now() + after_s, lambda: incident.job("/l/a", worker))
 
         assert counted in unwrapped(incident.run("scan /l/ --window 10s"))
+
+
+def test_end_of_a_hold_does_not_resolve_its_long_ttl(incident):
+    lease = incident.lock("/l/a", incident.cluster.grant(3600))
+    assert "long-ttl" in incident.run("scan /l/")
+    incident.unlock("/l/a", lease)
+
+    assert "RESOLVED" not in incident.run("scan /l/")

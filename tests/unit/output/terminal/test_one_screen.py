@@ -167,3 +167,10 @@ def test_holds_that_stand_out_are_told_apart_from_possible_jobs():
     assert ("0.3s" in on_stuck, "job" in on_stuck) == (True, False)
     assert ("0.3s" in on_others, "job" in on_others) == (False, True)
     assert on_others.startswith("3 other locks ")
+
+
+def test_limit_that_cannot_decide_says_so_beside_many_findings(incident):
+    for name in ("old", *WORDS[:8], *WORDS[:8]):
+        incident.lock(f"/jobs/{name}")
+
+    assert "UNKNOWN  /jobs/old" in incident.run("scan /jobs/ --max-hold 10m")
