@@ -95,8 +95,8 @@ class Scene(NamedTuple):
     start: Callable[[LockClient], None]
     named: tuple[str, ...]
     """The locks that a script revokes by name."""
-    later_checks_min: tuple[int, ...] = (16, 65)
-    """A skipped clock makes every lease look kept alive, so other scenes have no later checks."""
+    later_checks_min: tuple[int, ...] = ()
+    """On a skipped clock. That would make any lease look kept alive, and one retry last an hour."""
 
 
 _DOUBTFUL = ("/mylock", "/locks/master-data-sync", "/master/locks/order-42", "/locks/master")
@@ -106,8 +106,7 @@ SCENES = {
     "unrenewed-holds": Scene(
         unrenewed_holds,
         ("/locks/report-acme", "/locks/archive", "/l/import", "/campaign/winback"),
-        later_checks_min=(),
     ),
-    "named-keys": Scene(named_keys, _DOUBTFUL),
-    "named-mutexes": Scene(named_mutexes, _DOUBTFUL),
+    "named-keys": Scene(named_keys, _DOUBTFUL, later_checks_min=(16, 65)),
+    "named-mutexes": Scene(named_mutexes, _DOUBTFUL, later_checks_min=(16, 65)),
 }
