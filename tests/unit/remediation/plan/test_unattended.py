@@ -96,7 +96,7 @@ def test_leak_within_all_limits_is_chosen() -> None:
     (chosen,) = choice(a_leak()).chosen
 
     assert chosen.verdict.lock == a_lock().id
-    assert (chosen.prefix, chosen.table) == (PREFIX, a_remediation_rule())
+    assert (chosen.prefix, chosen.treat) == (PREFIX, a_remediation_rule())
 
 
 @pytest.mark.parametrize(

@@ -92,7 +92,7 @@ def test_force_revokes_a_nearly_declared_lock():
 
 
 @pytest.mark.parametrize(
-    "rule",
+    "table",
     [ConfigTable(JOB, LEADER, scope=Scope.NAME), ConfigTable(b"/data/", {"kind": Kind.IGNORE})],
 )
 def test_sessions_need_no_prefix_beside_a_table_that_selects_none(table):

@@ -116,7 +116,8 @@ def test_scan_reports_standbys_of_which_none_is_kept_alive(scenario, alive, foun
 def test_scan_says_that_the_waiters_of_a_lock_are_not_kept_alive(scenario, limit_s):
     scenario.lock()
     scenario.cluster.stop_renewing(scenario.lock().lease_id)
-    report = scenario.run(replace(SCAN, policy=Policy(overrides=Limits(max_hold_s=limit_s))))
+    limits = Limits(max_hold_s=limit_s) if limit_s else Limits()
+    report = scenario.run(replace(SCAN, policy=Policy(overrides=limits)))
 
     assert first_evidence(report.findings, WaitersNotRenewed).waiters == 1
 
