@@ -20,6 +20,7 @@ from lockdoctor.core.locks.recipes.conditions import (
     HasLease,
     JsonFields,
     JsonLease,
+    NotConfigured,
     OwnLease,
     ValueBegins,
     ValueForm,
@@ -72,7 +73,7 @@ _VALUE_FORM_DESCRIPTIONS = {
     ValueForm.NUMBER: "the value is a number",
 }
 
-_LEASE_FORMS = {"hex": "hex without padding", "dec": "decimal"}
+_LEASE_FORMS = {"hex": "hex without padding", "padded": "hex with leading zeros", "dec": "decimal"}
 
 
 def _describe_condition(condition: Condition | Beside) -> str:
@@ -93,6 +94,8 @@ def _describe_condition(condition: Condition | Beside) -> str:
             return f"the value is a JSON object with {fields}"
         case JsonLease():
             return f"the field {safe(condition.name)} of the JSON value is the key's own lease"
+        case NotConfigured():
+            return "lockdoctor.toml does not name the keys of this directory as separate locks"
         case Beside():
             names = " or ".join(map(safe, condition.names))
             return f"a key of the recipe {names} is in the same directory"

@@ -230,6 +230,10 @@ class LockId(NamedTuple):
     recipe: Recipe
 
 
+PADDED_MUTEX = "mutex-padded"
+"""The layout of mutex keys that end in a lease ID with leading zeros."""
+
+
 class Lock(Struct, frozen=True, kw_only=True, gc=False):
     """One lock with its holder and waiters, at one revision."""
 
@@ -329,9 +333,9 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
         Return whether only zero-padded lease IDs in its keys make this a mutex.
 
         Up to 0.8.0, such keys were of unknown kind. So a script deletes one only if a kind is
-        configured for the key itself.
+        configured for the key itself, and never before the key's own limit.
         """
-        return self.basis is Basis.LIKELY and self.layout == "mutex-padded"
+        return self.basis is Basis.LIKELY and self.layout == PADDED_MUTEX
 
     def kind_of(self, key: LockKey) -> KnownKind:
         """Return the kind of one of the lock's keys, which differs only for a foreign holder."""

@@ -393,6 +393,11 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         """Return whether a hold limit is configured for a lock."""
         return self.thresholds_for(name).configured_limit_s is not None
 
+    def limit_of(self, name: bytes) -> float:
+        """Return a lock's configured hold limit in seconds; infinity if it has none."""
+        limit_s = self.thresholds_for(name).configured_limit_s
+        return math.inf if limit_s is None else limit_s
+
     def has_own_limit(self, name: bytes) -> bool:
         """Return whether a hold limit was set for this very lock: in a [[lock]], or by its name."""
         if name in self.named_locks and Thresholds(**self.overrides).configured_limit_s is not None:

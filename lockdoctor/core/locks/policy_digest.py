@@ -12,6 +12,7 @@ from lockdoctor.core.locks.recipes.conditions import (
     HasLease,
     JsonFields,
     JsonLease,
+    NotConfigured,
     OwnLease,
     ValueBegins,
     ValueIs,
@@ -92,6 +93,8 @@ def _format_condition(condition: Condition) -> str:
             return f"JsonFields(names={_format_tuple(map(repr, names))})"
         case JsonLease(name=name):
             return f"JsonLease(name={name!r})"
+        case NotConfigured():
+            raise AssertionError("only a built-in recipe has this condition")
 
 
 def _format_enum(enum_name: str, value: str) -> str:

@@ -11,6 +11,7 @@ from msgspec import Struct
 
 from lockdoctor.core.locks.leases import is_quarantine_lease
 from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.locks.name_pattern import PatternSet
 from lockdoctor.core.locks.recipes.pattern import LEASE, format_lease_in_key, looks_like_lease_id
 from lockdoctor.core.locks.recipes.process_names import identifies_process
 from lockdoctor.core.locks.recipes.values import (
@@ -111,6 +112,15 @@ class JsonLease(Struct, frozen=True):
         return named == key.lease_id or (named is not None and is_quarantine_lease(key.lease_id))
 
 
+class NotConfigured(Struct, frozen=True):
+    """Requires that the key is in no directory whose keys lockdoctor.toml names as locks."""
+
+    directories: PatternSet
+
+    def is_met(self, key: LockKey, _: re.Match[bytes]) -> bool:
+        return not self.directories.find(key.key.rpartition(b"/")[0])
+
+
 class Beside(Struct, frozen=True):
     """
     Requires a neighboring key that matches one of the named recipes.
@@ -122,7 +132,9 @@ class Beside(Struct, frozen=True):
     names: tuple[str, ...]
 
 
-Condition: TypeAlias = OwnLease | HasLease | ValueIs | ValueBegins | JsonFields | JsonLease
+Condition: TypeAlias = (
+    OwnLease | HasLease | ValueIs | ValueBegins | JsonFields | JsonLease | NotConfigured
+)
 
 _DIGITS = re.compile(rb"[0-9]+")
 

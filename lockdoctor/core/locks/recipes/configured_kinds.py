@@ -51,6 +51,9 @@ class KindPolicy(Protocol):
     def has_limit(self, name: bytes) -> bool:
         """Return whether a hold limit is configured for a lock."""
 
+    def limit_of(self, name: bytes) -> float:
+        """Return a lock's configured hold limit in seconds; infinity if it has none."""
+
     def configures_key(self, key: bytes) -> bool:
         """Return whether a kind is configured for exactly this key, by its full name."""
 
@@ -90,7 +93,10 @@ def _keeps_kind(lock: Lock, kind: Kind, policy: KindPolicy) -> bool:
         return True
     keys = lock.contenders
     if lock.is_padded_mutex and kind is Kind.LOCK:
-        return any(policy.kind_of(key.key) is not kind for key in keys)
+        names, limit_s = [key.key for key in keys], policy.limit_of(lock.name)
+        return not any(map(policy.configures_key, names)) and any(
+            policy.kind_of(name) is not kind or policy.limit_of(name) > limit_s for name in names
+        )
     if any(map(policy.configures_key, (lock.name, *(key.key for key in keys)))):
         return False
     if lock.kind in {Kind.UNKNOWN, Kind.DATA}:

@@ -5,13 +5,16 @@ from __future__ import annotations
 import re
 import sys
 from collections.abc import Iterable
+from dataclasses import replace
 from functools import cache, cached_property
 from itertools import groupby
 from operator import itemgetter
 
 from msgspec import Struct
 
-from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockKey, Recipe
+from lockdoctor.core.locks.locks import PADDED_MUTEX, Basis, Kind, Lock, LockKey, Recipe
+from lockdoctor.core.locks.name_pattern import PatternSet
+from lockdoctor.core.locks.recipes.conditions import NotConfigured
 from lockdoctor.core.locks.recipes.declaration import add_unleased_variants, parse_built_in_recipe
 from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.core.locks.recipes.product import ProductKey
@@ -23,6 +26,9 @@ _OTHER_BYTE = b"?"
 """Stands for the first byte of any value that is neither empty nor a JSON object."""
 
 _FIRST_BYTES = (b"", b"{", _OTHER_BYTE)
+
+_PADDED_KEYS = re.compile(rb"(?P<directory>.*)/[0*][0-9a-f*]*", re.DOTALL)
+"""A name, prefix or pattern whose last segment may stand for a zero-padded lease ID."""
 
 
 class RecipeRegistry(Struct, frozen=True, dict=True):
@@ -97,6 +103,22 @@ class RecipeRegistry(Struct, frozen=True, dict=True):
     def with_user_recipes(self, own: tuple[LockRecipe, ...]) -> RecipeRegistry:
         """Return a registry with these user-defined recipes."""
         return RecipeRegistry(own, self.built_in) if own else self
+
+    def with_configured_names(self, names: Iterable[bytes]) -> RecipeRegistry:
+        """
+        Return a registry that joins no zero-padded mutex keys where these names or patterns apply.
+
+        Up to 0.8.0, each such key was a lock of its own. A setting for /job/* would not reach the
+        mutex /job, and so would no longer protect its holder.
+        """
+        directories = [match["directory"] for match in map(_PADDED_KEYS.fullmatch, names) if match]
+        if not directories:
+            return self
+        padded = self.by_name(PADDED_MUTEX)
+        condition = NotConfigured(PatternSet(directories))
+        narrowed = replace(padded, conditions=(*padded.conditions, condition))
+        built_in = (narrowed if recipe is padded else recipe for recipe in self.built_in)
+        return RecipeRegistry(self.user_defined, tuple(built_in))
 
     @cached_property
     def in_order(self) -> tuple[LockRecipe, ...]:

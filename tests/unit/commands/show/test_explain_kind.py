@@ -54,3 +54,17 @@ def test_custom_recipe_without_conditions_matches_first(
 def test_html_flag_is_rejected(capsys: pytest.CaptureFixture[str], tmp_path: Path) -> None:
     assert main(["show", KEY, "--explain-kind", "--html", str(tmp_path / "x.html")]) == 2
     assert "cannot be combined with --html" in capsys.readouterr().err
+
+
+def test_zero_padded_key_has_its_conditions_described(
+    capsys: pytest.CaptureFixture[str], tmp_path: Path
+) -> None:
+    file = tmp_path / "lockdoctor.toml"
+    file.write_text('[[lock]]\npattern = "/jobs/mail/*"\nmax_hold = "1h"\n')
+    key = KEY.replace("/6", "/0")
+
+    assert main(["show", key, "--explain-kind", *UNREACHABLE, "--config", str(file)]) == 0
+
+    screen = " ".join(capsys.readouterr().out.split())
+    assert "in hex with leading zeros" in screen
+    assert "lockdoctor.toml does not name the keys" in screen

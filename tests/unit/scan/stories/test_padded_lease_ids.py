@@ -8,6 +8,7 @@ from tests.support.commands.incident import keys_of, open_incident, revoke_steps
 
 LEASE = 0x0D2A2C2CF5E8A8E1
 KEY = f"/l/job/{LEASE:016x}"
+LOCKS = '[[prefix]]\nprefix = "/l/"\nkind = "lock"\n'
 
 
 @pytest.fixture
@@ -59,6 +60,51 @@ def test_script_deletes_it_only_if_the_key_itself_is_declared_a_lock(incident, l
     queue(incident)
 
     incident.run(line)
+
+    assert incident.status != 2
+    assert keys_of(incident) == (set() if deletes else {KEY})
+
+
+@pytest.mark.parametrize(
+    "table",
+    [
+        '[[lock]]\npattern = "/l/job/*"\nmax_hold = "1h"',
+        '[[lock]]\npattern = "/l/*/*"\nmax_hold = "1h"',
+        '[[lock]]\npattern = "/l/job/*"\nkind = "registration"',
+        f'[[lock]]\nname = "{KEY}"\nmax_hold = "1h"',
+        f'[[prefix]]\nprefix = "{KEY}"\nkind = "lock"\nmax_hold = "1h"',
+        f'[[accept]]\nlock = "{KEY}"\nverdict = "leaked-lock"\nuntil = 2999-01-01\nreason = "job"',
+    ],
+)
+def test_setting_for_the_keys_keeps_them_apart_and_protects_them(incident, table):
+    Path("job.toml").write_text(f'{LOCKS}max_hold = "5s"\n{table}\n')
+    queue(incident)
+    queue(incident, LEASE + 1)
+    before = keys_of(incident)
+    queue(incident, LEASE + 2, f"/l/a/b/c/{LEASE + 2:016x}")
+
+    scan = incident.json("scan --config job.toml")
+    incident.run("revoke --config job.toml --yes")
+
+    assert keys_of(incident) == before
+    assert {lock["name"] for lock in scan["locks"]} - before == {"/l/a/b/c"}
+
+
+@pytest.mark.parametrize(
+    ("settings", "flags", "deletes"),
+    [
+        ('[[lock]]\npattern = "/l/job/*"\nmax_hold = "5s"', "", True),
+        ('[[lock]]\npattern = "/l/*"\nmax_hold = "5s"', "", False),
+        ('max_hold = "1h"\n[[lock]]\npattern = "/l/*"\nmax_hold = "5s"', "", False),
+        ('max_hold = "4s"\n[[lock]]\npattern = "/l/*"\nmax_hold = "5s"', "", True),
+        ('[[lock]]\npattern = "/l/*"\nmax_hold = "5s"', f"{KEY} --kind lock --force", True),
+    ],
+)
+def test_script_goes_by_no_shorter_limit_than_that_of_the_key(incident, settings, flags, deletes):
+    Path("job.toml").write_text(f"{LOCKS}{settings}\n")
+    queue(incident)
+
+    incident.run(f"revoke {flags} --config job.toml --yes")
 
     assert incident.status != 2
     assert keys_of(incident) == (set() if deletes else {KEY})
