@@ -1,4 +1,4 @@
-"""The evidence and remedy of each lease verdict."""
+"""The conditions, evidence and remedy of each lease verdict."""
 
 from __future__ import annotations
 
@@ -9,8 +9,8 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.holds import Held
-from lockdoctor.core.evidence.keys import OtherKeys
-from lockdoctor.core.evidence.queue import EndingDetail, HoldExpired, Waiters
+from lockdoctor.core.evidence.keys import LeasesLeftBehind, OtherKeys
+from lockdoctor.core.evidence.queue import EndingDetail, HoldExpired, Waiters, WaitersNotRenewed
 from lockdoctor.core.evidence.renewals import (
     Expired,
     KeyWithoutLease,
@@ -23,10 +23,10 @@ from lockdoctor.core.evidence.renewals import (
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
-from lockdoctor.core.inference.queue_activity import WatchedEnd
+from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
 from lockdoctor.core.inference.sample_schedule import LATE_RENEWAL_FRACTION
 from lockdoctor.core.inference.ttl_resets import RenewalTrace, build_trace
-from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, Sample
+from lockdoctor.core.locks.leases import QUARANTINE_MARK, LeaseId, LeaseNotFound, Sample
 from lockdoctor.core.locks.locks import Kind, Renewal
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.model.verdict import (
@@ -50,9 +50,12 @@ from tests.support.factories.contexts import (
     CONTENDED,
     HOLDER,
     MUTEX,
+    NEVER_RENEWED,
     RENEWED_TWICE,
+    SEEN_ONCE,
     WAITER,
     a_lock_context,
+    changed,
     trace_at,
 )
 from tests.support.factories.reports import a_key, a_lease_sample, a_trace
@@ -296,6 +299,7 @@ def test_reset_by_elections_is_likely_if_a_renewal_was_overdue(
         {"age": HoldAge(at_least_s=42.9)},
         {"trace": under_terms((0.0, 17, 2), (30.0, 29, 3))},
         {"trace": under_terms((0.0, 29, 2), (31.0, -2, 2))},
+        {"trace": under_terms((0.0, 29, 2), (31.0, -2, 3))},
         {"trace": under_terms((0.0, 5, 2), (10.0, 28, 2), (12.0, 26, 2), (43.0, 29, 3))},
         {
             "trace": build_trace(
@@ -315,6 +319,7 @@ def test_reset_by_elections_is_likely_if_a_renewal_was_overdue(
         "young",
         "within one TTL",
         "no leader change",
+        "no TTL reset",
         "renewed",
         "gone",
     ],
@@ -388,3 +393,168 @@ def test_lock_is_not_lost_without_both_a_renewal_and_an_expiry(
     context = a_lock_context(replace(MUTEX, kind=kind), ended=(ended,))
 
     assert detect_lost_lock(context, diagnose(a_lock_context())[0]) is None
+
+
+def severities(context: LockContext) -> dict[VerdictKind, Severity]:
+    return {verdict.kind: verdict.severity for verdict in diagnose(context)}
+
+
+CHECK = Thresholds(is_alerting=True)
+LOSS = expired(stopped(16.0, -1))
+UNRENEWED_LOSS = expired(late(LEASE, (16.0, -1)))._replace(blocked_s=9.0)
+RECOVERY = WatchedEnd(WAITER, 10.0, 90, EndingDetail.EXPIRED)
+"""The end of a flagged hold, after the keepalive of `LOSS`."""
+
+
+@pytest.mark.parametrize(
+    ("ended", "changes", "severity"),
+    [
+        pytest.param((LOSS,), {"thresholds": CHECK}, Severity.OK, id="check"),
+        pytest.param((LOSS,), {"flagged": {BEFORE.hold}}, None, id="flagged holder"),
+        pytest.param((RECOVERY, LOSS), {}, None, id="its waiter"),
+        pytest.param((RECOVERY, UNRENEWED_LOSS), {}, None, id="its unrenewed waiter"),
+        pytest.param((RECOVERY._replace(seen_at=0.0), LOSS), {}, Severity.WARNING, id="later loss"),
+        pytest.param((UNRENEWED_LOSS,), {}, Severity.WARNING, id="unrenewed and blocking"),
+        pytest.param(
+            (UNRENEWED_LOSS,), {"lock": replace(MUTEX, renewal=Renewal.NEVER)}, None, id="by design"
+        ),
+    ],
+)
+def test_scan_warns_of_an_expiry_unless_it_is_a_recovery_or_by_design(ended, changes, severity):
+    context = changed(a_lock_context(ended=ended, flagged={WAITER.hold}), **changes)
+
+    assert severities(context).get(VerdictKind.LOST_LOCK) is severity
+
+
+def test_old_holder_that_has_exited_need_not_be_stopped():
+    context = a_lock_context(ended=(expired(replace(LOSS.trace, has_client_exited=True)),))
+
+    assert of_kind(context, VerdictKind.LOST_LOCK).remedy is Advice.NOTHING_TO_DO_LOCK_FREED
+
+
+OVERDUE_WAITER = a_lock_context(
+    replace(CONTENDED, kind=Kind.ELECTION), unrenewed_waiters=WaitersNotRenewed(30.0, 1)
+)
+EXPIRED_WAITER = a_lock_context(
+    replace(MUTEX, kind=Kind.ELECTION), activity=QueueActivity(expired_waiters=1)
+)
+YOUNG_WAITER = changed(OVERDUE_WAITER, unrenewed_waiters=None)
+
+
+@pytest.mark.parametrize(
+    ("context", "is_reported"),
+    [
+        (OVERDUE_WAITER, True),
+        (EXPIRED_WAITER, True),
+        (changed(YOUNG_WAITER, expiring_waiter_runs=2), False),
+        (changed(EXPIRED_WAITER, has_live_waiter=True), False),
+        (changed(OVERDUE_WAITER, trace=SEEN_ONCE), False),
+        (changed(OVERDUE_WAITER, lock=CONTENDED), False),
+        (changed(OVERDUE_WAITER, lock=replace(CONTENDED, kind=Kind.UNKNOWN)), False),
+        (changed(OVERDUE_WAITER, ended=(LOSS,), flagged={BEFORE.hold}), False),
+    ],
+    ids=["overdue", "expired", "young", "one alive", "no keepalive", "suspect", "data", "recovery"],
+)
+def test_scan_warns_of_expiring_waiters_behind_a_healthy_holder(context, is_reported):
+    severity = severities(context).get(VerdictKind.EXPIRING_WAITERS)
+
+    assert severity is (Severity.WARNING if is_reported else None)
+
+
+@pytest.mark.parametrize(
+    ("context", "earlier_runs", "severity"),
+    [
+        (OVERDUE_WAITER, 0, Severity.OK),
+        (OVERDUE_WAITER, 1, Severity.WARNING),
+        (changed(OVERDUE_WAITER, trace=SEEN_ONCE), 1, Severity.WARNING),
+        (changed(OVERDUE_WAITER, trace=NEVER_RENEWED), 1, None),
+        (YOUNG_WAITER, 1, None),
+        (YOUNG_WAITER, 2, Severity.WARNING),
+        (EXPIRED_WAITER, 2, None),
+    ],
+)
+def test_check_warns_of_expiring_waiters_from_its_second_run(context, earlier_runs, severity):
+    """The alert then stays while they queue again, and ends when the queue is empty."""
+    context = changed(context, thresholds=CHECK, expiring_waiter_runs=earlier_runs)
+
+    assert severities(context).get(VerdictKind.EXPIRING_WAITERS) is severity
+
+
+def test_dangling_holder_without_waiters_is_a_warning():
+    context = a_lock_context(dangling=DanglingKey(HOLDER, 7.0))
+
+    assert severities(context) == {VerdictKind.DANGLING: Severity.WARNING}
+
+
+QUARANTINED = replace(SEEN_ONCE, lease_id=LeaseId(QUARANTINE_MARK << 32))
+
+
+def test_move_to_a_quarantine_lease_is_not_a_keepalive():
+    context = a_lock_context(trace=QUARANTINED, rewrites=1, thresholds=Thresholds(max_hold_s=1.0))
+
+    assert severities(context) == {VerdictKind.EXPIRING: Severity.OK}
+    assert VerdictKind.LEAKED_LOCK in severities(changed(context, trace=SEEN_ONCE))
+
+
+@pytest.mark.parametrize(
+    "changes",
+    [
+        {"trace": late(LEASE, (11.0, -1), (22.0, -12))},
+        {"trace": QUARANTINED},
+        {"trace": SEEN_ONCE, "lock": replace(MUTEX, renewal=Renewal.NEVER)},
+    ],
+    ids=["overdue", "quarantined", "never renewed"],
+)
+def test_released_lock_is_not_classified_by_its_old_lease(changes):
+    context = a_lock_context(is_released=True, age=None, **changes)
+
+    assert severities(context) == {VerdictKind.HEALTHY: Severity.OK}
+
+
+@pytest.mark.parametrize(
+    ("kind", "waiters", "at", "is_healthy"),
+    [
+        (Kind.ELECTION, (), 1.0, True),
+        (Kind.ELECTION, (WAITER,), 1.0, False),
+        (Kind.ELECTION, (), 30_000.0, False),
+        (Kind.REGISTRATION, (), 86_399.5, True),
+        (Kind.REGISTRATION, (), 86_401.1, False),
+        (Kind.REGISTRATION, (), 90_000.0, False),
+    ],
+    ids=["sole leader", "contended", "overdue", "last second", "expired", "gone"],
+)
+def test_rarely_renewed_lease_is_at_best_possibly_healthy(kind, waiters, at, is_healthy):
+    lock = replace(MUTEX, renewal=Renewal.RARE, kind=kind, waiters=waiters)
+    (verdict,) = diagnose(
+        a_lock_context(lock, trace=trace_at(SimulatedLease(86_400, 0.0), 0.5, at))
+    )
+
+    assert (verdict.kind is VerdictKind.HEALTHY) is is_healthy
+    assert (verdict.confidence is Confidence.POSSIBLE) is is_healthy
+
+
+@pytest.mark.parametrize(
+    ("ago_s", "is_dense", "severity"),
+    [(3590.0, True, Severity.WARNING), (3610.0, True, None), (50.0, False, None)],
+)
+def test_late_renewal_warns_for_an_hour_if_densely_sampled(ago_s, is_dense, severity):
+    life = SimulatedLease(30, 0.0, renewals=range(28, 3700, 10))
+    trace = replace(trace_at(life, 27.9, 29.0, 28.0 + ago_s), is_densely_sampled=is_dense)
+
+    assert severities(a_lock_context(trace=trace)).get(VerdictKind.LATE_RENEWAL) is severity
+
+
+def test_long_ttl_of_a_stuck_hold_advises_fitting_it_to_the_job():
+    """With keepalives, a hold that is never released would not even expire."""
+    trace = trace_at(SimulatedLease(601, 0.0), 1.0)
+    context = a_lock_context(trace=trace, thresholds=Thresholds(max_hold_s=43.0))
+    verdict = of_kind(context, VerdictKind.LONG_TTL)
+
+    assert (verdict.severity, verdict.remedy) == (Severity.WARNING, Advice.FIT_TTL_TO_JOB)
+
+
+@pytest.mark.parametrize(("leases", "severity"), [(99, None), (100, Severity.WARNING)])
+def test_a_hundred_leases_left_behind_are_a_warning(leases, severity):
+    left = LeasesLeftBehind(times=4, watched_s=43.0, granted_s=3600, leases=leases)
+
+    assert severities(a_lock_context(left_behind=left)).get(VerdictKind.LONG_TTL) is severity

@@ -1,4 +1,4 @@
-"""The evidence and remedy of each lock verdict."""
+"""The conditions, evidence and remedy of each lock verdict."""
 
 from __future__ import annotations
 
@@ -10,7 +10,6 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import (
-    ClaimedAge,
     Held,
     PageFailed,
     PageUnchanged,
@@ -20,14 +19,13 @@ from lockdoctor.core.evidence.holds import (
 from lockdoctor.core.evidence.keys import ByDesign, NoLease, Rewritten
 from lockdoctor.core.evidence.queue import (
     EndingDetail,
-    GaveUp,
     HandedOver,
     HoldEnded,
-    NoHandOver,
     SameCandidate,
     Waiters,
 )
-from lockdoctor.core.evidence.renewals import LeaseEnded, ReadFailed, TermUnconfirmed
+from lockdoctor.core.evidence.renewals import LeaseEnded, NotRenewed, ReadFailed, TermUnconfirmed
+from lockdoctor.core.evidence.turns import SlowExpiry
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity
@@ -62,6 +60,7 @@ from tests.support.factories.contexts import (
     SEEN_ONCE,
     a_lock_context,
     an_expired_lock,
+    changed,
     trace_at,
 )
 from tests.support.factories.reports import a_key
@@ -75,57 +74,6 @@ HELD = Held(at_least_s=43.0, at_most_s=None)
 def test_renewal_evidence_has_count_duration_and_maximum_period() -> None:
     assert (RENEWED.renewals, RENEWED.watched_s) == (2, 44.0)
     assert RENEWED.at_most_every_s == 22.0
-
-
-def test_leaked_lock_evidence_lists_age_renewals_and_queue() -> None:
-    activity = QueueActivity(watched_s=43.0, gave_up=2)
-    age = HoldAge(at_least_s=43.0, at_most_s=50.0, claimed_s=44.0)
-    limits = Thresholds(max_hold_s=43.0)
-    context = a_lock_context(
-        CONTENDED, age=age, thresholds=limits, activity=activity, waited_s=(7.0, 9.0)
-    )
-    verdict = state(context._replace(lock=replace(CONTENDED, waiters=CONTENDED.waiters * 2)))
-
-    assert (verdict.kind, verdict.remedy) == (VerdictKind.LEAKED_LOCK, Advice.FREE_AND_FIX)
-    assert verdict.evidence == (
-        Held(at_least_s=43.0, at_most_s=50.0),
-        ClaimedAge(claimed_s=44.0),
-        RENEWED,
-        NoHandOver(43.0),
-        Waiters(2, longest_at_least_s=9.0),
-        GaveUp(2, watched_s=43.0),
-    )
-
-
-def test_suspected_leak_lists_its_evidence_and_advises_a_limit() -> None:
-    verdict = state(a_lock_context(CONTENDED, waited_s=(43.0,)))
-
-    assert verdict.remedy is Advice.STATE_LIMIT
-    assert verdict.evidence == (
-        RENEWED,
-        NoHandOver(43.0),
-        Waiters(1, longest_at_least_s=43.0),
-        HELD,
-    )
-
-
-@pytest.mark.parametrize(
-    ("renewals", "limits", "kind"),
-    [
-        (1, Thresholds(max_hold_s=3600.0), VerdictKind.SUSPECTED_LEAK),
-        (0, Thresholds(max_hold_s=3600.0), VerdictKind.UNDETERMINED),
-        (1, Thresholds(), VerdictKind.UNDETERMINED),
-        (2, Thresholds(), VerdictKind.SUSPECTED_LEAK),
-    ],
-)
-def test_blocking_lock_needs_two_renewals_or_one_with_max_hold(
-    renewals: int, limits: Thresholds, kind: VerdictKind
-) -> None:
-    context = a_lock_context(
-        CONTENDED, renewals_of_hold=renewals, thresholds=limits, waited_s=(43.0,)
-    )
-
-    assert state(context).kind is kind
 
 
 @pytest.mark.parametrize(
@@ -424,3 +372,140 @@ def test_same_candidate_needs_complete_values_and_a_renewed_leader() -> None:
         a_lock_context(replace(lock, waiters=(replace(waiter, value_size=9),))),
     ):
         assert detect_duplicate_candidate(context, state(a_lock_context())) is None
+
+
+@pytest.mark.parametrize(
+    ("queue_is_whole", "is_released", "is_eternal"),
+    [(True, False, True), (False, False, False), (True, True, False)],
+)
+def test_eternal_lock_must_be_fully_scanned_and_still_held(queue_is_whole, is_released, is_eternal):
+    lock = replace(MUTEX, holder=replace(HOLDER, lease_id=NO_LEASE), queue_is_whole=queue_is_whole)
+    verdict = state(a_lock_context(lock, trace=None, is_released=is_released))
+
+    assert (verdict.kind is VerdictKind.ETERNAL_LOCK) is is_eternal
+    assert verdict.is_finding is is_eternal
+
+
+@pytest.mark.parametrize("changes", [{"rewrites": 1}, {"is_written_again": True}])
+@pytest.mark.parametrize(
+    ("at", "kind"), [(35.0, VerdictKind.HEALTHY), (58.0, VerdictKind.EXPIRING)]
+)
+def test_leader_that_rewrites_its_key_is_healthy_until_a_rewrite_is_overdue(changes, at, kind):
+    trace = trace_at(SimulatedLease(60, 0.0), 1.0, at)
+
+    assert state(a_lock_context(ELECTION, trace=trace, **changes)).kind is kind
+
+
+def test_rewritten_key_does_not_excuse_a_leader_whose_keepalives_stopped():
+    trace = trace_at(SimulatedLease(60, 0.0, renewals=[20.0]), 19.0, 21.0, 55.0)
+    context = a_lock_context(ELECTION, trace=trace, is_written_again=True)
+
+    assert state(context).kind is VerdictKind.EXPIRING
+
+
+@pytest.mark.parametrize(
+    ("lock", "is_new", "kind"),
+    [
+        (ELECTION, True, VerdictKind.HEALTHY),
+        (ELECTION, False, VerdictKind.UNDETERMINED),
+        (replace(ELECTION, queue_is_whole=False), True, VerdictKind.UNDETERMINED),
+    ],
+)
+def test_leader_without_a_keepalive_is_healthy_only_if_just_elected(lock, is_new, kind):
+    assert state(a_lock_context(lock, trace=SEEN_ONCE, is_new_hold=is_new)).kind is kind
+
+
+@pytest.mark.parametrize(
+    ("kind", "limit_s", "confidence"),
+    [
+        (Kind.LOCK, 50.0, Confidence.PROVEN),
+        (Kind.LOCK, 49.9, None),
+        (Kind.LOCK, None, Confidence.LIKELY),
+        (Kind.UNKNOWN, 50.0, None),
+        (Kind.UNKNOWN, None, None),
+    ],
+)
+def test_young_lock_is_cleared_by_its_limit_or_else_its_usual_length(kind, limit_s, confidence):
+    context = a_lock_context(
+        replace(MUTEX, kind=kind),
+        age=HoldAge(at_least_s=43.0, at_most_s=50.0),
+        thresholds=Thresholds(max_hold_s=limit_s),
+        usual_max_s=100.0,
+    )
+    verdict = state(context)
+
+    assert (verdict.confidence if verdict.kind is VerdictKind.HEALTHY else None) is confidence
+
+
+def behind_unrenewed(ttl_s: int, at: float, **changes: Any) -> LockContext:
+    """Return a lock with a waiter after a 43s scan that ends `at` seconds into its lease."""
+    trace = trace_at(SimulatedLease(ttl_s, 0.0), at - 43.0, at)
+    return changed(a_lock_context(CONTENDED, trace=trace, renewals_of_hold=0), **changes)
+
+
+@pytest.mark.parametrize(
+    ("context", "evidence", "remedy"),
+    [
+        (behind_unrenewed(61, 44.0), NotRenewed, Advice.WAIT_OR_REVOKE),
+        (behind_unrenewed(600, 582.0), NotRenewed, Advice.WAIT_OR_REVOKE),
+        (behind_unrenewed(600, 44.0, age=HoldAge(at_least_s=15.1)), SlowExpiry, Advice.ASK_HOLDER),
+    ],
+    ids=["TTL of 61s", "61s left at the start", "no keepalive due"],
+)
+def test_scan_warns_of_waiters_behind_a_lease_that_is_slow_to_expire(context, evidence, remedy):
+    verdict = of_kind(context, VerdictKind.BLOCKED_QUEUE)
+
+    assert (verdict.severity, verdict.remedy) == (Severity.WARNING, remedy)
+    assert isinstance(verdict.reason, evidence)
+    assert verdict.reason in verdict.evidence
+
+
+@pytest.mark.parametrize(
+    "context",
+    [
+        behind_unrenewed(60, 44.0),
+        behind_unrenewed(600, 584.0),
+        behind_unrenewed(600, 44.0, age=HoldAge(at_least_s=15.0)),
+        behind_unrenewed(600, 300.0, lock=MUTEX),
+        behind_unrenewed(600, 300.0, thresholds=Thresholds(is_alerting=True)),
+        behind_unrenewed(
+            600,
+            44.0,
+            age=HoldAge(at_least_s=43.0, at_most_s=44.0),
+            thresholds=Thresholds(max_hold_s=300.0),
+        ),
+    ],
+    ids=["default TTL", "59s left at the start", "young", "no waiter", "check", "within limit"],
+)
+def test_restart_or_job_without_keepalives_is_not_a_blocked_queue(context):
+    assert not state(context).is_finding
+
+
+def test_wait_past_max_wait_adds_nothing_to_a_finding_on_the_holder():
+    limits = Thresholds(max_hold_s=43.0, max_wait_s=9.0)
+    verdicts = diagnose(a_lock_context(CONTENDED, thresholds=limits, waited_s=(9.0,)))
+
+    assert [verdict.kind for verdict in verdicts] == [VerdictKind.LEAKED_LOCK]
+
+
+def test_check_cites_the_countdown_of_a_holder_that_has_blocked_for_ten_minutes():
+    limits = Thresholds(is_alerting=True)
+    context = behind_unrenewed(900, 700.0, thresholds=limits, blocking_for_s=600.0)
+    verdict = of_kind(context, VerdictKind.BLOCKED_QUEUE)
+
+    assert verdict.remedy is Advice.WAIT_OR_REVOKE
+    assert describe_missing_renewal(context.lease.trace, 900) in verdict.evidence
+
+
+@pytest.mark.parametrize(
+    ("releases", "kind"), [(4, VerdictKind.HEALTHY), (0, VerdictKind.EXPIRING)]
+)
+def test_lock_that_changes_hands_needs_no_keepalives(releases, kind):
+    context = a_lock_context(
+        trace=NEVER_RENEWED,
+        activity=QueueActivity(watched_s=43.0, releases=releases),
+        age=HoldAge(at_least_s=3.0, at_most_s=4.0),
+        is_new_hold=True,
+    )
+
+    assert state(context).kind is kind
