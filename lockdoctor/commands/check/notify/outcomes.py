@@ -40,6 +40,7 @@ from lockdoctor.core.locks.durations import DAY_S, HOUR_S, format_duration
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.locks.policy import LIMITS, is_under_prefix
+from lockdoctor.core.locks.recipes.go_etcd_lock import WRITERS_PREFIX
 from lockdoctor.core.model.hold_lengths import PastHold, family_pattern
 from lockdoctor.core.model.notifications import TrackedFinding
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
@@ -192,10 +193,14 @@ class OutcomeFinder:
         ending = past.ending if past else Ending.UNKNOWN
         held_s = max(held_s, past.at_least_s if past else 0.0)
         after = f" after {format_hold_time(held_s)}" if held_s else ""
+        lock_state = self._describe_lock(name)
+        # go-etcd-lock keeps a writer's intent in a directory that the check need not have read.
+        if ending is Ending.FORCE_RELEASED and name.startswith(WRITERS_PREFIX):
+            lock_state += " If a go-etcd-lock intent key was left, readers are still blocked."
         return Outcome(
             event=Event.ENDED,
             hold_end=f"{_ENDING_VERBS[ending]}{after}",
-            lock_state=self._describe_lock(name),
+            lock_state=lock_state,
             ending=ending,
         )
 

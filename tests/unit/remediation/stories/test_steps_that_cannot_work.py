@@ -58,6 +58,23 @@ def test_script_deletes_no_intent_and_a_release_names_the_key_that_stays(inciden
     assert intent in screen
 
 
+@pytest.mark.parametrize("has_intent", [True, False])
+def test_release_and_its_mail_say_that_an_intent_blocks_readers(incident, has_intent):
+    incident.lock(LOCK, incident.lock(INTENTS if has_intent else "/other"))
+    check = "check /etcd-lock/ --max-hold 10s --changes"
+    incident.run(check)
+    incident.cluster.clock.advance(60)
+    incident.run(check)
+
+    screen = unwrapped(incident.run(f"revoke {LOCK} --max-hold 10s --yes --how release"))
+    mail = unwrapped(incident.run(check))
+
+    assert ("still blocks readers" in screen) == has_intent
+    assert ("The lock is free" in screen) != has_intent
+    assert "RESOLVED" in mail
+    assert "readers are still blocked" in mail
+
+
 @pytest.mark.parametrize(("every_s", "has_revoke"), [(2, False), (200, True)])
 def test_key_that_is_often_rewritten_gets_no_revoke_step(incident, every_s, has_revoke):
     cluster = incident.cluster
