@@ -10,6 +10,7 @@ from typing import TYPE_CHECKING, NamedTuple
 from msgspec import Struct
 
 from lockdoctor.core.inference.deadlines import is_usable
+from lockdoctor.core.locks.durations import MINUTE_S
 from lockdoctor.core.locks.leases import LeaseSample
 
 if TYPE_CHECKING:
@@ -53,6 +54,9 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
     def floor_s(self) -> int:
         """The bottom of a chart's scale: 2/3 of the TTL, where clients usually renew, or lower."""
         lowest_s = min(sample.ttl_s for sample in self.samples)
+        # A slow countdown has no sawtooth to enlarge, and at the bottom it would look expired.
+        if lowest_s > MINUTE_S and not self.resets:
+            return 0
         return max(0, min(lowest_s, self.granted_s * 2 // 3))
 
     def ttl_at(self, at: float) -> float | None:

@@ -100,3 +100,14 @@ def test_a_new_etcd_leader_is_not_a_reset():
     axis = ttl_chart(history, 80)[3]
 
     assert (history.resets, axis.count("^"), axis.count("!")) == (0, 0, 1)
+
+
+@pytest.mark.parametrize(("left_s", "bar"), [(3300, "▇"), (2450, "▆"), (2019, "▅"), (200, "▁")])
+def test_slow_countdown_is_drawn_in_proportion_to_its_ttl(left_s, bar):
+    history = kept_alive(3600, ttl_s=3600, phase_s=3600 - left_s)
+
+    assert sparkline(history) == bar * 10
+
+
+def test_long_ttl_that_is_kept_alive_keeps_its_full_sawtooth():
+    assert set(sparkline(kept_alive(1200, ttl_s=3600, phase_s=1180))) == {BARS[0], BARS[-1]}
