@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
@@ -43,6 +42,7 @@ from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.next_warning import (
     format_next_warning,
+    has_excused_give_ups,
     is_young_suspect,
     time_to_warning_s,
 )
@@ -328,8 +328,8 @@ def _scope_parts(result: CheckResult) -> Iterator[str]:
 def _find_suspects(report: Report) -> Iterator[_Suspect]:
     """Yield the suspects that are still OK, and the other holds behind which waiters gave up."""
     for lock in report.lock_groups:
-        left_s = time_to_warning_s(lock)
-        if is_young_suspect(lock) or math.isfinite(left_s):
+        if is_young_suspect(lock) or has_excused_give_ups(lock):
+            left_s = time_to_warning_s(lock)
             yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), left_s)
     for cached in report.cached:
         if cached.verdict is VerdictKind.SUSPECTED_LEAK:

@@ -16,13 +16,21 @@ def is_young_suspect(lock: LockReport) -> bool:
     return lock.verdict.kind is VerdictKind.SUSPECTED_LEAK and not lock.verdict.severity
 
 
+def has_excused_give_ups(lock: LockReport) -> bool:
+    """Return whether waiters gave up on a lock that has a limit and no finding."""
+    has_limit = lock.max_hold_s is not None and lock.lock.kind is Kind.LOCK
+    return has_limit and lock.gave_up_count > 0 and not lock.verdict.severity
+
+
 def time_to_warning_s(lock: LockReport) -> float:
     """Return how soon a young suspect warns, or a hold whose give-ups a limit excuses; else inf."""
     if is_young_suspect(lock):
         warns = first_evidence(lock.verdicts, WarnsAfter)
         return warns.after_s - lock.held_s if warns else math.inf
-    is_excused = lock.gave_up_count and lock.lock.kind is Kind.LOCK and not lock.verdict.severity
-    return lock.max_hold_s - lock.held_s if is_excused and lock.max_hold_s else math.inf
+    is_ending = lock.verdict.kind is VerdictKind.EXPIRING  # its lease may well run out first
+    if lock.max_hold_s is None or is_ending or not has_excused_give_ups(lock):
+        return math.inf
+    return lock.max_hold_s - lock.held_s
 
 
 def format_next_warning(left_s: float) -> str:

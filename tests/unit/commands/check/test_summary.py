@@ -14,7 +14,7 @@ from lockdoctor.commands.check.prometheus import write_prometheus
 from lockdoctor.commands.check.summary import status_line
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import CachedLocks
 from tests.project.docs.alerts import assert_firing, samples
 from tests.support.factories.checks import (
@@ -26,7 +26,7 @@ from tests.support.factories.checks import (
     a_suspect,
 )
 from tests.support.factories.notifications import PROGRAM, Recipient
-from tests.support.factories.reports import HOLDER, a_lock
+from tests.support.factories.reports import HOLDER, a_lock, a_verdict
 
 
 def render(write, checked, *more):
@@ -126,3 +126,14 @@ def test_each_group_is_notified_once_and_resolved_only_by_its_own_prefix(prefix)
     assert events((prefix,), *groups) == []
     assert events((b"/other/",)) == []
     assert events((prefix,)) == ["ended"] * len(groups)
+
+
+@pytest.mark.parametrize("limit_s", [30.0, 3600.0])
+def test_expiring_hold_is_named_for_its_give_ups_but_promises_no_warning(limit_s):
+    lock = a_suspect(gave_up=3)
+    verdict = a_verdict(VerdictKind.EXPIRING, lock=lock.lock, severity=Severity.OK)
+
+    line = status_line(a_check_result(replace(lock, verdicts=(verdict,), max_hold_s=limit_s)))
+
+    assert line.startswith("LOCKDOCTOR OK - /my-lock/ held 16m+")
+    assert line.endswith("gave up waiting")
