@@ -19,7 +19,8 @@ import types
 import venv
 from pathlib import Path
 
-LINUX_ONLY_PATHS = ("/proc/", "/sys/", "/dev/full/", "/dev/shm/")  # noqa: S108  # only hidden
+# No device is hidden: as root, a test would take its path for free, and put a file in its place.
+LINUX_ONLY_PATHS = ("/proc/", "/sys/", "/dev/shm/")  # noqa: S108  # only hidden
 LINUX_ONLY_NAMES = {
     "time": ["CLOCK_BOOTTIME"],
     "fcntl": ["F_SETPIPE_SZ", "F_GETPIPE_SZ"],
