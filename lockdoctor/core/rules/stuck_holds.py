@@ -29,6 +29,8 @@ def detect_unrenewed_hold(context: LockContext) -> Verdict | None:
     """Report a hold that will take long to expire, if it is over its limit or stands out."""
     if not context.can_leak_by_age or context.may_be_waiting:
         return None
+    if context.thresholds.configured_limit_s is not None and context.is_within_limit:
+        return None
     # A limit for a whole prefix also reaches keys that only have a lock's name.
     has_limit = context.has_own_limit or context.turns or not context.lock.basis.is_hint
     is_leaked = has_limit and is_over_limit(context)

@@ -312,3 +312,13 @@ def test_own_turns_outweigh_the_word_master(incident, name, taker, is_freed):
     screen = incident.run("scan")
 
     assert (incident.status, bool(revoke_steps(screen))) == (1, is_freed)
+
+
+@pytest.mark.parametrize("is_start_known", [False, True])
+def test_hold_that_is_proven_within_its_limit_is_ok_beside_brief_turns(incident, is_start_known):
+    watch_own_turns(incident, "/l/a/{lease:x}")
+    incident.cluster.clock.advance(0 if is_start_known else 7200)
+    incident.lock("/l/a", incident.cluster.session(300))
+    incident.lock("/l/a")
+
+    assert bool(leaks(incident, "scan /l/ --max-hold 1h")) is not is_start_known
