@@ -188,8 +188,10 @@ class RunHistory:
         prior_runs = self.prior_runs or NO_PRIOR_RUNS
         holders = (
             lock.lock.holder
-            for lock in (report.lock_groups if self._request.policy.is_alerting else ())
+            for lock in report.lock_groups
             if any(found.severity and found.kind in FLAGGING_VERDICTS for found in lock.verdicts)
+            # Unless it is remembered, a hold without keepalives is no finding in its last minute.
+            if self._request.policy.is_alerting or lock.slow_expiry
         )
         flagged = prior_runs.flagged.union(holder.hold for holder in holders if holder)
         reported = prior_runs.reported | list_reported_holds(report)

@@ -357,3 +357,11 @@ def test_one_key_of_a_hand_made_queue_gets_its_place_in_each_interval(
 
     assert {is_leaked for at, is_leaked in leaked.items() if at < 275} == {False}  # limit: 100s
     assert {is_leaked for at, is_leaked in leaked.items() if at > 295} == {True}
+
+
+def test_unrenewed_leak_stays_a_finding_in_its_last_minute() -> None:
+    def setup(cluster: FakeCluster) -> None:
+        lease = cluster.grant(170)
+        cluster.put(b"%s/%x" % (NAME, lease), b"", lease)
+
+    assert the_lock(observed(setup, 130.0)[-1]).verdict.kind is VerdictKind.LEAKED_LOCK
