@@ -206,3 +206,23 @@ def test_sessions_that_do_not_keep_waiting_are_no_deadlock(incident, timing):
     cross(incident, **timing)
 
     assert verdicts(incident, "scan /l/ --window 35s") == ["suspected-leak"] * 2
+
+
+@pytest.mark.parametrize(("times", "expected"), [(100, ["deadlock"]), (2, ["suspected-leak"] * 2)])
+def test_repeated_scan_outlasts_the_pause_between_attempts(incident, times, expected):
+    cross(incident, timeout_s=10, pause_s=5, times=times)
+    incident.run("scan /l/")
+
+    for _ in range(3):
+        assert verdicts(incident, "scan /l/") == expected
+        assert incident.took_s < 31
+
+
+def test_reported_deadlock_lasts_through_pauses_until_the_retries_stop(incident):
+    cross(incident, timeout_s=10, pause_s=7, times=27)
+    found, began_at = [], incident.cluster.now
+    for at_s in (0, 51, *(11 + 68 * number for number in range(2, 7)), 500, 560):
+        incident.cluster.clock.advance(began_at + at_s - incident.cluster.now)
+        found.append(verdicts(incident, "check /l/"))
+
+    assert (found[1:7], found[-1]) == ([["deadlock"]] * 6, [])

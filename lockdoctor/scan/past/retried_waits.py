@@ -1,0 +1,126 @@
+"""
+Confirm that sessions which an earlier run saw queued in a cycle still wait for each other.
+
+One read cannot show that: it may fall between two attempts, or catch the key of a TryLock.
+"""
+
+from __future__ import annotations
+
+import contextlib
+from collections.abc import Iterator, Sequence
+from itertools import islice
+
+from lockdoctor.core.evidence.queue import MIN_STOOD_S
+from lockdoctor.core.inference.earlier_waiters import choose_revisions, find_waiters_behind
+from lockdoctor.core.inference.retries import MAX_PAUSE_S, MIN_WAIT_S
+from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Hold, LockKey
+from lockdoctor.core.model.prior_runs import PriorRuns
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.rules.wait_graph import WaitEdge, list_waits_in_cycles
+from lockdoctor.errors import ClusterError
+from lockdoctor.scan.keys.lock_chain import MAX_LOCKS
+from lockdoctor.scan.keys.prefix_reader import PrefixReader
+from lockdoctor.scan.past.earlier_waiters import MAX_KEYS_PER_READ
+from lockdoctor.scan.past.previous_holds import are_old_reads_slow
+
+MIN_CONFIRM_S = 3.0
+"""How long any run may look for the next attempts. It must fit into the timeout of a `check`."""
+
+MAX_OLD_READS, MAX_OLD_READS_S = 16, 1.0
+"""How many old revisions are searched for one session's attempts, and for how long in all."""
+
+_Wait = tuple[LockKey, LeaseId]
+"""A holder, and a session that queues behind it."""
+
+
+async def confirm_retried_waits(
+    cluster: Cluster,
+    clock: Clock,
+    readers: Sequence[PrefixReader],
+    prior_runs: PriorRuns,
+    *,
+    stop: StopRequest,
+    spare_s: float,
+) -> frozenset[tuple[Hold, LeaseId]]:
+    """
+    Return each hold of such a cycle with the session whose key stayed behind it long enough.
+
+    Args:
+        spare_s: How much of its window the run can spend on a longer pause between two attempts.
+    """
+    seen_by = clock.now() - MIN_STOOD_S
+    wanted = dict(islice(_find_unconfirmed_waits(readers, prior_runs, seen_by), MAX_LOCKS))
+    pending, began_at = set(wanted), clock.now()
+    seen: set[LockKey] = set()
+    while pending:
+        for holder in {holder for holder, _ in pending}:
+            keys = (await cluster.keys(holder.key.rpartition(b"/")[0] + b"/")).keys
+            queue = sorted(keys, key=lambda key: key.create_revision)
+            waiters = set(find_waiters_behind(holder, queue))
+            pending -= {(holder, key.lease_id) for key in waiters & seen}
+            seen |= waiters
+        pause_s = 0.0 if stop.should_end_sampling else min(spare_s, MAX_PAUSE_S)
+        if not pending or clock.now() >= began_at + max(MIN_CONFIRM_S, pause_s):
+            break
+        await clock.sleep(MIN_WAIT_S)
+    # A check cannot outwait a long pause. So that a reported deadlock does not come and go, any
+    # attempt since the previous check keeps it open.
+    dated = [at.revision for at in prior_runs.latest_revision_times if at.answered_at <= seen_by]
+    if dated and spare_s <= 0 and (reported := [wait for wait in pending if wanted[wait]]):
+        revisions = range(max(dated), readers[0].first.revision)
+        pending -= await _read_past_attempts(cluster, clock, reported, revisions)
+    return frozenset((holder.hold, session) for holder, session in wanted.keys() - pending)
+
+
+async def _read_past_attempts(
+    cluster: Cluster, clock: Clock, waits: Sequence[_Wait], revisions: range
+) -> set[_Wait]:
+    """Return the waits whose session is seen to have queued anew within these revisions."""
+    found, give_up_at = set[_Wait](), clock.now() + MAX_OLD_READS_S
+    with contextlib.suppress(ClusterError):
+        for holder, session in waits:
+            prefix = holder.key.rpartition(b"/")[0] + b"/"
+            if await are_old_reads_slow(cluster, prefix, revisions.stop):
+                continue
+            for revision in choose_revisions(revisions.start, 0, revisions.stop, MAX_OLD_READS):
+                if clock.now() >= give_up_at:
+                    return found
+                old = await cluster.oldest_keys(prefix, revision, MAX_KEYS_PER_READ)
+                keys = find_waiters_behind(holder, old.keys if old else ())
+                if session in (key.lease_id for key in keys if key.create_revision > revisions[0]):
+                    found.add((holder, session))
+                    break
+    return found
+
+
+def _find_unconfirmed_waits(
+    readers: Sequence[PrefixReader], prior_runs: PriorRuns, seen_by: float
+) -> Iterator[tuple[_Wait, bool]]:
+    """
+    Yield the waits that runs saw in a cycle by a time, unless the same key is still queued.
+
+    Each comes with whether the previous run reported its cycle as a deadlock.
+    """
+    if not prior_runs.queued_since:
+        return
+    locks = [lock for reader in readers for lock in reader.locks if lock.holder]
+    seen = (
+        WaitEdge(session, lock, lock.keys[0].lease_id)
+        for lock in locks
+        for session, since_at in prior_runs.queued_since.get(lock.keys[0].hold, {}).items()
+        if since_at <= seen_by
+    )
+    unchanged = {
+        (lock.id, key.lease_id)
+        for lock in locks
+        for key in lock.waiters
+        if key.hold in prior_runs.holds and prior_runs.holds[key.hold].first_answered_at <= seen_by
+    }
+    deadlocked = {found.hold for found in prior_runs.findings if found.kind is VerdictKind.DEADLOCK}
+    for cycle in list_waits_in_cycles(seen):
+        was_reported = any(wait.lock.keys[0].hold in deadlocked for wait in cycle)
+        for wait in cycle:
+            if (wait.lock.id, wait.waiter) not in unchanged:
+                yield (wait.lock.keys[0], wait.waiter), was_reported
