@@ -51,7 +51,6 @@ class LeaseList(Struct, frozen=True, kw_only=True):
 
     asked_at: float
     answered_at: float
-    raft_term: int
     lease_ids: frozenset[LeaseId]
 
 

@@ -16,7 +16,7 @@ from lockdoctor.core.model.prior_runs import ResolvedFinding
 MAX_EVENTS = 1000
 """How many events are kept per cluster, for the pages and for clients that reconnect."""
 
-NO_LIVE_STATE = LiveState(number=0, at=0.0, report=None, health=ScanHealth())
+NO_LIVE_STATE = LiveState(at=0.0, report=None, health=ScanHealth())
 
 
 class _EventBuffer:

@@ -107,8 +107,6 @@ class ScanHealth(Struct, frozen=True, kw_only=True):
 class LiveState(Struct, frozen=True, kw_only=True):
     """The state of a continuous scan at one moment."""
 
-    number: int
-    """A sequence number. Two states with the same number are the same."""
     at: float
     report: Report | None
     """None until the first report is ready. While etcd cannot be read, the last report."""

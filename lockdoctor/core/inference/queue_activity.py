@@ -1,4 +1,4 @@
-"""Replay watch events to count the arrivals, releases and handovers in each lock's queue."""
+"""Replay watch events to count the releases, give-ups and handovers in each lock's queue."""
 
 from __future__ import annotations
 
@@ -98,7 +98,6 @@ class QueueState:
     """The keys in queue order. An OrderedDict finds its first key in constant time."""
     ends: int = 0
     hand_overs: int = 0
-    arrivals: int = 0
     gave_up: int = 0
     """Keys that left without having held the lock, including those whose lease expired."""
     gave_up_at: dict[LeaseId, float] = field(default_factory=dict)
@@ -120,7 +119,6 @@ class QueueState:
 
     def join(self, key: LockKey, seen_at: float) -> Move | None:
         """Append a new key, and return what it did; None if it is unclear whether it holds."""
-        self.arrivals += 1
         self.joined_at[key.key] = seen_at
         # A hold ended earlier and the lock has been free since, so this key takes it over.
         if not self.members and self.ends:
@@ -343,8 +341,6 @@ class QueueActivity(Struct, frozen=True, kw_only=True):
     """The longest released hold that was seen from start to end; None if there was none."""
     hand_overs: int = 0
     """Holds that began after another had ended."""
-    arrivals: int = 0
-    """Keys that joined the queue."""
     gave_up: int = 0
     """Keys that left without having held the lock, unless their lease is known to have expired."""
     expired_waiters: int = 0
@@ -470,7 +466,6 @@ def _summarize_queue(
             (end.held_s for end in released if end.held_s is not None), default=None
         ),
         hand_overs=state.hand_overs,
-        arrivals=state.arrivals,
         gave_up=state.gave_up - expired_waiters,
         expired_waiters=expired_waiters,
         gave_up_at=gave_up_at,

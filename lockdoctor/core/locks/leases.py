@@ -85,7 +85,6 @@ class FailedSample(Struct, frozen=True, kw_only=True):
     """A lookup that produced no sample, because it was denied, timed out or failed."""
 
     lease_id: LeaseId
-    asked_at: float
     reason: NoSampleReason | str
     """A known reason, or an error message, which may quote the server."""
 

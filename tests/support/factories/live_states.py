@@ -63,7 +63,6 @@ def every_event() -> tuple[LockEvent, ...]:
 
 def a_live_state(report: Report | None = None, *events: LockEvent, **health: Any) -> LiveState:
     return LiveState(
-        number=1,
         at=NOON + 45.2,
         report=report or a_report(),
         events=events,

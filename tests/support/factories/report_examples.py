@@ -140,7 +140,7 @@ def a_healthy_lock(name: bytes = b"/my-lock/fine", lease_id: int = 0x77) -> Lock
         lock,
         a_verdict(VerdictKind.HEALTHY, lock=lock, evidence=(HandedOver(3, 45.2),)),
         age=HoldAge(at_least_s=0.0, at_most_s=45.2, estimated_s=0.5),
-        activity=QueueActivity(watched_s=45.2, releases=3, hand_overs=3, arrivals=3),
+        activity=QueueActivity(watched_s=45.2, releases=3, hand_overs=3),
     )
 
 
@@ -150,7 +150,7 @@ def a_passing_lock(name: bytes = b"/my-lock/brief") -> LockReport:
     report = a_lock_report(
         lock,
         a_verdict(VerdictKind.HEALTHY, lock=lock, evidence=(HandedOver(1, 45.2),)),
-        activity=QueueActivity(watched_s=45.2, releases=1, arrivals=3, gave_up=2),
+        activity=QueueActivity(watched_s=45.2, releases=1, gave_up=2),
     )
     return replace(report, age=None, traces={})
 

@@ -280,7 +280,6 @@ class FakeCluster:
         return LeaseList(
             asked_at=asked_at,
             answered_at=answered_at,
-            raft_term=self._shown_term,
             lease_ids=frozenset(self._leases.keys() | self.ghosts),
         )
 
@@ -494,7 +493,7 @@ class FakeCluster:
         self, lease_id: LeaseId, asked_at: float, answered_at: float, *, with_keys: bool
     ) -> Sample | FailedSample:
         if lease_id in self.denied_leases:
-            return FailedSample(lease_id=lease_id, asked_at=asked_at, reason=NoSampleReason.DENIED)
+            return FailedSample(lease_id=lease_id, reason=NoSampleReason.DENIED)
         lease = self._leases.get(lease_id)
         if lease is None:
             return LeaseNotFound(

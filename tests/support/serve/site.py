@@ -92,7 +92,6 @@ class RunningSite:
         """Publish a live state for a cluster and wait until the server has received it."""
         health_fields = {"last_success_at": NOON, **health}
         live_state = LiveState(
-            number=1,
             at=NOON,
             report=report,
             events=events,

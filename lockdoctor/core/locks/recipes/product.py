@@ -30,8 +30,6 @@ class ProductKey(NamedTuple):
     """A countable noun, such as leader, member or API server."""
     owner: bytes
     """Who wrote the key, such as pg2. Empty if neither its name nor its value says."""
-    loss: str
-    """One sentence on what it means if the key disappears. Empty if that matters little."""
     leader: bytes = b""
     """For a candidate's key, the leader key of its election."""
     is_paused: bool = False
@@ -75,6 +73,7 @@ class ProductInfo(Struct, frozen=True):
     leader: Template
     paused: Template
     loss: str = ""
+    """One sentence on what it means if the key disappears. Empty if that matters little."""
     loss_if_paused: str = ""
     leader_command: str = ""
 
@@ -92,7 +91,6 @@ class ProductInfo(Struct, frozen=True):
             instance=instance,
             role=self.role,
             owner=self.owner.fill(match, key),
-            loss=self.loss,
             leader=self.leader.fill(match, key),
             is_paused=self.paused.fill(match, key) == b"true",
             leader_command=self.leader_command,

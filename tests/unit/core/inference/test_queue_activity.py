@@ -1,4 +1,4 @@
-"""Counting a queue's arrivals, releases and handovers from watch events."""
+"""Counting a queue's releases, give-ups and handovers from watch events."""
 
 from __future__ import annotations
 
@@ -59,7 +59,7 @@ def test_waiter_leaving_counts_as_giving_up() -> None:
 def test_waiters_that_come_and_go_behind_one_holder_are_not_handovers() -> None:
     activity = activity_of([contender(1)], joined(2), joined(3), left(2), joined(4), left(3))
 
-    assert (activity.arrivals, activity.gave_up, activity.hand_overs) == (3, 2, 0)
+    assert (activity.gave_up, activity.hand_overs) == (2, 0)
 
 
 def test_lock_acquired_after_a_release_is_a_handover() -> None:
@@ -85,7 +85,7 @@ def test_events_after_a_watch_gap_are_not_counted() -> None:
 def test_lock_created_during_the_scan_is_counted() -> None:
     activity = replay_events([], [joined(1), left(1)], 0.0).active[QUEUE]
 
-    assert (activity.arrivals, activity.ends) == (1, 1)
+    assert activity.ends == 1
 
 
 def test_foreign_holder_blocks_the_queue_until_it_leaves() -> None:
@@ -174,4 +174,4 @@ def test_key_that_leaves_behind_a_nested_lock_neither_released_nor_gave_up() -> 
     inner = a_key(lock=b"/l/q/inner", lease_id=7, create_revision=1)
     activity = activity_of([inner], joined(2), left(2))
 
-    assert (activity.arrivals, activity.ends, activity.gave_up, activity.ended) == (1, 0, 0, ())
+    assert (activity.ends, activity.gave_up, activity.ended) == (0, 0, ())

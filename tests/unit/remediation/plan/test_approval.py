@@ -76,7 +76,7 @@ def test_each_change_since_the_plan_is_detected(changed: dict[str, Any], expecte
     ("target", "changed"),
     [
         (a_target(), {"raft_term": None}),
-        (a_target(), {"lease": FailedSample(lease_id=HOLDER, asked_at=NOON, reason="denied")}),
+        (a_target(), {"lease": FailedSample(lease_id=HOLDER, reason="denied")}),
         (a_target(Action.RELEASE), {"lease": a_lease_sample(attached_keys=(KEY.key, b"/x"))}),
         (a_target(Action.RELEASE), {"lease": a_lease_sample(attached_keys=None)}),
         (a_target(Action.RELEASE, others=(OTHER,)), {}),

@@ -311,7 +311,7 @@ def test_holder_is_ordered_before_its_waiters() -> None:
             LeaseNotFound(lease_id=HOLDER, asked_at=NOON, answered_at=NOON, raft_term=2),
             LeaseGoneAlready(),
         ),
-        (FailedSample(lease_id=HOLDER, asked_at=NOON, reason="denied"), KeysUnseen("denied")),
+        (FailedSample(lease_id=HOLDER, reason="denied"), KeysUnseen("denied")),
         (
             a_lease_sample(attached_keys=None),
             KeysUnseen(None),

@@ -14,7 +14,7 @@ def after_lists(*sizes):
     lists = LeaseLists()
     for size in sizes:
         ids = frozenset(range(size))
-        lists.add(LeaseList(asked_at=0.0, answered_at=0.0, raft_term=2, lease_ids=ids))
+        lists.add(LeaseList(asked_at=0.0, answered_at=0.0, lease_ids=ids))
     return lists
 
 

@@ -490,7 +490,7 @@ def test_scan_does_not_start_over_if_that_would_drop_a_change_of_an_old_key(scen
     report = scenario.run(replace(SCAN, full_window=True))
 
     lock = next(lock for lock in report.all_locks if lock.lock.name == b"/l/job")
-    assert lock.activity.arrivals == 1
+    assert len(lock.activity.joined_at) == 1
 
 
 @pytest.mark.parametrize(

@@ -34,7 +34,6 @@ def test_patroni_leader_is_named_by_value_and_member_by_key() -> None:
 
     assert leader is not None
     assert leader[:5] == ("Patroni", b"/service", b"shop-db", "leader", b"pg2")
-    assert "primary" in leader.loss
     assert member is not None
     assert member[:5] == MEMBER_1
 
