@@ -356,6 +356,9 @@ STUCK_VERDICTS = frozenset(
 )
 """The verdicts that a client does not release a lock. Later releases can show a fix."""
 
+SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
+"""The verdicts that sessions leak. They get evidence about which process holds the sessions."""
+
 SESSION_VERDICTS = frozenset(
     {
         VerdictKind.LEAKED_SESSION,

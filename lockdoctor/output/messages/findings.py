@@ -47,6 +47,7 @@ from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
 from lockdoctor.core.model.verdict import (
     FLAGGING_VERDICTS,
     LOCK_LEAKS,
+    SESSION_LEAKS,
     Confidence,
     Verdict,
     VerdictKind,
@@ -85,7 +86,6 @@ MAY_BE_WAITING = "It may be waiting behind an older key in its directory."
 
 MAY_BE_NO_DEADLOCK = "Leaders or long jobs on shared sessions look the same."
 
-SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
 
 _CAVEAT_EVIDENCE = (
     FreedBefore,

@@ -7,10 +7,10 @@ from collections.abc import Iterator, Sequence
 from lockdoctor.core.formatting import brief_name, count, format_time
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.prior_runs import ResolvedFinding
-from lockdoctor.core.model.verdict import LOCK_LEAKS, STUCK_VERDICTS, VerdictKind
+from lockdoctor.core.model.verdict import LOCK_LEAKS, SESSION_LEAKS, STUCK_VERDICTS, VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
-from lockdoctor.output.messages.findings import SESSION_LEAKS, join_names
+from lockdoctor.output.messages.findings import join_names
 
 RESOLVED = "RESOLVED"
 

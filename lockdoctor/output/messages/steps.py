@@ -25,6 +25,7 @@ from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
+    SESSION_LEAKS,
     Confidence,
     VerdictKind,
     first_evidence,
@@ -36,7 +37,6 @@ from lockdoctor.output.messages.clients import HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, names_leaking_line
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import (
-    SESSION_LEAKS,
     find_leaking_lease,
     finding_status,
     underlying_leak,
