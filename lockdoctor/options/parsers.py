@@ -4,9 +4,9 @@ from __future__ import annotations
 
 import difflib
 import enum
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from dataclasses import MISSING, field
-from typing import Any, TypeVar
+from typing import Any
 
 import typer
 
@@ -14,8 +14,6 @@ from lockdoctor.core.locks.durations import parse_duration
 
 CONNECTION_HEADING = "Connection"
 """The help heading of the connection options."""
-
-_Choice = TypeVar("_Choice", bound=enum.Enum)
 
 
 def option(
@@ -57,23 +55,25 @@ def _field(parameter: Any, default: Any, *, secret: bool = False) -> Any:
     return field(default=default, repr=not secret, metadata=metadata)
 
 
-def choices(*members: enum.Enum) -> dict[str, Any]:
+def choices(*members: enum.Enum | str) -> dict[str, Any]:
     """
-    Return the `option` settings that parse and complete one of these enum members.
+    Return the `option` settings that parse and complete one of these enum members or words.
 
-    Do not annotate the field with the enum: typer before 0.29 would convert the value a second
-    time.
+    Any letter case is accepted. Do not annotate the field with the enum: typer before 0.29 would
+    convert the value a second time.
     """
-    return {"parser": enum_parser(*members), "autocompletion": enum_completer(*members)}
+    by_value = {one.value if isinstance(one, enum.Enum) else one: one for one in members}
 
-
-def enum_completer(*members: enum.Enum) -> Callable[[str], list[str]]:
-    values = [str(member.value) for member in members]
+    def choice(raw: str) -> enum.Enum | str:
+        name = raw.strip().lower()
+        if name not in by_value:
+            raise typer.BadParameter(f"{raw!r} is not one of: {', '.join(by_value)}")
+        return by_value[name]
 
     def complete(incomplete: str) -> list[str]:
-        return [value for value in values if value.startswith(incomplete)]
+        return [value for value in by_value if value.startswith(incomplete)]
 
-    return complete
+    return {"parser": choice, "autocompletion": complete}
 
 
 def duration(raw: str | float) -> float:
@@ -124,19 +124,6 @@ def bool_option(raw: str) -> bool:
         return parse_bool(raw)
     except ValueError as error:
         raise typer.BadParameter(str(error)) from error
-
-
-def enum_parser(*members: _Choice) -> Callable[[str], _Choice]:
-    """Return a parser that accepts the values of these enum members, in any letter case."""
-    by_value = {member.value: member for member in members}
-
-    def choice(raw: str) -> _Choice:
-        name = raw.strip().lower()
-        if name not in by_value:
-            raise typer.BadParameter(f"{raw!r} is not one of: {', '.join(by_value)}")
-        return by_value[name]
-
-    return choice
 
 
 RUN_HEADING = "This run"

@@ -6,19 +6,10 @@ from dataclasses import dataclass
 from pathlib import Path
 from typing import ClassVar
 
-import typer
-
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, PrefixFlags
 from lockdoctor.options.formats import FormatFlags
-from lockdoctor.options.parsers import (
-    argument,
-    duration,
-    enum_completer,
-    enum_parser,
-    option,
-    positive_int,
-)
+from lockdoctor.options.parsers import argument, choices, duration, option, positive_int
 from lockdoctor.options.run import HistoryFlags, JournalFlags, RunFlags, SamplingFlags, SetupFlags
 from lockdoctor.options.sources import PidFlags
 
@@ -27,24 +18,6 @@ VERDICT_CHOICES = (
     *("leaked-lock", "blocked-queue", "suspected-leak", "eternal-lock"),
 )
 """The values of --verdict: statuses, then verdict names. Hard-coded to keep --help fast."""
-
-
-_ACTIONS = (Action.REVOKE, Action.RELEASE, Action.QUARANTINE)
-
-
-def _parse_action(text: str) -> str:
-    return enum_parser(*_ACTIONS)(text).value
-
-
-def _parse_verdict(text: str) -> str:
-    value = text.strip().lower()
-    if value not in VERDICT_CHOICES:
-        raise typer.BadParameter(f"{text!r} is not one of: {', '.join(VERDICT_CHOICES)}")
-    return value
-
-
-def _complete_verdict(incomplete: str) -> list[str]:
-    return [value for value in VERDICT_CHOICES if value.startswith(incomplete)]
 
 
 @dataclass(frozen=True, kw_only=True)
@@ -61,8 +34,7 @@ class CommonFlags:
         "--how ACTION",
         "revoke the lease, release only the key, or quarantine it, which can be undone"
         " (default revoke; a prompt keeps a shared session).",
-        parser=_parse_action,
-        autocompletion=enum_completer(*_ACTIONS),
+        **choices(Action.REVOKE.value, Action.RELEASE.value, Action.QUARANTINE.value),
     )
     verify_s: float | None = option(
         "--verify TIME", "Then check for TIME that the leak does not return.", parser=duration
@@ -85,8 +57,7 @@ class SelectionFlags:
         "--verdict STATUS",
         "Select leaked, blocking, suspect or no-lease locks; repeatable (default leaked).",
         [],
-        parser=_parse_verdict,
-        autocompletion=_complete_verdict,
+        **choices(*VERDICT_CHOICES),
     )
     min_held_s: float = option(
         "--min-held TIME", "Select only locks held for at least TIME.", 0.0, parser=duration

@@ -10,7 +10,7 @@ import typer
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import LIMITS
 from lockdoctor.options.cluster import LimitFlags
-from lockdoctor.options.parsers import bool_option, duration, enum_parser, positive_int
+from lockdoctor.options.parsers import bool_option, choices, duration, positive_int
 
 
 def names(group: type) -> set[str]:
@@ -53,7 +53,7 @@ def test_booleans_accept_same_forms_as_etcdctl(text: str) -> None:
 
 
 def test_choice_is_parsed_by_value_and_error_lists_choices() -> None:
-    read = enum_parser(Kind.LOCK, Kind.ELECTION)
+    read = choices(Kind.LOCK, Kind.ELECTION)["parser"]
 
     assert read("lock") is Kind.LOCK
     with pytest.raises(typer.BadParameter, match="'ignore' is not one of: lock, election"):
