@@ -26,7 +26,7 @@ from lockdoctor.output.json.values import (
     scalar_json,
     text_and_base64,
 )
-from lockdoctor.remediation.messages import describe_action_result, skipped_lock_name
+from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.messages import (
     REMEDIATION_SKIP_MESSAGES,
     format_failure,
@@ -140,6 +140,6 @@ def _refusal_json(refusal: Refusal) -> Json:
 
 def _skipped_json(skipped: SkippedLock) -> Json:
     return {
-        **text_and_base64("lock", skipped_lock_name(skipped)),
+        **text_and_base64("lock", skipped.lock.lock.name),
         "why": REMEDIATION_SKIP_MESSAGES[skipped.why],
     }

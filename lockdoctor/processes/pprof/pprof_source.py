@@ -81,20 +81,10 @@ class PprofProcesses:
     name = "processes"
 
     def __init__(
-        self,
-        targets: Sequence[PprofTarget],
-        context: ssl.SSLContext | None,
-        clock: Clock,
-        timeout_s: float = TIMEOUT_S,
+        self, targets: Sequence[PprofTarget], context: ssl.SSLContext | None, clock: Clock
     ) -> None:
-        """
-        Store the targets. Nothing is requested before `poll`.
-
-        Args:
-            timeout_s: The time limit for each process, in each poll.
-        """
+        """Store the targets. Nothing is requested before `poll`."""
         self._targets = targets
-        self._timeout_s = timeout_s
         self._context = context
         self._clock = clock
         self._sightings = {target.name: CreatorHistory() for target in targets}
@@ -133,14 +123,14 @@ class PprofProcesses:
             while self._sightings[target.name].dump_count:
                 await asyncio.sleep(max(next(pauses), took_s / MAX_PAUSE_SHARE))
                 started_at = time.monotonic()
-                counts = await self._fetch_full_dump(target, started_at + self._timeout_s)
+                counts = await self._fetch_full_dump(target, started_at + TIMEOUT_S)
                 if counts.goroutines > MAX_DEBUG2_GOROUTINES:
                     break
                 took_s = time.monotonic() - started_at
 
     async def _dump_process(self, target: PprofTarget) -> GoroutineCounts:
         """Fetch the cheap debug=1 dump, then debug=2 if it is both useful and safe to take."""
-        until = time.monotonic() + self._timeout_s
+        until = time.monotonic() + TIMEOUT_S
         if target.is_exact:
             return await self._fetch_full_dump(target, until)
         counts = await self._fetch_dump(

@@ -83,7 +83,7 @@ def test_grouped_counts_are_used_if_full_dump_fails() -> None:
             assert (process.counts.sessions, process.counts.is_whole) == (3, True)
 
 
-def test_endless_dump_times_out_and_keeps_grouped_counts() -> None:
+def test_endless_dump_times_out_and_keeps_grouped_counts(monkeypatch: pytest.MonkeyPatch) -> None:
     servers: list[ScriptedServer] = []
 
     def drip(connection: socket.socket) -> None:
@@ -94,7 +94,8 @@ def test_endless_dump_times_out_and_keeps_grouped_counts() -> None:
     with serving_paths(PAGES | {f"{GOROUTINE_PATH}?debug=2": drip}) as server:
         servers.append(server)
         both = [parse_target(server.url), parse_target(f"b={server.url}{GOROUTINE_PATH}?debug=2")]
-        source = PprofProcesses(both, None, FakeClock(), timeout_s=3.0)
+        monkeypatch.setattr(pprof, "TIMEOUT_S", 3.0)
+        source = PprofProcesses(both, None, FakeClock())
         data = run(source.poll(is_last=True))
 
     assert [process.counts.sessions for process in data.processes] == [3]
