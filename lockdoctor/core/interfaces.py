@@ -17,8 +17,8 @@ if TYPE_CHECKING:
     from lockdoctor.core.locks.alarms import ClusterAlarm
     from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
     from lockdoctor.core.locks.locks import KeySnapshot, LockKey
+    from lockdoctor.core.locks.plain_keys import MayMatter
     from lockdoctor.core.locks.progress_page import PageSample
-    from lockdoctor.core.locks.recipes.plain_keys import MayMatter
     from lockdoctor.core.model.cached_verdicts import StoredCache
     from lockdoctor.core.model.hold_lengths import PastHold
     from lockdoctor.core.model.prior_runs import HistoryQuery, PriorRuns

@@ -11,6 +11,7 @@ from lockdoctor.core.evidence.coverage import CoverageGapReason, Part
 from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import NOSPACE, has_alarm
+from lockdoctor.core.locks.grouping import queue_of_key
 from lockdoctor.core.locks.leases import (
     NO_LEASE,
     FailedSample,
@@ -20,7 +21,6 @@ from lockdoctor.core.locks.leases import (
     hex_id,
 )
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.core.locks.recipes.grouping import queue_of_key
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import AccessDeniedError

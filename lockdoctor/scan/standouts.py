@@ -14,8 +14,8 @@ from lockdoctor.core.analysis.brief_turns import peer_prefix_of
 from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.inference.sample_schedule import ROUND_TRIP_S
 from lockdoctor.core.inference.watch_events import KeyPut
+from lockdoctor.core.locks.hand_made import may_be_unnamed_lock
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey
-from lockdoctor.core.locks.recipes.hand_made import may_be_unnamed_lock
 from lockdoctor.core.model.hold_lengths import MAX_BRIEF_TURN_S, STANDS_OUT_AFTER_S
 from lockdoctor.core.rules.renewal_evidence import expires_slowly
 from lockdoctor.scan.collector import Collector

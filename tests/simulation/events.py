@@ -17,7 +17,7 @@ from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.inference.watch_events import WatchEvent
 from lockdoctor.core.interfaces import History, StopRequest
 from lockdoctor.core.locks.locks import KeySnapshot
-from lockdoctor.core.locks.recipes.plain_keys import MayMatter
+from lockdoctor.core.locks.plain_keys import MayMatter
 from lockdoctor.core.model.prior_runs import ClockAnchor
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ClusterUnreachableError

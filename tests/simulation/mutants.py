@@ -13,10 +13,10 @@ from lockdoctor.core.inference import holds, ttl_resets
 from lockdoctor.core.inference.deadlines import count_min_renewals
 from lockdoctor.core.inference.holds import hold_age_bounds
 from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.locks import grouping
 from lockdoctor.core.locks.leases import LeaseSample
 from lockdoctor.core.locks.locks import Basis, Kind, Lock
 from lockdoctor.core.locks.policy import Policy, Thresholds
-from lockdoctor.core.locks.recipes import grouping
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.rules import lock_rules, orphaned_leases
 from lockdoctor.core.rules.lock_context import LockContext

@@ -18,8 +18,8 @@ from lockdoctor.core.interfaces import LeaseList, MemberStatus, StopRequest
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
 from lockdoctor.core.locks.locks import KeySnapshot, Kind, LockKey
+from lockdoctor.core.locks.plain_keys import MayMatter
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
-from lockdoctor.core.locks.recipes.plain_keys import MayMatter
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.model.hold_lengths import PastHold
 from lockdoctor.core.model.prior_runs import ClockAnchor

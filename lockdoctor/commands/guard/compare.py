@@ -23,10 +23,10 @@ from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S, Leadershi
 from lockdoctor.core.inference.ttl_resets import Traces
 from lockdoctor.core.inference.watch_events import KeyPut, WatchEvent, WatchGap, WatchProgress
 from lockdoctor.core.interfaces import Clock, Cluster, Progress, ScanProgress
+from lockdoctor.core.locks.grouping import group_into_locks, queue_of_key
 from lockdoctor.core.locks.leases import FailedSample, LeadershipProbe, LeaseId, LeaseSample, Sample
 from lockdoctor.core.locks.locks import Hold, Recipe
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import group_into_locks, queue_of_key
 from lockdoctor.errors import AccessDeniedError, WrongClusterError
 from lockdoctor.processes.correlate import find_creators
 from lockdoctor.processes.source_types import ProcessData, ProcessSource

@@ -10,9 +10,9 @@ from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.core.formatting import brief_name
 from lockdoctor.core.locks.durations import format_duration, parse_duration
+from lockdoctor.core.locks.hand_made import is_named_like_lock, possible_queue_of
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Scope
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock, possible_queue_of
 from lockdoctor.errors import ConfigError
 
 MAY_BE_WAITER = "Its name is random, and it may be a waiter. Such keys need a [[recipe]]."

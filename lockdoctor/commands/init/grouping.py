@@ -8,11 +8,11 @@ from itertools import pairwise
 
 from lockdoctor.commands.init.family import Family, can_be_pattern, is_long
 from lockdoctor.core.locks.durations import MINUTE_S
+from lockdoctor.core.locks.grouping import QueueId, build_released_lock
 from lockdoctor.core.locks.locks import Basis, Kind, LockId
 from lockdoctor.core.locks.name_pattern import WILDCARD
+from lockdoctor.core.locks.plain_keys import is_plain
 from lockdoctor.core.locks.policy import LockSettings, Policy, Scope, is_under_prefix
-from lockdoctor.core.locks.recipes.grouping import QueueId, build_released_lock
-from lockdoctor.core.locks.recipes.plain_keys import is_plain
 from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.core.model.hold_lengths import (
     HoldRecord,

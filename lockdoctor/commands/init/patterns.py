@@ -14,10 +14,10 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.init.family import Family, can_be_pattern
 from lockdoctor.commands.init.grouping import select_holds
+from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.name_pattern import WILDCARD, compile_name_pattern
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 

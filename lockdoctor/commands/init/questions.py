@@ -15,9 +15,9 @@ from lockdoctor.commands.init.patterns import widen
 from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog
 from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.durations import format_duration, parse_duration
+from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock
 from lockdoctor.errors import FileRefusedError
 
 _ANSWERS = {

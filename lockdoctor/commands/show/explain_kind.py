@@ -11,6 +11,14 @@ from rich.text import Text
 
 from lockdoctor.core.formatting import count, format_bytes, printable, safe
 from lockdoctor.core.interfaces import Cluster, StopRequest
+from lockdoctor.core.locks.explain import (
+    Explanation,
+    MatchOutcome,
+    RecipeResult,
+    explain_key,
+    explain_name,
+    prefix_to_explain,
+)
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.locks.locks import Basis
 from lockdoctor.core.locks.policy import Policy
@@ -25,14 +33,6 @@ from lockdoctor.core.locks.recipes.conditions import (
     ValueBegins,
     ValueForm,
     ValueIs,
-)
-from lockdoctor.core.locks.recipes.explain import (
-    Explanation,
-    MatchOutcome,
-    RecipeResult,
-    explain_key,
-    explain_name,
-    prefix_to_explain,
 )
 from lockdoctor.errors import AccessDeniedError, ClusterUnreachableError
 from lockdoctor.etcd.client import connect

@@ -19,10 +19,10 @@ from typing import NamedTuple
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
 from lockdoctor.core.evidence.turns import BriefTurns
 from lockdoctor.core.inference.queue_activity import QueueActivityIndex, WatchedEnd
+from lockdoctor.core.locks.grouping import build_released_lock
+from lockdoctor.core.locks.hand_made import may_be_unnamed_lock, possible_queue_of
 from lockdoctor.core.locks.leases import LeaseSample
 from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, LockId, LockKey
-from lockdoctor.core.locks.recipes.grouping import build_released_lock
-from lockdoctor.core.locks.recipes.hand_made import may_be_unnamed_lock, possible_queue_of
 from lockdoctor.core.model.hold_lengths import (
     MAX_WATCH_JITTER_S,
     MIN_BRIEF_TURNS,

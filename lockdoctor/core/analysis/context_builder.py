@@ -23,10 +23,10 @@ from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity, QueueActivityIndex
 from lockdoctor.core.inference.sample_schedule import needed_window_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
+from lockdoctor.core.locks.grouping import QueueId, queue_of
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, NoSampleReason, is_quarantine_lease
 from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId, Recipe, Renewal
 from lockdoctor.core.locks.policy import Thresholds
-from lockdoctor.core.locks.recipes.grouping import QueueId, queue_of
 from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.rules.lock_context import (
     DanglingKey,

@@ -17,8 +17,8 @@ from lockdoctor.core.inference.holds import (
     was_seen_waiting,
 )
 from lockdoctor.core.inference.queue_activity import HoldStart, QueueActivityIndex, WatchedEnd
+from lockdoctor.core.locks.hand_made import possible_queue_of
 from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey, Seniority
-from lockdoctor.core.locks.recipes.hand_made import possible_queue_of
 from lockdoctor.core.locks.recipes.pattern import looks_like_lease_id
 
 MAX_NEW_HOLD_AGE_S = 300.0

@@ -13,17 +13,17 @@ from lockdoctor.core.evidence.cluster_changes import OwnershipPeriod, merge_owne
 from lockdoctor.core.evidence.keys import NoLeader
 from lockdoctor.core.inference.queue_activity import Move, QueueActivity, Queues, apply_event
 from lockdoctor.core.inference.watch_events import WatchGap
-from lockdoctor.core.locks.locks import Basis, Hold, KeySnapshot, Kind, Lock, LockKey
-from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.configured_kinds import Surroundings
-from lockdoctor.core.locks.recipes.grouping import (
+from lockdoctor.core.locks.configured_kinds import Surroundings
+from lockdoctor.core.locks.grouping import (
     QueueId,
     build_released_lock,
     find_neighbors,
     group_into_locks,
     queue_of,
 )
-from lockdoctor.core.locks.recipes.hand_made import looks_like_registration
+from lockdoctor.core.locks.hand_made import looks_like_registration
+from lockdoctor.core.locks.locks import Basis, Hold, KeySnapshot, Kind, Lock, LockKey
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.report.cluster_map import format_instance_title, format_owner_name

@@ -21,10 +21,10 @@ from lockdoctor.core.inference.hold_end import has_expired
 from lockdoctor.core.inference.queue_activity import KeyMove, Move, Queues, apply_event
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
+from lockdoctor.core.locks.grouping import build_released_lock
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Lock, LockId
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import build_released_lock
 from lockdoctor.core.model.prior_runs import KeySightings, PriorRuns
 from lockdoctor.core.report.report import Report
 

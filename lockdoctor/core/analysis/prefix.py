@@ -14,9 +14,9 @@ from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
 from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
 from lockdoctor.core.inference.queue_activity import replay_events
 from lockdoctor.core.inference.watch_events import GapReason, WatchGap
+from lockdoctor.core.locks.grouping import build_released_lock, queue_of
 from lockdoctor.core.locks.locks import Kind, Lock, LockId
-from lockdoctor.core.locks.recipes.grouping import build_released_lock, queue_of
-from lockdoctor.core.locks.recipes.plain_keys import find_product_data, is_plain
+from lockdoctor.core.locks.plain_keys import find_product_data, is_plain
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.rules.diagnose import diagnose
 from lockdoctor.core.rules.outlier_rules import has_reached_warning

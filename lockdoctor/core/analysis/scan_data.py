@@ -21,13 +21,13 @@ from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.inference.ttl_resets import RenewalTrace, Traces
 from lockdoctor.core.inference.watch_events import WatchEvent
+from lockdoctor.core.locks.configured_kinds import NO_SURROUNDINGS, Surroundings
+from lockdoctor.core.locks.grouping import group_into_locks
+from lockdoctor.core.locks.hand_made import list_holds
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, NoSampleReason, Sample
 from lockdoctor.core.locks.locks import Hold, KeySnapshot, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.progress_page import PageSample
-from lockdoctor.core.locks.recipes.configured_kinds import NO_SURROUNDINGS, Surroundings
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
-from lockdoctor.core.locks.recipes.hand_made import list_holds
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeylessCount, PriorRuns
 from lockdoctor.core.model.recent_runs import HoldFacts, SeenHolder

@@ -10,10 +10,10 @@ from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
+from lockdoctor.core.locks.hand_made import is_lock_by_name
 from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, Recipe
+from lockdoctor.core.locks.plain_keys import find_product_data, is_plain
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.hand_made import is_lock_by_name
-from lockdoctor.core.locks.recipes.plain_keys import find_product_data, is_plain
 from lockdoctor.core.report.notes import UnleasedLockNames
 
 

@@ -22,9 +22,9 @@ from lockdoctor.core.inference.hold_end import (
 from lockdoctor.core.inference.retries import MIN_WAIT_S, Attempt
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
+from lockdoctor.core.locks.grouping import BUILT_IN, QueueId, queue_of, queue_of_key
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, Lock, LockKey
-from lockdoctor.core.locks.recipes.grouping import BUILT_IN, QueueId, queue_of, queue_of_key
 from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 

@@ -12,8 +12,8 @@ from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.locks.leases import padded_hex_id
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
+from lockdoctor.core.locks.plain_keys import is_plain, top_directory_of
 from lockdoctor.core.locks.recipes.kubernetes import parse_kubernetes_lease
-from lockdoctor.core.locks.recipes.plain_keys import is_plain, top_directory_of
 from lockdoctor.core.locks.recipes.product import ProductKey
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 from lockdoctor.core.model.verdict import VerdictKind

@@ -16,9 +16,9 @@ from lockdoctor.core.evidence.queue import Blocks, Ending
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
+from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Renewal, Seniority
-from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS, MIN_HOLDS
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,

@@ -7,9 +7,9 @@ from collections import Counter, defaultdict
 from collections.abc import Iterable
 from typing import NamedTuple
 
+from lockdoctor.core.locks.hand_made import has_leader_word, looks_like_registration
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind, Lock
-from lockdoctor.core.locks.recipes.hand_made import has_leader_word, looks_like_registration
 from lockdoctor.core.report.findings import LockReport, expand_locks
 
 _SLASH = re.compile(rb"/")

@@ -16,8 +16,8 @@ from msgspec import Struct
 
 from lockdoctor.core.evidence.code import StillRunning
 from lockdoctor.core.formatting import count
+from lockdoctor.core.locks.hand_made import possible_queue_of
 from lockdoctor.core.locks.locks import Seniority
-from lockdoctor.core.locks.recipes.hand_made import possible_queue_of
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport

@@ -8,8 +8,8 @@ from msgspec import Struct
 
 from lockdoctor.core.analysis.shared_sessions import is_breaker_shared
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
+from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.model.verdict import Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags

@@ -41,9 +41,9 @@ from lockdoctor.core.formatting import (
     lower_bound,
 )
 from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS
+from lockdoctor.core.locks.hand_made import is_named_like_leader
 from lockdoctor.core.locks.leases import LeaseId, hex_id
 from lockdoctor.core.locks.locks import Basis, Seniority
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader
 from lockdoctor.core.model.verdict import (
     FLAGGING_VERDICTS,
     LOCK_LEAKS,

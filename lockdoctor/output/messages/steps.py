@@ -20,8 +20,8 @@ from lockdoctor.core.evidence.leads import CodeLead
 from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
 from lockdoctor.core.formatting import format_time
+from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, Seniority
-from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,

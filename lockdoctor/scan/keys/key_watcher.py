@@ -19,7 +19,7 @@ from lockdoctor.core.inference.watch_events import (
 from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
-from lockdoctor.core.locks.recipes.plain_keys import MayMatter
+from lockdoctor.core.locks.plain_keys import MayMatter
 from lockdoctor.errors import ClusterError, WrongClusterError
 
 CATCH_UP_TIMEOUT_S = 2.0

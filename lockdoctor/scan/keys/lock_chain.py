@@ -6,9 +6,9 @@ import contextlib
 from collections.abc import Iterable
 
 from lockdoctor.core.interfaces import Cluster
+from lockdoctor.core.locks.grouping import QueueId, queue_of_key
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.core.locks.recipes.grouping import QueueId, queue_of_key
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 from lockdoctor.errors import AccessDeniedError
 

@@ -6,12 +6,12 @@ import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 
 from lockdoctor.core.interfaces import Cluster
+from lockdoctor.core.locks.configured_kinds import Neighbor
+from lockdoctor.core.locks.grouping import group_into_locks
+from lockdoctor.core.locks.hand_made import cuts_possible_queue, find_keys_behind
 from lockdoctor.core.locks.locks import Hold, Lock, LockKey, Seniority
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.configured_kinds import Neighbor
 from lockdoctor.core.locks.recipes.go_etcd_lock import READERS_PREFIX, WRITERS_PREFIX, match_readers
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
-from lockdoctor.core.locks.recipes.hand_made import cuts_possible_queue, find_keys_behind
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 from lockdoctor.errors import AccessDeniedError
 

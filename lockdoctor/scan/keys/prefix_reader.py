@@ -13,11 +13,11 @@ from lockdoctor.core.inference.queue_activity import (
 )
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
 from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
+from lockdoctor.core.locks.configured_kinds import Surroundings
+from lockdoctor.core.locks.grouping import group_into_locks, queue_of, queue_of_key
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, KeySnapshot, Kind, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.configured_kinds import Surroundings
-from lockdoctor.core.locks.recipes.grouping import group_into_locks, queue_of, queue_of_key
 from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.core.rules.session_rules import find_replaced_leases
 from lockdoctor.errors import WrongClusterError

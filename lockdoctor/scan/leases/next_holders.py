@@ -7,9 +7,9 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
 
 from lockdoctor.core.inference.deadlines import infer_deadline, is_usable
+from lockdoctor.core.locks.hand_made import may_be_unnamed_lock
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockId, LockKey
-from lockdoctor.core.locks.recipes.hand_made import may_be_unnamed_lock
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 
 MAX_HOLDERS = 4

@@ -9,10 +9,10 @@ import pytest
 
 from lockdoctor.core.analysis.scan_data import PrefixData
 from lockdoctor.core.evidence.holds import EarlierHolds, PastUnread
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.scan.past.previous_holds import PreviousHoldsReader
 from tests.support.etcd.connections import connected, writing

@@ -6,8 +6,8 @@ from typing import Any
 
 import pytest
 
+from lockdoctor.core.locks.plain_keys import MAX_PLAIN_KEYS
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.plain_keys import MAX_PLAIN_KEYS
 from lockdoctor.errors import ClusterError
 from lockdoctor.etcd.connection.connection import Connection, KeyRange, Method, Response
 from lockdoctor.etcd.connection.settings import ConnectionSettings

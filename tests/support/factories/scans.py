@@ -6,10 +6,10 @@ from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData, SessionData
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.watch_events import WatchEvent
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import LeadershipProbe, Sample
 from lockdoctor.core.locks.locks import KeySnapshot, LockKey
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS
 from lockdoctor.core.report.report import ClusterInfo
 from tests.support.factories.reports import a_key

@@ -32,7 +32,7 @@ from lockdoctor.core.locks.leases import (
     Sample,
 )
 from lockdoctor.core.locks.locks import KeySnapshot, LockKey
-from lockdoctor.core.locks.recipes.plain_keys import MayMatter, PlainKeyFilter
+from lockdoctor.core.locks.plain_keys import MayMatter, PlainKeyFilter
 from lockdoctor.errors import AccessDeniedError, ClusterError, JournalError, WrongClusterError
 from lockdoctor.remediation.plan.journal_entry import (
     Entry,

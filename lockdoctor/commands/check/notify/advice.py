@@ -8,8 +8,8 @@ from lockdoctor.commands.check.notify.long_ttl import MIN_UNRENEWED_S
 from lockdoctor.commands.check.notify.model import SESSIONS_SUBJECT, Change, Message
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.locks.durations import format_duration
+from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import Kind, Lock
-from lockdoctor.core.locks.recipes.hand_made import has_leader_word
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.holder import is_holder_known

@@ -19,7 +19,7 @@ from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import CheckResult
 from lockdoctor.commands.check.notify.model import Notification, make_note
 from lockdoctor.core.formatting import brief_name, format_hold_time
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_leader, looks_like_registration
+from lockdoctor.core.locks.hand_made import is_named_like_leader, looks_like_registration
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.notifications import AlertRecord, FollowedKey
 from lockdoctor.core.report.unknown_keys import UnjudgedKey, directory_of, rank_leased_keys

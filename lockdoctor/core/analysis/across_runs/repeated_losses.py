@@ -15,9 +15,9 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.evidence.queue import HoldExpired, LossSeenBefore, LostRepeatedly
 from lockdoctor.core.inference.queue_activity import QueueActivity
+from lockdoctor.core.locks.grouping import build_released_lock, queue_of
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, LockId
 from lockdoctor.core.locks.policy import is_under_prefix
-from lockdoctor.core.locks.recipes.grouping import build_released_lock, queue_of
 from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S, PriorFinding
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport

@@ -20,9 +20,9 @@ from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.inference.queue_activity import WatchedEnd
 from lockdoctor.core.inference.sample_schedule import is_overdue
+from lockdoctor.core.locks.grouping import queue_of_key
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, LockId, LockKey
-from lockdoctor.core.locks.recipes.grouping import queue_of_key
 from lockdoctor.core.model.hold_lengths import PastHold, family_of
 from lockdoctor.core.model.prior_runs import PriorFinding, ResolvedFinding
 from lockdoctor.core.model.verdict import STUCK_VERDICTS, Verdict, VerdictKind

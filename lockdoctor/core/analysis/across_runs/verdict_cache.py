@@ -23,10 +23,10 @@ from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S, infer_deadline
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.sample_schedule import next_sample_at
+from lockdoctor.core.locks.grouping import group_into_locks, queue_of_key
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import KeySnapshot, Kind, Lock, LockKey, Recipe
 from lockdoctor.core.locks.policy import Policy, Thresholds
-from lockdoctor.core.locks.recipes.grouping import group_into_locks, queue_of_key
 from lockdoctor.core.model.cached_verdicts import CachedLock, CachedVerdict, StoredCache
 from lockdoctor.core.model.verdict import Severity, UndeterminedReason, VerdictKind
 from lockdoctor.core.report.findings import CachedLocks, LockReport, expand_locks

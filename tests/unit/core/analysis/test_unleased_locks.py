@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.core.locks.recipes.plain_keys import MAX_LOCK_NAMES
+from lockdoctor.core.locks.plain_keys import MAX_LOCK_NAMES
 from tests.support.commands.incident import revoke_steps, unwrapped
 from tests.support.scan.scenario import Scenario
 

@@ -11,9 +11,9 @@ from lockdoctor.core.inference.watch_events import (
     WatchGap,
     WatchProgress,
 )
+from lockdoctor.core.locks.grouping import QueueId, group_into_locks
 from lockdoctor.core.locks.locks import LockKey, Recipe
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import QueueId, group_into_locks
 from tests.support.factories.reports import a_key
 
 QUEUE = QueueId(b"/l/q", Recipe.GO_MUTEX)

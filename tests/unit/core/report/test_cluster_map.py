@@ -23,8 +23,8 @@ from lockdoctor.core.formatting import format_time
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import KeySnapshot
+from lockdoctor.core.locks.plain_keys import MayMatter
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.plain_keys import MayMatter
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ClusterError
 from lockdoctor.files.history_location import HistoryLocation

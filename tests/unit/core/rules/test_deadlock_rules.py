@@ -19,10 +19,10 @@ from lockdoctor.core.evidence.queue import (
 )
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, Sample
 from lockdoctor.core.locks.locks import KeySnapshot, Kind, Lock, LockKey
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorRuns
 from lockdoctor.core.model.verdict import (
     Advice,

@@ -13,8 +13,8 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.cli.main import main
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.output.messages.suggested_commands import (
     build_command,

@@ -13,10 +13,10 @@ from hypothesis import strategies as st
 from lockdoctor.core.analysis.scan_data import PrefixData
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import EarlierHolds, PastUnread, UnreadReason
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import Hold, KeySnapshot
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.prior_runs import RevisionTime
 from lockdoctor.scan.past.previous_holds import MAX_READS, PreviousHoldsReader
 from tests.support.effort import examples

@@ -5,7 +5,7 @@ from random import Random
 
 import pytest
 
-from lockdoctor.core.locks.recipes import hand_made
+from lockdoctor.core.locks import hand_made
 from lockdoctor.core.model.verdict import VerdictKind
 from tests.support.commands.incident import keys_of, open_incident, revoke_steps, unwrapped
 from tests.support.fakes.cluster import START

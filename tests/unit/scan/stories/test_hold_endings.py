@@ -13,9 +13,9 @@ from lockdoctor.core.evidence.queue import Ending, HandedOver
 from lockdoctor.core.inference.queue_activity import replay_events
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut
 from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.output.status import lock_status
 from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release

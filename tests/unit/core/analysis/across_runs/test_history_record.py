@@ -12,11 +12,11 @@ from lockdoctor.core.analysis.scan_data import ScanData, SessionData
 from lockdoctor.core.evidence.process_data import CreatorSite, Frame
 from lockdoctor.core.evidence.processes import CreatorPlace
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Kind, LockId, Recipe
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.locks.progress_page import PageSample
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.prior_runs import RevisionTime
 from lockdoctor.core.model.verdict import Accepted, Severity, VerdictKind

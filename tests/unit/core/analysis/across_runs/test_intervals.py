@@ -19,9 +19,9 @@ from lockdoctor.core.analysis.scan_data import ScanData, SessionData
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.sample_spans import compact_samples
 from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, LeaseSample
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings
 from tests.support.factories.reports import a_key
 from tests.support.factories.scans import HOLDER, LEASE_SAMPLES, a_snapshot, scan_data_of

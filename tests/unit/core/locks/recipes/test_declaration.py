@@ -8,12 +8,12 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, Lock, LockKey
 from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 from lockdoctor.core.locks.recipes.conditions import ValueForm
 from lockdoctor.core.locks.recipes.declaration import DeclarationError, parse_user_recipe
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.locks.recipes.lock_recipe import HolderRule
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from tests.support.factories.reports import a_key

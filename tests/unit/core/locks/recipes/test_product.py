@@ -7,13 +7,13 @@ import json
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.locks.locks import Kind, Lock, LockKey
-from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import (
+from lockdoctor.core.locks.grouping import (
     build_released_lock,
     group_into_locks,
     queue_of_key,
 )
+from lockdoctor.core.locks.locks import Kind, Lock, LockKey
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.pattern import parse_pattern
 from lockdoctor.core.locks.recipes.product import TemplateError, parse_template
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes

@@ -9,14 +9,14 @@ from typing import Any
 
 import pytest
 
-from lockdoctor.core.locks.leases import NO_LEASE
-from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Recipe, is_queue_key
-from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.grouping import (
+from lockdoctor.core.locks.grouping import (
     build_released_lock,
     group_into_locks,
     queue_of_key,
 )
+from lockdoctor.core.locks.leases import NO_LEASE
+from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Recipe, is_queue_key
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from tests.support import paths
 from tests.support.factories.recipe_examples import ELECTION, EXAMPLES, LEASE, UNKNOWN, a_json, key

@@ -7,9 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.locks.recipes.kubernetes import KubernetesLease, parse_kubernetes_lease
 from lockdoctor.core.locks.recipes.pattern import PatternError, parse_pattern
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes

@@ -3,7 +3,7 @@
 import pytest
 
 from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.recipes.plain_keys import MAX_PLAIN_KEYS
+from lockdoctor.core.locks.plain_keys import MAX_PLAIN_KEYS
 from tests.support.scan.cron_jobs import CronJob
 
 LOCK, CONFIG = b"/l/orders", b"/l/orders/settings"  # no scan drops Patroni's name, "config"

@@ -5,10 +5,10 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, LockKey
 from lockdoctor.core.locks.policy import ConfigTable, Policy
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from tests.support.factories.recipe_examples import EXAMPLES
 from tests.support.factories.reports import a_key
 

@@ -2,12 +2,12 @@
 
 from __future__ import annotations
 
-from typing import NamedTuple, Protocol
+from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Basis, Kind, Lock
-from lockdoctor.core.locks.recipes.registry import RecipeRegistry
+from lockdoctor.core.locks.policy import Policy
 
 
 class Neighbor(NamedTuple):
@@ -31,37 +31,7 @@ class Surroundings(NamedTuple):
 NO_SURROUNDINGS = Surroundings()
 
 
-class KindPolicy(Protocol):
-    """The part of `Policy` that grouping needs: the recipes and the configured kinds."""
-
-    @property
-    def recipes(self) -> RecipeRegistry:
-        """Return the user-defined and built-in recipes."""
-
-    @property
-    def configures_kinds(self) -> bool:
-        """Return whether a kind is configured for any key."""
-
-    def kind_of(self, name: bytes) -> Kind | None:
-        """Return the configured kind of a lock, or None."""
-
-    def specific_kind_of(self, name: bytes) -> Kind | None:
-        """Return a lock's kind if --kind or a [[lock]] sets it, rather than only a [[prefix]]."""
-
-    def has_limit(self, name: bytes) -> bool:
-        """Return whether a hold limit is configured for a lock."""
-
-    def limit_of(self, name: bytes) -> float:
-        """Return a lock's configured hold limit in seconds; infinity if it has none."""
-
-    def configures_key(self, key: bytes) -> bool:
-        """Return whether a kind is configured for exactly this key, by its full name."""
-
-    def is_configured_by_flag(self, name: bytes) -> bool:
-        """Return whether a lock's kind comes only from --kind, which applies to every key."""
-
-
-def with_configured_kind(lock: Lock, policy: KindPolicy, *, is_data: bool = False) -> Lock:
+def with_configured_kind(lock: Lock, policy: Policy, *, is_data: bool = False) -> Lock:
     """
     Return the lock with its configured kind.
 
@@ -77,7 +47,7 @@ def with_configured_kind(lock: Lock, policy: KindPolicy, *, is_data: bool = Fals
     return replace(lock, kind=kind, basis=Basis.POLICY)
 
 
-def _keeps_kind(lock: Lock, kind: Kind, policy: KindPolicy) -> bool:
+def _keeps_kind(lock: Lock, kind: Kind, policy: Policy) -> bool:
     """
     Return whether a lock keeps its own kind in spite of the configured `kind`.
 

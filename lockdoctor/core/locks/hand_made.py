@@ -14,7 +14,7 @@ from collections.abc import Callable, Iterable, Sequence
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, LockKey, Seniority
-from lockdoctor.core.locks.recipes.configured_kinds import KindPolicy
+from lockdoctor.core.locks.policy import Policy
 
 _OPEN_LAYOUTS = frozenset({"leased-key", "single-key-empty", "single-key-uuid", "go-zero-other"})
 """The recipes of leased keys that locks and registrations have in common."""
@@ -127,7 +127,7 @@ def _split_words(name: bytes) -> list[bytes]:
     return [word.lower() for word in _WORD.findall(name)]
 
 
-def is_lock_by_name(name: bytes, policy: KindPolicy) -> bool:
+def is_lock_by_name(name: bytes, policy: Policy) -> bool:
     """Return whether a name makes a key a lock. A leader's does so only if it has a hold limit."""
     return is_named_like_lock(name) and (not is_named_like_leader(name) or policy.has_limit(name))
 
@@ -139,7 +139,7 @@ def may_be_unnamed_lock(lock: Lock, key: LockKey) -> bool:
     return not (looks_like_registration(key) or is_named_like_leader(lock.name))
 
 
-def with_kind_from_name(lock: Lock, policy: KindPolicy) -> Lock:
+def with_kind_from_name(lock: Lock, policy: Policy) -> Lock:
     """Make a key a lock if its name says so, and neither its layout nor a setting has a say."""
     is_open = lock.layout in _OPEN_LAYOUTS and lock.basis is not Basis.POLICY
     if is_open and is_lock_by_name(lock.name, policy):
@@ -149,7 +149,7 @@ def with_kind_from_name(lock: Lock, policy: KindPolicy) -> Lock:
 
 def recognize_hand_made(
     locks: Sequence[Lock],
-    policy: KindPolicy,
+    policy: Policy,
     is_excluded: Callable[[bytes], bool],
     later_keys: frozenset[bytes],
 ) -> list[Lock]:

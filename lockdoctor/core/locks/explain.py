@@ -7,10 +7,10 @@ from collections.abc import Sequence
 
 from msgspec import Struct
 
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.locks import Lock, LockKey
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.conditions import Beside, Condition
-from lockdoctor.core.locks.recipes.configured_kinds import KindPolicy
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
 from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 
@@ -58,7 +58,7 @@ class Explanation(Struct, frozen=True, kw_only=True):
 
 
 def explain_key(
-    key: LockKey, keys: Sequence[LockKey], prefix: bytes, policy: KindPolicy
+    key: LockKey, keys: Sequence[LockKey], prefix: bytes, policy: Policy
 ) -> Explanation:
     """
     Explain how a key that exists in etcd is classified.

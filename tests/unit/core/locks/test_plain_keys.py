@@ -5,11 +5,11 @@ from __future__ import annotations
 from hypothesis import given
 from hypothesis import strategies as st
 
+from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey, Recipe
+from lockdoctor.core.locks.plain_keys import MAX_PLAIN_KEYS
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
-from lockdoctor.core.locks.recipes.grouping import group_into_locks
-from lockdoctor.core.locks.recipes.plain_keys import MAX_PLAIN_KEYS
 from tests.support.fakes.cluster import sifted
 
 LEASE = 0x32698F1C0A1B2C3D

@@ -4,8 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.core.locks.recipes.hand_made import (
+from lockdoctor.core.locks.hand_made import (
     cuts_possible_queue,
     has_leader_word,
     is_named_like_leader,
@@ -13,6 +12,7 @@ from lockdoctor.core.locks.recipes.hand_made import (
     looks_like_registration,
     possible_queue_of,
 )
+from lockdoctor.core.locks.locks import LockKey
 
 LOCKS = """
     /my-lock/job1 /cron/lock/backup locks/orders JobLock /app/orders.lock lock:orders /a/LOCK_KEY

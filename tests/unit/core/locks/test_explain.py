@@ -4,11 +4,7 @@ from __future__ import annotations
 
 import pytest
 
-from lockdoctor.core.locks.leases import NO_LEASE
-from lockdoctor.core.locks.locks import Kind
-from lockdoctor.core.locks.policy import ConfigTable, Policy
-from lockdoctor.core.locks.recipes.conditions import Beside, HasLease, OwnLease, ValueForm, ValueIs
-from lockdoctor.core.locks.recipes.explain import (
+from lockdoctor.core.locks.explain import (
     Explanation,
     MatchOutcome,
     RecipeResult,
@@ -16,6 +12,10 @@ from lockdoctor.core.locks.recipes.explain import (
     explain_name,
     prefix_to_explain,
 )
+from lockdoctor.core.locks.leases import NO_LEASE
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import ConfigTable, Policy
+from lockdoctor.core.locks.recipes.conditions import Beside, HasLease, OwnLease, ValueForm, ValueIs
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from tests.support.factories.recipe_examples import EXAMPLES
 from tests.support.factories.reports import a_key

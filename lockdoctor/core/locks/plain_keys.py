@@ -11,9 +11,9 @@ from collections.abc import Callable, Iterable, Iterator, Sequence
 from collections.abc import Set as AbstractSet
 from typing import Any
 
+from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
-from lockdoctor.core.locks.recipes.hand_made import is_named_like_lock
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 
 MAX_PLAIN_KEYS = 11

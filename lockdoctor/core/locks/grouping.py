@@ -12,18 +12,18 @@ from typing import NamedTuple
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, Lock, LockId, LockKey, Recipe
-from lockdoctor.core.locks.recipes.configured_kinds import (
+from lockdoctor.core.locks.configured_kinds import (
     NO_SURROUNDINGS,
-    KindPolicy,
     Neighbor,
     Surroundings,
     with_configured_kind,
 )
-from lockdoctor.core.locks.recipes.hand_made import recognize_hand_made, with_kind_from_name
+from lockdoctor.core.locks.hand_made import recognize_hand_made, with_kind_from_name
+from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, Lock, LockId, LockKey, Recipe
+from lockdoctor.core.locks.plain_keys import find_product_data, is_plain
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.lock_recipe import LockRecipe
 from lockdoctor.core.locks.recipes.pattern import looks_like_lease_id
-from lockdoctor.core.locks.recipes.plain_keys import find_product_data, is_plain
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
 
 BUILT_IN = load_built_in_recipes()
@@ -58,7 +58,7 @@ def queue_of_key(key: LockKey, registry: RecipeRegistry = BUILT_IN) -> QueueId:
 def group_into_locks(
     keys: Sequence[LockKey],
     prefix: bytes,
-    policy: KindPolicy,
+    policy: Policy,
     outside: Surroundings = NO_SURROUNDINGS,
 ) -> list[Lock]:
     """
@@ -112,9 +112,7 @@ def group_into_locks(
     return sorted(grouped, key=attrgetter("name"))
 
 
-def _find_guarded_data(
-    locks: Sequence[Lock], queues: _Queues, policy: KindPolicy
-) -> Iterator[LockId]:
+def _find_guarded_data(locks: Sequence[Lock], queues: _Queues, policy: Policy) -> Iterator[LockId]:
     """Yield the data keys that share their name with a mutex, like Terraform's state and lock."""
     mutexes = queues[Recipe.GO_MUTEX]
     for lock in locks:
@@ -134,7 +132,7 @@ def find_neighbors(lock: Lock, registry: RecipeRegistry) -> Iterator[Neighbor]:
         )
 
 
-def build_released_lock(queue: QueueId, policy: KindPolicy, key: LockKey | None = None) -> Lock:
+def build_released_lock(queue: QueueId, policy: Policy, key: LockKey | None = None) -> Lock:
     """Build a `Lock` without keys for a released queue. `key` is a former key, if one is known."""
     # Several layouts can share one recipe yet differ in kind. Without a key, the name decides.
     if key is None:
@@ -240,7 +238,7 @@ def _classify_queue(
 
 
 def _classify_by_neighbors(
-    grouped: list[Lock], neighbors: AbstractSet[Neighbor], policy: KindPolicy
+    grouped: list[Lock], neighbors: AbstractSet[Neighbor], policy: Policy
 ) -> list[Lock]:
     """
     Classify keys with the recipes that match only next to another recipe's key.

@@ -10,16 +10,16 @@ from hypothesis import given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, Lock, LockId, LockKey, Recipe
-from lockdoctor.core.locks.policy import ConfigTable, Policy
-from lockdoctor.core.locks.recipes.grouping import (
+from lockdoctor.core.locks.grouping import (
     BUILT_IN,
     group_into_locks,
     queue_of,
     queue_of_key,
 )
-from lockdoctor.core.locks.recipes.plain_keys import is_plain
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, Lock, LockId, LockKey, Recipe
+from lockdoctor.core.locks.plain_keys import is_plain
+from lockdoctor.core.locks.policy import ConfigTable, Policy
 from tests.support.factories.reports import HOLDER, a_key
 
 PYTHON_VALUE = uuid.uuid1().bytes
