@@ -35,7 +35,7 @@ from lockdoctor.core.formatting import (
     safe,
     shorten_middle,
 )
-from lockdoctor.core.locks.locks import Lock
+from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S
 from lockdoctor.core.model.verdict import Severity, Verdict, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport
@@ -328,7 +328,10 @@ def _scope_parts(result: CheckResult) -> Iterator[str]:
 def _find_suspects(report: Report) -> Iterator[_Suspect]:
     """Yield the suspects that are still OK, and the other holds behind which waiters gave up."""
     for lock in report.lock_groups:
-        if is_young_suspect(lock) or has_excused_give_ups(lock):
+        # A first check proves no keepalive, and so suspects nothing. But it does see the give-ups.
+        is_undecided = lock.verdict.kind is VerdictKind.UNDETERMINED and lock.lock.kind is Kind.LOCK
+        has_give_ups = has_excused_give_ups(lock) or (is_undecided and lock.gave_up_count)
+        if is_young_suspect(lock) or has_give_ups:
             left_s = time_to_warning_s(lock)
             yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), left_s)
     for cached in report.cached:
