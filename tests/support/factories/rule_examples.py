@@ -6,6 +6,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.keys import LeasesLeftBehind
 from lockdoctor.core.evidence.queue import EndingDetail, SimilarReleased, WaitersNotRenewed
+from lockdoctor.core.evidence.turns import BriefTurns
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
@@ -14,7 +15,7 @@ from lockdoctor.core.locks.leases import NO_LEASE, QUARANTINE_MARK
 from lockdoctor.core.locks.locks import Kind, Recipe, Renewal
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.report.findings import Finding
-from lockdoctor.core.rules import lease_rules, lock_rules, orphaned_leases
+from lockdoctor.core.rules import lease_rules, lock_rules, orphaned_leases, stuck_holds
 from lockdoctor.core.rules.diagnose import STATE_RULES, diagnose
 from lockdoctor.core.rules.lock_context import DanglingKey
 from tests.support.factories.contexts import (
@@ -40,6 +41,7 @@ LEASELESS = replace(HOLDER, lease_id=NO_LEASE)
 YOUNG = HoldAge(at_least_s=0.5, at_most_s=2.0)
 OUTLIER = {"age": HoldAge(at_least_s=DAY), "record": a_record(), "history_s": 3 * DAY}
 UNSAMPLED = {"trace": SEEN_ONCE, "renewals_of_hold": 0}
+TURNS = BriefTurns(holds=9, median_s=0.2, is_own=True)
 STOPPED = {"trace": trace_at(SimulatedLease(900, 0.0), 1.0, 400.0), "renewals_of_hold": 0}
 
 
@@ -83,6 +85,11 @@ EXAMPLES = {
         a_lock_context(**OUTLIER),
         a_lock_context(**OUTLIER, blocking_for_s=90.0),
     ],
+    stuck_holds.detect_unrenewed_hold: [
+        a_lock_context(**STOPPED, thresholds=Thresholds(max_hold_s=30.0)),
+        a_lock_context(**STOPPED, turns=TURNS),
+    ],
+    stuck_holds.detect_standout: [a_lock_context(turns=TURNS, renewals_of_hold=1)],
     lease_rules.classify_slow_lease: [
         a_lock_context(replace(MUTEX, renewal=Renewal.NEVER), **UNSAMPLED),
         a_lock_context(replace(REGISTRATION, renewal=Renewal.RARE), **UNSAMPLED),

@@ -332,7 +332,7 @@ def test_foreign_file_named_by_environment_variable_is_refused(
     assert snapshot(directory) == before
 
 
-@pytest.mark.parametrize("command", ["scan", "show /a", "revoke --prefix /a", "check"])
+@pytest.mark.parametrize("command", ["scan /a", "show /a", "revoke --prefix /a", "check"])
 def test_swapped_history_and_config_are_refused(
     command: str, directory: Path, config: Path, capsys: pytest.CaptureFixture[str]
 ) -> None:

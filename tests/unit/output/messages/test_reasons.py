@@ -6,7 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.check.finding_details import describe_in_full
-from lockdoctor.commands.check.summary import summarize_hold
+from lockdoctor.commands.check.summary import finding_summary
 from lockdoctor.core.evidence.keys import SessionsGrew, SessionsIdle
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.model.verdict import Confidence, UndeterminedReason, VerdictKind
@@ -81,7 +81,7 @@ def test_check_summary_is_as_sure_of_a_leak_as_its_headline(confidence, word):
     finding = a_finding(a_lock_report(None, a_verdict(confidence=confidence)))
 
     assert f" is {word}: " in finding_headline(finding, REPORT)
-    assert summarize_hold(finding).status == word
+    assert f"orders {word}: held" in finding_summary(finding, REPORT)
 
 
 @pytest.mark.parametrize(

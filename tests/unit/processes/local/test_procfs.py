@@ -10,7 +10,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.processes.local import go_binary, local_source, procfs
+from lockdoctor.processes.local import go_binary, local_source
 from lockdoctor.processes.local.connections import Socket
 from lockdoctor.processes.local.local_source import LocalProcesses, cluster_addresses
 from lockdoctor.processes.local.procfs import parse_cgroup, parse_tcp_row
@@ -111,7 +111,7 @@ def test_missing_process_is_one_gap_with_a_remedy():
 
 
 def test_other_platforms_get_one_gap_with_a_remedy(monkeypatch, tmp_path):
-    monkeypatch.setattr(procfs, "PROC", tmp_path)
+    monkeypatch.setattr(local_source, "PROC", tmp_path)
 
     (gap,) = search([1 << 23]).coverage_gaps
 
