@@ -80,7 +80,7 @@ async def find_leftovers(
     clock: Clock,
     request: GuardRequest,
     before: Snapshot,
-    progress: Progress,
+    progress: Progress | None,
     sources: Sequence[ProcessSource] = (),
 ) -> GuardReport:
     """
@@ -111,7 +111,8 @@ async def find_leftovers(
         if now >= ends_at:
             await sampler.confirm_raft_term()
             break
-        progress.update(ScanProgress(elapsed_s=now - started_at, total_s=ends_at - started_at))
+        if progress:
+            progress.update(ScanProgress(elapsed_s=now - started_at, total_s=ends_at - started_at))
         await clock.sleep(min(wait_s, ends_at - now))
         wait_s = min(2 * wait_s, MAX_PAUSE_S)
         await sampler.resample(await _retake_snapshot(cluster, request, before), own_leases)

@@ -66,6 +66,6 @@ def test_bar_never_moves_backward() -> None:
 def test_nothing_is_written_without_a_terminal() -> None:
     err = io.StringIO()
     with display_progress(err, is_terminal=False) as bar:
-        bar.update(ScanProgress(elapsed_s=1.0, total_s=2.0))
+        assert bar is None
 
     assert err.getvalue() == ""

@@ -14,7 +14,6 @@ from lockdoctor.commands.guard.leftovers import GuardReport, LeftoverKind
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.errors import WrongClusterError
-from lockdoctor.output.progress import NullProgress
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 LOCK, SESSION = LeftoverKind.LOCK, LeftoverKind.SESSION
@@ -38,7 +37,7 @@ def run_guard(
         )
         snapshot = await take_snapshot(cluster, request)
         command(cluster)
-        return await find_leftovers(cluster, clock, request, snapshot, NullProgress())
+        return await find_leftovers(cluster, clock, request, snapshot, None)
 
     return asyncio.run(run())
 
