@@ -26,7 +26,11 @@ pytestmark = [pytest.mark.etcd, pytest.mark.slow]
 def test_real_scan_produces_valid_json_csv_and_html(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
-    with run_workloads(etcd.address, prefix), closing(LockClient(etcd.address)) as client:
+    with (
+        run_workloads(etcd.address, prefix) as service,
+        closing(LockClient(etcd.address)) as client,
+    ):
+        service.serve_requests()
         crashed = client.open_session(12)
         Mutex(crashed, prefix + b"backup").enqueue()
         crashed.orphan()

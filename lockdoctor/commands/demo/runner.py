@@ -100,7 +100,7 @@ def run_demo(*, keep: bool) -> ExitStatus:
 def _run_steps(server: EtcdServer, interruptions: DeferredSignals, *, keep: bool) -> bool:
     """Run the demo's steps, or only the first with `keep`; return False if one is interrupted."""
     lockdoctor = LockdoctorRunner(server, interruptions)
-    with run_workloads(server.address, with_requests=False) as service:
+    with run_workloads(server.address) as service:
         for number, step in enumerate(STEPS[:1] if keep else STEPS, 1):
             if number > 1 and not _wait_for_enter(interruptions):
                 return False

@@ -114,26 +114,19 @@ HEALTHY_WORKLOADS: Mapping[bytes, Starter] = MappingProxyType(
 
 @contextlib.contextmanager
 def run_workloads(
-    address: str,
-    prefix: bytes = PREFIX,
-    healthy: Mapping[bytes, Starter] = HEALTHY_WORKLOADS,
-    *,
-    with_requests: bool = True,
+    address: str, prefix: bytes = PREFIX, healthy: Mapping[bytes, Starter] = HEALTHY_WORKLOADS
 ) -> Iterator[LeakyService]:
     """
     Start the healthy workloads and the leaky service, and yield it once it has leaked its lock.
 
     Args:
         address: The host:port of the etcd server.
-        with_requests: Whether further requests start arriving right away.
     """
     with contextlib.ExitStack() as clients:
         for name, start in healthy.items():
             start(clients.enter_context(contextlib.closing(LockClient(address))), prefix + name)
         service = clients.enter_context(contextlib.closing(LeakyService(address, prefix)))
         service.leak_lock()
-        if with_requests:
-            service.serve_requests()
         yield service
 
 

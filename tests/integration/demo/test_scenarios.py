@@ -121,6 +121,7 @@ def test_election_has_a_leader_and_a_candidate_in_order(client: LockClient, pref
 def test_running_demo_has_keys_for_the_stuck_and_the_healthy_locks(
     etcd: EtcdServer, client: LockClient, prefix: bytes
 ) -> None:
-    with run_workloads(etcd.address, prefix):
+    with run_workloads(etcd.address, prefix) as service:
+        service.serve_requests()
         for name in (b"/", *HEALTHY_WORKLOADS):
             eventually(partial(queue, client, prefix + name), within_s=20)

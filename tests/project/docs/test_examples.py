@@ -66,10 +66,12 @@ def lease(
     state = tmp_path_factory.mktemp("state")
     with (
         temporary_etcd() as server,
-        run_workloads(server.address, b"/my-lock/orders", healthy={}),
-        run_workloads(server.address, b"/my-lock/", healthy={}),
+        run_workloads(server.address, b"/my-lock/orders", healthy={}) as orders,
+        run_workloads(server.address, b"/my-lock/", healthy={}) as service,
         pytest.MonkeyPatch.context() as variables,
     ):
+        orders.serve_requests()
+        service.serve_requests()
         variables.setenv("XDG_STATE_HOME", str(state))
         variables.setenv("ETCDCTL_ENDPOINTS", server.address)
         with contextlib.redirect_stdout(io.StringIO()) as out:

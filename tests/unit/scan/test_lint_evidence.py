@@ -103,7 +103,9 @@ class Program:
             creators=creators or {},
         )
         source = map_source_sessions(sources or [self.source])
-        traced = add_lint_evidence(report, source, self.functions)
+        with pytest.MonkeyPatch.context() as patch:
+            patch.setattr("lockdoctor.scan.lint_evidence.read_go_functions", self.functions)
+            traced = add_lint_evidence(report, source)
         assert traced.all_locks[1] == a_healthy_lock()
         return traced
 
