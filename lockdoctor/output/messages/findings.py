@@ -86,7 +86,6 @@ MAY_BE_WAITING = "It may be waiting behind an older key in its directory."
 
 MAY_BE_NO_DEADLOCK = "Leaders or long jobs on shared sessions look the same."
 
-
 _CAVEAT_EVIDENCE = (
     FreedBefore,
     ReportedBefore,

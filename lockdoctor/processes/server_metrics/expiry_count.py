@@ -33,8 +33,8 @@ MAX_METRICS_BYTES = 16 << 20
 """The size limit for a metrics response. A real member's is about 150 kB."""
 
 _NUMBER = rb" ([0-9][0-9.e+]{0,30})\r?\n"
-_IS_LEADER = re.compile(rb"\netcd_server_is_leader 1\r?\n")
-_MEMBER_ID = re.compile(rb'\netcd_server_id\{server_id="([0-9a-f]{1,16})"\}')
+IS_LEADER = re.compile(rb"\netcd_server_is_leader 1\r?\n")
+MEMBER_ID = re.compile(rb'\netcd_server_id\{server_id="([0-9a-f]{1,16})"\}')
 _EXPIRED = re.compile(rb"\netcd_debugging_server_lease_expired_total" + _NUMBER)
 _FAILED = re.compile(rb"\netcd_server_proposals_failed_total" + _NUMBER)
 _CHANGES = re.compile(rb"\netcd_server_leader_changes_seen_total" + _NUMBER)
@@ -52,9 +52,9 @@ def parse_expiry_state(body: bytes, status: MemberStatus) -> str | None:
     prometheus_client is too slow to import for every check.
     """
     member, expired, failed, changes = (
-        pattern.search(body) for pattern in (_MEMBER_ID, _EXPIRED, _FAILED, _CHANGES)
+        pattern.search(body) for pattern in (MEMBER_ID, _EXPIRED, _FAILED, _CHANGES)
     )
-    if not (member and expired and failed and changes and _IS_LEADER.search(body)):
+    if not (member and expired and failed and changes and IS_LEADER.search(body)):
         return None
     # --metrics can name a member of another cluster. Not every role may read the leader's ID.
     if status.leader_id not in {None, int(member[1], 16)}:

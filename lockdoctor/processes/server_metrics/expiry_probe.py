@@ -8,7 +8,6 @@ from __future__ import annotations
 
 import asyncio
 import enum
-import re
 import ssl
 import time
 from collections.abc import Sequence
@@ -17,7 +16,9 @@ from typing import NamedTuple
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.processes.server_metrics.expiry_count import (
+    IS_LEADER,
     MAX_METRICS_BYTES,
+    MEMBER_ID,
     TIMEOUT_S,
     list_metrics_addresses,
 )
@@ -25,9 +26,6 @@ from lockdoctor.runtime.http_client import Address, http_get
 
 READS = 8
 """A Service of three members sends this many connections to the same one once in 2,187 times."""
-
-_MEMBER_ID = re.compile(rb'\netcd_server_id\{server_id="([0-9a-f]{1,16})"\}')
-_IS_LEADER = re.compile(rb"\netcd_server_is_leader 1\r?\n")
 
 
 class MetricsFault(enum.Enum):
@@ -78,9 +76,9 @@ async def _probe(address: Address, context: ssl.SSLContext | None) -> MetricsFau
             body = await http_get(address, context, until=until, max_bytes=MAX_METRICS_BYTES)
         except ProcessReadError:
             break
-        if not (found := _MEMBER_ID.search(body)):
+        if not (found := MEMBER_ID.search(body)):
             return MetricsFault.NO_MEMBER
-        members.add(_Member(found[1], bool(_IS_LEADER.search(body))))
+        members.add(_Member(found[1], bool(IS_LEADER.search(body))))
     if not members:
         return MetricsFault.NO_METRICS
     if len({member.member_id for member in members}) > 1:
