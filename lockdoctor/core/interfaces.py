@@ -158,6 +158,9 @@ class History(Protocol):
     def prune(self) -> None:
         """Delete runs that are too old or exceed the size limit."""
 
+    def close(self) -> None:
+        """Close the file or the connection."""
+
 
 ReadProgressPage: TypeAlias = "Callable[[str], Awaitable[PageSample]]"
 """Fetches the URL on which a holder reports its progress. It may raise ProcessReadError."""

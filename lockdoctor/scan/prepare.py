@@ -48,7 +48,6 @@ from lockdoctor.options.run import (
     SamplingFlags,
     SetupFlags,
 )
-from lockdoctor.options.sources import ProcessFlags, select_sources
 from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
 from lockdoctor.runtime.thread import run_in_thread
@@ -128,11 +127,6 @@ class Run(Generic[_Flags_co]):
     def may_follow_up(self) -> bool:
         """Whether the scan may reuse what recent runs proved. With --window, it samples afresh."""
         return self.mode.may_follow_up and getattr(self.flags, "window", None) is None
-
-    @property
-    def process_flags(self) -> ProcessFlags:
-        """The flags that name processes, metrics, logs and captures to read."""
-        return select_sources(self.flags)
 
     @property
     def shows_progress(self) -> bool:
