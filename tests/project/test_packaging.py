@@ -136,6 +136,6 @@ def test_wheel_ships_every_data_file_and_the_pages_of_explain(tmp_path: Path) ->
         for path in (ROOT / "lockdoctor").rglob("*")
         if path.is_file() and "__pycache__" not in path.parts
     }
-    pages = {f"lockdoctor/{name}.md" for name in ("verdicts", "lint", "glossary")}
+    pages = {f"lockdoctor/{name}.md" for name in ("verdicts", "lint-rules", "glossary")}
     assert {name for name in names if name.startswith("lockdoctor/")} == sources | pages
     assert "Classifier: Operating System :: POSIX\n" in text
