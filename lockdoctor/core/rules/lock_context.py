@@ -34,7 +34,16 @@ from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
 from lockdoctor.core.inference.sample_schedule import overdue_after_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NoSampleReason
-from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, LockKey, Recipe, Seniority
+from lockdoctor.core.locks.locks import (
+    PADDED_MUTEX,
+    Basis,
+    Hold,
+    Kind,
+    Lock,
+    LockKey,
+    Recipe,
+    Seniority,
+)
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.locks.progress_page import PageSample
 from lockdoctor.core.model.hold_lengths import STANDS_OUT_AFTER_S, HoldRecord
@@ -314,6 +323,9 @@ class LockContext(NamedTuple):
         capped at LIKELY if the lock's kind is itself only likely.
         """
         subject = key or self.lock.holder
+        # Up to 0.8.0, zero-padded keys formed no queue, so no script freed them for blocking one.
+        is_new_queue = self.lock.layout == PADDED_MUTEX and self.has_blocked
+        rests_on_new_queue = is_new_queue and kind is not VerdictKind.LEAKED_LOCK
         return Verdict(
             kind=kind,
             severity=severity,
@@ -324,7 +336,7 @@ class LockContext(NamedTuple):
             reason=reason or evidence[0],
             evidence=tuple(evidence),
             remedy=remedy,
-            needs_person=self.lock.basis is Basis.TURNS,
+            needs_person=self.lock.basis is Basis.TURNS or rests_on_new_queue,
         )
 
     def hold_evidence(self) -> Iterator[Evidence]:

@@ -108,3 +108,15 @@ def test_script_goes_by_no_shorter_limit_than_that_of_the_key(incident, settings
 
     assert incident.status != 2
     assert keys_of(incident) == (set() if deletes else {KEY})
+
+
+def test_only_a_person_frees_it_for_blocking_its_waiters(incident):
+    """0.8.0 saw no queue here, so this script deleted nothing."""
+    queue(incident)
+    queue(incident, LEASE + 1)
+
+    incident.run("revoke --prefix /l/ --kind lock --verdict blocking --yes")
+    assert len(keys_of(incident)) == 2
+
+    incident.run("revoke --prefix /l/ --kind lock", typed="/l/job\n")
+    assert keys_of(incident) == {f"/l/job/{LEASE + 1:016x}"}
