@@ -63,6 +63,8 @@ def _keeps_kind(lock: Lock, kind: Kind, policy: Policy) -> bool:
         return True
     keys = lock.contenders
     if lock.is_padded_mutex and kind is Kind.LOCK:
+        if policy.is_writing and lock.name in policy.named_locks:  # 0.8.0 refused it as a prefix
+            return True
         names, limit_s = [key.key for key in keys], policy.limit_of(lock.name)
         return not any(map(policy.configures_key, names)) and any(
             policy.kind_of(name) is not kind or policy.limit_of(name) > limit_s for name in names

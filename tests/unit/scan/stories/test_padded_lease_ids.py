@@ -120,3 +120,44 @@ def test_only_a_person_frees_it_for_blocking_its_waiters(incident):
 
     incident.run("revoke --prefix /l/ --kind lock", typed="/l/job\n")
     assert keys_of(incident) == {f"/l/job/{LEASE + 1:016x}"}
+
+
+@pytest.mark.parametrize("flags", ["--force", "--max-hold 5s"])
+def test_only_a_person_frees_it_by_the_name_of_the_lock(incident, flags):
+    """0.8.0 took this name for a prefix, and refused it."""
+    queue(incident)
+
+    incident.run(f"revoke /l/job --kind lock {flags} --yes")
+    assert keys_of(incident) == {KEY}
+
+    incident.run(f"revoke /l/job --kind lock {flags}", typed="/l/job\n")
+    assert keys_of(incident) == set()
+
+
+@pytest.mark.parametrize("target", [f"--lock-key {KEY}", f"{LEASE:016x}"])
+def test_only_a_person_breaks_its_deadlock(incident, target):
+    """0.8.0 saw no cycle here, so this script deleted nothing."""
+    queue(incident)
+    queue(incident, LEASE + 1, f"/l/mail/{LEASE + 1:016x}")
+    for name, lease in (("job", LEASE + 1), ("mail", LEASE)):
+        incident.cluster.put(f"/l/{name}/{lease:016x}".encode(), b"", lease)
+
+    incident.run(f"revoke {target} --kind lock --yes")
+    assert len(keys_of(incident)) == 4
+
+    incident.run(f"revoke {target} --kind lock", typed="/l/job\n")
+    assert keys_of(incident) == {f"/l/{name}/{LEASE + 1:016x}" for name in ("job", "mail")}
+
+
+@pytest.mark.parametrize(("lease", "left"), [(LEASE, 4), (LEASE + (1 << 60), 2)])
+def test_one_padded_lease_keeps_a_script_from_breaking_a_deadlock(incident, lease, left):
+    """An ID begins with that of the member that granted it, so a queue can have both forms."""
+    other = LEASE + (2 << 60)
+    queue(incident, lease)
+    queue(incident, other, f"/l/mail/{other:016x}")
+    for name, waiter in (("job", other), ("mail", lease)):
+        incident.cluster.put(f"/l/{name}/{waiter:016x}".encode(), b"", waiter)
+
+    incident.run("revoke /l/job --yes")
+
+    assert len(keys_of(incident)) == left
