@@ -114,13 +114,23 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     covered = set(map(id, to_free))
     left = [block.finding for block in doubtful if id(block) not in covered]
     if left and not _are_all_guesses(findings):
-        steps.append(inspect_step(left[0], report)._replace(label="Inspect the next"))
+        following = _find_first_unnamed(findings, steps[-1]) or left[0]
+        steps.append(inspect_step(following, report)._replace(label="Inspect the next"))
     elif doubtful[1:]:
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")
         steps.append(Step("If one is healthy", command, "asks about each"))
     elif doubtful:
         steps.append(healthy_step(doubtful[0].finding, report))
     return [step for step in steps if step and is_short(step)]
+
+
+def _find_first_unnamed(findings: Sequence[Finding], release: Step | None) -> Finding | None:
+    """Return the worst finding that is left, if a step names only some of these locks."""
+    if release is None or not release.named_keys:
+        return None
+    named = release.named_keys
+    left = (found for found in findings if found.lock and found.lock.lock.holder not in named)
+    return next(left, None)
 
 
 def _are_all_guesses(findings: Sequence[Finding]) -> bool:

@@ -7,7 +7,7 @@ from itertools import chain, islice
 from typing import NamedTuple
 
 from lockdoctor.core.analysis.shared_sessions import is_session_shared
-from lockdoctor.core.locks.locks import CONTENDED_KINDS
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, LockKey
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
@@ -30,6 +30,8 @@ class GroupRelease(NamedTuple):
     command: str
     lock_count: int
     keeps_session: bool
+    named_keys: tuple[LockKey, ...] = ()
+    """The keys that it frees; empty if it selects them by prefix."""
 
 
 def release_group(
@@ -80,7 +82,8 @@ def _release_by_name(
     named = [first, *islice(alike, max_named - 1)]
     command = release_command(named, report.user_flags)
     keeps_session = any(release.keeps_session for release in named)
-    return GroupRelease(command, len(named), keeps_session) if command else None
+    keys = tuple(release.key for release in named)
+    return GroupRelease(command, len(named), keeps_session, keys) if command else None
 
 
 def _find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | None:

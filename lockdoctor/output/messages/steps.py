@@ -21,7 +21,7 @@ from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
 from lockdoctor.core.formatting import format_time
 from lockdoctor.core.locks.hand_made import has_leader_word
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, Seniority
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockKey, Seniority
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
@@ -65,7 +65,7 @@ class Step(NamedTuple):
     """
     One suggested next step: a label with a command or a sentence.
 
-    All fields are safe to print.
+    All its texts are safe to print.
     """
 
     label: str
@@ -76,6 +76,8 @@ class Step(NamedTuple):
     """A short remark on the command, without parentheses."""
     text: str = ""
     is_revoke: bool = False
+    named_keys: tuple[LockKey, ...] = ()
+    """The keys that the step for a group of leaks frees, unless it selects them by prefix."""
 
 
 class Situation(enum.Enum):
@@ -274,7 +276,7 @@ def release_group_step(
         note = "the next holder may leak too"
     if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:
         note = "only if it is hung"
-    return Step(label, release.command, note, is_revoke=True)
+    return Step(label, release.command, note, is_revoke=True, named_keys=release.named_keys)
 
 
 def _free_now(finding: Finding, report: Report) -> Step | None:

@@ -129,6 +129,16 @@ def test_blocking_locks_are_freed_together_and_a_suspect_is_only_inspected(incid
     assert screen.endswith("lockdoctor show /jobs/x\n")
 
 
+def test_blocking_lock_that_the_step_leaves_is_inspected_before_a_suspect(incident):
+    for name in "uvvwwxxyyzz":
+        incident.lock(f"/jobs/{name}")
+
+    screen = incident.run("scan /jobs/")
+
+    assert revoke_steps(screen) == ["lockdoctor revoke /jobs/v /jobs/w /jobs/x"]
+    assert screen.endswith("lockdoctor show /jobs/y\n")
+
+
 def test_limit_that_cannot_decide_names_the_oldest_and_the_scan_that_can(incident):
     for name in "zyxwv":
         incident.lock(f"/jobs/{name}")
