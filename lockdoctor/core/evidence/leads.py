@@ -140,7 +140,7 @@ class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
     def _describe_coverage(self) -> str:
         text = f"Searched {count(self.searched_files, 'file')}"
         if self.skipped_files:
-            text += f"; skipped {self.skipped_files:,} (binary, too large or unreadable)"
+            text += f"; skipped {self.skipped_files:,} (symlink, binary, too large or unreadable)"
         if self.is_cut_short:
             return f"{text}, then ran out of time. Give --source a smaller directory."
         return f"{text}."

@@ -156,7 +156,17 @@ class Unobservable(Evidence, frozen=True, tag="unobservable"):
     shows_within_s: float
     """How soon after the last sample a Go client's next renewal would be visible."""
 
+    @property
+    def is_overdue(self) -> bool:
+        """Whether a Go client would have renewed already. A slower client still may."""
+        return self.shows_within_s <= 0
+
     def sentence(self) -> str:
+        if self.is_overdue:
+            return (
+                f"A client that renews every third of the TTL ({duration(self.granted_s)}) would"
+                " have sent a keepalive by now, so the lease may be expiring."
+            )
         return (
             f"No keepalive was due yet (TTL {duration(self.granted_s)}). A client that renews every"
             f" third of the TTL shows one within {at_most(self.shows_within_s)} of the last sample."

@@ -32,4 +32,4 @@ class SlowExpiry(Evidence, frozen=True, tag="slow-expiry"):
         return f"expires in {at_most(self.remaining_s)} unless renewed"
 
     def sentence(self) -> str:
-        return f"It {self.clause()}. A restart will not free it sooner."
+        return f"It {self.clause()}. A restart may not free it sooner."

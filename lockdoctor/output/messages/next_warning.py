@@ -5,6 +5,7 @@ from __future__ import annotations
 import math
 
 from lockdoctor.core.evidence.holds import WarnsAfter
+from lockdoctor.core.evidence.renewals import Unobservable
 from lockdoctor.core.formatting import MINUTES_FROM_S, duration
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import VerdictKind, first_evidence
@@ -30,7 +31,12 @@ def time_to_warning_s(lock: LockReport) -> float:
     is_ending = lock.verdict.kind is VerdictKind.EXPIRING  # its lease may well run out first
     if lock.max_hold_s is None or is_ending or not has_excused_give_ups(lock):
         return math.inf
-    return lock.max_hold_s - lock.held_s
+    left_s = lock.max_hold_s - lock.held_s
+    # A check is too short for the verdict `expiring`, but it does see a keepalive that is overdue.
+    unseen = first_evidence(lock.verdicts, Unobservable)
+    if unseen and unseen.is_overdue and unseen.granted_s - unseen.unrenewed_for_s < left_s:
+        return math.inf
+    return left_s
 
 
 def format_next_warning(left_s: float) -> str:

@@ -158,6 +158,7 @@ def test_binary_huge_and_special_files_are_skipped_and_counted(tmp_path):
     found = find_mentions(tmp_path, [PAYOUTS])[PAYOUTS]
 
     assert (found.searched_files, found.skipped_files) == (1, 5)
+    assert "symlink" in found.sentence()
     assert [place.file for place in found.places] == [str(tmp_path / "c")]
 
 

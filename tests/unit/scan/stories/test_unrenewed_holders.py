@@ -104,3 +104,21 @@ def test_waiter_whose_lease_runs_out_did_not_give_up(joins_after_s, expires):
 
     assert report.gave_up_count == (0 if expires else 1)
     assert (WaitersExpired(1) in report.verdict.evidence) is expires
+
+
+@pytest.mark.parametrize(
+    ("age_s", "limit", "is_overdue", "will_warn"),
+    [(2, "10m", False, True), (40, "10m", True, False), (40, "10s", True, True)],
+)
+def test_check_says_that_a_keepalive_is_overdue(incident, age_s, limit, is_overdue, will_warn):
+    incident.lock("/l/a", incident.cluster.grant(60))
+    incident.cluster.clock.advance(age_s)
+    waiter = incident.cluster.session(15)
+    for _ in range(3):
+        incident.job("/l/a", waiter)
+
+    text = incident.run(f"check /l/ --max-hold {limit}")
+
+    assert ("gave up waiting" in text, incident.status) == (True, 0)
+    assert ("may be expiring" in text, "was due yet" in text) == (is_overdue, not is_overdue)
+    assert ("warns in" in text) is will_warn
