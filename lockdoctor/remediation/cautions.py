@@ -10,6 +10,7 @@ from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.status import LEAKED
+from lockdoctor.remediation.plan.journal_entry import list_unrestorable
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import ApprovedHold, Doubt, RevokePlan, Target
 
@@ -78,12 +79,16 @@ def _describe_limit(limit_s: float, source: LimitSource | None) -> str:
 
 
 def list_warnings(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
-    """Yield what the writes do to the clients."""
+    """Yield what the writes do to the clients, and to values that the journal cannot hold."""
     if any(target.action is Action.QUARANTINE for target in targets):
         yield (
             f"A quarantined key keeps its place in the queue for {duration(plan.quarantine_s)},"
             " and --undo restores it until then."
         )
+    if cut := [key for target in targets for key in list_unrestorable(target.affected_keys)]:
+        names = join_names([display_name(key.key) for key in cut])
+        values = "their values do" if cut[1:] else "its value does"
+        yield f"Once deleted, {names} cannot be restored: {values} not fit in the journal."
     # Even a process that has exited can leave a child at work, as `etcdctl lock` does.
     yield from dict.fromkeys(map(describe_client_impact, targets))
     if ended := list_ended_sessions(targets):

@@ -178,6 +178,8 @@ def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
         return f"Nothing to revoke: {empty_prefix_text(plan.prefixes[0])}."
     if commands.flags.verdict:
         return "Nothing to revoke: --verdict selects no lock."
+    if any(lock.status == LEAKED for lock in plan.left_alone):
+        return "Nothing to revoke: a prefix alone selects none of these locks."
     if plan.left_alone:
         return "Nothing to revoke: no lock is a confirmed leak."
     unknown = f" ({plan.undetermined:,} unknown: too few samples)" if plan.undetermined else ""

@@ -173,6 +173,17 @@ def truncate_values(keys: Iterable[LockKey]) -> tuple[LockKey, ...]:
     return tuple(truncated)
 
 
+def list_unrestorable(keys: Iterable[LockKey]) -> list[LockKey]:
+    """Return the keys that `truncate_values` would cut, by their sizes: a plan has no values."""
+    remaining_bytes, cut = MAX_ENTRY_BYTES, []
+    for key in keys:
+        stored_bytes = min(key.value_size, MAX_VALUE_BYTES, remaining_bytes)
+        remaining_bytes -= stored_bytes
+        if stored_bytes < key.value_size:
+            cut.append(key)
+    return cut
+
+
 class Journal(Protocol):
     """
     The append-only record of lockdoctor's writes to etcd.

@@ -5,7 +5,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.commands.incident import put, unwrapped
+from tests.support.commands.incident import keys_of, put, unwrapped
 
 JOB = "/my-lock/job1"
 
@@ -95,3 +95,50 @@ def test_prompt_repeats_that_a_name_suggests_a_leader(incident, name, is_doubted
     assert "Press Enter" in screens[1]
     assert ("suggests a leader" in screens[0]) is is_doubted
     assert ("healthy leader" in screens[1]) is is_doubted
+
+
+def test_script_is_told_how_to_free_a_leak_that_is_a_lock_only_by_name(incident):
+    put(incident, JOB, "/my-lock/job2")
+
+    by_prefix = incident.run("revoke --prefix /my-lock/ --max-hold 5s --yes")
+    by_name = unwrapped(incident.run(f"revoke {JOB} --max-hold 5s --yes"))
+    incident.run(f"revoke --lock-key {JOB} --kind lock --max-hold 5s --yes")
+
+    assert f"{JOB} (leaked)" in by_prefix
+    assert ("no lock is" in by_prefix, "--kind" in by_prefix) == (False, False)
+    assert "with --lock-key, and add --kind lock" in by_name
+    assert keys_of(incident) == {"/my-lock/job2"}
+
+
+@pytest.mark.parametrize(
+    ("key", "value", "selection"),
+    [
+        (JOB, "worker-1", "--prefix /my-lock/ --whole-prefix"),
+        (JOB, "10.0.0.1:80", JOB),
+        ("/my-lock/leader", "worker-1", "/my-lock/leader"),
+        ("/app/state", "worker-1", "/app/state"),
+    ],
+)
+def test_refusal_suggests_no_kind_for_a_prefix_or_an_unlikely_lock(incident, key, value, selection):
+    put(incident, key, value=value)
+
+    screen = unwrapped(incident.run(f"revoke {selection} --max-hold 5s --yes"))
+
+    assert ("may be data" in screen, "--kind" in screen) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("sizes", "lost"),
+    [([2**20], []), ([2**20 + 1], ["/my-lock/job00"]), ([2**20] * 17, ["/my-lock/job16"])],
+)
+@pytest.mark.parametrize("typed", [None, "\n"])
+def test_plan_names_the_values_that_cannot_be_restored(incident, sizes, lost, typed):
+    lease = incident.cluster.session(15)
+    for number, size in enumerate(sizes):
+        incident.cluster.put(b"/my-lock/job%02d" % number, b"v" * size, lease)
+
+    line = "revoke -p /my-lock/ --kind lock --max-hold 5s --how revoke --max-keys 20"
+    screen = unwrapped(incident.run(line, typed))
+
+    assert "DELETES" in screen
+    assert re.findall(r"(\S+) cannot be restored", screen) == lost
