@@ -161,3 +161,15 @@ def test_one_padded_lease_keeps_a_script_from_breaking_a_deadlock(incident, leas
     incident.run("revoke /l/job --yes")
 
     assert len(keys_of(incident)) == left
+
+
+@pytest.mark.parametrize(("target", "left"), [(f"--lock-key {KEY}", 3), (f"{LEASE:016x}", 1)])
+def test_forced_script_takes_another_lock_along_only_if_it_names_the_lease(incident, target, left):
+    """These are the results of 0.8.0, which did not scan the other locks of this holder."""
+    queue(incident)
+    queue(incident, LEASE + 1)
+    incident.cluster.put(f"/l/mail/{LEASE:016x}".encode(), b"", LEASE)
+
+    incident.run(f"revoke {target} --kind lock --force --yes")
+
+    assert len(keys_of(incident)) == left
