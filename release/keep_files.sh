@@ -33,6 +33,7 @@ cp docs/operating/lockdoctor.toml "$folder"
 program=$(realpath -s "$(command -v "$lockdoctor")")
 (cd tests/project/release/source && "$program" lint docs/examples/leaky -o sarif) >"$folder/lint.sarif" || [ $? = 1 ]
 sed -i "s#$PWD#/src#g" "$folder/lint.sarif"
-leak='timeout -s KILL 15 .venv/bin/etcdctl lock /guard/orders sleep 15 & sleep 2'
-$lockdoctor guard --start-etcd --baseline "$folder/leftovers.txt" --write-baseline -- sh -c "$leak"
+leak='timeout -s KILL 15 etcdctl lock /guard/orders sleep 15 & sleep 2'
+PATH=$PWD/.venv/bin:$PATH $lockdoctor guard --start-etcd --baseline "$folder/leftovers.txt" --write-baseline -- sh -c "$leak"
+grep /guard/orders "$folder/leftovers.txt" # without etcdctl, the baseline would be empty
 ls -l "$folder"
