@@ -36,6 +36,7 @@ from lockdoctor.core.formatting import display_name, duration
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import try_parse_lease_id
+from lockdoctor.core.locks.locks import PADDED_MUTEX
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
@@ -279,7 +280,13 @@ def run_revoke(flags: RevokeFlags) -> int:
     selection = build_selection(flags, may_prompt=is_interactive(flags))
     validate_flags(selection, flags)
     journal = FileJournal(journal_path(flags.journal, os.environ))
-    run = _RevokeRun(setup=prepare_run(flags, ScanMode.REVOKE, config), journal=journal)
+    setup = prepare_run(flags, ScanMode.REVOKE, config)
+    if selection.is_named and not selection.may_prompt:
+        # Up to 0.8.0, zero-padded keys formed no queue. A name in a script must not come to mean
+        # more than it did: a known lock, a deadlock, or the holder's other locks.
+        policy = replace(setup.policy, recipes=setup.policy.recipes.without(PADDED_MUTEX))
+        setup = dataclasses.replace(setup, policy=policy)
+    run = _RevokeRun(setup=setup, journal=journal)
     if flags.plan is not None:
         check_output_path(flags.plan, PLAN)
     # Fail now, rather than after the scan and the prompt, if the journal cannot be written.

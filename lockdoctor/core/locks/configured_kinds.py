@@ -63,7 +63,7 @@ def _keeps_kind(lock: Lock, kind: Kind, policy: Policy) -> bool:
         return True
     keys = lock.contenders
     if lock.is_padded_mutex and kind is Kind.LOCK:
-        if policy.is_writing and lock.name in policy.named_locks:  # 0.8.0 refused it as a prefix
+        if policy.is_writing and lock.name in policy.named_locks:  # only a prompt takes this name
             return True
         names, limit_s = [key.key for key in keys], policy.limit_of(lock.name)
         return not any(map(policy.configures_key, names)) and any(

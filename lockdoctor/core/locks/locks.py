@@ -337,12 +337,6 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
         """
         return self.basis is Basis.LIKELY and self.layout == PADDED_MUTEX
 
-    @property
-    def has_padded_key(self) -> bool:
-        """Return whether any key of this mutex ends in a lease ID with leading zeros."""
-        ids = (key.key.rpartition(b"/")[2] for key in self.contenders)
-        return self.recipe is Recipe.GO_MUTEX and any(text.startswith(b"0") for text in ids)
-
     def kind_of(self, key: LockKey) -> KnownKind:
         """Return the kind of one of the lock's keys, which differs only for a foreign holder."""
         if self._is_foreign(key):

@@ -325,8 +325,6 @@ class _WaitAnalyzer:
             reason=cycle_evidence,
             evidence=(cycle_evidence, self._describe_breaker(cycle.breaker), *blocked),
             remedy=remedy,
-            # Up to 0.8.0, zero-padded keys formed no cycle, so no script broke one.
-            needs_person=any(edge.lock.has_padded_key for edge in cycle.edges),
         )
 
     def _describe_breaker(self, breaker: LeaseId | None) -> Evidence:

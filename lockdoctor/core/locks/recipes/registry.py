@@ -104,6 +104,11 @@ class RecipeRegistry(Struct, frozen=True, dict=True):
         """Return a registry with these user-defined recipes."""
         return RecipeRegistry(own, self.built_in) if own else self
 
+    def without(self, name: str) -> RecipeRegistry:
+        """Return a registry without the built-in recipe of this unique name."""
+        built_in = tuple(recipe for recipe in self.built_in if recipe.name != name)
+        return RecipeRegistry(self.user_defined, built_in)
+
     def with_configured_names(self, names: Iterable[bytes]) -> RecipeRegistry:
         """
         Return a registry that joins no zero-padded mutex keys where these names or patterns apply.

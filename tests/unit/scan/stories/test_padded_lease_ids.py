@@ -127,6 +127,7 @@ def test_only_a_person_frees_it_by_the_name_of_the_lock(incident, flags):
     """0.8.0 took this name for a prefix, and refused it."""
     queue(incident)
 
+    assert "--yes" not in incident.run(f"revoke /l/job --kind lock {flags}")
     incident.run(f"revoke /l/job --kind lock {flags} --yes")
     assert keys_of(incident) == {KEY}
 
@@ -150,7 +151,8 @@ def test_only_a_person_breaks_its_deadlock(incident, target):
 
 
 @pytest.mark.parametrize(("lease", "left"), [(LEASE, 4), (LEASE + (1 << 60), 2)])
-def test_one_padded_lease_keeps_a_script_from_breaking_a_deadlock(incident, lease, left):
+@pytest.mark.parametrize("scope", ["", "--prefix /l/"])
+def test_one_padded_lease_keeps_a_script_from_breaking_a_deadlock(incident, lease, left, scope):
     """An ID begins with that of the member that granted it, so a queue can have both forms."""
     other = LEASE + (2 << 60)
     queue(incident, lease)
@@ -158,7 +160,7 @@ def test_one_padded_lease_keeps_a_script_from_breaking_a_deadlock(incident, leas
     for name, waiter in (("job", other), ("mail", lease)):
         incident.cluster.put(f"/l/{name}/{waiter:016x}".encode(), b"", waiter)
 
-    incident.run("revoke /l/job --yes")
+    incident.run(f"revoke /l/job {scope} --yes")
 
     assert len(keys_of(incident)) == left
 
@@ -173,3 +175,30 @@ def test_forced_script_takes_another_lock_along_only_if_it_names_the_lease(incid
     incident.run(f"revoke {target} --kind lock --force --yes")
 
     assert len(keys_of(incident)) == left
+
+
+@pytest.mark.parametrize("target", [f"--lock-key {KEY}", f"{LEASE:016x}"])
+@pytest.mark.parametrize("flags", ["--force", "--max-hold 5s"])
+def test_ordinary_waiter_does_not_declare_the_key_that_a_script_names(incident, target, flags):
+    """These are the results of 0.8.0, which read only the named key."""
+    queue(incident)
+    queue(incident, LEASE + (1 << 60))
+    before = keys_of(incident)
+
+    incident.run(f"revoke {target} {flags} --yes")
+    assert (incident.status, keys_of(incident)) == (1, before)
+
+    incident.run(f"revoke {target} {flags} --kind lock --yes")
+    assert (incident.status, keys_of(incident)) == (0, before - {KEY})
+
+
+def test_plan_that_has_the_key_as_a_lock_of_its_own_is_executed(incident):
+    """0.8.0 saved such plans too."""
+    queue(incident)
+    queue(incident, LEASE + 1)
+
+    incident.run(f"revoke --lock-key {KEY} --kind lock --force --plan plan.json")
+    incident.run("revoke --from-plan plan.json --yes")
+
+    assert '"mutex"' not in Path("plan.json").read_text()
+    assert (incident.status, keys_of(incident)) == (0, {f"/l/job/{LEASE + 1:016x}"})
