@@ -65,7 +65,7 @@ _RANDOM = re.compile(
     rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-z]{12,}|(?=\d*[a-f])[0-9a-f]{8,}",
     re.IGNORECASE,
 )
-"""A UUID, or a long word. If that has a digit, it is a lease ID, a timestamp or a token."""
+"""A UUID, a lease ID, a timestamp or a token. `_is_word` tells them from a long word."""
 
 
 def is_named_like_lock(name: bytes) -> bool:
@@ -94,7 +94,7 @@ def is_named_like_leader(name: bytes) -> bool:
     if not ends:
         return False
     # Only "lock" and an ID may follow: a number, a random token, or a process such as node-1.
-    rest = _RANDOM.sub(lambda token: token[0] if token[0].isalpha() else b"", name[ends[-1] :])
+    rest = _RANDOM.sub(lambda token: token[0] if _is_word(token[0]) else b"", name[ends[-1] :])
     return all(word in _LOCK_WORDS or word in _REGISTRY_WORDS for word in _split_words(rest))
 
 
@@ -219,7 +219,12 @@ def cuts_possible_queue(prefix: bytes, name: bytes) -> bool:
 def _find_random_id(name: bytes) -> int | None:
     """Return the index at which a random part of a name's last segment begins; None without one."""
     words = _RANDOM.finditer(name, name.rfind(b"/") + 1)
-    return next((word.start() for word in words if not word[0].isalpha()), None)
+    return next((word.start() for word in words if not _is_word(word[0])), None)
+
+
+def _is_word(token: bytes) -> bool:
+    """Return whether a token has only letters, and is not a hex number that lacks a digit."""
+    return token.isalpha() and bool(token.lower().strip(b"abcdef"))
 
 
 def list_holds(locks: Iterable[Lock]) -> frozenset[Hold]:

@@ -87,6 +87,10 @@ def test_only_the_whole_word_names_a_leader(name, word, form):
     assert not any(map(names_leader, (f"{word}board", f"s{word}", "")))
 
 
+def test_id_without_a_digit_is_no_word():
+    assert is_named_like_leader(b"/db/master-lock/ffffffffffffffa")
+
+
 @given(st.uuids(), st.integers(1 << 56, (1 << 63) - 1))
 def test_master_names_a_leader_only_as_the_last_word_apart_from_lock_and_an_id(uuid, lease):
     for ending in ("", "-1", "/lock", f"/{uuid}", f"-lock/{lease:x}", "/node-2"):
