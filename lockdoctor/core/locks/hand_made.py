@@ -67,6 +67,9 @@ _RANDOM = re.compile(
 )
 """A UUID, a lease ID, a timestamp or a token. `_is_word` tells them from a long word."""
 
+_HEX_LETTERS = re.compile(rb"[a-f]{12,}|[A-F]{12,}")
+"""Shorter runs and mixed case occur in ordinary names, such as WebFacade and addFeedback."""
+
 
 def is_named_like_lock(name: bytes) -> bool:
     """Return whether a key's name says that it is a lock, as /my-lock/job1 or lock:orders do."""
@@ -223,8 +226,8 @@ def _find_random_id(name: bytes) -> int | None:
 
 
 def _is_word(token: bytes) -> bool:
-    """Return whether a token has only letters, and is not a hex number that lacks a digit."""
-    return token.isalpha() and bool(token.lower().strip(b"abcdef"))
+    """Return whether a token has only letters, and is not a hex ID that lacks a digit."""
+    return token.isalpha() and not _HEX_LETTERS.fullmatch(token)
 
 
 def list_holds(locks: Iterable[Lock]) -> frozenset[Hold]:

@@ -91,6 +91,12 @@ def test_id_without_a_digit_is_no_word():
     assert is_named_like_leader(b"/db/master-lock/ffffffffffffffa")
 
 
+@pytest.mark.parametrize("word", [b"dbFacade", b"WebFacade", b"addfeedback", b"addFeedFacade"])
+def test_word_of_hex_letters_is_no_id(word):
+    assert not is_named_like_leader(b"/locks/master/" + word)
+    assert not cuts_possible_queue(b"/locks/" + word, b"/locks/" + word)
+
+
 @given(st.uuids(), st.integers(1 << 56, (1 << 63) - 1))
 def test_master_names_a_leader_only_as_the_last_word_apart_from_lock_and_an_id(uuid, lease):
     for ending in ("", "-1", "/lock", f"/{uuid}", f"-lock/{lease:x}", "/node-2"):
