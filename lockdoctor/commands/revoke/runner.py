@@ -280,13 +280,7 @@ def run_revoke(flags: RevokeFlags) -> int:
     selection = build_selection(flags, may_prompt=is_interactive(flags))
     validate_flags(selection, flags)
     journal = FileJournal(journal_path(flags.journal, os.environ))
-    setup = prepare_run(flags, ScanMode.REVOKE, config)
-    if selection.is_named and not selection.may_prompt:
-        # Up to 0.8.0, zero-padded keys formed no queue. A name in a script must not come to mean
-        # more than it did: a known lock, a deadlock, or the holder's other locks.
-        policy = replace(setup.policy, recipes=setup.policy.recipes.without(PADDED_MUTEX))
-        setup = dataclasses.replace(setup, policy=policy)
-    run = _RevokeRun(setup=setup, journal=journal)
+    run = _RevokeRun(setup=prepare_run(flags, ScanMode.REVOKE, config), journal=journal)
     if flags.plan is not None:
         check_output_path(flags.plan, PLAN)
     # Fail now, rather than after the scan and the prompt, if the journal cannot be written.
@@ -305,8 +299,38 @@ def run_revoke(flags: RevokeFlags) -> int:
             flags.selects_keys or selection.is_named or flags.sessions
         ):
             run = replace(run, setup=repeat_last_scan(run.setup) or run.setup)
-        plan = _scan_and_plan(run, selection)
+        if selection.is_named and not selection.may_prompt:
+            plan = _plan_names_in_script(run, selection)
+        else:
+            plan = _scan_and_plan(run, selection)
     return _confirm_and_execute(run, plan, has_implied_prefixes=run.flags is not flags)
+
+
+def _plan_names_in_script(run: _RevokeRun, selection: Selection) -> RevokePlan:
+    """
+    Plan a script's named targets. A zero-padded key must pass both alone and in its queue.
+
+    Up to 0.8.0, such keys formed no queue. A name in a script must not come to mean more than it
+    did: a known lock, a deadlock, or the holder's other locks. But only the queue shows that a key
+    is waiting, and which [[lock]] protects it.
+    """
+    recipes = run.setup.policy.recipes
+    policy = replace(run.setup.policy, recipes=recipes.without(PADDED_MUTEX))
+    alone = replace(run, setup=dataclasses.replace(run.setup, policy=policy))
+    plan = _scan_and_plan(alone, selection)
+    keys = (approved.hold for target in plan.targets for approved in target.approved_holds)
+    padded = {key.lease_id for key in keys if recipes.match_key(key)[0].name == PADDED_MUTEX}
+    if not padded or selection.even_if_healthy:
+        return plan
+    queued = _scan_and_plan(run, replace(selection, max_targets=sys.maxsize))
+    failed = padded - {target.lease_id for target in queued.targets}
+    refusals = (refusal for refusal in queued.refused if refusal.lease_id in failed)
+    return replace(
+        plan,
+        targets=tuple(target for target in plan.targets if target.lease_id not in failed),
+        refused=(*plan.refused, *refusals),
+        too_young=max(plan.too_young, queued.too_young),
+    )
 
 
 def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:

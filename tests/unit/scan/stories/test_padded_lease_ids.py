@@ -192,6 +192,39 @@ def test_ordinary_waiter_does_not_declare_the_key_that_a_script_names(incident, 
     assert (incident.status, keys_of(incident)) == (0, before - {KEY})
 
 
+@pytest.mark.parametrize("target", [f"--lock-key {KEY}", f"{LEASE:016x}"])
+@pytest.mark.parametrize(
+    ("setting", "left"),
+    [
+        ('max_hold = "1h"', {KEY}),
+        ('kind = "election"', {KEY}),
+        ('kind = "registration"', {KEY}),
+        ('max_hold = "6s"', set()),
+    ],
+)
+def test_setting_for_the_mutex_protects_a_key_that_a_script_names(incident, target, setting, left):
+    Path("job.toml").write_text(f'{LOCKS}max_hold = "5s"\n[[lock]]\nname = "/l/job"\n{setting}\n')
+    queue(incident)
+
+    incident.run(f"revoke {target} --config job.toml --yes")
+
+    assert (incident.status, keys_of(incident)) == (1 if left else 0, left)
+
+
+@pytest.mark.parametrize("target", [f"--lock-key {KEY}", f"{LEASE:016x}"])
+@pytest.mark.parametrize("holder", [LEASE + 1, LEASE + (1 << 60)])
+def test_script_needs_force_for_a_waiter(incident, target, holder):
+    queue(incident, holder)
+    queue(incident)
+    before = keys_of(incident)
+
+    incident.run(f"revoke {target} --kind lock --max-hold 5s --yes")
+    assert (incident.status, keys_of(incident)) == (1, before)
+
+    incident.run(f"revoke {target} --kind lock --force --yes")
+    assert (incident.status, keys_of(incident)) == (0, before - {KEY})
+
+
 def test_plan_that_has_the_key_as_a_lock_of_its_own_is_executed(incident):
     """0.8.0 saved such plans too."""
     queue(incident)
