@@ -36,7 +36,6 @@ from lockdoctor.core.formatting import display_name, duration
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import try_parse_lease_id
-from lockdoctor.core.locks.locks import PADDED_MUTEX
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
@@ -55,6 +54,11 @@ from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.history_update import record_released_holds
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.not_found import explain_not_found, look_up_name_records
+from lockdoctor.remediation.padded_keys import (
+    has_padded_key,
+    keep_padded_keys_apart,
+    refuse_protected_keys,
+)
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.messages import RESULT_MESSAGES, format_target_name
 from lockdoctor.remediation.plan.model import (
@@ -307,29 +311,14 @@ def run_revoke(flags: RevokeFlags) -> int:
 
 
 def _plan_names_in_script(run: _RevokeRun, selection: Selection) -> RevokePlan:
-    """
-    Plan a script's named targets. A zero-padded key must pass both alone and in its queue.
-
-    Up to 0.8.0, such keys formed no queue. A name in a script must not come to mean more than it
-    did: a known lock, a deadlock, or the holder's other locks. But only the queue shows that a key
-    is waiting, and which [[lock]] protects it.
-    """
-    recipes = run.setup.policy.recipes
-    policy = replace(run.setup.policy, recipes=recipes.without(PADDED_MUTEX))
-    alone = replace(run, setup=dataclasses.replace(run.setup, policy=policy))
-    plan = _scan_and_plan(alone, selection)
-    keys = (approved.hold for target in plan.targets for approved in target.approved_holds)
-    padded = {key.lease_id for key in keys if recipes.match_key(key)[0].name == PADDED_MUTEX}
-    if not padded or selection.even_if_healthy:
+    """Plan a script's named targets, by the rules of remediation/padded_keys.py."""
+    policy, acceptances = run.setup.policy, run.setup.config.acceptances
+    apart = dataclasses.replace(run.setup, policy=keep_padded_keys_apart(policy))
+    plan = _scan_and_plan(replace(run, setup=apart), selection)
+    if selection.even_if_healthy or not has_padded_key(plan, policy):
         return plan
-    queued = _scan_and_plan(run, replace(selection, max_targets=sys.maxsize))
-    failed = padded - {target.lease_id for target in queued.targets}
-    refusals = (refusal for refusal in queued.refused if refusal.lease_id in failed)
-    return replace(
-        plan,
-        targets=tuple(target for target in plan.targets if target.lease_id not in failed),
-        refused=(*plan.refused, *refusals),
-        too_young=max(plan.too_young, queued.too_young),
+    return run.runner.run_read_only(
+        lambda context: refuse_protected_keys(context, plan, policy, acceptances)
     )
 
 

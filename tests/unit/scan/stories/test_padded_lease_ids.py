@@ -9,6 +9,7 @@ from tests.support.commands.incident import keys_of, open_incident, revoke_steps
 LEASE = 0x0D2A2C2CF5E8A8E1
 KEY = f"/l/job/{LEASE:016x}"
 LOCKS = '[[prefix]]\nprefix = "/l/"\nkind = "lock"\n'
+ACCEPT = '[[accept]]\nlock = "/l/job"\nverdict = "leaked-lock"\nreason = "job"\n'
 
 
 @pytest.fixture
@@ -199,12 +200,18 @@ def test_ordinary_waiter_does_not_declare_the_key_that_a_script_names(incident, 
         ('max_hold = "1h"', {KEY}),
         ('kind = "election"', {KEY}),
         ('kind = "registration"', {KEY}),
+        ('kind = "ignore"', {KEY}),
+        (f'kind = "lock"\n{ACCEPT}until = 2999-01-01', {KEY}),
+        (f'kind = "lock"\n{ACCEPT}until = 2001-01-01', set()),
         ('max_hold = "6s"', set()),
+        ('max_hold = "4s"', set()),
     ],
 )
 def test_setting_for_the_mutex_protects_a_key_that_a_script_names(incident, target, setting, left):
     Path("job.toml").write_text(f'{LOCKS}max_hold = "5s"\n[[lock]]\nname = "/l/job"\n{setting}\n')
     queue(incident)
+    incident.run("scan /l/")
+    incident.cluster.clock.advance(60)
 
     incident.run(f"revoke {target} --config job.toml --yes")
 
@@ -223,6 +230,28 @@ def test_script_needs_force_for_a_waiter(incident, target, holder):
 
     incident.run(f"revoke {target} --kind lock --force --yes")
     assert (incident.status, keys_of(incident)) == (0, before - {KEY})
+
+
+def test_leaked_key_takes_no_waiter_of_the_same_lease_along(incident):
+    queue(incident, key=f"/l/mail/{LEASE:016x}")
+    queue(incident, LEASE + 1)
+    incident.cluster.put(KEY.encode(), b"", LEASE)
+
+    incident.run(f"revoke {LEASE:016x} --kind lock --max-hold 5s --how release --yes")
+
+    assert (incident.status, len(keys_of(incident))) == (1, 3)
+
+
+@pytest.mark.parametrize("flags", ["--verdict suspected-leak", f"--prefix {KEY} --max-hold 5s"])
+def test_waiter_does_not_protect_the_holder_that_a_script_names(incident, flags):
+    queue(incident)
+    queue(incident, LEASE + 1)
+    incident.run("check /l/")
+    incident.cluster.clock.advance(4000)
+
+    incident.run(f"revoke {KEY} --kind lock {flags} --yes")
+
+    assert keys_of(incident) == {f"/l/job/{LEASE + 1:016x}"}
 
 
 def test_plan_that_has_the_key_as_a_lock_of_its_own_is_executed(incident):
