@@ -115,12 +115,13 @@ def test_switchover_lost_leader_and_etcd_restore_are_reported(
         return " ".join(capsys.readouterr().out.split())
 
     data, backup = tmp_path / "etcd", tmp_path / "backup"
-    data.mkdir()
-    with (
-        EtcdServer(data, binary=etcd_binary) as etcd,
-        closing(Member("pg1", directory, etcd.address)) as pg1,
-    ):
-        shutil.copytree(data, backup)
+    etcd = EtcdServer(data, binary=etcd_binary)
+    # A copy of a running etcd can have a database that is ahead of its log. An etcd restored from
+    # that reports itself healthy, but does not serve clients for seven seconds.
+    etcd.start()
+    etcd.stop()
+    shutil.copytree(data, backup)
+    with etcd, closing(Member("pg1", directory, etcd.address)) as pg1:
         wait_until(lambda: pg1.call_api("/primary"))
         with closing(Member("pg2", directory, etcd.address)) as pg2:
             wait_until(lambda: pg2.call_api("/replica"))
