@@ -8,9 +8,11 @@ so other load on the machine affects both sides.
 from __future__ import annotations
 
 import argparse
+import re
 import sys
 import tempfile
 import threading
+import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from contextlib import ExitStack, closing
@@ -38,6 +40,8 @@ SNAPSHOT = f"{SCAN} --window 0"
 CHECK = f"check /bench/ --history HISTORY --timeout {TIMEOUT}"
 CHECKS = {"first": 0, "second": 5, "third": 10, "fourth": 15, "steady": 20}
 """The minutes at which cron runs each check."""
+ALL_SUSPECT = r"{0:,} locks, sampled[\s\S]* suspect\)|{0:,} suspect"
+"""The summary of locks that are all suspect. The second form is 0.8.0's, for `--before`."""
 LATER = Path(__file__).with_name("later.py")
 
 
@@ -47,7 +51,7 @@ class Job(NamedTuple):
     name: str
     line: str
     prints: str
-    """Expected output, where `{0}` is the workload size."""
+    """A regular expression for the output, where `{0}` is the workload size."""
     beside: Callable[[str, int], None] | None = None
     """Client activity that starts two seconds after the job does."""
     samples: int = 1
@@ -78,9 +82,11 @@ def _locks(address: str, size: int, _: ExitStack) -> None:
 
 def _renewed(address: str, size: int, clients: ExitStack) -> None:
     client = clients.enter_context(closing(LockClient(address)))
+    # Granting the leases takes seconds, which must not delay their first keepalives.
+    due = time.monotonic() + 20
     for number, lease_id in enumerate(take_locks(address, PREFIX, size, 60)):
         session = Session(client, lease_id, 60)
-        session.renew_at -= number % 20  # stagger keepalives, or some would be seconds late
+        session.renew_at = due - number % 20  # stagger keepalives, or some would be seconds late
         client.sessions.add(session)
 
 
@@ -106,7 +112,7 @@ WORKS = {
     "renewed": Work(
         (1_000, 10_000),
         _renewed,
-        [Job("snapshot", SNAPSHOT, "{0:,} locks"), Job("scan", SCAN, "{0:,} suspect", samples=3)],
+        [Job("snapshot", SNAPSHOT, "{0:,} locks"), Job("scan", SCAN, ALL_SUSPECT, samples=3)],
     ),
     "checks": Work(
         (1_000, 10_000),
@@ -192,7 +198,7 @@ def _run(job: Job, size: int, checkout: Path, address: str, history: Path) -> Us
         threading.Timer(2, job.beside, (address, size)).start()
     program = (str(LATER), str(job.minutes)) if job.minutes else ("-m", "lockdoctor")
     usage = _python(checkout, *program, *args, "--endpoints", address)
-    if job.prints.format(size) not in usage.output:
+    if not re.search(job.prints.format(size), usage.output):
         raise BenchError(f"{job.line} did not see all of {size}: {usage.output[:300]}")
     return usage
 
