@@ -31,8 +31,8 @@ SHORT_LIVED = 10
 FILLING_S = 7_200
 """A TTL long enough for the locks to survive filling the history without keepalives."""
 
-LONG_LEASES = ("--max-ttl", f"{FILLING_S}s", "--max-hold", f"{FILLING_S}s")
-"""Limits that keep the long TTL from being reported as a finding."""
+LONG_LEASES = ("--max-ttl", f"{FILLING_S}s", "--max-hold", "365d")
+"""Limits that keep the long TTL and the old holds from being reported as findings."""
 
 
 @dataclass(frozen=True, slots=True, kw_only=True)
@@ -70,6 +70,8 @@ def aged(days: float, locks: int, repeats: int) -> Aged:
         raise BenchError(f"the check found {report['run']['past_runs']} of {runs} runs")
     if not all(f" lookups={locks};" in usage.output for usage in first_checks):
         raise BenchError("a first check did not look every lease up once")
+    if not all(usage.output.startswith("LOCKDOCTOR OK") for pair in pairs for usage in pair):
+        raise BenchError("a check was not OK, so the two histories did not cause the same work")
     return Aged(
         runs=runs,
         locks=locks,
