@@ -67,7 +67,13 @@ async def _check_target(
         if await _is_waiting(context, key, LockId(mutex, recipe.recipe)):
             reason = MayBeWaiting()
         if reason:
-            return Refusal(lease_id=target.lease_id, lock=key.key, key=key.key, reasons=(reason,))
+            return Refusal(
+                lease_id=target.lease_id,
+                lock=key.key,
+                key=key.key,
+                more_keys=tuple(other.key for other in target.holds if other != key),
+                reasons=(reason,),
+            )
     return None
 
 

@@ -85,6 +85,8 @@ async def read_later_keys(
             keys = (await cluster.keys(directory, policy.may_matter)).keys
             locks = group_into_locks(keys, directory, policy)
             later.update(lock.name for lock in locks if lock.seniority is Seniority.LATER)
+            # Beside its siblings, a key may turn out to be in a mutex's queue.
+            later.update(key.key for lock in locks for key in lock.waiters)
             # A kind that is configured for one host's prefix leaves the other hosts' keys unknown.
             by_prefix = (lock for lock in locks if policy.specific_kind_of(lock.name) is None)
             later |= find_keys_behind(locks, by_prefix)

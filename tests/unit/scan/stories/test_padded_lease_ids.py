@@ -232,6 +232,37 @@ def test_script_needs_force_for_a_waiter(incident, target, holder):
     assert (incident.status, keys_of(incident)) == (0, before - {KEY})
 
 
+@pytest.mark.parametrize("target", [KEY, f"{LEASE:016x}"])
+@pytest.mark.parametrize("holder", [LEASE + 1, LEASE + (1 << 60)])
+def test_script_does_not_count_a_keys_wait_as_its_hold(incident, target, holder):
+    queue(incident, holder)
+    queue(incident)
+    cluster = incident.cluster
+    cluster.at(cluster.clock.now() + 28, lambda: cluster.delete(b"/l/job/%016x" % holder))
+    revoke = f"revoke {target} --kind lock --max-hold 30s --yes"
+
+    for window in ("40s", "10s"):  # the key acquires the lock during the first run
+        incident.run(f"{revoke} --window {window}")
+        assert (incident.status, keys_of(incident)) == (1, {KEY})
+
+    cluster.clock.advance(60)
+    incident.run(revoke)
+    assert (incident.status, keys_of(incident)) == (0, set())
+
+
+def test_step_after_a_refused_lease_frees_all_its_locks(incident):
+    limits = 'max_hold = "5s"\n[[lock]]\nname = "/l/job"\nmax_hold = "1h"\n'
+    Path("job.toml").write_text(LOCKS + limits)
+    queue(incident, key=f"/l/mail/{LEASE:016x}")
+    incident.cluster.put(KEY.encode(), b"", LEASE)
+
+    (step,) = revoke_steps(incident.run(f"revoke {LEASE:016x} --config job.toml --yes"))
+    assert (incident.status, len(keys_of(incident))) == (1, 2)
+
+    incident.run(f"{step} --yes")
+    assert (incident.status, keys_of(incident)) == (0, set())
+
+
 def test_leaked_key_takes_no_waiter_of_the_same_lease_along(incident):
     queue(incident, key=f"/l/mail/{LEASE:016x}")
     queue(incident, LEASE + 1)
