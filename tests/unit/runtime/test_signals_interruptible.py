@@ -1,6 +1,7 @@
 """The timeout and the stop signals end an analysis, although it blocks the event loop."""
 
 import signal
+import sys
 
 import pytest
 
@@ -52,3 +53,13 @@ def test_endless_analysis_ends_after_the_grace_period_or_a_second_signal(
 
 def test_analysis_that_ends_soon_after_a_signal_still_reports():
     assert run_analysis(6000, [signal.SIGTERM], ends=True) == ("report", True)
+
+
+def test_long_analysis_prints_no_traceback_and_loses_no_signal(monkeypatch):
+    errors = []
+    monkeypatch.setattr(sys, "unraisablehook", errors.append)
+    ten_minutes_of_ticks = [signal.SIGVTALRM] * 6000
+
+    result = run_analysis(6000, [*ten_minutes_of_ticks, signal.SIGTERM], ends=True)
+
+    assert (result, errors) == (("report", True), [])
