@@ -3,14 +3,14 @@ Find the locks that take brief turns: a watch timed three holds at under 5s, eac
 
 Beside such turns, a hold that stays stands out, whatever its name is and whether or not it is kept
 alive. A stuck lock takes no turns of its own, so those of its *peers* count too: the keys with the
-same directory, recipe and TTL, as with one lock for each tenant.
+same directory and recipe, as with one lock for each tenant.
 """
 
 from __future__ import annotations
 
 import heapq
 import math
-from collections import defaultdict
+from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from statistics import median
@@ -53,7 +53,10 @@ class _Peers(NamedTuple):
 
     brief: frozenset[LockId]
     others: frozenset[LockId]
-    """Those that have stayed held, or whose last hold was long."""
+    """Those that have stayed held, or whose last hold was long, whatever their TTL is."""
+    brief_by_ttl: Counter[int | None]
+    turns_by_ttl: Counter[int | None]
+    """The brief locks, and their turns, by TTL. Most holds end unsampled, and are under None."""
     turns: BriefTurns | None
     last_revision: int
     """The create revision of the latest turn."""
@@ -68,7 +71,7 @@ class TurnFinder:
         self._activity = activity
         # Thousands of locks can share a family or a directory, so each is evaluated once.
         self._family_turns: dict[tuple[LockId, float], BriefTurns | None] = {}
-        self._peers: dict[tuple[LockId, bytes, int, int | None], _Peers] = {}
+        self._peers: dict[tuple[LockId, bytes, int], _Peers] = {}
 
     def find(self, lock: Lock) -> BriefTurns | None:
         """Return the brief turns of a held lock, or of a key that may be one; None without any."""
@@ -129,33 +132,33 @@ class TurnFinder:
         group = _peer_group(lock.id)
         if group not in self._locks_by_group:
             return None
+        # An earlier run has weighed the peers of a finding. `show` and `revoke` read only this key,
+        # and the history keeps only some of the turns, so they cannot do that again.
+        is_flagged = holder.hold in self._data.prior_runs.flagged
+        needs_several = lock.kind is Kind.UNKNOWN and not is_flagged
+        prefix = b"" if is_flagged else self._prefix.prefix
+        peers = self._survey(group, prefix, MIN_BRIEF_TURNS if needs_several else 1)
+        # Turns on another TTL are those of another program, and say nothing about this lock.
         ttl_s = self._find_ttl_s(holder)
-        if holder.hold in self._data.prior_runs.flagged:
-            # An earlier run has weighed the peers. `show` and `revoke` read only this key, and the
-            # history keeps only some of the turns, so they cannot do that again.
-            peers = self._survey(group, b"", 1, ttl_s)
-        else:
-            is_unknown = lock.kind is Kind.UNKNOWN
-            min_turns = MIN_BRIEF_TURNS if is_unknown else 1
-            peers = self._survey(group, self._prefix.prefix, min_turns, ttl_s)
-            brief = len(peers.brief) - (lock.id in peers.brief)
-            others = len(peers.others) - (lock.id in peers.others)
-            if brief <= others or (is_unknown and brief < MIN_UNKNOWN_PEERS):
-                return None
+        if _count_alike(peers.turns_by_ttl, ttl_s) < MIN_BRIEF_TURNS:
+            return None
+        brief = _count_alike(peers.brief_by_ttl, ttl_s) - (lock.id in peers.brief)
+        others = len(peers.others) - (lock.id in peers.others)
+        if (brief <= others and not is_flagged) or (needs_several and brief < MIN_UNKNOWN_PEERS):
+            return None
         # In a queue, no later key would have had its turn before this one.
         if _may_be_queued(lock) and peers.last_revision < holder.create_revision:
             return None
         return peers.turns
 
-    def _survey(self, group: LockId, prefix: bytes, min_turns: int, ttl_s: int | None) -> _Peers:
+    def _survey(self, group: LockId, prefix: bytes, min_turns: int) -> _Peers:
         """Sort a directory's locks under a prefix by whether they took `min_turns` brief turns."""
-        if known := self._peers.get((group, prefix, min_turns, ttl_s)):
+        if known := self._peers.get((group, prefix, min_turns)):
             return known
         brief, others, turns = set[LockId](), set[LockId](), list[PastHold]()
         standing = self._standing.get(group, set())
         for peer in standing.union(self._locks_by_group[group]):
-            has_other_ttl = ttl_s is not None and self._ttls_s.get(peer, ttl_s) != ttl_s
-            if has_other_ttl or not peer.name.startswith(prefix):
+            if not peer.name.startswith(prefix):
                 continue
             taken = select_brief_turns(self._holds.get(peer, ()))
             if len(taken) >= min_turns:
@@ -163,9 +166,11 @@ class TurnFinder:
                 turns += taken
             elif peer in standing or not taken:
                 others.add(peer)
-        peers = self._peers[group, prefix, min_turns, ttl_s] = _Peers(
+        peers = self._peers[group, prefix, min_turns] = _Peers(
             brief=frozenset(brief),
             others=frozenset(others),
+            brief_by_ttl=Counter(map(self._ttls_s.get, brief)),
+            turns_by_ttl=Counter(self._ttls_s.get(past.lock) for past in turns),
             turns=_summarize(turns, is_own=False),
             last_revision=max((past.hold.create_revision for past in turns), default=0),
         )
@@ -212,10 +217,11 @@ class TurnFinder:
 
     @cached_property
     def _ttls_s(self) -> dict[LockId, int]:
-        """The TTL of each lock of which this run sampled a holder's lease."""
+        """The TTL of each lock that had a hold end, if this run sampled a holder's lease."""
         queues = self._activity.active.items()
         keys = [(LockId(*queue), end.key) for queue, activity in queues for end in activity.ended]
-        keys += ((lock.id, lock.holder) for lock in self._current_locks if lock.holder)
+        current = (lock for lock in self._current_locks if lock.id in self._holds)
+        keys += ((lock.id, lock.holder) for lock in current if lock.holder)
         return {lock: ttl_s for lock, key in keys if (ttl_s := self._find_ttl_s(key))}
 
     @cached_property
@@ -255,6 +261,11 @@ def _may_be_no_lock(lock: Lock) -> bool:
 def _may_be_queued(lock: Lock) -> bool:
     """Return whether a key of unknown kind ends in a random ID, as the keys of a queue do."""
     return lock.kind is Kind.UNKNOWN and possible_queue_of(lock.name) != lock.name
+
+
+def _count_alike(by_ttl: Counter[int | None], ttl_s: int | None) -> int:
+    """Add up the counts whose TTL is not known to differ from this one."""
+    return by_ttl.total() if ttl_s is None else by_ttl[ttl_s] + by_ttl[None]
 
 
 def _group_peers(locks: Iterable[LockId]) -> dict[LockId, set[LockId]]:

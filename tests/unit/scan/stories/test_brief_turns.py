@@ -1,5 +1,6 @@
 """A stuck hold is found by how its lock behaves, whatever its name and its keepalives are."""
 
+import cProfile
 import uuid
 from functools import partial
 from itertools import product
@@ -276,6 +277,30 @@ def test_locks_with_another_ttl_are_no_peers(incident):
     take_turns(incident, "/locks/a", "/locks/b", held_s=2, ttl_s=120, value=PYTHON)
 
     assert leaks(incident) == {}
+
+
+def test_cache_whose_entries_have_jittered_ttls_is_not_judged(incident):
+    for number in range(100):
+        hold(incident, f"prices/{number}", 3000 + number, b'{"cents": 1}')
+    hot = (f"prices/hot-{number}" for number in range(8))
+    take_turns(incident, *hot, held_s=0.013, value=b"{}")  # too brief for a sample of their TTL
+
+    assert leaks(incident) == {}
+
+
+@pytest.mark.slow
+def test_work_grows_linearly_with_the_keys_however_many_ttls_they_have(incident):
+    def count_calls(size):
+        for number in range(size):
+            hold(incident, f"tokens-{size}/{number}", 3000 + number, b"token")
+        take_turns(incident, f"tokens-{size}/hot", ttl_s=3000, value=b"token")
+        with cProfile.Profile() as profile:
+            incident.run(f"scan tokens-{size}/ --no-history --no-sessions")
+        return sum(entry.callcount for entry in profile.getstats())
+
+    count_calls(1)  # the first run imports modules
+
+    assert count_calls(1000) < 12 * count_calls(100)
 
 
 def test_every_one_of_many_equal_leaks_is_found(incident):
