@@ -18,7 +18,9 @@ class HoldAge(Struct, frozen=True, kw_only=True):
     """What is known about the age of one hold: proven bounds, an estimate, the client's claim."""
 
     at_least_s: float
-    """Proven: the hold was seen at both ends of this time."""
+    """Proven: the hold was seen at both ends of this time, or its lease's TTL shows it."""
+    from_ttl_s: float = 0.0
+    """How much of `at_least_s` only the TTL shows, and no run has seen."""
     at_most_s: float | None = None
     """Proven: the hold did not exist earlier. None if there is no upper bound."""
     estimated_s: float | None = None
@@ -27,6 +29,11 @@ class HoldAge(Struct, frozen=True, kw_only=True):
     """
     claimed_s: float | None = None
     """The time since the timestamp that the client wrote into the lock, by the client's clock."""
+
+    @property
+    def observed_s(self) -> float:
+        """The minimum age without the TTL's part. Only this age may justify a script's write."""
+        return self.at_least_s - self.from_ttl_s
 
 
 class HoldTimes(NamedTuple):

@@ -195,6 +195,11 @@ class LockReport(Struct, frozen=True, kw_only=True):
         return self.age.at_least_s if self.age else 0.0
 
     @property
+    def observed_held_s(self) -> float:
+        """The part of `held_s` that runs have seen, without what only the lease's TTL shows."""
+        return self.age.observed_s if self.age else 0.0
+
+    @property
     def holder_trace(self) -> RenewalTrace | None:
         """The trace of the holder's lease; None if there is no holder or it was not sampled."""
         return self.traces.get(self.lock.holder.lease_id) if self.lock.holder else None

@@ -34,6 +34,7 @@ from lockdoctor.core.report.unknown_keys import (
     group_unknown_keys,
     is_unknown_kind,
     rank_leased_keys,
+    select_unknown_rows,
 )
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 
@@ -171,6 +172,11 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
             return ()
         held = (lock for lock in self.lock_groups if not lock.is_released)
         return tuple(lock for lock in held if lock.lock.holder and lock.lock.holder.has_lease)
+
+    @cached_property
+    def unknown_rows(self) -> tuple[LockReport, ...]:
+        """The few keys of unknown kind that may be locks, unless `possible_locks` has them all."""
+        return () if self.possible_locks else select_unknown_rows(self.lock_groups)
 
     @property
     def listed_groups(self) -> tuple[LockReport, ...]:

@@ -4,13 +4,29 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator
+from itertools import islice
 from typing import NamedTuple
 
-from lockdoctor.core.locks.hand_made import has_leader_word, looks_like_registration
+from lockdoctor.core.locks.hand_made import (
+    has_leader_word,
+    looks_like_registration,
+    may_be_unnamed_lock,
+)
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.report.findings import LockReport, expand_locks
+
+MAX_UNKNOWN_ROWS = 3
+"""How many keys of unknown kind get a row beside the recognized locks."""
+
+MAX_KEYS_PER_DIRECTORY = 12
+"""A directory with more keys of unknown kind is a cache or a registry, and gets no rows."""
+
+MAX_RANKED_KEYS = 1000
+"""How many keys are tested for the signs of a registration, which takes several regexes."""
+
+_NPM_LAYOUT = "single-key-empty"
 
 _SLASH = re.compile(rb"/")
 
@@ -89,6 +105,40 @@ def rank_leased_keys(locks: Iterable[LockReport]) -> list[list[UnjudgedKey]]:
         return neighbors, by_directory[directory][0].lock.keys[0].create_revision
 
     return [by_directory[directory] for directory in sorted(by_directory, key=rank)]
+
+
+def rank_likely_locks(locks: Iterable[Lock]) -> Iterator[Lock]:
+    """
+    Yield the leased keys of unknown kind that do not look like registrations, likeliest lock first.
+
+    Keys with the empty value of npm's etcd3 come first, then those with few neighbors, then the
+    oldest.
+    """
+    by_directory: dict[bytes, list[Lock]] = defaultdict(list)
+    for lock in locks:
+        if lock.kind is Kind.UNKNOWN and lock.holder and lock.holder.has_lease:
+            by_directory[directory_of(lock.name)].append(lock)
+    ranked = sorted(
+        ((lock.layout != _NPM_LAYOUT, len(keys), lock.keys[0].create_revision, lock.name), lock)
+        for keys in by_directory.values()
+        if len(keys) <= MAX_KEYS_PER_DIRECTORY
+        for lock in keys
+    )
+    likeliest = (lock for _, lock in ranked[:MAX_RANKED_KEYS])
+    return (lock for lock in likeliest if may_be_unnamed_lock(lock, lock.keys[0]))
+
+
+def select_unknown_rows(reports: Iterable[LockReport]) -> tuple[LockReport, ...]:
+    """Return a report for each of the likeliest locks of unknown kind that stayed all the run."""
+    steady = [
+        report
+        for report in filter(_is_unjudged, reports)
+        if not (report.activity.ends or report.activity.began)
+    ]
+    return tuple(
+        next(report.for_lock(lock) for report in steady if lock in expand_locks([report]))
+        for lock in islice(rank_likely_locks(expand_locks(steady)), MAX_UNKNOWN_ROWS)
+    )
 
 
 def pick_key_to_declare(locks: Iterable[Lock]) -> Lock | None:

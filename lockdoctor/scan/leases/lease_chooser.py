@@ -120,7 +120,7 @@ class LeaseChooser:
         self._sampler.chart([lock.keys[0].lease_id for lock in on_screen])
 
     def chart_more(self, locks: Sequence[Lock]) -> None:
-        """Record the TTL history of these holders too, since they may turn out to be findings."""
+        """Record the TTL history of these holders too, since they may get a row."""
         if locks and self._request.shows_ttl_history:
             leases = (lock.keys[0].lease_id for lock in locks)
             self._sampler.chart_more(leases, self._request.max_charted_holders)
