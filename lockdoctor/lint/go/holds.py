@@ -161,6 +161,18 @@ class CriticalSection:
         is_own = file.etcd_function_name(call) == "NewSession" and self._is_here(call)
         return Resource(call, self.function) if call is not None and is_own else None
 
+    @cached_property
+    def has_unfollowed_session(self) -> bool:
+        """Whether the session comes from a function that lint cannot see, and may stay open."""
+        call, function = self._session_call, self.function
+        if call is None or self.own_session or not self._is_here(call):
+            return False
+        if call.type != "call_expression" or self.package.module.find_callees(call, function):
+            return False
+        # As in `s, err := k.newSession()`, where the field may hold a getter or a constructor.
+        ends = trace_paths(self.package, Resource(call, function), (), {})
+        return any(end.fate is not Fate.CLOSED for end in ends)
+
     def _is_here(self, call: Node | None) -> bool:
         return call is not None and self.function.file.enclosing_function(call) is self.function
 

@@ -76,6 +76,8 @@ def check_hold(locks: ModuleLocks, hold: CriticalSection) -> Violation | NotAnal
 def _explain_gap(locks: ModuleLocks, hold: CriticalSection) -> NotAnalyzed | None:
     """Return why a lock without a finding may still leak; None if every path releases it."""
     function, place = hold.function, hold.place
+    if hold.has_unfollowed_session:
+        return NotAnalyzed(place, "this lock's session comes from a function that is not followed")
     keeps_on_error = any(end.is_error and hold.is_unreleased(end) for end in hold.ends)
     if locks.is_in_helper(hold) and not keeps_on_error:
         if function.outermost in locks.called_helpers:

@@ -85,6 +85,25 @@ def test_helper_is_checked_only_with_a_caller():
     assert [(report.checked_calls, report.lock_calls) for report in reports] == [(0, 1), (2, 2)]
 
 
+@pytest.mark.parametrize(
+    ("opener", "close", "checked"),
+    [("k.open", "", 0), ("k.open", "defer s.Close()", 1), ("shared", "", 1)],
+)
+def test_session_from_a_function_in_a_field_is_checked_only_if_it_is_closed(opener, close, checked):
+    body = OPEN.replace("concurrency.NewSession", opener) + close
+    body += f"\n{MAKE}{LOCK}defer m.Unlock(context.Background())\nreturn g()"
+    signature = "(c *clientv3.Client) (*concurrency.Session, error)"
+    rest = (
+        f"type K struct{{ open func{signature} }}\nfunc shared{signature} {{ return one, nil }}\n"
+    )
+    code = caller(body, "func (k *K) Run(ctx context.Context) error")
+
+    report = lint_sources([Source("app/a.go", f"{HEAD}{code}{rest}".encode())])
+
+    assert (report.checked_calls, len(report.not_followed)) == (checked, 1 - checked)
+    assert not report.findings
+
+
 def test_python_lock_in_an_attribute_is_not_followed():
     code = b"import etcd3\nself.lock = c.lock('a')\nlock = c.lock('b')\nlock.acquire()\n"
 
