@@ -4,7 +4,10 @@ from __future__ import annotations
 
 import ast
 import re
+from collections import defaultdict
 from collections.abc import Sequence
+from dataclasses import dataclass
+from functools import cached_property
 
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern, concatenate, constant
 
@@ -15,19 +18,45 @@ _MAX_VARIABLES = 4
 _PERCENT_FIELDS = re.compile(r"(?:%.*)?%(?:\(.*\))?[^a-zA-Z%]*[hlL]?[a-zA-Z]?", re.DOTALL)
 _BRACE_FIELDS = re.compile(r"[{}].*[{}]", re.DOTALL)
 
+_NAME_KEYWORDS = frozenset({"name", "id"})
+"""python-etcd3 calls the parameter `name`, and etcd3gw calls it `id`."""
 
-def find_lock_name(call: ast.Call, scopes: Sequence[ast.AST]) -> NamePattern:
+
+@dataclass
+class Variables:
+    """The variables of a function or module, indexed once for all of its locks."""
+
+    scope: ast.AST
+
+    @cached_property
+    def values(self) -> dict[str, ast.expr | None]:
+        """The value of each variable; None unless a single assignment is its only binding."""
+        bindings: dict[str, list[ast.AST]] = defaultdict(list)
+        assigned: dict[ast.AST, ast.expr] = {}
+        for node in ast.walk(self.scope):
+            for name in _list_bound_names(node):
+                bindings[name].append(node)
+            match node:
+                case ast.Assign([target], value) | ast.AnnAssign(target, _, ast.expr() as value):
+                    assigned[target] = value
+        return {
+            name: None if others else assigned.get(first)
+            for name, (first, *others) in bindings.items()
+        }
+
+
+def find_lock_name(call: ast.Call, scopes: Sequence[Variables]) -> NamePattern:
     """
     Return the pattern of the name in a call such as `client.lock(f"report-{tenant}")`.
 
     Args:
         scopes: The function with the call, and then its module.
     """
-    arguments = [*call.args, *(word.value for word in call.keywords if word.arg == "name")]
+    arguments = [*call.args, *(word.value for word in call.keywords if word.arg in _NAME_KEYWORDS)]
     return _evaluate(arguments[0], scopes, _MAX_VARIABLES) if arguments else ANY_NAME
 
 
-def _evaluate(node: ast.expr, scopes: Sequence[ast.AST], depth: int) -> NamePattern:
+def _evaluate(node: ast.expr, scopes: Sequence[Variables], depth: int) -> NamePattern:
     pieces = [ANY_NAME]
     match node:
         case ast.Constant(str(text)):
@@ -53,27 +82,23 @@ def _blank_fields(template: NamePattern, fields: re.Pattern[str]) -> NamePattern
     return NamePattern(tuple(fields.split(template.parts[0])))
 
 
-def _evaluate_variable(name: str, scopes: Sequence[ast.AST], depth: int) -> NamePattern:
+def _evaluate_variable(name: str, scopes: Sequence[Variables], depth: int) -> NamePattern:
     """Return the pattern of a variable that one assignment binds, and nothing else."""
     for index, scope in enumerate(scopes):
-        bindings = [node for node in ast.walk(scope) if _binds(node, name)]
-        if not bindings:
-            continue
-        for node in ast.walk(scope):
-            match node:
-                case ast.Assign([target], value) | ast.AnnAssign(target, _, ast.expr() as value):
-                    if bindings == [target]:
-                        return _evaluate(value, scopes[index:], depth)
-        break
+        if "*" in scope.values:  # `from settings import *` can bind any name
+            break
+        if name in scope.values:
+            value = scope.values[name]
+            return ANY_NAME if value is None else _evaluate(value, scopes[index:], depth)
     return ANY_NAME
 
 
-def _binds(node: ast.AST, name: str) -> bool:
+def _list_bound_names(node: ast.AST) -> Sequence[str]:
     match node:
         case ast.Name(bound, ast.Store()) | ast.arg(bound) | ast.MatchAs(_, str(bound)):
-            return bound == name
+            return [bound]
         case ast.alias(imported, alias):
-            return (alias or imported) in {name, "*"}
+            return [alias or imported]
         case ast.Global(names) | ast.Nonlocal(names):
-            return name in names
-    return False
+            return names
+    return []

@@ -4,21 +4,26 @@ from __future__ import annotations
 
 import ast
 import re
+from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
-from typing import cast
 
 from msgspec import Struct
 
 from lockdoctor.lint.findings import Cause, LintRule, Place, Related, Role, Severity, Violation
 from lockdoctor.lint.lock_names.name_patterns import NamePattern
-from lockdoctor.lint.lock_names.python_names import find_lock_name
+from lockdoctor.lint.lock_names.python_names import Variables, find_lock_name
 
-USES_ETCD = re.compile(rb"^\s*(?:import|from)\s+etcd3(?:gw)?\b", re.MULTILINE)
+USES_ETCD = re.compile(
+    rb"(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)etcd3(?:gw)?\b",
+    re.MULTILINE,
+)
+"""Matches an import of either client, even in `import contextlib, etcd3`."""
 _CLIENT = re.compile(r"etcd3(gw)?\b")
 _LOG_CALL = re.compile(r"print|.*\.(debug|info|warn|warning|error|exception|critical|log)")
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
+_EXITS = (ast.Return, ast.Raise)
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
 
 
@@ -47,12 +52,14 @@ def check_python(
     findings: list[Violation] = []
     locks: list[PythonLock] = []
     followed = {node.context_expr for node in ast.walk(tree) if isinstance(node, ast.withitem)}
+    module_variables = Variables(tree)
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):
             scope = _Scope(path, lines, getattr(function, "name", ""))
+            uses, variables = _VariableUses(function), (Variables(function), module_variables)
             acquired_at: dict[ast.expr, Place] = {}
             for name, assigned in _find_lock_variables(function, constructors).items():
-                tracker = _LockTracker(scope, function, name)
+                tracker = _LockTracker(scope, uses, name)
                 findings += tracker.analyze()
                 if tracker.acquire_call is not None:
                     followed.add(assigned[-1])  # the tracker takes a variable for a single lock
@@ -62,7 +69,7 @@ def check_python(
                 PythonLock(
                     place=scope.locate(call),
                     function=scope.function,
-                    name=find_lock_name(call, (function, tree)),
+                    name=find_lock_name(call, variables),
                     acquired_at=acquired_at.get(call),
                 )
                 for call in _walk_body(function)
@@ -149,6 +156,10 @@ def _walk_body(function: _Function) -> Iterator[ast.AST]:
             todo += ast.iter_child_nodes(node)
 
 
+def _catches_all(handler: ast.ExceptHandler) -> bool:
+    return handler.type is None or ast.unparse(handler.type) in {"Exception", "BaseException"}
+
+
 def _find_lock_variables(
     function: _Function, constructors: set[ast.expr]
 ) -> dict[str, list[ast.expr]]:
@@ -163,11 +174,51 @@ def _find_lock_variables(
 
 
 @dataclass
+class _VariableUses:
+    """How a function uses its variables, indexed once for all of its locks."""
+
+    function: _Function
+
+    @cached_property
+    def parents(self) -> dict[ast.AST, ast.AST]:
+        nodes = ast.walk(self.function)
+        return {child: node for node in nodes for child in ast.iter_child_nodes(node)}
+
+    @cached_property
+    def method_calls(self) -> dict[str, list[tuple[str, ast.Call]]]:
+        """For each variable, the name and node of each method call on it."""
+        calls: dict[str, list[tuple[str, ast.Call]]] = defaultdict(list)
+        for node in _walk_body(self.function):
+            match node:
+                case ast.Call(ast.Attribute(ast.Name(variable), method)):
+                    calls[variable].append((method, node))
+        return calls
+
+    @cached_property
+    def escaping(self) -> set[str]:
+        """The variables that are passed, stored or returned, so other code may release them."""
+        owners = {
+            node.value for node in _walk_body(self.function) if isinstance(node, ast.Attribute)
+        }
+        return {
+            node.id
+            for node in ast.walk(self.function)
+            if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load) and node not in owners
+        }
+
+    @cached_property
+    def is_fixture(self) -> bool:
+        """Whether it is a pytest fixture, which pytest resumes normally even after a failure."""
+        decorators = getattr(self.function, "decorator_list", ())
+        return any("fixture" in ast.unparse(decorator) for decorator in decorators)
+
+
+@dataclass
 class _LockTracker:
     """Tracks one lock variable through a function, to find paths that leave it held."""
 
     scope: _Scope
-    function: _Function
+    uses: _VariableUses
     name: str
     acquire_call: ast.Call | None = None
     """The most recent `acquire` call seen."""
@@ -176,48 +227,41 @@ class _LockTracker:
 
     def analyze(self) -> Iterator[Violation]:
         """Yield findings for an ignored `acquire` result, and for exits without a release."""
-        calls = list(self._method_calls())
+        calls, body = self.uses.method_calls[self.name], self.uses.function.body
         acquired = [call for method, call in calls if method == "acquire"]
         if not acquired:
             return
-        statements = {
-            node.value for node in _walk_body(self.function) if isinstance(node, ast.Expr)
-        }
         is_checked = any(method == "is_acquired" for method, _ in calls)
         for call in acquired:
-            if call in statements and not is_checked and "timeout=None" not in ast.unparse(call):
+            is_ignored = isinstance(self.uses.parents[call], ast.Expr) and not is_checked
+            if is_ignored and "timeout=None" not in ast.unparse(call):
                 yield self.scope.finding(
                     call, LintRule.IGNORED_LOCK_ERROR, Severity.ERROR, Cause.RESULT
                 )
-        if self._escapes():
+        if self.name in self.uses.escaping:
             return
-        if self._walk_statements(self.function.body, held=False, guarded=False):
-            last = self.function.body[-1]
-            self.leaks[last.end_lineno or last.lineno] = Role.LEAVES
+        if self._walk_statements(body, held=False, guarded=False):
+            self.leaks[body[-1].end_lineno or body[-1].lineno] = Role.LEAVES
         if self.leaks and self.acquire_call is not None:
             severity = Severity.WARNING  # these clients send no keepalives, so the lease expires
             rule, why = LintRule.LOCK_NOT_RELEASED, Cause.EXPIRES
             yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks.items())
 
-    def _method_calls(self, inside: ast.AST | None = None) -> Iterator[tuple[str, ast.Call]]:
-        """Yield the name and node of each method call on the lock, in `inside` or the function."""
-        for node in _walk_body(self.function) if inside is None else ast.walk(inside):
-            method = node.func if isinstance(node, ast.Call) else None
-            if isinstance(method, ast.Attribute) and ast.unparse(method.value) == self.name:
-                yield method.attr, cast("ast.Call", node)
+    @cached_property
+    def _calls_in(self) -> dict[ast.AST, list[tuple[str, ast.Call]]]:
+        """For each node that contains method calls on the lock, their names and nodes."""
+        calls: dict[ast.AST, list[tuple[str, ast.Call]]] = {}
+        # `_walk_body` goes backward through the source.
+        for method, call in reversed(self.uses.method_calls[self.name]):
+            node: ast.AST | None = call
+            while node is not None:
+                calls.setdefault(node, []).append((method, call))
+                node = self.uses.parents.get(node)
+        return calls
 
-    def _escapes(self) -> bool:
-        """Return whether the lock is passed, stored or returned, so other code may release it."""
-        methods = {
-            id(node.value) for node in _walk_body(self.function) if isinstance(node, ast.Attribute)
-        }
-        return any(
-            isinstance(node, ast.Name)
-            and node.id == self.name
-            and isinstance(node.ctx, ast.Load)
-            and id(node) not in methods
-            for node in ast.walk(self.function)
-        )
+    def _releases(self, body: Sequence[ast.stmt]) -> bool:
+        calls = (call for statement in body for call in self._calls_in.get(statement, ()))
+        return any(method == "release" for method, _ in calls)
 
     def _walk_statements(self, body: Sequence[ast.stmt], *, held: bool, guarded: bool) -> bool:
         """
@@ -228,6 +272,8 @@ class _LockTracker:
             guarded: Whether an enclosing `finally` block releases the lock.
         """
         for statement in body:
+            if not (held or statement in self._calls_in or isinstance(statement, _EXITS)):
+                continue  # it can neither acquire the lock nor leak it
             if isinstance(statement, ast.If):
                 held = self._walk_if(statement, held=held, guarded=guarded)
             elif isinstance(statement, ast.Try):
@@ -238,7 +284,7 @@ class _LockTracker:
                 if held and not guarded and self._can_raise(statement):
                     self.leaks[statement.lineno] = Role.RAISES
                 held = self._apply_calls(statement, held=held)
-            if isinstance(statement, (ast.Return, ast.Raise)):
+            if isinstance(statement, _EXITS):
                 if held and not guarded:
                     is_return = isinstance(statement, ast.Return)
                     self.leaks[statement.lineno] = Role.LEAVES if is_return else Role.RAISES
@@ -250,24 +296,27 @@ class _LockTracker:
         """The expressions that show whether the lock was acquired."""
         return {
             ast.unparse(target)
-            for node in _walk_body(self.function)
-            if isinstance(node, ast.Assign) and any(self._method_calls(node.value))
+            for node in self._calls_in
+            if isinstance(node, ast.Assign)
             for target in node.targets
         } | {f"{self.name}.is_acquired()"}
 
     def _can_raise(self, statement: ast.stmt) -> bool:
-        """Return whether a statement calls anything besides the lock, a logger or print."""
-        own = {id(call) for _, call in self._method_calls(statement)}
-        return any(
-            isinstance(node, ast.Call)
-            and id(node) not in own
-            and not _LOG_CALL.fullmatch(ast.unparse(node.func))
-            for node in ast.walk(statement)
-        )
+        """Return whether a statement yields, or calls anything but the lock, a logger or print."""
+        own = {call for _, call in self._calls_in.get(statement, ())}
+        for node in ast.walk(statement):
+            # An exception in the caller's `with` block is raised at the `yield`, and so is
+            # GeneratorExit when a caller leaves its loop early.
+            if isinstance(node, ast.Yield | ast.YieldFrom) and not self.uses.is_fixture:
+                return True
+            called = node.func if isinstance(node, ast.Call) and node not in own else None
+            if called and not _LOG_CALL.fullmatch(ast.unparse(called)):
+                return True
+        return False
 
     def _apply_calls(self, node: ast.AST, *, held: bool) -> bool:
         """Return whether the lock is held after the `acquire` and `release` calls in a node."""
-        for method, call in self._method_calls(node):
+        for method, call in self._calls_in.get(node, ()):
             if method == "acquire":
                 self.acquire_call, held = call, True
             elif method == "release":
@@ -296,13 +345,19 @@ class _LockTracker:
 
     def _walk_try(self, statement: ast.Try, *, held: bool, guarded: bool) -> bool:
         """Walk a `try` statement, and return whether the lock is held afterwards."""
-        releases = any(
-            method == "release"
-            for cleanup in statement.finalbody
-            for method, _ in self._method_calls(cleanup)
-        )
+        releases = self._releases(statement.finalbody)
         is_guarded = guarded or releases
+        earlier_leaks = set(self.leaks)
         after = self._walk_statements(statement.body, held=held, guarded=is_guarded)
+        # `except Exception: lock.release(); raise` does the job of a `finally` block.
+        if any(map(_catches_all, statement.handlers)) and all(
+            self._releases(handler.body) for handler in statement.handlers
+        ):
+            self.leaks = {
+                line: role
+                for line, role in self.leaks.items()
+                if line in earlier_leaks or role is not Role.RAISES
+            }
         for handler in statement.handlers:
             self._walk_statements(handler.body, held=held, guarded=is_guarded)
         after = self._walk_statements(statement.orelse, held=after, guarded=is_guarded)

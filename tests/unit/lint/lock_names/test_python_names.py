@@ -17,6 +17,7 @@ def find_name(arguments, before="pass", top=""):
     ("source", "pattern"),
     [
         (["ttl=5, name='a'"], "a"),
+        (["id='cleanup', ttl=5"], "cleanup"),
         (["f'a-{t}-b'"], "a-*-b"),
         (["'a-' + str(t)"], "a-*"),
         (["'a-%05d-b' % t"], "a-*-b"),

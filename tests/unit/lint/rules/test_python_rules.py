@@ -2,9 +2,12 @@
 
 from __future__ import annotations
 
+import time
+
 import pytest
 
 from lockdoctor.lint.engine import lint_sources
+from lockdoctor.lint.findings import Role
 from lockdoctor.lint.source_files import Source
 
 PYTHON = "import etcd3\n\ndef f(client):\n    lock = client.lock('orders')\n"
@@ -61,3 +64,65 @@ def test_python_lock_constructor_is_recognized_by_import(
     report = lint_sources([Source("a.py", code.encode())])
 
     assert [finding.rule.value for finding in report.findings] == expected
+
+
+RELEASE_ON_ERROR = "try: yield\n  except {}: lock.release(); raise\n  lock.release()"
+
+
+@pytest.mark.parametrize(
+    ("decorator", "body", "is_leak"),
+    [
+        ("contextmanager", "yield\n  lock.release()", True),
+        ("cache", "yield from rows\n  lock.release()", True),
+        ("contextmanager", RELEASE_ON_ERROR.format("KeyError"), True),
+        ("contextmanager", "try: yield\n  except Exception: pass\n  else: lock.release()", True),
+        ("contextmanager", RELEASE_ON_ERROR.format("Exception"), False),
+        ("contextmanager", "try: yield\n  finally: lock.release()", False),
+        ("contextmanager", "lock.release()\n  yield", False),
+        ("pytest.fixture(scope='module')", "yield\n  lock.release()", False),
+    ],
+)
+def test_yield_leaks_a_held_lock_unless_an_exception_releases_it(decorator, body, is_leak):
+    head = f"import etcd3\n@{decorator}\ndef f(c):\n  lock = c.lock('a')\n"
+    code = f"{head}  if not lock.acquire(): return\n  {body}\n"
+    line_of_yield = 6
+
+    report = lint_sources([Source("a.py", code.encode())])
+
+    exits = [(at.place.line, at.role) for finding in report.findings for at in finding.related]
+    assert exits == ([(line_of_yield, Role.RAISES)] if is_leak else [])
+
+
+@pytest.mark.parametrize(
+    ("imports", "lock_calls"),
+    [
+        ("import contextlib, etcd3", 1),
+        ("import os.path as p, \\\n  etcd3gw as gw", 1),
+        ("import os; from etcd3 import client", 1),
+        ("try: import etcd3\nexcept ImportError: pass", 1),
+        ("import contextlib, etcd3_like", 0),
+        ("from backends import redis, etcd3", 0),
+        ("# import etcd3", 0),
+    ],
+)
+def test_client_is_found_anywhere_in_an_import_statement(imports, lock_calls):
+    report = lint_sources([Source("a.py", f"{imports}\nlock = c.lock('a')\n".encode())])
+
+    assert report.lock_calls == lock_calls
+
+
+@pytest.mark.benchmark
+@pytest.mark.parametrize("header", ["def f{n}():", "if ready:"])
+def test_five_times_the_locks_in_a_file_cost_at_most_ten_times_the_cpu(header):
+    job = (
+        f"NAME{{n}} = 'job-{{n}}'\n{header}\n  lock{{n}} = c.lock(NAME{{n}})\n"
+        "  if lock{n}.acquire():\n    try: work()\n    finally: lock{n}.release()\n"
+    )
+
+    def measure_s(lock_count):
+        code = "import etcd3\n" + "".join(job.format(n=n) for n in range(lock_count))
+        began = time.process_time()
+        assert lint_sources([Source("a.py", code.encode())]).checked_calls == lock_count
+        return time.process_time() - began
+
+    assert min(measure_s(250) for _ in range(3)) < 10 * min(measure_s(50) for _ in range(3))
