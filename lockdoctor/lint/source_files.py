@@ -18,6 +18,14 @@ GO_MOD = "go.mod"
 
 _SUFFIXES = (".go", ".py")
 
+_LANGUAGES = {
+    "go": "Go",
+    "py": "Python",
+    **dict.fromkeys(("java", "kt", "scala", "groovy", "clj"), "Java"),
+    **dict.fromkeys(("js", "cjs", "mjs", "jsx", "ts", "cts", "mts", "tsx"), "JavaScript"),
+}
+"""By file extension. Languages that share a runtime count as one."""
+
 _TEST_FILE = re.compile(r"_test\.(?:go|py)$|(?:^|/)test_[^/]*\.py$")
 
 _GENERATED = re.compile(rb"^// Code generated .* DO NOT EDIT\.\r?$", re.MULTILINE)
@@ -32,6 +40,16 @@ class Source(Struct, frozen=True):
     """Whether to report findings in it. If not, it is read only as context for its package."""
     skip_reason: str | None = None
     """Why the file was not read, or None if it was."""
+
+
+def language_of_file(path: str) -> str:
+    """Return a source file's language; "" for any other file, such as a config file."""
+    return _LANGUAGES.get(path.rpartition(".")[2], "")
+
+
+def may_belong_to(path: str, language: str) -> bool:
+    """Return whether a file can be part of a program in a language, which is "" if unknown."""
+    return not language or language_of_file(path) in {language, ""}
 
 
 def read_sources(paths: Collection[Path], *, is_strict: bool = True) -> Iterator[Source]:

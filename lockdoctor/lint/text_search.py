@@ -11,7 +11,7 @@ import heapq
 import os
 import re
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from itertools import takewhile
 from pathlib import Path
@@ -19,10 +19,10 @@ from typing import NamedTuple
 
 from lockdoctor.core.evidence.code import MAX_CANDIDATES
 from lockdoctor.core.evidence.leads import CodeMentions, Mention
-from lockdoctor.core.locks.locks import LockId, Recipe
+from lockdoctor.core.locks.locks import LockId
 from lockdoctor.errors import InputError
 from lockdoctor.files.inputs import SEARCHED, read_bytes
-from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES
+from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file, may_belong_to
 
 MAX_SEARCH_S = 15
 """The search holds up the report, and a wrong directory can be a whole disk."""
@@ -36,9 +36,11 @@ _MAX_BEGINNING_BYTES = 256
 _MAX_FILTER_TEXTS = 16
 """Up to this many texts are faster to look for one by one than all of a file's strings."""
 
-_CLIENT_PREFIX = re.compile(rb"/locks/|/tooz/locks")
-_ADDS_PREFIX = (Recipe.PYTHON_ETCD3, Recipe.SINGLE_KEY)
-"""python-etcd3, etcd3gw and tooz put a `_CLIENT_PREFIX` before the name that they are given."""
+_MAX_NAMESPACES = 8
+"""How many places in a name are tried as the end of a namespace."""
+
+_NAMESPACE_END = re.compile(rb"(?<=.)(?=/)|(?<=[/:])|(?<=^/tooz/locks)")
+"""Where a prefix that a client adds can end. tooz adds no separator: /tooz/lockscinder-volume."""
 
 _QUOTED = re.compile(rb"""["'`]([^"'`\n\\{$%#]+)""")
 """The constant start of a string: up to its end, or to a placeholder such as `%s` or `${id}`."""
@@ -51,6 +53,7 @@ _DEFAULT = re.compile(rb"\$\{[\w.-]+:[-=]?([^\n{}$]+)")
 
 _WORD_END = re.compile(rb"(?<![A-Za-z0-9\x80-\xff])|(?![A-Za-z0-9\x80-\xff])|(?<=\D)(?=\d)")
 _LETTER_OR_DIGIT = re.compile(rb"[A-Za-z0-9\x80-\xff]")
+_LETTER = re.compile(rb"[A-Za-z\x80-\xff]")
 _SAYS_LOCK = re.compile(rb"(?i)lock|mutex")
 
 _FOREIGN_DIRECTORIES = SKIPPED_DIRECTORIES | {"site-packages", "venv", "target", "build", "dist"}
@@ -79,18 +82,26 @@ class _Hit(NamedTuple):
 
 
 class _Spelling(NamedTuple):
-    """A text by which source can spell a lock's name, or begin to."""
+    """A part of a lock's name that source may contain, and where in the name it is."""
 
     text: bytes
-    covered: bytes
-    """The part of the name that it accounts for."""
+    start: int
+    end: int
+
+
+_Found = tuple[_Spelling, _Hit]
 
 
 def find_mentions(
-    root: Path, locks: Collection[LockId], now: Callable[[], float] = time.monotonic
+    root: Path, locks: Mapping[LockId, str], now: Callable[[], float] = time.monotonic
 ) -> dict[LockId, CodeMentions]:
-    """Return where the files under `root` mention each lock. Every file is read once."""
-    spellings = {lock: list(_list_spellings(lock)) for lock in locks}
+    """
+    Return where the files under `root` mention each lock. Every file is read once.
+
+    Args:
+        locks: The language of each lock's holder; "" if it is unknown.
+    """
+    spellings = {lock: list(_list_spellings(lock.name)) for lock in locks}
     search = _Search({way.text for ways in spellings.values() for way in ways})
     deadline, is_cut_short = now() + MAX_SEARCH_S, False
     for path, is_secondary in search.walk(root):
@@ -99,46 +110,65 @@ def find_mentions(
         search.read(path, is_secondary=is_secondary)
     return {
         lock: CodeMentions(
-            places=_select_places(lock.name, ways, search.hits),
+            places=_select_places(lock.name, search.list_hits(spellings[lock], language)),
             searched_files=search.searched_files,
             skipped_files=search.skipped_files,
             is_cut_short=is_cut_short,
+            missing_language="" if is_cut_short or language in search.languages else language,
         )
-        for lock, ways in spellings.items()
+        for lock, language in locks.items()
     }
 
 
-def _list_spellings(lock: LockId) -> Iterator[_Spelling]:
-    """Yield a lock's name, and then its beginnings that end with a word, the longest first."""
-    name = lock.name
+def _list_spellings(name: bytes) -> Iterator[_Spelling]:
+    """
+    Yield the parts of a name that source may contain, those that reach farthest into it first.
+
+    A client may add a namespace and the program an ID, so `tickets/seat-7` may be `"seat-" + n`.
+    """
     last = min(len(name), _MAX_BEGINNING_BYTES)
-    prefix = _CLIENT_PREFIX.match(name) if lock.recipe in _ADDS_PREFIX else None
-    starts = (0, prefix.end()) if prefix else (0,)
+    namespace_ends = [match.start() for match in _NAMESPACE_END.finditer(name, 0, last)]
+    starts = [0, *namespace_ends[:_MAX_NAMESPACES]]
     word_ends = (match.start() for match in _WORD_END.finditer(name))
-    # tooz's prefix ends inside a word: /tooz/lockscinder-volume.
     ends = {len(name), *starts, *takewhile(lambda end: end < last, word_ends)}
     for end in sorted(ends, reverse=True):
         for start in starts:
             text = name[start:end]
+            if start and not _LETTER.search(text):
+                continue  # a number such as "42" is in every program
             if end == len(name) or len(_LETTER_OR_DIGIT.findall(text)) >= _MIN_BEGINNING_CHARS:
-                yield from [_Spelling(text, name[:end])] if text else []
+                yield from [_Spelling(text, start, end)] if text else []
 
 
-def _select_places(
-    name: bytes, spellings: Iterable[_Spelling], hits: dict[bytes, list[_Hit]]
-) -> tuple[Mention, ...]:
-    """Return the lines with the most of a name: first the program's, then those of the rest."""
-    found = [(way, hit) for way in spellings for hit in hits.get(way.text, ())]
+def _select_places(name: bytes, found: Sequence[_Found]) -> tuple[Mention, ...]:
+    """
+    Return the lines with the most of a name: first the program's, then those of the rest.
+
+    The program's longest beginning is always among them. For `/invoice/acme`, the string "acme"
+    may be the lock under a namespace, or only a tenant in a list.
+    """
     own = [(way, hit) for way, hit in found if not hit.is_secondary]
+    beginning = _keep_first_spelling([(way, hit) for way, hit in own if not way.start])
+    farthest = _keep_first_spelling(own)
+    if beginning and farthest != beginning:
+        is_likelier = farthest[0][1].lacks_lock_word < beginning[0][1].lacks_lock_word
+        first, second = (farthest, beginning) if is_likelier else (beginning, farthest)
+        farthest = first[: MAX_CANDIDATES - 1] + second
     # A test may spell out a name that the program puts together, and must not hide that line.
-    best = [(way, hit) for way, hit in own if way == own[0][0]]
-    best += [(way, hit) for way, hit in found if way == found[0][0] and hit.is_secondary]
-    return tuple(
-        Mention(
-            hit.file, hit.line, "" if way.covered == name else way.text.decode(errors="replace")
-        )
-        for way, hit in best[:MAX_CANDIDATES]
-    )
+    others = _keep_first_spelling([(way, hit) for way, hit in found if not (own and way.start)])
+    best = farthest + [(way, hit) for way, hit in others if hit.is_secondary]
+    return tuple(_to_mention(name, way, hit) for way, hit in best[:MAX_CANDIDATES])
+
+
+def _keep_first_spelling(found: Sequence[_Found]) -> list[_Found]:
+    return [(way, hit) for way, hit in found if way == found[0][0]]
+
+
+def _to_mention(name: bytes, spelling: _Spelling, hit: _Hit) -> Mention:
+    text = spelling.text.decode(errors="replace")
+    if spelling.end < len(name):
+        return Mention(hit.file, hit.line, beginning=text)
+    return Mention(hit.file, hit.line, ending=text if spelling.start else "")
 
 
 @dataclass
@@ -146,7 +176,10 @@ class _Search:
     """Collects the best lines for each of some texts."""
 
     texts: set[bytes]
-    hits: dict[bytes, list[_Hit]] = field(default_factory=dict)
+    hits: dict[bytes, dict[str, list[_Hit]]] = field(default_factory=dict)
+    """For each text, the best lines in each language."""
+    languages: set[str] = field(default_factory=set)
+    """The languages of all the files."""
     searched_files: int = 0
     skipped_files: int = 0
 
@@ -188,6 +221,8 @@ class _Search:
 
     def read(self, path: str, *, is_secondary: bool) -> None:
         """Search one file, or count it as skipped."""
+        language = language_of_file(path)
+        self.languages.add(language)
         try:
             content = read_bytes(path, SEARCHED)
         except InputError:
@@ -200,7 +235,17 @@ class _Search:
         self.searched_files += 1
         if self._shortest[_MAX_FILTER_TEXTS:] or any(text in content for text in self._shortest):
             for text, hit in self._find_lines(content, path, is_secondary=is_secondary):
-                self.hits[text] = _keep_best([*self.hits.get(text, ()), hit])
+                by_language = self.hits.setdefault(text, {})
+                by_language[language] = _keep_best([*by_language.get(language, ()), hit])
+
+    def list_hits(self, spellings: Iterable[_Spelling], language: str) -> list[_Found]:
+        """Return the best lines for each spelling, in the files that a language can use."""
+        found = []
+        for way in spellings:
+            hits = (hit for best in self.hits.get(way.text, {}).values() for hit in best)
+            usable = [hit for hit in hits if may_belong_to(hit.file, language)]
+            found += [(way, hit) for hit in _keep_best(usable)]
+        return found
 
     def _find_lines(
         self, content: bytes, path: str, *, is_secondary: bool

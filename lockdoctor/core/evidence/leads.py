@@ -108,12 +108,21 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
 
 
 class Mention(Struct, frozen=True):
-    """A line that contains a lock's name, or a beginning of it."""
+    """A line that contains a lock's name, or a part of it."""
 
     file: str
     line: int
     beginning: str = ""
-    """The part of the name that the line has; empty if it has all of it."""
+    """The part of the name that the line has, if the program appends the rest."""
+    ending: str = ""
+    """The end of the name, if the line has only that. A client's namespace may precede it."""
+
+    def describe_part(self) -> str:
+        if self.ending:
+            return f'the end of this name, "{safe(self.ending)}"'
+        if self.beginning:
+            return f'the beginning of this name, "{safe(self.beginning)}"'
+        return "this name"
 
 
 class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
@@ -125,16 +134,19 @@ class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
     """How many were unreadable, binary or too large."""
     is_cut_short: bool = False
     """The search ran out of time."""
+    missing_language: str = ""
+    """The holder's language, such as Java, if the source has no file in it."""
 
     def describe(self, format_path: FormatPath = safe) -> str:
         """List the lines, or else say how much was searched."""
+        if self.missing_language and not self.places:
+            return f"the holder is not in this source, which has no {self.missing_language} files."
         if not self.places:
             return f"found no mention of this name. {self._describe_coverage()}"
         clauses = []
-        for beginning, same in groupby(self.places, key=lambda place: place.beginning):
+        for part, same in groupby(self.places, key=Mention.describe_part):
             lines = [f"{format_path(place.file)}:{place.line}" for place in same]
-            what = f'the beginning of this name, "{safe(beginning)}"' if beginning else "this name"
-            clauses.append(f"{', '.join(lines)} {'mention' if lines[1:] else 'mentions'} {what}")
+            clauses.append(f"{', '.join(lines)} {'mention' if lines[1:] else 'mentions'} {part}")
         return f"{'; '.join(clauses)}."
 
     def _describe_coverage(self) -> str:

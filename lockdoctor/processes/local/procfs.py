@@ -17,7 +17,7 @@ from lockdoctor.core.evidence.process_data import Frame, LocalProcess
 from lockdoctor.processes.local import go_binary
 from lockdoctor.processes.local.connections import Connection, IpAddress, Socket
 from lockdoctor.processes.local.liveness import read_process_id
-from lockdoctor.processes.local.script_name import find_script_name, is_interpreter
+from lockdoctor.processes.local.script_name import find_script_name, language_of_program
 from lockdoctor.runtime.system import PROC
 
 _ESTABLISHED, _LISTEN = "01", "0A"
@@ -116,7 +116,7 @@ def identify(pid: int) -> LocalProcess:
     with contextlib.suppress(OSError):
         program = (directory / "exe").readlink().name.removesuffix(" (deleted)")
     script = None
-    if is_interpreter(program):
+    if language_of_program(program):
         with contextlib.suppress(OSError):
             script = find_script_name(_read_text(directory / "cmdline").split("\0"))
     container, pod, unit = parse_cgroup(_read_text(directory / "cgroup"))

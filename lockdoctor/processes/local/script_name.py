@@ -12,6 +12,7 @@ from collections.abc import Callable, Iterator, Sequence
 from pathlib import PurePosixPath
 
 _INTERPRETER = re.compile(r"(python|pypy|java|node)(?:js|[\d.]+[a-z]?)?")
+_LANGUAGES = {"python": "Python", "pypy": "Python", "java": "Java", "node": "JavaScript"}
 _PLAIN_NAME = re.compile(r"\w[\w./+-]{0,199}")
 _COMMON_STEMS = frozenset({"__main__", "app", "index", "main", "run", "server"})
 """Many services have a script of such a name, and only its directory tells them apart."""
@@ -33,9 +34,10 @@ _NODE_INLINE_CODE = frozenset({"-", "-e", "--eval", "-p", "--print", "-pe"})
 _NODE_SUFFIXES = (".js", ".cjs", ".mjs", ".ts", ".cts", ".mts")
 
 
-def is_interpreter(program: str) -> bool:
-    """Return whether an executable's name says only which language a process is written in."""
-    return _INTERPRETER.fullmatch(program) is not None
+def language_of_program(program: str) -> str:
+    """Return the language that an executable such as python3.11 runs; "" for any other program."""
+    interpreter = _INTERPRETER.fullmatch(program)
+    return _LANGUAGES[interpreter[1]] if interpreter else ""
 
 
 def find_script_name(command: Sequence[str]) -> str | None:

@@ -135,6 +135,8 @@ PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     CodeCallers(callers=_HELPER, caller_count=1, is_certain=True),
     CodeCallers(callers=_HELPER, caller_count=2, handed_on=_HELPER),
     CodeMentions(places=(Mention("src/Settlement.java", 14),), searched_files=1),
+    CodeMentions(places=(Mention("a.js", 3, ending="next-number"),), searched_files=1),
+    CodeMentions(searched_files=9, missing_language="Java"),
     CodeMentions(
         places=(
             Mention("a.js", 3, "/stock/"),

@@ -24,10 +24,10 @@ def write(root, files):
 
 
 def search(root, files, lock=PAYOUTS):
-    """Return each place as its file, its line and the beginning that it has."""
+    """Return each place as its file, its line and the part of the name that it has."""
     write(root, files)
-    places = find_mentions(root, [lock])[lock].places
-    return [(os.path.relpath(at.file, root), at.line, at.beginning) for at in places]
+    places = find_mentions(root, {lock: ""})[lock].places
+    return [(os.path.relpath(at.file, root), at.line, at.beginning or at.ending) for at in places]
 
 
 @pytest.mark.parametrize(
@@ -61,7 +61,6 @@ def test_name_is_found_in_a_string_of_any_language(line, tmp_path):
         'lock("/old/locks/payouts")',
         "# see https://wiki/locks/payouts",
         'join("/", name)',
-        'table("payouts")',
     ],
 )
 def test_other_name_is_no_mention(line, tmp_path):
@@ -85,15 +84,36 @@ def test_longest_constant_beginning_stands_in_for_the_name(line, beginning, tmp_
 
 
 @pytest.mark.parametrize(
-    ("recipe", "lines"),
-    [(Recipe.PYTHON_ETCD3, [2, 1]), (Recipe.SINGLE_KEY, [2, 1]), (Recipe.GO_MUTEX, [])],
+    ("name", "line", "part"),
+    [
+        (b"/locks/payouts", 'client.lock("payouts")', "payouts"),
+        (b"tickets/next-number-lock", 'NAME = "next-number-lock"', "next-number-lock"),
+        (b"/prod/jobs/export", 'lock("/jobs/export")', "/jobs/export"),
+        (b"prod:export", 'lock("export")', "export"),
+        (b"tickets/seat-7", 'lock("seat-" + n)', "seat-"),
+        (b"tickets/1042", 'port = "1042"', None),
+        (b"tickets/next-number", 'type = "number"', None),
+    ],
 )
-def test_name_is_found_without_the_prefix_that_its_client_adds(recipe, lines, tmp_path):
-    files = {"a.py": 'rows = table("payouts")\nlock = client.lock("payouts")\n'}
+def test_name_is_found_without_the_namespace_that_its_client_adds(name, line, part, tmp_path):
+    places = search(tmp_path, {"a": line}, PAYOUTS._replace(name=name))
 
-    places = search(tmp_path, files, PAYOUTS._replace(recipe=recipe))
+    assert places == ([("a", 1, part)] if part else [])
 
-    assert places == [("a.py", line, "") for line in lines]
+
+@pytest.mark.parametrize(
+    ("beginning", "ending", "files"),
+    [
+        ('name = "/shop/stock/" + sku', 'skus = ["sku42"]', "abb"),
+        ('namespace("/shop/stock/")', 'lock("sku42")', "bba"),
+    ],
+)
+def test_ending_hides_no_beginning_and_leads_only_on_a_line_about_locks(
+    beginning, ending, files, tmp_path
+):
+    places = search(tmp_path, {"a": beginning, "b": f"{ending}\n" * 3}, STOCK)
+
+    assert "".join(file for file, _, _ in places) == files
 
 
 @pytest.mark.parametrize(
@@ -133,7 +153,8 @@ def test_enclosed_name_needs_no_slash(line, tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("line", "beginning"), [("P = b'/tooz/locks'", "/tooz/locks"), ("get_lock(b'resize')", "")]
+    ("line", "beginning"),
+    [("P = b'/tooz/locks'", "/tooz/locks"), ("get_lock(b'resize')", "resize")],
 )
 def test_both_parts_of_a_tooz_name_are_found(line, beginning, tmp_path):
     lock = LockId(b"/tooz/locksresize", Recipe.SINGLE_KEY)
@@ -155,7 +176,7 @@ def test_binary_huge_and_special_files_are_skipped_and_counted(tmp_path):
     (tmp_path / "circle").symlink_to(tmp_path)
     (tmp_path / "itself").symlink_to("itself")
 
-    found = find_mentions(tmp_path, [PAYOUTS])[PAYOUTS]
+    found = find_mentions(tmp_path, {PAYOUTS: ""})[PAYOUTS]
 
     assert (found.searched_files, found.skipped_files) == (1, 5)
     assert "symlink" in found.sentence()
@@ -168,7 +189,7 @@ def test_unreadable_files_and_directories_are_skipped_and_counted(tmp_path):
     (tmp_path / "a").chmod(0)
     (tmp_path / "closed").mkdir(0)
 
-    found = find_mentions(tmp_path, [PAYOUTS])[PAYOUTS]
+    found = find_mentions(tmp_path, {PAYOUTS: ""})[PAYOUTS]
 
     assert (len(found.places), found.searched_files, found.skipped_files) == (1, 1, 2)
 
@@ -177,11 +198,11 @@ def test_search_that_runs_out_of_time_has_read_the_program_first_and_says_so(tmp
     write(tmp_path, {"node_modules/a.js": ACQUIRES, "src/deep/a.js": ACQUIRES})
     ticks = itertools.count(0, MAX_SEARCH_S)
 
-    found = find_mentions(tmp_path, [PAYOUTS], lambda: next(ticks))[PAYOUTS]
+    found = find_mentions(tmp_path, {PAYOUTS: ""}, lambda: next(ticks))[PAYOUTS]
 
     assert [place.file for place in found.places] == [str(tmp_path / "src/deep/a.js")]
     assert found.is_cut_short
-    assert not find_mentions(tmp_path, [PAYOUTS])[PAYOUTS].is_cut_short
+    assert not find_mentions(tmp_path, {PAYOUTS: ""})[PAYOUTS].is_cut_short
 
 
 PIECES = st.sampled_from([b"/locks/", b"abc", b"abx", b"/", b"7", b'"', b" ", b"\n", b"{", b"\xff"])
@@ -197,15 +218,17 @@ def test_each_place_has_what_it_claims_whatever_other_names_are_searched(
     file.write_bytes(b"\n".join(b'"' + text + b'"' for text in strings))
     others = [LockId(b"/%c-other" % (65 + n), Recipe.GO_MUTEX) for n in range(other_count)]
 
-    found = find_mentions(file, [lock])[lock]
+    found = find_mentions(file, {lock: ""})[lock]
 
-    assert find_mentions(file, [lock, *others])[lock] == found
+    assert find_mentions(file, dict.fromkeys([lock, *others], ""))[lock] == found
     lines = file.read_bytes().decode(errors="replace").split("\n")
     for place in found.places:
-        assert name.decode(errors="replace").startswith(place.beginning)
-        assert (place.beginning or name.decode(errors="replace")) in lines[place.line - 1]
+        whole = name.decode(errors="replace")
+        assert place.beginning in whole
+        assert whole.endswith(place.ending)
+        assert (place.beginning or place.ending or whole) in lines[place.line - 1]
     if name in strings and name and set(name).isdisjoint(b'"\n{'):
-        assert [place.beginning for place in found.places][:1] == [""]
+        assert [place.beginning + place.ending for place in found.places][:1] == [""]
 
 
 @pytest.mark.benchmark
@@ -217,7 +240,7 @@ def test_20_000_files_are_searched_within_5s(tmp_path):
     others = [LockId(b"/locks/stock/%d" % n, Recipe.GO_MUTEX) for n in range(1000)]
 
     began = time.process_time()
-    found = find_mentions(tmp_path, [PAYOUTS, *others])[PAYOUTS]
+    found = find_mentions(tmp_path, dict.fromkeys([PAYOUTS, *others], ""))[PAYOUTS]
 
     assert time.process_time() - began < 5
     assert (found.searched_files, len(found.places)) == (20_001, 1)

@@ -7,7 +7,9 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.leads import CodeCallers, CodeMentions, Mention, SharedSession
+from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.locks.locks import Recipe
+from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.errors import ConfigError
 from lockdoctor.scan.lint_evidence import load_source
 from tests.support.factories.report_examples import a_healthy_lock, a_leak
@@ -44,12 +46,12 @@ def in_checkout(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
-def scan(root, files, lock=LOCK, path="."):
+def scan(root, files, lock=LOCK, path=".", **fields):
     """Return the report with the source added, and the warnings."""
     for name, text in files.items():
         (root / name).write_text(text)
     warnings = []
-    return load_source(root / path, warnings.append)(a_report(lock)), warnings
+    return load_source(root / path, warnings.append)(a_report(lock, **fields)), warnings
 
 
 def added(report):
@@ -73,7 +75,7 @@ def test_python_without_a_lint_finding_gets_its_line(tmp_path):
     report, _ = scan(tmp_path, {"pay.py": PYTHON}, lock)
 
     assert report.all_locks[0].verdict.evidence[-1].places == (
-        Mention(str(tmp_path / "pay.py"), 3),
+        Mention(str(tmp_path / "pay.py"), 3, ending="payouts"),
     )
 
 
@@ -103,6 +105,38 @@ def test_shared_session_stays_protected_if_the_name_comes_from_another_file(tmp_
     report, _ = scan(tmp_path, {"pay.go": go, "app.yaml": "lock: /locks/payouts\n"})
 
     assert added(report) == [CodeCallers, SharedSession, CodeMentions]
+
+
+def held_by(program, *, is_remembered):
+    """Return the fields of a report that knows the holder of LOCK by its keepalive replies."""
+    key = LOCK.lock.holder
+    replies = SeenReplies(new=frozenset({key.lease_id}))
+    process = LocalProcess(pid=812, program=program, script="Pay", user="app", replies=replies)
+    if not is_remembered:
+        return {"local_processes": (process,)}
+    seen = SeenHolder(hold=key.hold, process=process.name, host="web-1", seen_at=0)
+    return {"seen_holders": {key.lease_id: seen}}
+
+
+@pytest.mark.parametrize("is_remembered", [False, True])
+@pytest.mark.parametrize(
+    ("program", "other_file", "expected"),
+    [
+        ("java", "go.mod", "the holder is not in this source, which has no Java files."),
+        ("java", "Pay.kt", "Pay.kt:2 mentions this name."),
+        ("node", "pay.ts", "pay.ts:2 mentions this name."),
+        ("python3.12", "pay.yaml", "pay.yaml:2 mentions this name."),
+        ("billing", "Pay.java", "pay (pay.go:"),  # it may be Go's KeepAliveOnce
+    ],
+)
+def test_line_in_another_language_than_the_holders_is_not_blamed(
+    program, other_file, expected, is_remembered, tmp_path
+):
+    files = {"pay.go": GO, other_file: "" if other_file == "go.mod" else JAVA}
+
+    report, _ = scan(tmp_path, files, **held_by(program, is_remembered=is_remembered))
+
+    assert code_lines(report)[0].text.startswith(expected)
 
 
 def test_healthy_lock_is_not_searched_for(tmp_path):
@@ -181,7 +215,7 @@ def describe_python_lock(root, name, statement="pass"):
         (b"/locks/report-all", "report (jobs.py:4) may acquire"),
         (b"/own/report-acme", "report (jobs.py:4) may acquire"),
         (b"/locks/backfill", "jobs.py:10 mentions"),
-        (b"/locks/old/report-acme", "found no mention"),
+        (b"/locks/old/report-acme", "jobs.py:3 mentions"),
     ],
 )
 def test_python_leak_is_blamed_only_for_names_that_fit(name, beginning, tmp_path):
