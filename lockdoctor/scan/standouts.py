@@ -8,9 +8,10 @@ else makes a scan wait for them, so it would end before any peer has taken a tur
 from __future__ import annotations
 
 import heapq
+from collections import Counter
 from functools import cached_property
 
-from lockdoctor.core.analysis.brief_turns import peer_prefix_of
+from lockdoctor.core.analysis.brief_turns import MIN_UNKNOWN_PEERS, peer_prefix_of
 from lockdoctor.core.analysis.prefix import PrefixAnalyzer
 from lockdoctor.core.inference.sample_schedule import ROUND_TRIP_S
 from lockdoctor.core.inference.watch_events import KeyPut
@@ -22,8 +23,8 @@ from lockdoctor.scan.collector import Collector
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 from lockdoctor.scan.request import ScanRequest
 
-FIRST_TURN_WITHIN_S = MAX_BRIEF_TURN_S
-"""A directory that stays quiet for this long is unlikely to show three turns in time."""
+TURN_BEGUN_WITHIN_S = (MAX_BRIEF_TURN_S, 8.0)
+"""By when a peer must have begun its first and its second turn, to take three in time."""
 
 MAX_FOLLOWED_KEYS = 100
 """How many keys of unknown kind that stand out are sampled for a keepalive, oldest first."""
@@ -36,26 +37,34 @@ class Standouts:
         self._collector = collector
         self._reader = reader
         self._request = request
-        self._event_count = 0
-        self._quiet: dict[bytes, list[Lock]] = {}
-        """The holds beside which nothing has happened yet, by directory."""
-        self._awaited: list[tuple[float, Lock]] = []
-        """The others, each with the time at which it is decided, latest last."""
+        self._turns_due = 0
+        """How many of the times in TURN_BEGUN_WITHIN_S have passed."""
+        self._compared: list[Lock] = []
+        """The holds whose peers may yet show brief turns."""
+        self._aging: list[tuple[float, Lock]] = []
+        """The holds that only need to get older, each with that time, latest last."""
         for lock in filter(self._is_candidate, reader.locks):
             self._add(lock)
-        self._awaited.sort(key=lambda awaited: awaited[0])
+        self._aging.sort(key=lambda aging: aging[0])
 
-    def find_decided_at(self) -> float:
+    def find_decided_at(self, now: float) -> float:
         """Return how long the scan must go on, given the watch's events so far; 0 if not at all."""
-        reader = self._reader
-        if self._quiet:
-            self._await_busy_directories()
-        while self._awaited and not reader.still_has(self._awaited[-1][1].keys[0]):
-            self._awaited.pop()
-        at = self._awaited[-1][0] if self._awaited else 0.0
-        if self._quiet:
-            at = max(at, reader.first.answered_at + FIRST_TURN_WITHIN_S)
+        if self._compared and self._turns_due < len(TURN_BEGUN_WITHIN_S) and now >= self._next_at:
+            self._turns_due += 1
+            self._compared = self._select_with_busy_peers()
+            self._collector.leases.chart_more(self._compared)
+        while self._compared and not self._reader.still_has(self._compared[-1].keys[0]):
+            self._compared.pop()
+        while self._aging and not self._reader.still_has(self._aging[-1][1].keys[0]):
+            self._aging.pop()
+        at = max(self._aging[-1][0] if self._aging else 0.0, self._next_at if self._compared else 0)
         return at + ROUND_TRIP_S if at else 0.0
+
+    @property
+    def _next_at(self) -> float:
+        """When the peers' next turn is due, or after the last, when the holds are old enough."""
+        after_s = (*TURN_BEGUN_WITHIN_S, STANDS_OUT_AFTER_S)[self._turns_due]
+        return self._reader.first.answered_at + after_s
 
     def _is_candidate(self, lock: Lock) -> bool:
         if lock.holder is None or not self._reader.still_has(lock.holder):
@@ -72,16 +81,17 @@ class Standouts:
         if holder.lease_id in prior_runs.follow_up.exited:
             return
         record = prior_runs.records.get(lock.id)
+        held_since = prior_runs.held_since(holder, first.answered_at)
         if lock.waiters or (record and record.has_brief_turn):
-            held_since = prior_runs.held_since(holder, first.answered_at)
-            self._awaited.append((held_since + STANDS_OUT_AFTER_S, lock))
-        # Nobody waits twice: a recent run has stored the turns that it saw.
+            self._aging.append((held_since + STANDS_OUT_AFTER_S, lock))
+        # Nobody waits twice: a recent run that saw this hold has stored the turns beside it.
         was_watched = self._collector.history.is_follow_up and any(
-            self._reader.prefix.startswith(run.prefixes) for run in prior_runs.recent
+            self._reader.prefix.startswith(run.prefixes) and held_since <= run.ended_at
+            for run in prior_runs.recent
         )
         is_alone = self._reader.prefix == holder.key  # so the watch sees no peer and no waiter
         if not (was_watched or is_alone) and self._may_have_deletions:
-            self._quiet.setdefault(peer_prefix_of(lock.name), []).append(lock)
+            self._compared.append(lock)
 
     @cached_property
     def _may_have_deletions(self) -> bool:
@@ -89,18 +99,26 @@ class Standouts:
         first = self._reader.first
         return first.revision != 1 + first.dropped_count + sum(key.version for key in first.keys)
 
-    def _await_busy_directories(self) -> None:
-        """Wait in full for the holds beside which a leased key has appeared."""
-        events, recipes = self._reader.events, self._request.policy.recipes
-        # The last event may be a progress event, which the next one replaces.
-        for event in events[max(0, self._event_count - 1) :]:
-            if isinstance(event, KeyPut) and event.key.version == 1 and event.key.has_lease:
-                _, name = recipes.match_key(event.key)
-                locks = self._quiet.pop(peer_prefix_of(name), ())
-                at = self._reader.first.answered_at + STANDS_OUT_AFTER_S
-                self._awaited += ((at, lock) for lock in locks)
-                self._collector.leases.chart_more(locks)
-        self._event_count = len(events)
+    def _select_with_busy_peers(self) -> list[Lock]:
+        """Return the compared holds whose peers are on course to take enough brief turns."""
+        reader, recipes = self._reader, self._request.policy.recipes
+        written = (event.key for event in reader.events if isinstance(event, KeyPut))
+        begun = Counter(
+            recipes.match_key(key)[1] for key in written if key.version == 1 and key.has_lease
+        )
+        once: Counter[bytes] = Counter(map(peer_prefix_of, begun))
+        regular = Counter(peer_prefix_of(name) for name in begun if begun[name] >= self._turns_due)
+        staying = [lock for lock in self._compared if reader.still_has(lock.keys[0])]
+        steady = Counter(peer_prefix_of(lock.name) for lock in staying)
+
+        def is_on_course(lock: Lock) -> bool:
+            directory = peer_prefix_of(lock.name)
+            if lock.kind is Kind.UNKNOWN:
+                return regular[directory] >= max(MIN_UNKNOWN_PEERS, steady[directory])
+            # The turns of a known lock's own family count however many holds stay beside them.
+            return once[directory] >= (steady[directory] if lock.basis.is_hint else 1)
+
+        return list(filter(is_on_course, staying))
 
 
 def find_unknown_standouts(collector: Collector, now: float) -> list[LockKey]:

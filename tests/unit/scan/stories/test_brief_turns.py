@@ -323,6 +323,35 @@ def test_scan_of_a_quiet_directory_ends_early(incident, key, took_s):
 
 
 @pytest.mark.parametrize(
+    ("steady", "busy", "took_s"),
+    [
+        pytest.param(50, ["tokens/a", "tokens/b", "tokens/c"], 5, id="most keys stay"),
+        pytest.param(1, ["tokens/a"], 5, id="one busy key"),
+        pytest.param(1, ["tokens/{lease}x"], 8, id="no key comes back"),
+    ],
+)
+def test_scan_ends_early_if_a_busy_directory_cannot_show_brief_turns(
+    incident, steady, busy, took_s
+):
+    for number in range(steady):
+        hold(incident, f"tokens/{number}", 3000)
+    take_turns(incident, *busy)
+
+    assert leaks(incident) == {}
+    assert took_s <= incident.took_s < took_s + 1.5
+
+
+@pytest.mark.parametrize("leak", LEAKS[1:])
+def test_scan_that_shows_more_waits_for_a_hold_that_the_last_did_not_see(incident, leak):
+    incident.cluster.revoke(incident.lock("/other"))
+    incident.run("scan")
+    assert incident.status == 0
+    name = leak(incident)
+
+    assert f"WARNING {name}" in unwrapped(incident.run("scan --all"))
+
+
+@pytest.mark.parametrize(
     ("name", "taker", "is_freed"),
     [
         ("/sched/master-failover/a", "/sched/master-failover/a", True),
