@@ -59,8 +59,7 @@ def decode_lease_origin(
         None if no current member can have generated the ID: either the client chose it, or a former
             member generated it.
     """
-    # The top two bytes of the lease ID are the low bits of the granting member's ID.
-    bits = lease_id >> 48
+    bits = decode_member_bits(lease_id)
     matching_members = [member for member in members if member & MEMBER_BITS_MASK == bits]
     at = _decode_timestamp(lease_id, now)
     # etcd generates no negative IDs, and none with a time from before etcd 3.0.
@@ -99,6 +98,11 @@ def period_at_most_s(trace: RenewalTrace) -> float | None:
         if increase.renewals > 1
     ]
     return min(spans, default=None)
+
+
+def decode_member_bits(lease_id: LeaseId) -> int:
+    """Return a lease ID's top two bytes, which are the low bits of the granting member's ID."""
+    return lease_id >> 48
 
 
 def _decode_timestamp(lease_id: LeaseId, now: float) -> float:

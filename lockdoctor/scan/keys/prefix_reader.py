@@ -23,6 +23,9 @@ from lockdoctor.core.rules.session_rules import find_replaced_leases
 from lockdoctor.errors import WrongClusterError
 from lockdoctor.scan.keys.key_watcher import KeyWatcher, is_after
 
+MAX_EXAMPLE_KEYS = 1000
+"""How many keys, and how many events, are enough to tell which clients use a prefix."""
+
 
 class PrefixReader:
     """The keys under one prefix during a run: the first read, the watch events, the last read."""
@@ -152,6 +155,18 @@ class PrefixReader:
         """The leases that had a key under the prefix at any time during the run."""
         written = (event.key for event in self.events if isinstance(event, KeyPut))
         return {key.lease_id for key in (*self.first.keys, *written)}
+
+    @property
+    def single_use_leases(self) -> set[LeaseId]:
+        """Some leases of the clients that grant one for each attempt, going by the first keys."""
+        written = (
+            event.key for event in self.events[:MAX_EXAMPLE_KEYS] if isinstance(event, KeyPut)
+        )
+        keys, match_key = (
+            (*self.first.keys[:MAX_EXAMPLE_KEYS], *written),
+            self._policy.recipes.match_key,
+        )
+        return {key.lease_id for key in keys if match_key(key)[0].has_new_lease(key)}
 
     def still_has(self, key: LockKey) -> bool:
         """Return whether a key is under this prefix, and the watch has not seen it go."""

@@ -49,6 +49,8 @@ class LeaseLists:
         self._first_list_at = self._listed_at = math.inf
         self._quiet_interval_s = 1.0
         self._has_keyless = False
+        self._unlisted: frozenset[LeaseId] = frozenset()
+        """The leases of the first list that the latest one lacks."""
 
     @property
     def next_at(self) -> float:
@@ -79,7 +81,7 @@ class LeaseLists:
         self._quiet_interval_s = max(self.interval_s, slowed_s)
         self._listed_at = listed.answered_at
         if self.has_first_list:
-            self.latest_new = since_start
+            self.latest_new, self._unlisted = since_start, self.at_start - listed.lease_ids
             self.first_listed_at.update(dict.fromkeys(new, listed.answered_at))
         else:
             self.at_start, self._first_list_at = listed.lease_ids, listed.answered_at
@@ -100,8 +102,9 @@ class LeaseLists:
 
     def note_gone(self, lease_id: LeaseId, at: float) -> float:
         """Record that TimeToLive did not find a lease, and return when that first happened."""
-        # If the first list had the lease, wait for the next: it shows whether it is still listed.
-        self.is_awaited = self.is_awaited or lease_id in self.at_start
+        # If the lists have had the lease all along, wait for the next: it shows whether it is still
+        # listed. Beside many leases that expire, each list would otherwise call for another.
+        self.is_awaited |= lease_id in self.at_start and lease_id not in self._unlisted
         return self.first_missing_at.setdefault(lease_id, at)
 
     def find_still_listed(self, listed: LeaseList) -> Mapping[LeaseId, float]:

@@ -2,29 +2,47 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
+from lockdoctor.core.inference.leftover_leases import find_leftover_leases
 from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS, MIN_RATE_WINDOW_S
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.policy import Policy
+from lockdoctor.scan.keys.prefix_reader import PrefixReader
 from lockdoctor.scan.leases.lease_sampler import LeaseSampler
+from lockdoctor.scan.request import ScanRequest
 
 
-def might_leak(sampler: LeaseSampler, policy: Policy) -> bool:
-    """Return whether there are enough keyless leases, or any new ones, to justify waiting."""
-    default_thresholds = policy.thresholds_for(b"")  # a session has no lock name
-    # `pile_up` is the number of kept-alive keyless leases that counts as a session leak.
-    min_count = min(MIN_NEW_SESSIONS, default_thresholds.pile_up)
-    return len(sampler.keyless) >= min_count or bool(sampler.new_sessions)
+class PossibleSessions:
+    """The keyless leases that exist, except those that their client seems to leave to expire."""
+
+    def __init__(
+        self, sampler: LeaseSampler, readers: Sequence[PrefixReader], request: ScanRequest
+    ) -> None:
+        self._sampler = sampler
+        self._readers = readers
+        limit_s = request.policy.thresholds_for(b"").max_idle_session_s
+        self._needs_all = request.decides_all_sessions or limit_s is not None
+        """The caller acts on individual sessions, or a limit applies to each."""
+        self._keyless_count = 0
+        self._leftovers: set[LeaseId] = set()
+
+    def __iter__(self) -> Iterator[LeaseId]:
+        sampler = self._sampler
+        # A scan asks several times a second, but new leases come only with each list.
+        if len(sampler.keyless) != self._keyless_count and not self._needs_all:
+            self._keyless_count = len(sampler.keyless)
+            single_use = (lease for reader in self._readers for lease in reader.single_use_leases)
+            self._leftovers = find_leftover_leases(sampler.samples, sampler.keyless, single_use)
+        return filter(sampler.exists, sampler.keyless - self._leftovers)
 
 
-def expect_growth(sampler: LeaseSampler) -> str | None:
+def expect_growth(sampler: LeaseSampler, sessions: PossibleSessions) -> str | None:
     """Return a reason to wait if several keyless leases exist, but growth cannot be measured."""
     if sampler.lists.span_s >= MIN_RATE_WINDOW_S:
         return None
-    alive = islice(filter(sampler.exists, sampler.keyless), MIN_NEW_SESSIONS)
-    has_several = len(list(alive)) == MIN_NEW_SESSIONS
+    has_several = len(list(islice(sessions, MIN_NEW_SESSIONS))) == MIN_NEW_SESSIONS
     return "it is too early to tell whether keyless leases keep appearing" if has_several else None
 
 
@@ -42,12 +60,19 @@ def expect_more_sessions(sampler: LeaseSampler, used: Iterable[LeaseId]) -> str 
     return None
 
 
-def await_old_sessions(sampler: LeaseSampler) -> None:
-    """Await the first renewal of each keyless lease that existed when the run began."""
-    sampler.await_sessions(sampler.keyless & sampler.lists.at_start)
+def await_old_sessions(sampler: LeaseSampler, sessions: PossibleSessions, policy: Policy) -> None:
+    """Await a renewal of the sessions from before the run, if there are enough, or new ones too."""
+    default_thresholds = policy.thresholds_for(b"")  # a session has no lock name
+    # `pile_up` is the number of kept-alive keyless leases that counts as a session leak.
+    min_count = min(MIN_NEW_SESSIONS, default_thresholds.pile_up)
+    leases = set(sessions)
+    if len(leases) >= min_count or not leases <= sampler.lists.at_start:
+        sampler.await_sessions(leases & sampler.lists.at_start)
 
 
-def await_new_sessions(sampler: LeaseSampler, gave_up: Iterable[LeaseId]) -> bool:
+def await_new_sessions(
+    sampler: LeaseSampler, sessions: PossibleSessions, gave_up: Iterable[LeaseId]
+) -> bool:
     """
     Await just enough sessions to prove a leak, and return whether the run has to wait.
 
@@ -70,7 +95,7 @@ def await_new_sessions(sampler: LeaseSampler, gave_up: Iterable[LeaseId]) -> boo
     sampler.await_sessions(undecided[: max(0, MIN_NEW_SESSIONS - decided_count)])
     if len(undecided) + decided_count < MIN_NEW_SESSIONS:
         # Too few waiters gave up. Fall back to all keyless leases granted during the run.
-        live_new_sessions = list(filter(sampler.exists, sampler.new_sessions))
+        live_new_sessions = set(sessions) - sampler.lists.at_start
         sampler.await_sessions(
             live_new_sessions if len(live_new_sessions) >= MIN_NEW_SESSIONS else ()
         )

@@ -44,7 +44,7 @@ PRODUCT_FIELDS = ("source", "product", "role", "instance", "owner", "loss", "lea
 _BUILT_IN_FIELDS = (
     *MATCHING_FIELDS,
     *PRODUCT_FIELDS,
-    *("recipe", "likely", "several_uses", "beside", "always_leased"),
+    *("recipe", "likely", "several_uses", "beside", "always_leased", "new_lease_under"),
     *("paused", "loss_if_paused", "leader_command", "records_leader"),
 )
 """The keys of a built-in recipe; products.toml explains the extra ones."""
@@ -142,6 +142,7 @@ def _build_recipe(
         source=_read_string(table, "source") if "source" in table else "",
         has_several_uses=bool(table.get("several_uses")),
         is_always_leased=bool(table.get("always_leased")),
+        new_lease_under=table["new_lease_under"].encode() if "new_lease_under" in table else None,
         records_leader=bool(table.get("records_leader")),
         product_info=_read_product(table, pattern, kind),
     )

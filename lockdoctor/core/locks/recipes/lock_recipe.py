@@ -57,6 +57,8 @@ class LockRecipe:
     """The product never writes such a key without a lease, so one that has none is stale."""
     records_leader: bool = False
     """A data key that names a leader in its value, so a scan keeps it."""
+    new_lease_under: bytes | None = None
+    """Under this prefix, the client grants a new lease just before it creates each key."""
     source: str = ""
     """Where the layout is defined, usually in the client's source code."""
     product_info: ProductInfo | None = None
@@ -178,6 +180,11 @@ class LockRecipe:
                 return readers or [key]
             readers.append(key)
         return readers
+
+    def has_new_lease(self, key: LockKey) -> bool:
+        """Return whether a key's lease was granted for it, just before it was created."""
+        prefix = self.new_lease_under
+        return prefix is not None and key.version == 1 and key.key.startswith(prefix)
 
     def written_at(self, key: LockKey) -> float | None:
         """
