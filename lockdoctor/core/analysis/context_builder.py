@@ -28,6 +28,7 @@ from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, NoSampleReason, is_q
 from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId, Recipe, Renewal
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.model.hold_lengths import family_of
+from lockdoctor.core.report.unknown_keys import directory_of
 from lockdoctor.core.rules.lock_context import (
     DanglingKey,
     HistoryContext,
@@ -375,19 +376,33 @@ class LockContextBuilder:
                 rewrites, watched_s, granted_s, self._unrenewed_counts[granted_s]
             )
         # A check has no watch, so it compares with earlier runs. Other clients leave leases too: it
-        # blames no key for a usual TTL, which many share, or for more leases than it had writes.
+        # blames no key for a usual TTL, which many share, or for more leases than its directory
+        # had rewrites.
         if first_key.version == 1 or granted_s <= limits.max_ttl_s:
             return None
         if not self._was_moved_between_runs(lock, trace, self.hold_ages.compute_age(lock)):
             return None
-        lease_count = min(self._unrenewed_counts[granted_s], first_key.version - 1)
-        return LeasesLeftBehind(0, watched_s, granted_s, lease_count)
+        rewrites = self._rewrite_counts[directory_of(first_key.key)]
+        return LeasesLeftBehind(
+            0, watched_s, granted_s, min(self._unrenewed_counts[granted_s], rewrites)
+        )
+
+    @cached_property
+    def _rewrite_counts(self) -> Counter[bytes]:
+        """How often the leased keys in each directory have been written since their creation."""
+        counts: Counter[bytes] = Counter()
+        for key in self.prefix.first.keys:
+            if key.has_lease:
+                counts[directory_of(key.key)] += key.version - 1
+        return counts
 
     @cached_property
     def _unrenewed_counts(self) -> Counter[int | None]:
-        """The number of keyless leases without a keepalive, by granted TTL."""
-        traces = map(self.data.traces.get, self.data.sessions.keyless)
-        return Counter(trace.granted_ttl_s for trace in traces if trace and not trace.renewals)
+        """The number of keyless leases that still exist and had no keepalive, by granted TTL."""
+        traces = filter(None, map(self.data.traces.get, self.data.sessions.keyless))
+        return Counter(
+            trace.granted_ttl_s for trace in traces if not (trace.renewals or trace.is_gone)
+        )
 
     def _find_dangling_key(self, lock: Lock) -> DanglingKey | None:
         """Return the lock's first key that still existed well after its lease was found gone."""
