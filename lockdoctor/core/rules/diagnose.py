@@ -12,6 +12,7 @@ STATE_RULES: tuple[Rule, ...] = (
     lease_rules.detect_dangling_holder,
     lease_rules.detect_overdue_lease,
     lease_rules.classify_quarantined,
+    lease_rules.classify_finished_task,
     orphaned_leases.detect_leaked_lock,
     lease_rules.detect_reset_by_elections,
     orphaned_leases.detect_likely_leak,

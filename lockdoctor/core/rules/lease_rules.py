@@ -42,13 +42,13 @@ from lockdoctor.core.model.verdict import (
     first_evidence,
 )
 from lockdoctor.core.rules.lock_context import LockContext
-from lockdoctor.core.rules.lock_rules import find_countdown
+from lockdoctor.core.rules.lock_rules import find_countdown, report_undetermined
 from lockdoctor.core.rules.outlier_rules import detect_expiry_driven_queue
 from lockdoctor.core.rules.renewal_evidence import describe_renewals
 from lockdoctor.core.rules.session_rules import build_leases_verdict
 
 MIN_LEASES_LEFT_BEHIND = 100
-"""How many leases one key must leave behind for that to be a finding."""
+"""How many leases a client must leave behind for that to be a finding."""
 
 LATE_REPORTED_FOR_S = 3600.0
 """How long a late keepalive is reported after it happened. A lost lock is reported as long."""
@@ -140,6 +140,24 @@ def classify_quarantined(context: LockContext) -> Verdict | None:
     return context.build_verdict(
         VerdictKind.EXPIRING, Severity.OK, evidence, Advice.NOTHING_TO_DO_EXPIRES
     )
+
+
+def classify_finished_task(context: LockContext) -> Verdict | None:
+    """
+    Classify a ShedLock key that its task has unlocked as expiring, however old it is.
+
+    To keep the lock for lockAtLeastFor, unlocking rewrites the key on a new lease. Nothing else in
+    ShedLock writes a key twice, whereas other clients do that to keep holding their lock.
+
+    Source: unlock in ShedLock's EtcdLockProvider.java.
+    """
+    holder = context.lock.holder
+    if context.lock.layout != "shedlock" or holder is None or holder.version == 1:
+        return None
+    if context.hold.is_released:
+        return None
+    # If the task finished during this run, its new lease may have no sample.
+    return classify_slow_lease(context) or report_undetermined(context)
 
 
 def detect_reset_by_elections(context: LockContext) -> Verdict | None:

@@ -42,6 +42,9 @@ def explain_undetermined(context: LockContext) -> UndeterminedCause:
     explanation = _explain_kept_alive(context) or explain_unproven_renewals(
         context.lease.trace, context.lease.needed_window_s
     )
+    # A leader with a long TTL may have died minutes before its keepalive is due.
+    if lock.kind is Kind.ELECTION and lock.waiters and (expiry := context.slow_expiry):
+        explanation = explanation._replace(evidence=(*explanation.evidence, expiry))
     if context.lock.renewal is Renewal.USUAL or not isinstance(explanation.remedy, WatchLonger):
         return explanation
     # This client renews after hours or never, so advising a longer scan would not help.

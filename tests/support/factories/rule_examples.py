@@ -73,6 +73,14 @@ EXAMPLES = {
     lease_rules.classify_quarantined: [
         a_lock_context(trace=a_trace((0.0, 44), lease_id=QUARANTINE_MARK << 32 | 1))
     ],
+    lease_rules.classify_finished_task: [
+        a_lock_context(
+            replace(
+                MUTEX, layout="shedlock", renewal=Renewal.NEVER, holder=replace(HOLDER, version=2)
+            ),
+            **UNSAMPLED,
+        )
+    ],
     orphaned_leases.detect_leaked_lock: [a_lock_context(thresholds=Thresholds(max_hold_s=30.0))],
     lease_rules.detect_reset_by_elections: [
         a_lock_context(

@@ -180,6 +180,22 @@ def test_hung_shedlock_task_is_freed_by_the_step_of_its_mail(incident):
     assert keys_of(incident) == set()
 
 
+@pytest.mark.parametrize("finishes_in_s", [0, 12])
+def test_finished_shedlock_task_is_no_finding(incident, finishes_in_s):
+    cluster, lease = incident.cluster, hold(incident, TASK, 4 * 3600, SHEDLOCK)
+    check_after(incident, 0)
+    cluster.clock.advance(290)
+
+    def unlock():
+        hold(incident, TASK, 3600, SHEDLOCK)
+        cluster.revoke(lease)
+
+    cluster.at(cluster.now + finishes_in_s, unlock)
+
+    assert leaks(incident, "scan --all-keys --max-hold 5m15s") == {}
+    assert check_after(incident, 600, "--max-hold 5m") == {}
+
+
 def test_scan_waits_for_the_limit_of_an_unrenewed_hold(incident):
     hold(incident, REPORT, 600, PYTHON)
 

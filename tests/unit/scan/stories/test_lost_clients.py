@@ -4,14 +4,16 @@ from __future__ import annotations
 
 from collections.abc import Callable
 from functools import partial
+from itertools import product
 
+import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.keys import LeasesLeftBehind
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
 from tests.support.fakes.cluster import START, FakeCluster
-from tests.support.scan.scans import REQUEST, scanned
+from tests.support.scan.scans import REQUEST, scanned, with_limit
 
 WEB = b"/services/web/10.0.0.1:80"
 ADDRESS = b'{"Op":0,"Addr":"10.0.0.1:80"}'
@@ -86,6 +88,45 @@ def test_new_lease_per_write_without_revoke_is_a_long_ttl_finding() -> None:
 
 def test_new_lease_per_write_with_revoke_has_no_findings() -> None:
     assert scanned_later(partial(rewrite_with_new_leases, revokes=True)).findings == ()
+
+
+def test_leases_that_expired_during_the_scan_were_not_left_behind() -> None:
+    def rewrite_beside_pollers(cluster: FakeCluster) -> None:
+        for second in range(0, 200, 5):
+            cluster.at(START + second, lambda: cluster.put(b"/l/lock", b"a", cluster.grant(16)))
+        for step in range(400):  # about 35 of these leases exist at a time
+            cluster.at(START + step * 0.45, lambda: cluster.grant(16))
+
+    request = with_limit(55.0)
+    report = scanned(rewrite_beside_pollers, request, after_s=20)
+
+    assert [finding.kind for finding in report.findings] == [VerdictKind.LEAKED_LOCK]
+
+
+@pytest.mark.parametrize(("revokes", "status"), [(False, 1), (True, 0)])
+def test_check_adds_up_the_leases_that_a_directory_leaves_behind(incident, revokes, status):
+    cluster, leases = incident.cluster, {}
+    for _ in range(2):
+        for _, number in product(range(3), range(30)):
+            old, leases[number] = leases.get(number), cluster.grant(6 * 3600)
+            cluster.put(b"/devices/%d" % number, b"online", leases[number])
+            if old and revokes:
+                cluster.revoke(old)
+        incident.run("check /devices/")
+        cluster.clock.advance(300)
+
+    assert incident.status == status
+
+
+def test_leader_with_a_long_ttl_that_blocks_a_candidate_gets_its_expiry() -> None:
+    def campaign(cluster: FakeCluster) -> None:
+        for lease in (cluster.grant(3600), cluster.session(15)):
+            cluster.put(b"/l/election/%x" % lease, b"node-%d" % lease, lease)
+
+    (election,) = scanned(campaign, after_s=600).all_locks
+
+    assert election.is_undetermined
+    assert election.slow_expiry.remaining_s == pytest.approx(3000, abs=3)
 
 
 def test_registration_of_killed_process_is_expiring() -> None:

@@ -62,6 +62,7 @@ REVIEWED = {
     "detect_dangling_waiter": {"key"},
     "detect_overdue_lease": SAMPLES,
     "classify_quarantined": SAMPLES | {"lease_id"},  # its key was rewritten, so it is not grouped
+    "classify_finished_task": AGE | SAMPLES | HISTORY | IDENTITY | {"version"},  # the same
     "detect_leaked_lock": AGE | SAMPLES,
     "detect_reset_by_elections": AGE | SAMPLES,
     "detect_likely_leak": AGE | SAMPLES | HISTORY,
@@ -74,7 +75,7 @@ REVIEWED = {
     "clear_if_within_limit": AGE,
     "clear_if_usual_length": AGE | HISTORY | IDENTITY,
     "detect_suspected_leak": AGE | SAMPLES | HISTORY,
-    "report_undetermined": AGE | SAMPLES,
+    "report_undetermined": AGE | SAMPLES | HISTORY | IDENTITY,  # the last two need a waiter
     "detect_lost_lock": SAMPLES | HISTORY | IDENTITY | {"has_client_exited"},  # needs an event
     "detect_duplicate_candidate": {"value", "value_size", "version"},  # needs a waiter
     "detect_stalled_holder": AGE | {"page", "stalled_s"},  # with a stall limit, nothing is cached
