@@ -81,7 +81,7 @@ class RunHistory:
         self._history = history
         self._request = request
         self._carried_holds: Mapping[Hold, KeySightings] = {}
-        """Sightings that the history may lack. Their times are merged into the stored run."""
+        """Holds that previous intervals saw. Their times are merged into the stored run."""
         self._failures: list[CoverageGap] = []
 
     @property
@@ -148,12 +148,6 @@ class RunHistory:
         if self.is_follow_up:
             return restore_samples(stored.samples, stored.recent)
         return stored.samples
-
-    def add_sightings(self, sightings: Mapping[Hold, KeySightings]) -> None:
-        """Use these as if earlier runs had stored them, and store them with this run."""
-        prior_runs = self.prior_runs or NO_PRIOR_RUNS
-        self.prior_runs = replace(prior_runs, holds={**prior_runs.holds, **sightings})
-        self._carried_holds = {**self._carried_holds, **sightings}
 
     def load_cached_verdicts(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot]
