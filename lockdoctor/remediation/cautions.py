@@ -22,6 +22,14 @@ _DOUBT_TEXTS = {
     Doubt.NOT_A_LOCK: "another kind of key",
 }
 
+_RISK_TEXTS = {
+    Doubt.TURNS_ONLY: "is a lock only by how such keys come and go, and may be a registration",
+    Doubt.MAY_HAVE_WAITED: "may be a key in a queue, so its age may include waiting",
+    Doubt.STILL_WORKING: (
+        "may still be in use: its client may be paused, cut off, or one that never renews"
+    ),
+}
+
 
 def list_holders(targets: Sequence[Target]) -> Iterator[str]:
     """Yield a line for each target whose process is known."""
@@ -54,12 +62,9 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     if Doubt.NAME_ONLY in hold.doubts:
         other = "a registration" if hold.hold.has_lease else "data"
         yield f"is a lock only by its name, and may be {other}"
-    if Doubt.TURNS_ONLY in hold.doubts:
-        yield "is a lock only by how such keys come and go, and may be a registration"
-    if Doubt.MAY_HAVE_WAITED in hold.doubts:
-        yield "may be a key in a queue, so its age may include waiting"
-    if Doubt.STILL_WORKING in hold.doubts:
-        yield "may still be in use: its client may be paused, cut off, or one that never renews"
+    yield from (text for doubt, text in _RISK_TEXTS.items() if doubt in hold.doubts)
+    if hold.queued_for:
+        yield f"may only be waiting: its holder has queued for {display_name(hold.queued_for.lock)}"
     if hold.status == LEAKED and hold.max_hold_s is not None:
         yield _describe_limit(hold.max_hold_s, hold.limit_source)
     if Doubt.FOREIGN_LIMIT in hold.doubts:

@@ -29,6 +29,7 @@ from lockdoctor.output.messages.suggested_commands import (
     build_command,
     revoke_command,
     scan_command,
+    show_name_command,
 )
 from lockdoctor.remediation.plan import refusals
 from lockdoctor.remediation.plan.model import LeftAlone, Refusal, RevokePlan
@@ -114,12 +115,8 @@ class RevokeSuggestions(Struct, frozen=True):
                 {**flags, **self._keep_if_shared(by_status)}, count=len(by_status)
             )
         short = (lock for lock in left_alone if len(lock.key) <= MAX_NAME_BYTES)
-        named = [lock for lock in short if lock.needs_name][:MAX_NAMED_KEYS]
-        if unlimited := [lock for lock in named if lock.under_limit_s is None]:
-            yield self._select_by_key(unlimited, {})
-        # Each may be healthy, so no command forces more than one.
-        for lock in (lock for lock in named if lock.under_limit_s is not None):
-            yield self._select_by_key([lock], {"--force": True})
+        if named := [lock for lock in short if lock.needs_name][:MAX_NAMED_KEYS]:
+            yield self._select_by_key(named, {})
 
     def _select_by_key(self, locks: Sequence[LeftAlone], changes: Flags) -> str:
         keys = [lock.key for lock in locks]
@@ -182,7 +179,7 @@ class RevokeSuggestions(Struct, frozen=True):
         short = [
             name for name in names if name and len(name) <= MAX_NAME_BYTES and b"\0" not in name
         ]
-        return [build_command("show", user_flags, [name], flags) for name in short[:2]]
+        return [show_name_command(name, user_flags, flags) for name in short[:2]]
 
     def _repeat_with(self, changes: Flags) -> str:
         """Return this run's `revoke` command, for the same targets, with some flags changed."""
@@ -252,6 +249,8 @@ def _find_overrides(reason: refusals.RefusalReason) -> Flags | None:
             | refusals.QueuePositionLost()
         ):
             return {"--how": "release"}
+        case refusals.HolderIsWaiting(is_attempt=True, limit_s=float()):
+            return {}  # naming the lock is enough
         case refusals.NothingToRelease():
             return {"--how": None}
     return None

@@ -119,6 +119,9 @@ class _SpecialCases:
         self._names.update(finding.lock.name for finding in followed if finding.lock)
         with_waits = (*data.earlier_waiters, *prior_runs.queued_since, *data.awaited_readers)
         self._names.update(hold.key.rpartition(b"/")[0] for hold in with_waits)
+        # A session that was queued for one of those locks may be stuck while it holds another.
+        self._leases.update(key.lease_id for keys in data.earlier_waiters.values() for key in keys)
+        self._leases.update(*prior_runs.queued_since.values())
         with_give_ups = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
         keys = (key for prefix in data.prefixes for key in prefix.latest.keys if with_give_ups)
         self._leases.update(key.lease_id for key in keys if key.hold in with_give_ups)

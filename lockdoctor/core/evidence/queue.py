@@ -345,7 +345,15 @@ class HolderWaits(Evidence, frozen=True, tag="holder-waits"):
     lock: bytes
     is_attempt: bool = False
     """It was seen queued behind that lock's current hold, but may have left since."""
+    limit_s: float | None = None
+    """That lock's limit, if it has one and its hold is not known to be over it."""
+
+    @property
+    def is_likely_cause(self) -> bool:
+        """Whether to look at that lock first. A mere attempt behind a running job is no reason."""
+        return not self.is_attempt or self.limit_s is None
 
     def sentence(self) -> str:
         waits = "has itself queued" if self.is_attempt else "is itself waiting"
-        return f"The holder {waits} for {brief_name(self.lock)}, which may be the cause."
+        remark = "may be the cause" if self.is_likely_cause else "is not over its limit"
+        return f"The holder {waits} for {brief_name(self.lock)}, which {remark}."

@@ -12,7 +12,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import LeakingCode
-from lockdoctor.core.evidence.queue import Blocks, Ending
+from lockdoctor.core.evidence.queue import Blocks, Ending, HolderWaits
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
@@ -73,6 +73,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """How long ago this hold first blocked a waiter, at least; 0 if it never did."""
     gave_up_earlier: int = 0
     """How many waiters gave up behind this holder before the run, at least."""
+    waits_for: HolderWaits | None = None
+    """The lock or reader for which the holder's own session is waiting, whatever the verdict."""
     max_hold_s: float | None = None
     """The configured hold limit; None if there is none."""
     is_released: bool = False

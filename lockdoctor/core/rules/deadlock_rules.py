@@ -25,6 +25,7 @@ from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.model.verdict import (
+    DEADLOCK_VERDICTS,
     LOCK_LEAKS,
     Advice,
     Confidence,
@@ -124,12 +125,12 @@ def analyze_waits(
             return report  # the verdict is about a previous holder
         report = doubt_repeated_value(report)
         if lock_id in tree.waits:
-            return _adjust_blocked(report, tree.waits[lock_id][0])
+            return _adjust_blocked(report, analyzer.describe_wait(tree.waits[lock_id][0]))
         if lock_id in roots:
             report = _adjust_root(report, _describe_blocked(tree, [lock_id]))
         may_be_freed = policy.is_writing or report.verdict.kind is VerdictKind.LEAKED_LOCK
         if may_be_freed and lock_id in queued_for:
-            return _adjust_blocked(report, queued_for[lock_id][0])
+            return _adjust_blocked(report, analyzer.describe_wait(queued_for[lock_id][0]))
         return report
 
     tried = analyzer.map_tried_locks()
@@ -139,19 +140,19 @@ def analyze_waits(
 
 def _add_attempts(
     report: LockReport,
-    tried: Mapping[LeaseId, LockId],
+    tried: Mapping[LeaseId, HolderWaits],
     retried: Mapping[LockId, _Deadlock],
     policy: Policy,
 ) -> LockReport:
     """Adjust a report to what its holder has tried, although no single key has stood."""
     holder = report.lock.holder
-    if holder is None or holder.lease_id not in tried:
+    if holder is None or holder.lease_id not in tried or report.verdict.kind in DEADLOCK_VERDICTS:
         return report
     deadlock = retried.get(report.lock.id)
     if deadlock is None:
-        return _protect(report, HolderWaits(tried[holder.lease_id].name, is_attempt=True))
+        return _note_wait(report, tried[holder.lease_id])
     # No script acts on this deadlock, so one that names the lock still needs the leak's verdict.
-    if policy.is_writing and policy.named_keys and not first_evidence(report.verdicts, HolderWaits):
+    if policy.is_writing and policy.named_keys and not report.waits_for:
         return replace(report, verdicts=(deadlock.verdict, *report.verdicts))
     return _add_deadlock(report, deadlock)
 
@@ -222,14 +223,23 @@ class _WaitAnalyzer:
             ]
         return self.find_deadlocks(locks, retrying) if any(retrying.values()) else ({}, [])
 
-    def map_tried_locks(self) -> dict[LeaseId, LockId]:
-        """Map each session that has queued behind another's stuck hold, even once, to that lock."""
-        tried: dict[LeaseId, LockId] = {}
+    def describe_wait(self, lock_id: LockId, *, is_attempt: bool = False) -> HolderWaits:
+        """Return the evidence that a session waits for this lock, or has tried to acquire it."""
+        report = self.reports[lock_id]
+        is_leaked = report.leak is not None and report.leak.kind is VerdictKind.LEAKED_LOCK
+        return HolderWaits(lock_id.name, is_attempt, None if is_leaked else report.max_hold_s)
+
+    def map_tried_locks(self) -> dict[LeaseId, HolderWaits]:
+        """Map each session that has queued behind another's stuck hold, even once, to that wait."""
+        tried: dict[LeaseId, HolderWaits] = {}
         for lock_id, sessions in self.queued.items():
             report = self.reports[lock_id]
-            if report.leak or report.held_s >= self.min_stood_s:
-                for session in sessions.keys() - {key.lease_id for key in report.lock.owners}:
-                    tried.setdefault(session, lock_id)
+            if not report.leak and report.held_s < self.min_stood_s:
+                continue
+            attempt = self.describe_wait(lock_id, is_attempt=True)
+            for session in sessions.keys() - {key.lease_id for key in report.lock.owners}:
+                if session not in tried or not tried[session].is_likely_cause:
+                    tried[session] = attempt
         return tried
 
     def find_deadlocks(self, among: list[Lock], retrying: dict[LockId, list[LeaseId]]) -> _Cycles:
@@ -371,7 +381,8 @@ def _add_deadlock(report: LockReport, deadlock: _Deadlock) -> LockReport:
     if report.holder_trace and deadlock.keys.issuperset(report.holder_trace.attached_keys):
         explained |= {VerdictKind.SHARED_LEASE}
     others = [verdict for verdict in report.verdicts if verdict.kind not in explained]
-    return replace(report, verdicts=(deadlock.verdict, *others))
+    # Every holder in a deadlock waits. If that protected them, nothing could break it.
+    return replace(report, verdicts=(deadlock.verdict, *others), waits_for=None)
 
 
 def _adjust_root(report: LockReport, blocked_evidence: Sequence[Evidence]) -> LockReport:
@@ -388,35 +399,37 @@ def _adjust_root(report: LockReport, blocked_evidence: Sequence[Evidence]) -> Lo
     return replace(report, verdicts=(first.with_evidence(*blocked_evidence), *others))
 
 
-def _adjust_blocked(report: LockReport, awaited: LockId) -> LockReport:
+def _adjust_blocked(report: LockReport, wait: HolderWaits) -> LockReport:
     """Note which lock the holder is waiting for. A suspected leak is then only possible."""
     first, *others = report.verdicts
     if first.kind is VerdictKind.SUSPECTED_LEAK:
         first = replace(first, confidence=Confidence.POSSIBLE, remedy=Advice.FREE_OTHER_LOCK_FIRST)
-    return replace(report, verdicts=(first.with_evidence(HolderWaits(awaited.name)), *others))
+    return replace(report, waits_for=wait, verdicts=(first.with_evidence(wait), *others))
 
 
-def _protect(report: LockReport, wait: HolderWaits) -> LockReport:
-    """Note on a leak what its holder may be stuck behind, so that no step frees it."""
-    if not report.has_finding:
-        return report
+def _note_wait(report: LockReport, wait: HolderWaits) -> LockReport:
+    """Record what the holder may be stuck behind, and add that to the evidence of a leak."""
+    if report.waits_for and not report.waits_for.is_attempt:
+        wait = report.waits_for  # a key that is still queued says more than an attempt
 
     def add_wait(verdict: Verdict) -> Verdict:
         if verdict.kind not in LOCK_LEAKS or first_evidence([verdict], HolderWaits):
             return verdict
-        return replace(verdict, remedy=Advice.FREE_OTHER_LOCK_FIRST).with_evidence(wait)
+        remedy = Advice.FREE_OTHER_LOCK_FIRST if wait.is_likely_cause else verdict.remedy
+        return replace(verdict, remedy=remedy).with_evidence(wait)
 
-    return replace(report, verdicts=tuple(map(add_wait, report.verdicts)))
+    verdicts = tuple(map(add_wait, report.verdicts)) if report.has_finding else report.verdicts
+    return replace(report, waits_for=wait, verdicts=verdicts)
 
 
 def note_awaited_readers(
     reports: list[LockReport], readers: Mapping[Hold, bytes]
 ) -> list[LockReport]:
-    """Protect the writers that wait for a reader. A freed one would enter beside the next."""
+    """Note which writers wait for a reader. If one is freed, it enters beside the next writer."""
 
     def note(report: LockReport) -> LockReport:
         reader = readers.get(report.lock.holder.hold) if report.lock.holder else None
-        return _protect(report, HolderWaits(reader)) if reader else report
+        return _note_wait(report, HolderWaits(reader)) if reader else report
 
     return list(map(note, reports)) if readers else reports
 

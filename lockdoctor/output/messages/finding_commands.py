@@ -56,7 +56,7 @@ def _candidate_commands(finding: Finding, user_flags: UserFlags) -> Iterator[Sug
             else _suggest_show_key(verdict.key, user_flags)
         )
         return
-    if any(isinstance(evidence, HolderWaits) for evidence in verdict.evidence):
+    if (wait := first_evidence([verdict], HolderWaits)) and wait.is_likely_cause:
         yield _suggest_show_holder(finding, user_flags)  # the holder is as stuck as its waiters
         return
     match verdict.kind:

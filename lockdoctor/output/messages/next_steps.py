@@ -78,6 +78,9 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
 
 def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps of the worst block, extended to the other leaks if it is a leak."""
+    if any(_is_confirmed_leak(block.finding) for block in blocks):
+        # A job within its limit ranks first if it has more waiters, but calls for no action.
+        blocks = [b for b in blocks if classify_finding(b.finding) is not Situation.BEFORE_LIMIT]
     first = blocks[0]
     leaders = [b for b in blocks if classify_finding(b.finding) is Situation.PRESUMED_LEADER]
     if leaders and blocks[1:]:
@@ -122,6 +125,11 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     elif doubtful:
         steps.append(healthy_step(doubtful[0].finding, report))
     return [step for step in steps if step and is_short(step)]
+
+
+def _is_confirmed_leak(finding: Finding) -> bool:
+    is_leaked = finding.verdict.kind is VerdictKind.LEAKED_LOCK
+    return is_leaked and classify_finding(finding) in RELEASABLE
 
 
 def _find_first_unnamed(findings: Sequence[Finding], release: Step | None) -> Finding | None:

@@ -119,11 +119,12 @@ def classify_finding(finding: Finding) -> Situation:
     is_doubtful = is_doubtful and not names_leaking_line(finding)
     moves_by_expiry = isinstance(verdict.reason, MovesByExpiry)
     facts = set(map(type, verdict.evidence))
+    wait = first_evidence([verdict], HolderWaits)
     situations = {
         Situation.HOLDER_EXITED: lock.has_holder_exited,
         Situation.NOT_KEPT_ALIVE: lock.is_not_kept_alive and not (moves_by_expiry or is_leak),
         Situation.PRESUMED_LEADER: is_leak and lock.is_presumed_leader,
-        Situation.HOLDER_WAITS: is_leak and HolderWaits in facts,
+        Situation.HOLDER_WAITS: is_leak and wait is not None and wait.is_likely_cause,
         Situation.MAY_BE_WAITING: is_leak and lock.lock.seniority is Seniority.LATER,
         Situation.BEFORE_LIMIT: (
             verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None
@@ -369,9 +370,7 @@ def _inspect_cause(finding: Finding, report: Report) -> Step | None:
     waits = first_evidence([finding.verdict], HolderWaits)
     if waits is None or not commands.is_nameable(waits.lock):
         return None
-    return Step(
-        "Inspect that lock", commands.build_command("show", report.user_flags, [waits.lock])
-    )
+    return Step("Inspect that lock", commands.show_name_command(waits.lock, report.user_flags))
 
 
 def advice_step(finding: Finding, _: Report) -> Step:

@@ -229,8 +229,8 @@ def test_accepted_finding_is_not_selected_and_is_refused_when_named() -> None:
 
 
 def test_holder_waiting_for_another_lock_is_refused() -> None:
-    stuck = replace(a_verdict(), evidence=(HolderWaits(b"/my-lock/first"),))
-    candidate = the_candidate(a_lock_report(a_lock(), stuck))
+    stuck = replace(a_lock_report(a_lock(), a_verdict()), waits_for=HolderWaits(b"/my-lock/first"))
+    candidate = the_candidate(stuck)
 
     assert reasons(planned(candidate)) == (HolderIsWaiting(b"/my-lock/first"),)
 

@@ -3,21 +3,18 @@
 from __future__ import annotations
 
 import json
-import shlex
 
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
 from lockdoctor.commands.revoke.options import RevokeFlags
 from lockdoctor.commands.revoke.runner import build_revoke_scan_request
 from lockdoctor.config.file import Config
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope, TreatSettings
-from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.remediation.cautions import list_doubts
-from lockdoctor.remediation.plan.model import Doubt, LeftAlone, Selection
+from lockdoctor.remediation.plan.model import Doubt, Selection
 from lockdoctor.remediation.plan.refusals import NearlyDeclared, NotOverLimit
 from lockdoctor.remediation.plan.serialization import parse_plan, plan_to_json
 from lockdoctor.remediation.plan.unattended import choose_locks_to_release
@@ -121,14 +118,12 @@ def test_plan_keeps_the_doubts_of_the_scan(words, doubts):
 
 
 @pytest.mark.parametrize("words", [BY_PREFIX, BY_PREFIX[:2], (*BY_PREFIX, "--verdict", "blocking")])
-def test_blocking_hold_under_its_limit_is_only_listed_with_a_forced_command(words):
+def test_blocking_hold_under_its_limit_is_listed_and_no_command_is_suggested(words):
     plan, commands = revoke(None, *words, "--max-hold", "1h", waiters=1)
 
     assert (plan.targets, plan.offered, plan.refused) == ((), (), ())
     assert [(lock.lock, lock.under_limit_s) for lock in plan.left_alone] == [(JOB, 3600.0)]
-    (line,) = commands.include_left_alone(plan.left_alone)
-    forced, _ = revoke(None, *shlex.split(line)[2:], waiters=1)
-    assert [target.approved_holds[0].lock.name for target in forced.targets] == [JOB]
+    assert list(commands.include_left_alone(plan.left_alone)) == []
 
 
 @pytest.mark.parametrize("words", [(), ("--verdict", "blocking", "--yes")])
@@ -161,24 +156,6 @@ def test_treat_skips_a_nearly_declared_lock_and_one_within_the_longer_limit(tabl
 
     assert [skipped.why.name for skipped in choice.skipped] == ([why] if why else [])
     assert len(choice.chosen) == (why is None)
-
-
-def test_each_forced_command_names_one_lock():
-    locks = [
-        LeftAlone(
-            lock=name,
-            key=name + b"/1",
-            verdict=VerdictKind.SUSPECTED_LEAK,
-            status="blocking",
-            needs_name=True,
-            under_limit_s=60.0,
-        )
-        for name in (JOB, LEAK)
-    ]
-
-    lines = RevokeSuggestions().include_left_alone(locks)
-
-    assert [line.count("--lock-key") for line in lines] == [1, 1]
 
 
 @pytest.mark.parametrize(

@@ -277,7 +277,7 @@ def test_check_of_the_result_leaves_out_keys_that_are_no_lock(incident):
 
     result = incident.run(f"revoke {session:016x} --how release --max-hold 5s --yes")
 
-    assert result.endswith(f"Check the result:  lockdoctor show {LOCK}\n")
+    assert result.endswith(f"Check the result:  lockdoctor show {LOCK} --max-hold 5s\n")
 
 
 @pytest.mark.parametrize("selection", [LOCK, "--prefix /shop/"])

@@ -37,6 +37,18 @@ def test_writer_beside_a_reader_is_never_offered_and_the_reader_is_named(inciden
     assert keys_of(incident) == before - {reader}
 
 
+@pytest.mark.parametrize("has_reader", [True, False])
+def test_writer_with_a_long_ttl_is_offered_only_if_no_reader_blocks_it(incident, has_reader):
+    session = incident.cluster.session
+    reader = f"{READERS}/{incident.lock(READERS, session(3600)):x}" if has_reader else "no reader"
+    writer = incident.lock(LOCK, incident.lock(INTENTS, session(3600)))
+
+    screen = unwrapped(incident.run(f"revoke {LOCK} --window 5s", f"{LOCK}\n"))
+
+    assert (writer in incident.cluster.lease_ids) == has_reader
+    assert (reader in screen) == has_reader
+
+
 @pytest.mark.parametrize("prefix", ["/etcd-lock/", "/"])
 def test_step_for_a_leaked_writer_deletes_its_intent_too(incident, prefix):
     other_reader = f"{READERS}x/{incident.lock(READERS + 'x'):x}"

@@ -52,6 +52,50 @@ def test_worker_that_retries_a_leaked_lock_keeps_its_own(incident, timeout_s, pa
     assert f"/l/stock/{leaker:x}" not in keys_of(incident)
 
 
+def poll_a_job(incident):
+    """Let a session leak /l/orders, and poll /l/nightly, whose job is within its own limit."""
+    Path("lockdoctor.toml").write_text('[[lock]]\nname = "/l/nightly"\nmax_hold = "1h"\n')
+    leaker, job = incident.lock("/l/orders"), incident.lock("/l/nightly")
+    retry(incident, "/l/nightly", leaker, timeout_s=TRY_LOCK_S, pause_s=2)
+    return leaker, job
+
+
+@pytest.mark.parametrize("line", ["scan /l/", "revoke -p /l/ --yes", "revoke -p /l/"])
+def test_leaker_that_polls_a_running_job_is_freed_by_name_and_the_job_never(incident, line):
+    leaker, job = poll_a_job(incident)
+
+    (step,) = revoke_steps(incident.run(f"{line} --max-hold 35s", typed="\n"))
+    assert f"/l/orders/{leaker:x}" in keys_of(incident)
+
+    screen = incident.run(step, typed="/l/orders\n")
+    assert "has queued for /l/nightly" in screen or "--prefix" not in step  # else it is not read
+    assert keys_of(incident) - {f"/l/nightly/{leaker:x}"} == {f"/l/nightly/{job:x}"}
+
+
+def test_victim_among_many_equal_leaks_keeps_its_lock(incident):
+    """Equal locks share one analysis, which must not hide an attempt from before the run."""
+    holders = [incident.lock(f"/l/orders/{number}") for number in range(10, 30)]
+    incident.lock("/l/stock")
+    retry(incident, "/l/stock", holders[10], times=1)
+    incident.run("check /l/")
+    incident.cluster.clock.advance(6)
+
+    incident.run("revoke -p /l/ --max-hold 35s --max 30 --how release --yes")
+
+    assert keys_of(incident) == {f"/l/orders/20/{holders[10]:x}"}
+
+
+def test_step_that_inspects_the_awaited_lock_keeps_the_limit(incident):
+    incident.lock("/l/stock")
+    worker = incident.lock("/l/orders")
+    incident.lock("/l/orders")
+    incident.lock("/l/stock", worker)
+
+    screen = incident.run("show /l/orders --max-hold 1h")
+
+    assert "lockdoctor show /l/stock --max-hold 1h" in screen
+
+
 def test_step_of_a_check_without_limits_spares_the_worker(incident):
     incident.lock("/l/stock")
     retry(incident, "/l/stock", incident.lock("/l/orders"))
