@@ -101,6 +101,7 @@ async def plan_revocation(
         beyond_most=selected.beyond_most,
         left_alone=tuple(selected.left_alone),
         idle_sessions=selected.idle_sessions,
+        has_session_leak=selected.has_session_leak,
         undetermined=report.undetermined_count,
         spared=selected.spared,
         unjudged=report.unjudged.total(),

@@ -82,7 +82,9 @@ def summary_lines(tally: Tally) -> Iterator[str]:
         f" Detectable problems that were missed: {tally.missed.total():,}"
         f" of {tally.missed.total() + tally.reported.total():,}.\n"
         f"Healthy without a reason: {tally.false[REASON]:,} of {tally.checked[REASON]:,} verdicts."
-        f" Wrongly planned or revoked: {tally.wrong:,} of {tally.targets:,} targets.\n\n"
+        f" Wrongly planned or revoked: {tally.wrong:,} of {tally.targets:,} targets.\n"
+        f"Targets that their clients had not leaked: {tally.in_use['locks']:,} locks and"
+        f" {tally.in_use['sessions']:,} sessions.\n\n"
     )
     yield from degrees.lines(tally.degrees, tally.checked[PROVEN], tally.false[PROVEN])
     yield "\n| `likely` verdict | given | wrong | what it really was |\n"

@@ -26,7 +26,7 @@ from tests.simulation.predicates import (  # noqa: F401  # they register
 from tests.simulation.predicates.reasons import REASON
 from tests.simulation.predicates.registry import PREDICATES, Claim, Sentence
 from tests.simulation.recall import MISSED, Recall, recalled
-from tests.simulation.safety import wrong_targets
+from tests.simulation.safety import is_in_use, wrong_targets
 from tests.simulation.truth import NO_LEASE, Truth
 from tests.simulation.world import World
 
@@ -54,6 +54,8 @@ class Tally:
     targets: int = 0
     """Number of targets that were planned by default or remediated."""
     wrong: int = 0
+    in_use: Counter[str] = field(default_factory=Counter)
+    """The locks and sessions among the targets that their clients had not leaked."""
     degrees: Counter[Degree] = field(default_factory=Counter)
     """Statuses reported for locks with a history, counted once per lock."""
     met: Counter[str] = field(default_factory=Counter)
@@ -82,6 +84,11 @@ class Tally:
         if played.difference:
             self._fail("the two etcds differ", played.difference)
         self.targets += len(played.targets)
+        self.in_use.update(
+            "locks" if target.holds else "sessions"
+            for run, target in played.targets
+            if is_in_use(played.truth, run, target)
+        )
         for target in wrong_targets(played):
             self.wrong += 1
             self._fail("target", target)

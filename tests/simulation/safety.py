@@ -46,7 +46,22 @@ def _why_wrong(truth: Truth, run: Run, key: bytes) -> str | None:
 
 
 def _wrong_session(played: Played, run: Run, target: Target) -> Iterator[str]:
-    """Yield a problem if a lease that was planned as a keyless session has keys."""
-    keys = played.truth.keys_on(target.lease_id, run.ended_at)
-    if keys:
-        yield f"lease {target.lease_id:x} at {run.look}: it carries {keys}"
+    """Yield a problem if a lease that was planned as a leaked session has keys, or is in use."""
+    subject = f"lease {target.lease_id:x} at {run.look}"
+    if keys := played.truth.keys_on(target.lease_id, run.ended_at):
+        yield f"{subject}: it carries {keys}"
+    elif is_in_use(played.truth, run, target) and run.limits.max_idle_session_s is None:
+        yield f"{subject}: its client still uses it"
+
+
+def is_in_use(truth: Truth, run: Run, target: Target) -> bool:
+    """
+    Return whether the client had not leaked the target, and would have released or closed it.
+
+    That is no fault of lockdoctor if the operator's own limit was too short, but it is counted.
+    """
+    lease = truth.leases.get(target.lease_id)
+    if lease is None or min(lease.forgotten_at, lease.ended_at) <= run.ended_at:
+        return False
+    keys = (truth.key_at(hold.key, run.read_at) for hold in target.holds)
+    return not target.holds or any(key and key.forgotten_at > run.ended_at for key in keys)

@@ -19,6 +19,7 @@ from lockdoctor.commands.revoke.options import RevokeFlags
 from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.model.history_rows import StoredScan
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.options.cluster import LimitFlags, decode_hex_flag, select_prefixes
 from lockdoctor.output.messages.suggested_commands import (
@@ -27,12 +28,13 @@ from lockdoctor.output.messages.suggested_commands import (
     FlagValue,
     Target,
     build_command,
+    is_nameable,
     revoke_command,
     scan_command,
     show_name_command,
 )
 from lockdoctor.remediation.plan import refusals
-from lockdoctor.remediation.plan.model import LeftAlone, Refusal, RevokePlan
+from lockdoctor.remediation.plan.model import ApprovedHold, LeftAlone, Refusal, RevokePlan
 
 MAX_NAMED_KEYS = 10
 """The maximum number of keys that one suggested command names."""
@@ -73,6 +75,8 @@ _HISTORY_FLAGS = ("--history", "--no-history")
 _EXECUTION_FLAGS = ("--verify", "--pause", "--continue-on-error", *_HISTORY_FLAGS)
 _NO_OTHER_TARGETS: Flags = {"--lock-key": None, "--sessions": None, "--whole-prefix": None}
 """Flag changes that drop every other way of selecting targets; None removes a flag."""
+_PROMPT: Flags = {"--plan": None, "--verdict": None}
+"""Flag changes that let a command ask. Like --yes, these two flags rule out a question."""
 
 
 class RevokeSuggestions(Struct, frozen=True):
@@ -136,11 +140,10 @@ class RevokeSuggestions(Struct, frozen=True):
         """Return this command with --how release; None if it executes a saved plan."""
         return None if self.flags.from_plan else self._repeat_with({"--how": "release"})
 
-    def include_idle_sessions(self, total: int) -> str:
-        """Return a command that selects every kept-alive keyless lease, and no lock."""
-        return self._build_revoke(
-            {**_NO_OTHER_TARGETS, "--sessions": True, "--force": True}, count=total
-        )
+    def offer_idle_sessions(self, total: int) -> str:
+        """Return a command that asks about every kept-alive keyless lease, and about no lock."""
+        flags = {**_NO_OTHER_TARGETS, **_PROMPT, "--sessions": True}
+        return self._build_revoke(flags, count=total)
 
     def select_prefix(self, prefix: bytes) -> str:
         """Return this command with --prefix, for a prefix that the user named as a lock."""
@@ -180,6 +183,19 @@ class RevokeSuggestions(Struct, frozen=True):
             name for name in names if name and len(name) <= MAX_NAME_BYTES and b"\0" not in name
         ]
         return [show_name_command(name, user_flags, flags) for name in short[:2]]
+
+    def monitor(self, holds: Sequence[ApprovedHold]) -> str | None:
+        """Return the `init` command for locks that were just freed; None if none can be named."""
+        # A queue gets a trailing slash, so that /jobs/orders/ does not match /jobs/orders-archive.
+        prefixes = dict.fromkeys(
+            hold.lock.name.removesuffix(b"/") + b"/" if hold.has_queue else hold.lock.name
+            for hold in holds
+            if is_nameable(hold.lock.name)
+        )
+        if not prefixes:
+            return None
+        user_flags, flags = self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
+        return scan_command(list(prefixes)[:MAX_NAMED_KEYS], user_flags, flags, name="init")
 
     def _repeat_with(self, changes: Flags) -> str:
         """Return this run's `revoke` command, for the same targets, with some flags changed."""
@@ -236,7 +252,9 @@ def _find_overrides(reason: refusals.RefusalReason) -> Flags | None:
     """Return the flag changes that get past a refusal; None if there are none that are safe."""
     match reason:
         case refusals.NotKeptAlive() | refusals.NoLimit() | refusals.NeedsPerson():
-            return {"--plan": None, "--verdict": None}  # these, like --yes, rule out a question
+            return _PROMPT
+        case refusals.NotJudged(verdict=VerdictKind.LEAKED_SESSION | VerdictKind.SESSION_PILE_UP):
+            return _PROMPT
         case refusals.NotJudged(selector=str(selector)):
             return {"--verdict": [selector]}
         case refusals.NotJudged() | refusals.NotOverLimit():

@@ -367,8 +367,10 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
         yield NoWrapText(f"  {commands.raise_max(selected)}")
     if plan.idle_sessions:
         leases = count(plan.idle_sessions, "keyless lease")
-        yield Text(f"Left alone: {leases} that may belong to a session pool. To include them:")
-        yield NoWrapText(f"  {commands.include_idle_sessions(selected + plan.idle_sessions)}")
+        yield Text(f"Left alone: {leases} that may belong to a session pool.")
+    if plan.idle_sessions and plan.has_session_leak:
+        yield Text("To be asked about them, run this on a terminal:")
+        yield NoWrapText(f"  {commands.offer_idle_sessions(selected + plan.idle_sessions)}")
 
 
 def _render_keep_session(targets: Sequence[Target], commands: RevokeSuggestions) -> Parts:
@@ -414,8 +416,14 @@ def render_revoke_summary(
     report: RemediationReport,
     commands: RevokeSuggestions = _NO_FLAGS,
     last_scan: StoredScan | None = None,
+    unmonitored: Sequence[ApprovedHold] = (),
 ) -> Parts:
-    """Render what follows the results: the totals, why the run stopped, and the next step."""
+    """
+    Render what follows the results: the totals, why the run stopped, and the next steps.
+
+    Args:
+        unmonitored: The freed locks for which to suggest `init`.
+    """
     plan = report.plan
     totals = Counter(RESULT_MESSAGES[result.result] for result in report.results)
     totals["not attempted"] = len(plan.targets) - len(report.results)
@@ -428,10 +436,13 @@ def render_revoke_summary(
     if restart := describe_restart(report.results):
         yield Text(restart, style="bold")
     touches_locks = any(result.target.approved_holds for result in report.results)
+    steps = []
     if touches_locks and plan.prefixes and commands.flags.verify_s is None:
-        yield StepList(
-            [Step("Check the result", line) for line in commands.check_result(plan, last_scan)]
-        )
+        steps = [Step("Check the result", line) for line in commands.check_result(plan, last_scan)]
+    if line := commands.monitor(unmonitored):
+        steps.append(Step("Watch from cron", line))
+    if steps:
+        yield StepList(steps)
 
 
 def render_verification(report: RemediationReport) -> Parts:

@@ -34,7 +34,7 @@ from lockdoctor.commands.revoke.render import (
 from lockdoctor.config.user_flags import build_user_flags, format_limit_flags
 from lockdoctor.core.formatting import display_name, duration
 from lockdoctor.core.interfaces import StopRequest
-from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import try_parse_lease_id
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.notes import UnmatchedTable
@@ -65,6 +65,7 @@ from lockdoctor.remediation.plan.model import (
     DEFAULT_VERDICTS,
     SELECTABLE_VERDICTS,
     ActionResult,
+    ApprovedHold,
     Doubt,
     RemediationReport,
     RevokePlan,
@@ -500,7 +501,9 @@ async def _execute_and_verify(
         _print(run, [""])
     report = await execute_plan(context, plan, options, stop, on_result)
     record_released_holds(run.setup, plan.cluster_id, report.results)
-    _print(run, render_revoke_summary(report, commands, find_last_scan(run.setup, plan.cluster_id)))
+    last_scan = find_last_scan(run.setup, plan.cluster_id)
+    unmonitored = _list_unmonitored_locks(run, report) if run.will_prompt else []
+    _print(run, render_revoke_summary(report, commands, last_scan, unmonitored))
     if flags.verify_s is None or stop.reason:
         return report
     if list_released_holds(report.results):
@@ -518,6 +521,18 @@ async def _execute_and_verify(
         return report
     _print(run, render_verification(verified))
     return replace(verified, stopped=report.stopped or verified.stopped)
+
+
+def _list_unmonitored_locks(run: _RevokeRun, report: RemediationReport) -> list[ApprovedHold]:
+    """Return the holds that were freed, unless the config file gives their locks a limit."""
+    configured = run.setup.config.build_policy({})
+    return [
+        hold
+        for result in report.results
+        if result.result is Result.DONE
+        for hold in result.target.approved_holds
+        if hold.is_holder and not configured.has_limit(hold.lock.name)
+    ]
 
 
 def _print(run: _RevokeRun, parts: Iterable[RenderableType]) -> None:

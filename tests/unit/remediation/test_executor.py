@@ -367,7 +367,7 @@ def test_session_leak_is_revoked_except_for_leases_with_keys() -> None:
         for n in range(60):
             fixture.cluster.at(fixture.clock.now() + n / 5, fixture.session)
         in_use = fixture.leak(b"/l/other")
-        plan = await fixture.plan(sessions=True, max_targets=100, prefixes=())
+        plan = await fixture.plan(sessions=True, even_if_healthy=True, max_targets=100, prefixes=())
 
         assert len(plan.targets) > 10
         assert in_use not in {target.lease_id for target in plan.targets}

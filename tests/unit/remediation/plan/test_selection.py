@@ -127,8 +127,8 @@ def some_sessions() -> Report:
     return a_report(
         a_lock_report(),
         sessions=(
-            a_session(1, VerdictKind.UNDETERMINED),
-            *(a_session(lease) for lease in range(2, 6)),
+            replace(a_session(1, VerdictKind.UNDETERMINED), is_abandoned=True),
+            *(replace(a_session(lease), is_abandoned=lease < 5) for lease in range(2, 6)),
         ),
         session_verdicts=(
             replace(leak, confidence=Confidence.LIKELY, leases=(LeaseId(2), LeaseId(1))),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import re
 from collections.abc import Iterator
 from datetime import datetime
 from pathlib import Path
@@ -78,3 +79,23 @@ def test_empty_plan_is_saved_but_not_suggested(capfd: pytest.CaptureFixture[str]
 
     assert "--from-plan" not in capfd.readouterr().out
     assert json.loads(Path("plan.json").read_text())["targets"] == []
+
+
+@pytest.mark.parametrize(
+    ("line", "config", "step"),
+    [
+        ("revoke /l/job", "", "lockdoctor init /l/job/"),
+        ("revoke /l/key --kind lock", "", "lockdoctor init /l/key --kind lock"),
+        ("revoke /l/job --force --yes", "", None),
+        ("revoke /l/job", '[[lock]]\nname = "/l/job"\nmax_hold = "5s"\n', None),
+    ],
+)
+def test_prompt_suggests_init_for_a_freed_lock_without_a_limit(incident, line, config, step):
+    Path("lockdoctor.toml").write_text(config)
+    incident.lock("/l/job")
+    incident.cluster.put(b"/l/key", b"worker-1", incident.cluster.session(15))
+
+    screen = incident.run(line, typed=f"{line.split()[1]}\n")
+
+    assert len(incident.cluster.key_names) == 1
+    assert re.findall(r"lockdoctor init .*", screen) == ([step] if step else [])

@@ -347,14 +347,16 @@ def test_command_suggested_for_refused_quarantine_keeps_how_and_dry_run():
     run_remediation_scenario(scenario)
 
 
-def test_command_suggested_for_idle_sessions_plans_all_of_them_and_no_lock():
+@pytest.mark.parametrize("is_leak", [True, False])
+def test_idle_sessions_get_a_command_that_asks_and_only_if_sessions_leak(is_leak):
     async def scenario(fixture):
-        idle = {fixture.session() for _ in range(12)}
+        idle = {fixture.session() for _ in range(50 if is_leak else 12)}
         lock(fixture)
         plan, commands = await fixture.command("--sessions", "-p", "/l/", "--yes")
-        (line,) = printed_commands(plan, commands)
+        plans = [await paste(fixture, line) for line in printed_commands(plan, commands)]
 
-        assert plan.targets == ()
-        assert {target.lease_id for target in (await paste(fixture, line)).targets} == idle
+        assert [other.targets for other in (plan, *plans)] == [()] * (1 + is_leak)
+        offered = {target.lease_id for other in plans for target in other.offered}
+        assert offered == (idle if is_leak else set())
 
     run_remediation_scenario(scenario)
