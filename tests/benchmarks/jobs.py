@@ -26,7 +26,15 @@ from lockdoctor.commands.demo.clients import LockClient, Session
 from tests.benchmarks.figures import Spread
 from tests.benchmarks.scans import EXAMINED, PREFIX, TIMEOUT
 from tests.benchmarks.usage import BenchError, RunSpread, Usage, measured
-from tests.benchmarks.writes import join_queue, put_data, register, take_locks, take_turns
+from tests.benchmarks.writes import (
+    join_queue,
+    put_data,
+    put_tokens,
+    register,
+    replacing_key,
+    take_locks,
+    take_turns,
+)
 from tests.support.etcd.servers import EtcdServer
 from tests.support.paths import ROOT
 
@@ -95,6 +103,13 @@ def _data(address: str, size: int, _: ExitStack) -> None:
     put_data(address, PREFIX + b"app/", size, 300)
 
 
+def _tokens(address: str, size: int, clients: ExitStack) -> None:
+    """Fill a busy directory with keys of different TTLs, beside one leaked lock."""
+    put_tokens(address, PREFIX + b"tokens/", size - 1, TTL_S)
+    clients.enter_context(replacing_key(address, PREFIX + b"tokens/busy"))
+    _renewed(address, 1, clients)
+
+
 def _cron(job: Job) -> list[Job]:
     return [job._replace(name=f"{nth} {job.name}", minutes=at) for nth, at in CHECKS.items()]
 
@@ -150,6 +165,15 @@ WORKS = {
         (10_000, 100_000),
         lambda address, size, _: register(address, PREFIX, size, TTL_S),
         [Job("snapshot", SNAPSHOT, "{0:,} leased keys"), Job("check", CHECK, "skipped {0:,} ")],
+    ),
+    "tokens": Work(
+        (1_000, 10_000),
+        _tokens,
+        [
+            Job("scan", SCAN.replace("/bench/", "/bench/tokens/"), "{0:,} leased keys"),
+            Job("scan beside a leak", SCAN, "/bench/000000 +suspect"),
+            Job("check", CHECK, "skipped {0:,} "),
+        ],
     ),
     "plain-keys": Work(
         (30_000, 300_000), _data, [Job("snapshot", f"{SNAPSHOT} {LONG}", "500 locks")]

@@ -3,7 +3,10 @@
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Awaitable, Callable, Iterable
+import contextlib
+import threading
+from collections.abc import Awaitable, Callable, Iterable, Iterator
+from concurrent.futures import ThreadPoolExecutor
 from typing import TypeVar
 
 from lockdoctor.core.locks.leases import LeaseId
@@ -65,6 +68,43 @@ def register(address: str, prefix: bytes, count: int, ttl_s: int) -> None:
             await _run_concurrently(put, range(count))
 
     asyncio.run(write())
+
+
+def put_tokens(address: str, prefix: bytes, count: int, min_ttl_s: int) -> None:
+    """Write keys in no known layout, each on a lease with a TTL that no other has."""
+
+    async def write() -> None:
+        async with writing(address) as writer:
+
+            async def put(number: int) -> None:
+                lease_id = await writer.grant(min_ttl_s + number)
+                await writer.put(b"%s%06d" % (prefix, number), b"token", lease_id)
+
+            await _run_concurrently(put, range(count))
+
+    asyncio.run(write())
+
+
+@contextlib.contextmanager
+def replacing_key(address: str, key: bytes) -> Iterator[None]:
+    """Replace a leased key once a second, until the block ends."""
+    stopped = threading.Event()
+
+    async def replace() -> None:
+        async with writing(address) as writer:
+            while not stopped.is_set():
+                lease_id = await writer.grant(LOCK_TTL_S)
+                await writer.put(key, b"token", lease_id)
+                await asyncio.sleep(1)
+                await writer.revoke(lease_id)
+
+    with ThreadPoolExecutor(1) as pool:
+        replacer = pool.submit(asyncio.run, replace())
+        try:
+            yield
+        finally:
+            stopped.set()
+        replacer.result()
 
 
 def take_turns(address: str, prefix: bytes, holds: int) -> None:
