@@ -37,6 +37,10 @@ class Interval(Struct, frozen=True, gc=False):
         """Return this interval shifted earlier by `seconds`."""
         return Interval(self.earliest - seconds, self.latest - seconds)
 
+    def intersect(self, other: Interval) -> Interval:
+        """Return the times that are in both intervals. Without any, it ends before it begins."""
+        return Interval(max(self.earliest, other.earliest), min(self.latest, other.latest))
+
 
 def infer_deadline(sample: LeaseSample) -> Interval:
     """

@@ -105,7 +105,10 @@ class Leadership(Struct, frozen=True):
         return (
             self.last_asked_by_term.get(later.raft_term, -math.inf)
             >= later.answered_at + TERM_CONFIRM_DELAY_S
-            and not self._has_promotion_between(earlier.asked_at, later.answered_at)
+            and not (
+                self.promotion_times
+                and self._has_promotion_between(earlier.asked_at, later.answered_at)
+            )
             and len(self.leaders_by_term.get(later.raft_term, ())) <= 1
         )
 

@@ -355,7 +355,8 @@ class TraceBuilder:
         # one, the earlier bound no longer holds.
         if previous is None or refreshed_by > previous.asked_at:
             self._refreshed_by = refreshed_by
-        self._refreshed_by = min(refreshed_by, self._refreshed_by)
+        else:
+            self._refreshed_by = min(refreshed_by, self._refreshed_by)
         self._previous = sample
 
     def _merge_sample(
@@ -370,9 +371,6 @@ class TraceBuilder:
         """
         granted_s = sample.granted_ttl_s
         renewal_count = count_min_renewals(current, sampled, granted_s)
-        overlap = Interval(
-            max(current.earliest, sampled.earliest), min(current.latest, sampled.latest)
-        )
         # The last sample that provably came before the increase, if there was one.
         before = self._last_sample_before_increase(previous, sampled) if renewal_count else previous
         # A client that renews every second moves the deadline by one second per sample, which
@@ -383,7 +381,7 @@ class TraceBuilder:
             current, before = self._superseded if renewal_count else (current, before)
         if renewal_count:
             self._deadline, self._bounding_sample, self._superseded = sampled, sample, None
-        elif overlap.earliest >= overlap.latest:
+        elif (overlap := current.intersect(sampled)).earliest >= overlap.latest:
             # The intervals do not overlap, but are too close to prove a renewal.
             self._superseded = self._superseded or (current, self._bounding_sample or previous)
             self._deadline, self._bounding_sample = sampled, sample
@@ -418,7 +416,9 @@ class TraceBuilder:
         Args:
             sampled: The deadline according to the new sample.
         """
-        if count_min_renewals(infer_deadline(previous), sampled, previous.granted_ttl_s):
+        if previous is self._bounding_sample or count_min_renewals(
+            infer_deadline(previous), sampled, previous.granted_ttl_s
+        ):
             return previous
         # Fall back to the sample that gave the old deadline its upper bound. It is set from the
         # first usable sample on; `or previous` only satisfies the type.
