@@ -1,5 +1,5 @@
 """
-Group locks that differ only in their names, so that only a few per group need to be analyzed.
+Group locks that differ only in their names, so that only one per group needs to be analyzed.
 
 Nearly all locks in a large cluster have one key, on a lease of its own, and nothing happens to
 them. The grouping keys contain everything else that a rule reads about such a lock.

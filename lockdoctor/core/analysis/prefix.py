@@ -26,8 +26,8 @@ _COVERAGE_GAP_REASONS = {
     GapReason.FELL_BEHIND: CoverageGapReason.WATCH_FELL_BEHIND,
 }
 
-MAX_ANALYZED_PER_GROUP = 3
-"""How many locks of an equivalent group are analyzed. No output line names more locks than this."""
+MAX_NAMED_PER_GROUP = 3
+"""How many locks of an equivalent group get their own report. No output line names more."""
 
 MAX_PLAIN_KEYS = 10
 """With more keys than this that have no lease and match no recipe, all of them count as data."""
@@ -156,24 +156,21 @@ class PrefixAnalyzer:
         return self._product_data_ids if plain else frozenset()
 
     def _analyze_group(self, group: list[Lock]) -> Iterator[LockReport]:
-        """Analyze the first few locks of an equivalent group; the last report covers the rest."""
-        *first, last = map(self.analyze_lock, group[:MAX_ANALYZED_PER_GROUP])
-        yield from first
-        if not group[MAX_ANALYZED_PER_GROUP:]:
-            yield last
+        """Analyze one lock of an equivalent group. The first few get a report of their own."""
+        report = self.analyze_lock(group[0])
+        if len(group) == 1:
+            yield report
             return
-        last = replace(
-            last,
-            equivalents=group[MAX_ANALYZED_PER_GROUP:],
-            # Lets the report estimate each equivalent lock's age from its create revision.
-            write_rate=self.context_builder.hold_ages.write_rate,
-        )
-        if last.verdict.severity:
-            # Each finding is accepted, stored and revoked individually, so it needs its own report.
-            # Start one lock earlier, to include the one that `last` was built for.
-            yield from map(last.for_lock, group[MAX_ANALYZED_PER_GROUP - 1 :])
-        else:
-            yield last
+        # The write rate lets a report estimate each equivalent lock's age from its create revision.
+        write_rate = self.context_builder.hold_ages.write_rate
+        report = replace(report, write_rate=write_rate)
+        # Each finding is accepted, stored and revoked individually, so it needs its own report.
+        if report.verdict.severity or len(group) <= MAX_NAMED_PER_GROUP:
+            yield from map(report.for_lock, group)
+            return
+        *first, last = map(report.for_lock, group[:MAX_NAMED_PER_GROUP])
+        yield from first
+        yield replace(last, equivalents=group[MAX_NAMED_PER_GROUP:], write_rate=write_rate)
 
     def analyze_lock(self, lock: Lock, *, is_released: bool = False) -> LockReport:
         """Build one lock's context, apply the rules to it, and return its report."""

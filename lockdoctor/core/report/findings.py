@@ -109,7 +109,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
     def for_lock(self, lock: Lock) -> LockReport:
         """Return a report for just one of the locks that this report covers."""
         key, age = lock.holder, self.age
-        # Only a report with equivalents has a write rate. Any other already covers a single lock.
+        # Only the report of a group has a write rate. Any other already covers a single lock.
         if not (self.write_rate and key and age):
             return self
         if age.estimated_s is not None:

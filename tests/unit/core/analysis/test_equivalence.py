@@ -221,6 +221,10 @@ def output_lines(report: Report) -> list[str]:
     return out.getvalue().splitlines()
 
 
+def group_nothing(locks, _):
+    return ([lock] for lock in locks)
+
+
 @pytest.mark.timeout(70 * MIXTURES)
 @pytest.mark.parametrize("kind", RUNS)
 @pytest.mark.parametrize(
@@ -234,7 +238,7 @@ def test_grouping_equivalent_locks_does_not_change_the_report(
 
     def compared(data: ScanData) -> Report:
         report = analyze(data)
-        with patch("lockdoctor.core.analysis.prefix.MAX_ANALYZED_PER_GROUP", 10**6):
+        with patch("lockdoctor.core.analysis.prefix.group_equivalent_locks", group_nothing):
             one_by_one = analyze(data)
         assert report.all_locks == one_by_one.lock_groups
         assert output_lines(report) == output_lines(one_by_one)
@@ -255,7 +259,7 @@ def test_grouping_equivalent_locks_does_not_change_the_report(
     assert sum(counted) > len(counted)
 
 
-def test_output_for_300_equivalent_locks_analyzes_only_three(tmp_path: Path) -> None:
+def test_output_for_300_equivalent_locks_needs_only_three_reports(tmp_path: Path) -> None:
 
     def begin(cluster: FakeCluster) -> None:
         for number in range(300):

@@ -1,7 +1,7 @@
 """
 No rule reads what the two shortcuts of the analysis ignore.
 
-Of locks that differ only in their names, three are analyzed (core/analysis/equivalence.py). And
+Of locks that differ only in their names, one is analyzed (core/analysis/equivalence.py). And
 `check` skips a lock while its key stays the same (core/analysis/across_runs/verdict_cache.py). A
 rule that reads something that they ignore fires for one lock, and stays silent beside similar ones.
 """
