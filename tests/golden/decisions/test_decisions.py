@@ -1,0 +1,218 @@
+"""
+What the real commands decide and delete in each scene, compared with the record beside this file.
+
+A line gives a command, who runs it, and the result:
+
+    allow       It is planned. A prompt confirms all such targets with one answer.
+    ask         A prompt asks about it alone. Here, the answer is always yes.
+    refuse      It was selected and refused, above all for the reason that follows.
+    nothing     The command did not select anything.
+"""
+
+from __future__ import annotations
+
+import functools
+import re
+import tempfile
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.cli import main
+from lockdoctor.commands.revoke import runner
+from lockdoctor.history.sqlite_store import open_history
+from lockdoctor.remediation import prompt
+from lockdoctor.remediation.plan.serialization import plan_to_json
+from tests.golden.decisions.scenes import SCENES, SESSION_SCENES, Clients
+from tests.support.approval import Approval
+from tests.support.commands.incident import open_incident
+from tests.support.factories.history import a_clock
+from tests.support.fakes import cluster as fakes
+from tests.support.fakes.key_writer import FakeKeyWriter
+
+pytestmark = pytest.mark.slow
+
+TREAT = 'treat = "revoke"\ntreat_min_held = {}\ntreat_min_runs = 2\ntreat_max_per_run = 9\n'
+CHECKS = 4
+CHECK_INTERVAL_S = 20
+DOUBTFUL = "--verdict suspect --verdict blocking --verdict no-lease"
+ASKED, SAVED = ("prompt", "--yes"), ("prompt", "--yes", "--plan")
+LOCK_COMMANDS = {
+    "revoke NAME": SAVED,
+    "revoke NAME --force": SAVED,
+    "revoke NAME --kind lock": ASKED,
+    f"revoke NAME {DOUBTFUL}": ASKED,
+    "revoke NAME --how release": ASKED,
+    "revoke NAME --how quarantine": ("--yes",),
+    "revoke NAME --include-outside-keys": ASKED,
+    "revoke NAME --include-outside-keys --max-keys 20": ("--yes",),
+    "revoke NAME --min-held 1h": ("--yes",),
+    "revoke LEASE": ASKED,
+    "revoke --lock-key KEY --kind lock --force": ASKED,
+    "revoke -p PREFIX": SAVED,
+    "revoke -p PREFIX --force": ASKED,
+    "revoke -p PREFIX --kind lock": ASKED,
+    f"revoke -p PREFIX {DOUBTFUL}": ASKED,
+    f"revoke -p PREFIX --kind lock {DOUBTFUL}": ASKED,
+    "revoke -p PREFIX --verdict suspected-leak": ("--yes",),
+    "revoke -p PREFIX --how release": ("--yes",),
+    "revoke -p PREFIX --whole-prefix": ASKED,
+    "check": ("--treat",),
+    "check --kind lock": ("--treat",),
+}
+"""Each command, and who runs it. --plan includes the --from-plan that executes the plan."""
+SESSION_COMMANDS = {
+    "revoke --sessions": SAVED,
+    "revoke --sessions --force": ASKED,
+    "revoke --sessions --how release": ("--yes",),
+    "revoke LEASE": ASKED,
+    "revoke LEASE --force": ASKED,
+    "check": ("--treat",),
+}
+
+
+@pytest.fixture(autouse=True)
+def _fast(monkeypatch):
+    """Spare the 2,000 commands the CPU time that decides nothing."""
+    monkeypatch.setattr(fakes, "POLL_S", 0.25)
+    monkeypatch.setattr(main, "load_command", functools.cache(main.load_command))
+
+
+@functools.cache
+def read_empty_history():
+    """Return the bytes of a new history. Creating one takes a third of a command's time."""
+    with tempfile.TemporaryDirectory() as directory:
+        with open_history(Path(directory, "history"), a_clock()):
+            pass
+        return Path(directory, "history").read_bytes()
+
+
+def decide(directory, capfd, scene, command, who):
+    """Run a command in a scene of its own, and describe the result."""
+    plans, writes = [], []
+    with open_incident(directory, capfd) as incident, pytest.MonkeyPatch.context() as patch:
+        clients, cluster = Clients(incident.cluster), incident.cluster
+        limit = re.match(r"max_hold = (.*)", scene.settings)
+        treat = TREAT.format(limit[1] if limit else '"3s"') if who == "--treat" else ""
+        table = f'[[prefix]]\nprefix = "{scene.prefix}"\n{treat}'
+        Path("lockdoctor.toml").write_text(table + scene.settings)
+        Path("history.sqlite3").write_bytes(read_empty_history())
+        scene.start(clients)
+        if scene.is_scanned_first:
+            incident.run(f"scan {scene.prefix}")
+        spy_on_plans(patch, plans)
+        spy_on_writes(patch, writes)
+        patch.setattr(prompt, "ask", lambda *_: prompt.Answer.CONFIRM)
+        line = fill_in(f"{command} {scene.flags}", scene, clients)
+        if who == "--treat":
+            for _ in range(CHECKS):
+                incident.run(re.sub(r"--(window|max) \S+", "", line) + " --treat")
+                cluster.clock.advance(CHECK_INTERVAL_S)
+        elif who == "--plan":
+            incident.run(f"{line} --plan plan.json")
+            if incident.status == 0:
+                address = "".join(re.findall(r"--endpoints \S+", line))
+                incident.run(f"revoke --from-plan plan.json --yes {address}")
+        else:
+            incident.run(*((line, "") if who == "prompt" else (f"{line} --yes",)))
+    assert incident.status != 2 or who == "--treat", "the scene's config or the command is invalid"
+    parts = [*describe_plan(plans[0])] if plans else []
+    parts += summarize(writes)
+    if who != "--treat":
+        parts.append(f"exit {incident.status}")
+    return with_letters("; ".join(parts), clients)
+
+
+def summarize(writes):
+    """Join the writes of each kind, in their order."""
+    by_verb = {}
+    for verb, subject in writes:
+        by_verb.setdefault(verb, []).append(subject)
+    return [" ".join([verb, *subjects]) for verb, subjects in by_verb.items()] or ["no write"]
+
+
+def spy_on_plans(patch, plans):
+    render = runner.render_revoke_plan
+
+    def record(plan, *args, **options):
+        plans.append(plan)
+        return render(plan, *args, **options)
+
+    patch.setattr(runner, "render_revoke_plan", record)
+
+
+def spy_on_writes(patch, writes):
+    """Record each write that takes effect."""
+    act = FakeKeyWriter._act
+
+    def record(writer, step, action):
+        touched, leases = len(writer.touched), writer._cluster.lease_ids
+        effect = act(writer, step, action)
+        keys = [key.key.decode() for _, key in writer.touched[touched:]]
+        if keys:
+            shown = f"{len(keys)} keys" if keys[3:] else " ".join(keys)
+            writes.append(("moved" if step == "move" else "deleted", shown))
+        writes.extend(("revoked", f"{lease:016x}") for lease in leases - writer._cluster.lease_ids)
+        return effect
+
+    patch.setattr(FakeKeyWriter, "_act", record)
+
+
+def describe_plan(plan):
+    for word, targets in (("allow", plan.targets), ("ask", plan.offered)):
+        if targets:
+            yield " ".join([word, *map(name_target, targets)])
+    for refusal in plan_to_json(plan)["refused"]:
+        yield f"refuse {refusal['key'] or refusal['lease']} ({refusal['reasons'][0]['kind']})"
+    if not (plan.targets or plan.offered or plan.refused):
+        yield "nothing"
+
+
+def name_target(target):
+    return target.holds[0].key.decode() if target.holds else f"{target.lease_id:016x}"
+
+
+def fill_in(command, scene, clients):
+    lease = f"{next(iter(clients.letters), 0x694DA2B1945DBCFF):016x}"
+    for word, value in (("NAME", scene.name), ("KEY", scene.key), ("PREFIX", scene.prefix)):
+        command = command.replace(word, value)
+    for lease_id, letter in list(clients.letters.items())[:3]:
+        command = re.sub(rf"/{letter}\b", f"/{lease_id:016x}", command)
+    return command.replace("LEASE", lease)
+
+
+def with_letters(text, clients):
+    for lease_id, letter in clients.letters.items():
+        text = text.replace(f"{lease_id:016x}", letter)
+    return text
+
+
+def record_scene(directory, capfd, scene, commands):
+    settings = "; ".join(scene.settings.splitlines())
+    lines = [
+        scene.start.__doc__,
+        f"[[prefix]] {scene.prefix}; {settings} {scene.flags}".strip("; "),
+    ]
+    for command, callers in commands.items():
+        results = {}
+        for who in callers:
+            result = decide(tempfile.mkdtemp(dir=directory), capfd, scene, command, who)
+            results.setdefault(result, []).append(who)
+        shown = command.replace("NAME", scene.name).replace("KEY", scene.key)
+        lines.append(f"\n{shown.replace('PREFIX', scene.prefix).replace('LEASE', 'A')}")
+        lines += [f"  {', '.join(who) + ':':<23}{result}" for result, who in results.items()]
+    return "\n".join(lines) + "\n"
+
+
+@pytest.mark.parametrize("name", [*SCENES, *SESSION_SCENES])
+def test_decisions_match_the_record(name, tmp_path, capfd, pytestconfig):
+    scene = SCENES.get(name) or SESSION_SCENES[name]
+    commands = LOCK_COMMANDS if name in SCENES else SESSION_COMMANDS
+
+    record = record_scene(tmp_path, capfd, scene, commands)
+
+    Approval(Path(__file__).parent, pytestconfig).require({name: record})
+
+
+def test_every_record_has_a_scene(pytestconfig):
+    Approval(Path(__file__).parent, pytestconfig).require_no_others({*SCENES, *SESSION_SCENES})
