@@ -54,11 +54,6 @@ from lockdoctor.remediation.executor import ExecutionOptions, execute_plan
 from lockdoctor.remediation.history_update import record_released_holds
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.not_found import explain_not_found, look_up_name_records
-from lockdoctor.remediation.padded_keys import (
-    has_padded_key,
-    keep_padded_keys_apart,
-    refuse_protected_keys,
-)
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.messages import RESULT_MESSAGES, format_target_name
 from lockdoctor.remediation.plan.model import (
@@ -304,23 +299,8 @@ def run_revoke(flags: RevokeFlags) -> int:
             flags.selects_keys or selection.is_named or flags.sessions
         ):
             run = replace(run, setup=repeat_last_scan(run.setup) or run.setup)
-        if selection.is_named and not selection.may_prompt:
-            plan = _plan_names_in_script(run, selection)
-        else:
-            plan = _scan_and_plan(run, selection)
+        plan = _scan_and_plan(run, selection)
     return _confirm_and_execute(run, plan, has_implied_prefixes=run.flags is not flags)
-
-
-def _plan_names_in_script(run: _RevokeRun, selection: Selection) -> RevokePlan:
-    """Plan a script's named targets, by the rules of remediation/padded_keys.py."""
-    policy, acceptances = run.setup.policy, run.setup.config.acceptances
-    apart = dataclasses.replace(run.setup, policy=keep_padded_keys_apart(policy))
-    plan = _scan_and_plan(replace(run, setup=apart), selection)
-    if selection.even_if_healthy or not has_padded_key(plan, policy):
-        return plan
-    return run.runner.run_read_only(
-        lambda context: refuse_protected_keys(context, plan, policy, acceptances)
-    )
 
 
 def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:

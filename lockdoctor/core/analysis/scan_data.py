@@ -25,7 +25,7 @@ from lockdoctor.core.locks.configured_kinds import NO_SURROUNDINGS, Surroundings
 from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.hand_made import list_holds
 from lockdoctor.core.locks.leases import LeadershipProbe, LeaseId, NoSampleReason, Sample
-from lockdoctor.core.locks.locks import Hold, KeySnapshot, Lock, LockId, LockKey
+from lockdoctor.core.locks.locks import Hold, KeySnapshot, Kind, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.progress_page import PageSample
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
@@ -230,8 +230,9 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def first_holds(self) -> frozenset[Hold]:
-        """The keys that held their locks in the first snapshots."""
-        return list_holds(lock for prefix in self.prefixes for lock in prefix.first_locks)
+        """The keys that held their locks in the first snapshots, except for ignored ones."""
+        locks = (lock for prefix in self.prefixes for lock in prefix.first_locks)
+        return list_holds(lock for lock in locks if lock.kind is not Kind.IGNORE)
 
     def _group_locks(self, prefix_data: PrefixData) -> tuple[list[Lock], list[Lock]]:
         """Return a prefix's locks in its first and last snapshot, grouping the last if needed."""

@@ -62,13 +62,6 @@ def _keeps_kind(lock: Lock, kind: Kind, policy: Policy) -> bool:
     if lock.has_fixed_kind:
         return True
     keys = lock.contenders
-    if lock.is_padded_mutex and kind is Kind.LOCK:
-        if policy.is_writing and lock.name in policy.named_locks:  # only a prompt takes this name
-            return True
-        names, limit_s = [key.key for key in keys], policy.limit_of(lock.name)
-        return not any(map(policy.configures_key, names)) and any(
-            policy.kind_of(name) is not kind or policy.limit_of(name) > limit_s for name in names
-        )
     if any(map(policy.configures_key, (lock.name, *(key.key for key in keys)))):
         return False
     if lock.kind in {Kind.UNKNOWN, Kind.DATA}:

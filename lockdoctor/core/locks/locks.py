@@ -159,6 +159,11 @@ class KnownKind(NamedTuple):
     basis: Basis
 
     @property
+    def is_guessed_lock(self) -> bool:
+        """Return whether the key only looks like a lock, by its name, its behavior or its layout."""
+        return self.kind is Kind.LOCK and self.basis.is_likely
+
+    @property
     def is_remediable(self) -> bool:
         """Return whether `revoke` and --treat may act on a confirmed leak without an override."""
         return self.kind is Kind.LOCK and self.basis.is_certain
@@ -228,10 +233,6 @@ class LockId(NamedTuple):
 
     name: bytes
     recipe: Recipe
-
-
-PADDED_MUTEX = "mutex-padded"
-"""The layout of mutex keys that end in a lease ID with leading zeros."""
 
 
 class Lock(Struct, frozen=True, kw_only=True, gc=False):
@@ -326,16 +327,6 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
     def kind_is_configured(self) -> bool:
         """Return whether the kind comes from a flag or the policy, rather than from the recipe."""
         return self.basis is Basis.POLICY
-
-    @property
-    def is_padded_mutex(self) -> bool:
-        """
-        Return whether only zero-padded lease IDs in its keys make this a mutex.
-
-        Up to 0.8.0, such keys were of unknown kind. So a script deletes one only if a kind is
-        configured for the key itself, and never before the key's own limit.
-        """
-        return self.basis is Basis.LIKELY and self.layout == PADDED_MUTEX
 
     def kind_of(self, key: LockKey) -> KnownKind:
         """Return the kind of one of the lock's keys, which differs only for a foreign holder."""

@@ -35,7 +35,6 @@ from lockdoctor.core.inference.sample_schedule import overdue_after_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NoSampleReason
 from lockdoctor.core.locks.locks import (
-    PADDED_MUTEX,
     Basis,
     Hold,
     Kind,
@@ -323,9 +322,6 @@ class LockContext(NamedTuple):
         capped at LIKELY if the lock's kind is itself only likely.
         """
         subject = key or self.lock.holder
-        # Up to 0.8.0, zero-padded keys formed no queue, so no script freed them for blocking one.
-        is_new_queue = self.lock.layout == PADDED_MUTEX and self.has_blocked
-        rests_on_new_queue = is_new_queue and kind is not VerdictKind.LEAKED_LOCK
         return Verdict(
             kind=kind,
             severity=severity,
@@ -336,7 +332,7 @@ class LockContext(NamedTuple):
             reason=reason or evidence[0],
             evidence=tuple(evidence),
             remedy=remedy,
-            needs_person=self.lock.basis is Basis.TURNS or rests_on_new_queue,
+            needs_person=self.lock.basis is Basis.TURNS,
         )
 
     def hold_evidence(self) -> Iterator[Evidence]:

@@ -64,7 +64,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     @property
     def is_lock_by_hint(self) -> bool:
         """Return whether only its name or its turns make the key a lock: it can only be offered."""
-        return self.known_kind.basis.is_hint or self.report.lock.is_padded_mutex
+        return self.known_kind.is_guessed_lock
 
     @property
     def may_be_waiting(self) -> bool:

@@ -12,7 +12,7 @@ from operator import itemgetter
 
 from msgspec import Struct
 
-from lockdoctor.core.locks.locks import PADDED_MUTEX, Basis, Kind, Lock, LockKey, Recipe
+from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockKey, Recipe
 from lockdoctor.core.locks.name_pattern import PatternSet
 from lockdoctor.core.locks.recipes.conditions import NotConfigured
 from lockdoctor.core.locks.recipes.declaration import add_unleased_variants, parse_built_in_recipe
@@ -26,6 +26,9 @@ _OTHER_BYTE = b"?"
 """Stands for the first byte of any value that is neither empty nor a JSON object."""
 
 _FIRST_BYTES = (b"", b"{", _OTHER_BYTE)
+
+PADDED_MUTEX = "mutex-padded"
+"""The recipe for mutex keys that end in a lease ID with leading zeros."""
 
 _PADDED_KEYS = re.compile(rb"(?P<directory>.*)/[0*][0-9a-f*]*", re.DOTALL)
 """A name, prefix or pattern whose last segment may stand for a zero-padded lease ID."""
@@ -104,17 +107,12 @@ class RecipeRegistry(Struct, frozen=True, dict=True):
         """Return a registry with these user-defined recipes."""
         return RecipeRegistry(own, self.built_in) if own else self
 
-    def without(self, name: str) -> RecipeRegistry:
-        """Return a registry without the built-in recipe of this unique name."""
-        built_in = tuple(recipe for recipe in self.built_in if recipe.name != name)
-        return RecipeRegistry(self.user_defined, built_in)
-
     def with_configured_names(self, names: Iterable[bytes]) -> RecipeRegistry:
         """
         Return a registry that joins no zero-padded mutex keys where these names or patterns apply.
 
-        Up to 0.8.0, each such key was a lock of its own. A setting for /job/* would not reach the
-        mutex /job, and so would no longer protect its holder.
+        A table for /job/* is meant for the keys. It would not reach the mutex /job, and so would
+        not protect its holder.
         """
         directories = [match["directory"] for match in map(_PADDED_KEYS.fullmatch, names) if match]
         if not directories:

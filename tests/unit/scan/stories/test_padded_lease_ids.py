@@ -47,16 +47,16 @@ def test_key_with_another_id_or_a_value_stays_a_lock_of_its_own(incident, named,
     ("line", "deletes"),
     [
         ("revoke --prefix /l/ --max-hold 5s --yes", False),
-        ("revoke --prefix /l/ --config job.toml --yes", False),
+        ("revoke --prefix /l/ --config job.toml --yes", True),
         ("revoke /l/job --max-hold 5s --yes", False),
         ("revoke /l/job --force --yes", False),
         (f"revoke {LEASE:016x} --force --yes", False),
         ("revoke --prefix /l/ --kind lock --max-hold 5s --yes", True),
+        ("revoke /l/job --kind lock --max-hold 5s --yes", True),
         (f"revoke --lock-key {KEY} --kind lock --force --yes", True),
     ],
 )
-def test_script_deletes_it_only_if_the_key_itself_is_declared_a_lock(incident, line, deletes):
-    """These are the results of 0.8.0, which did not know the layout."""
+def test_script_deletes_it_only_if_it_is_declared_a_lock(incident, line, deletes):
     Path("job.toml").write_text('[[lock]]\nname = "/l/job"\nkind = "lock"\nmax_hold = "5s"\n')
     queue(incident)
 
@@ -91,106 +91,36 @@ def test_setting_for_the_keys_keeps_them_apart_and_protects_them(incident, table
     assert {lock["name"] for lock in scan["locks"]} - before == {"/l/a/b/c"}
 
 
-@pytest.mark.parametrize(
-    ("settings", "flags", "deletes"),
-    [
-        ('[[lock]]\npattern = "/l/job/*"\nmax_hold = "5s"', "", True),
-        ('[[lock]]\npattern = "/l/*"\nmax_hold = "5s"', "", False),
-        ('max_hold = "1h"\n[[lock]]\npattern = "/l/*"\nmax_hold = "5s"', "", False),
-        ('max_hold = "4s"\n[[lock]]\npattern = "/l/*"\nmax_hold = "5s"', "", True),
-        ('[[lock]]\npattern = "/l/*"\nmax_hold = "5s"', f"{KEY} --kind lock --force", True),
-    ],
-)
-def test_script_goes_by_no_shorter_limit_than_that_of_the_key(incident, settings, flags, deletes):
-    Path("job.toml").write_text(f"{LOCKS}{settings}\n")
-    queue(incident)
-
-    incident.run(f"revoke {flags} --config job.toml --yes")
-
-    assert incident.status != 2
-    assert keys_of(incident) == (set() if deletes else {KEY})
+def block(incident, first, second):
+    queue(incident, first)
+    queue(incident, second)
 
 
-def test_only_a_person_frees_it_for_blocking_its_waiters(incident):
-    """0.8.0 saw no queue here, so this script deleted nothing."""
-    queue(incident)
-    queue(incident, LEASE + 1)
-
-    incident.run("revoke --prefix /l/ --kind lock --verdict blocking --yes")
-    assert len(keys_of(incident)) == 2
-
-    incident.run("revoke --prefix /l/ --kind lock", typed="/l/job\n")
-    assert keys_of(incident) == {f"/l/job/{LEASE + 1:016x}"}
-
-
-@pytest.mark.parametrize("flags", ["--force", "--max-hold 5s"])
-def test_only_a_person_frees_it_by_the_name_of_the_lock(incident, flags):
-    """0.8.0 took this name for a prefix, and refused it."""
-    queue(incident)
-
-    assert "--yes" not in incident.run(f"revoke /l/job --kind lock {flags}")
-    incident.run(f"revoke /l/job --kind lock {flags} --yes")
-    assert keys_of(incident) == {KEY}
-
-    incident.run(f"revoke /l/job --kind lock {flags}", typed="/l/job\n")
-    assert keys_of(incident) == set()
-
-
-@pytest.mark.parametrize("target", [f"--lock-key {KEY}", f"{LEASE:016x}"])
-def test_only_a_person_breaks_its_deadlock(incident, target):
-    """0.8.0 saw no cycle here, so this script deleted nothing."""
-    queue(incident)
-    queue(incident, LEASE + 1, f"/l/mail/{LEASE + 1:016x}")
-    for name, lease in (("job", LEASE + 1), ("mail", LEASE)):
+def deadlock(incident, first, second):
+    queue(incident, first)
+    queue(incident, second, f"/l/mail/{second:016x}")
+    for name, lease in (("job", second), ("mail", first)):
         incident.cluster.put(f"/l/{name}/{lease:016x}".encode(), b"", lease)
 
-    incident.run(f"revoke {target} --kind lock --yes")
-    assert len(keys_of(incident)) == 4
 
-    incident.run(f"revoke {target} --kind lock", typed="/l/job\n")
-    assert keys_of(incident) == {f"/l/{name}/{LEASE + 1:016x}" for name in ("job", "mail")}
-
-
-@pytest.mark.parametrize(("lease", "left"), [(LEASE, 4), (LEASE + (1 << 60), 2)])
-@pytest.mark.parametrize("scope", ["", "--prefix /l/"])
-def test_one_padded_lease_keeps_a_script_from_breaking_a_deadlock(incident, lease, left, scope):
+@pytest.mark.parametrize(
+    ("start", "line"),
+    [
+        (block, "revoke --prefix /l/ --verdict blocking"),
+        (block, "revoke /l/job --force"),
+        (block, "revoke /l/job --max-hold 5s"),
+        (deadlock, "revoke /l/job"),
+        (deadlock, f"revoke {LEASE:016x}"),
+    ],
+)
+@pytest.mark.parametrize("proof", ["none", "--kind lock", "an ordinary key"])
+def test_script_frees_it_like_any_mutex_once_its_kind_is_known(incident, start, line, proof):
     """An ID begins with that of the member that granted it, so a queue can have both forms."""
-    other = LEASE + (2 << 60)
-    queue(incident, lease)
-    queue(incident, other, f"/l/mail/{other:016x}")
-    for name, waiter in (("job", other), ("mail", lease)):
-        incident.cluster.put(f"/l/{name}/{waiter:016x}".encode(), b"", waiter)
+    start(incident, LEASE, LEASE + (1 << 60 if proof == "an ordinary key" else 1))
 
-    incident.run(f"revoke /l/job {scope} --yes")
+    incident.run(f"{line} --yes {proof if proof.startswith('--') else ''}")
 
-    assert len(keys_of(incident)) == left
-
-
-@pytest.mark.parametrize(("target", "left"), [(f"--lock-key {KEY}", 3), (f"{LEASE:016x}", 1)])
-def test_forced_script_takes_another_lock_along_only_if_it_names_the_lease(incident, target, left):
-    """These are the results of 0.8.0, which did not scan the other locks of this holder."""
-    queue(incident)
-    queue(incident, LEASE + 1)
-    incident.cluster.put(f"/l/mail/{LEASE:016x}".encode(), b"", LEASE)
-
-    incident.run(f"revoke {target} --kind lock --force --yes")
-
-    assert len(keys_of(incident)) == left
-
-
-@pytest.mark.parametrize("target", [f"--lock-key {KEY}", f"{LEASE:016x}"])
-@pytest.mark.parametrize("flags", ["--force", "--max-hold 5s"])
-def test_ordinary_waiter_does_not_declare_the_key_that_a_script_names(incident, target, flags):
-    """These are the results of 0.8.0, which read only the named key."""
-    queue(incident)
-    queue(incident, LEASE + (1 << 60))
-    before = keys_of(incident)
-
-    incident.run(f"revoke {target} {flags} --yes")
-    assert (incident.status, keys_of(incident)) == (1, before)
-
-    incident.run(f"revoke {target} {flags} --kind lock --yes")
-    assert (incident.status, keys_of(incident)) == (0, before - {KEY})
+    assert (KEY in keys_of(incident)) == (proof == "none")
 
 
 @pytest.mark.parametrize("target", [f"--lock-key {KEY}", f"{LEASE:016x}"])
@@ -270,10 +200,10 @@ def test_leaked_key_takes_no_waiter_of_the_same_lease_along(incident):
 
     incident.run(f"revoke {LEASE:016x} --kind lock --max-hold 5s --how release --yes")
 
-    assert (incident.status, len(keys_of(incident))) == (1, 3)
+    assert keys_of(incident) == {KEY, f"/l/job/{LEASE + 1:016x}"}
 
 
-@pytest.mark.parametrize("flags", ["--verdict suspected-leak", f"--prefix {KEY} --max-hold 5s"])
+@pytest.mark.parametrize("flags", ["--verdict suspected-leak", "--max-hold 5s"])
 def test_waiter_does_not_protect_the_holder_that_a_script_names(incident, flags):
     queue(incident)
     queue(incident, LEASE + 1)
@@ -286,11 +216,14 @@ def test_waiter_does_not_protect_the_holder_that_a_script_names(incident, flags)
 
 
 def test_plan_that_has_the_key_as_a_lock_of_its_own_is_executed(incident):
-    """0.8.0 saved such plans too."""
+    """Earlier releases saved such plans for every zero-padded key."""
+    Path("apart.toml").write_text('[[lock]]\npattern = "/l/job/*"\nmax_hold = "1h"\n')
     queue(incident)
     queue(incident, LEASE + 1)
 
-    incident.run(f"revoke --lock-key {KEY} --kind lock --force --plan plan.json")
+    incident.run(
+        f"revoke --lock-key {KEY} --kind lock --force --config apart.toml --plan plan.json"
+    )
     incident.run("revoke --from-plan plan.json --yes")
 
     assert '"mutex"' not in Path("plan.json").read_text()
