@@ -70,7 +70,10 @@ async def inspect_cluster(
                 )
         any_responded = any(member.error is None for member in members)
         shows_login = settings.user is not None and any_responded
+        uses_tls = any(endpoint.uses_tls for endpoint, _ in statuses)
+        validity = settings.tls.read_client_validity() if uses_tls else None
         return SelfCheckData(
+            client_certificate_expires_at=validity.expires_at if validity else None,
             now=clock.now(),
             members=tuple(members),
             login=login if shows_login else None,

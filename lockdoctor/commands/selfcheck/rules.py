@@ -113,6 +113,7 @@ class SelfCheckData(Struct, frozen=True, kw_only=True):
     now: float
     """When it was observed, as a POSIX timestamp."""
     members: tuple[MemberInfo, ...]
+    client_certificate_expires_at: float | None = None
     login: StepResult | None = None
     """None if no user is configured, or no member responded."""
     steps: tuple[StepResult, ...] = ()
@@ -169,6 +170,9 @@ def analyze(facts: SelfCheckData) -> SelfCheck:
         for level, detail in _rate_member(member, facts.now)
     )
     items += _rate_endpoints(facts.members)
+    if facts.client_certificate_expires_at is not None:
+        level, detail = _rate_certificate(facts.client_certificate_expires_at - facts.now)
+        items.append(CheckItem(subject="client certificate", level=level, detail=detail))
     steps = [*([facts.login] if facts.login else []), *facts.steps, *facts.local]
     items += map(_rate_step, steps)
     return SelfCheck(data=facts, items=tuple(items))

@@ -12,6 +12,7 @@ import contextlib
 import re
 import socket
 import ssl
+import time
 from collections.abc import Mapping
 from typing import Any, NamedTuple
 
@@ -95,7 +96,25 @@ async def _explain_tls(endpoint: Endpoint, tls: TlsSettings, fallback: str) -> s
         return await _explain_certificate(endpoint, tls, error)
     except (ssl.SSLError, ConnectionResetError) as error:
         return await _explain_alert(endpoint, tls, getattr(error, "reason", None) or "")
-    return _describe_server(response, fallback) if response else fallback
+    if response:
+        return _describe_server(response, fallback)
+    # A busy member can reject the certificate too late for `probe` to see its alert.
+    return _explain_client_dates(tls) or fallback
+
+
+def _explain_client_dates(tls: TlsSettings) -> str | None:
+    """Say that the client certificate has expired or is not valid yet; None if it is valid."""
+    validity, now = tls.read_client_validity(), time.time()
+    if validity is None or validity.begins_at <= now <= validity.expires_at:
+        return None
+    name = f"the client certificate {one_line(str(tls.cert))}"
+    if now < validity.begins_at:
+        return f"{name} is not valid until {_format_utc(validity.begins_at)}: check the clocks"
+    return f"{name} expired on {_format_utc(validity.expires_at)}: renew it"
+
+
+def _format_utc(at: float) -> str:
+    return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at))
 
 
 async def _explain_certificate(
@@ -148,13 +167,14 @@ async def _explain_alert(endpoint: Endpoint, tls: TlsSettings, reason: str) -> s
     """Explain a failed handshake: a rejected client certificate, or a server without TLS."""
     if any(part in reason for part in CLIENT_CERTIFICATE_ALERTS):
         if tls.cert is not None:
-            return "it rejected the client certificate: check --cert and --key"
+            rejected = "it rejected the client certificate: check --cert and --key"
+            return _explain_client_dates(tls) or rejected
         return "it requires a client certificate: pass --cert and --key"
     if await _probe_without_tls(endpoint):
         return f"it does not use TLS: use {endpoint.with_scheme('http')}"
     if reason in NOT_TLS_REASONS:
         return "it does not speak TLS"
-    return f"TLS failed ({one_line(reason) or 'reset'})"
+    return _explain_client_dates(tls) or f"TLS failed ({one_line(reason) or 'reset'})"
 
 
 def _describe_server(response: bytes, fallback: str) -> str:

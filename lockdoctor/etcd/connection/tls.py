@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.errors import ConfigError
+from lockdoctor.etcd.connection.certificate import Validity, read_validity
 from lockdoctor.files.inputs import CERTIFICATE, PRIVATE_KEY, read_bytes, read_text
 
 PathName: TypeAlias = str | os.PathLike[str]
@@ -89,6 +90,11 @@ class TlsSettings(Struct, frozen=True, kw_only=True):
         if self.cert is None or self.key is None:
             raise ConfigError("A client certificate needs its key. Pass both --cert and --key.")
         return read_bytes(self.cert, CERTIFICATE), read_bytes(self.key, PRIVATE_KEY)
+
+    def read_client_validity(self) -> Validity | None:
+        """Return when the client certificate is valid; None without one."""
+        certificate, _ = self.read_client_pair()
+        return read_validity(certificate) if certificate else None
 
     def create_context(self) -> ssl.SSLContext:
         """Build an `ssl.SSLContext` from these settings. Raises ConfigError for a bad file."""

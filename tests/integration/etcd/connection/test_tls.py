@@ -367,15 +367,18 @@ def test_client_certificate_from_another_ca_is_reported_as_rejected(
     assert "rejected the client certificate" in message
 
 
-def test_expired_client_certificate_is_reported_as_rejected(
-    mutual_server: EtcdServer, authority: Authority
+@pytest.mark.parametrize(
+    ("days", "cause"), [((-3, -1), "expired on"), ((1, 3), "is not valid until")]
+)
+def test_client_certificate_outside_its_dates_is_named_as_the_cause(
+    mutual_server: EtcdServer, authority: Authority, days: tuple[int, int], cause: str
 ) -> None:
-    pair = authority.sign("expired-client", days=(-3, -1))
+    pair = authority.sign("untimely-client", days=days)
     message = run(
         connect_error(mutual_server.endpoint, cacert=authority.cert, cert=pair.cert, key=pair.key)
     )
 
-    assert "rejected the client certificate" in message
+    assert f"the client certificate {pair.cert} {cause} 20" in message
 
 
 def test_unusable_tls_files_are_config_errors(

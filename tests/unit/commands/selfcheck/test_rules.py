@@ -151,3 +151,14 @@ def test_no_readable_member_is_blind() -> None:
 
     assert result.is_etcd_unreadable
     assert result.has_problem
+
+
+@pytest.mark.parametrize(("left_s", "level"), [(-1.0, CheckLevel.PROBLEM), (1.0, CheckLevel.NOTE)])
+def test_client_certificate_is_rated_even_if_no_member_answers(left_s, level):
+    facts = SelfCheckData(
+        now=NOON, members=(a_member(error="rejected"),), client_certificate_expires_at=NOON + left_s
+    )
+
+    assert {item.subject: item.level for item in analyze(facts).items}[
+        "client certificate"
+    ] is level

@@ -54,6 +54,7 @@ def failure(code: grpc.StatusCode, text: str = "") -> grpc.aio.AioRpcError:
             "not allowed",
         ),
         (CODES.INVALID_ARGUMENT, "etcdserver: user name is empty", AccessDeniedError, "--user"),
+        (CODES.FAILED_PRECONDITION, "etcdserver: user name not found", AccessDeniedError, "CN"),
         (
             CODES.INVALID_ARGUMENT,
             "etcdserver: authentication failed, invalid user ID or password",
