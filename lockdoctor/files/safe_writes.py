@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import contextlib
 import os
 import pwd
 import re
@@ -80,6 +81,27 @@ def make_state_directory(path: Path) -> tuple[Path, ...]:
     for directory in created:
         directory.mkdir(mode=0o700, exist_ok=True)
     return created
+
+
+def create_for_directory_owner(path: Path) -> None:
+    """
+    As root, create a missing file in a user's directory as that user's own, with mode 0600.
+
+    Root runs the commands in cron's mails with the cron user's history. If root were to replace a
+    damaged or deleted one with a file of its own, every later check would fail.
+    """
+    if os.geteuid() != 0:
+        return
+    # The caller opens the file next, and reports any error.
+    with contextlib.suppress(OSError), contextlib.ExitStack() as stack:
+        directory = os.open(path.parent, os.O_RDONLY | os.O_DIRECTORY)
+        stack.callback(os.close, directory)
+        owner = os.fstat(directory)
+        if owner.st_uid != 0:
+            # O_EXCL follows no link, so only a file that is new in this directory is given away.
+            file = os.open(path.name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=directory)
+            stack.callback(os.close, file)
+            os.fchown(file, owner.st_uid, owner.st_gid)
 
 
 def _missing_directories(directory: Path) -> Iterator[Path]:

@@ -9,7 +9,7 @@ from pathlib import Path
 from lockdoctor.config.file import Config, find_config, read_history_setting
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.history_location import HistoryLocation
-from lockdoctor.files.safe_writes import require_writable
+from lockdoctor.files.safe_writes import can_write_in, require_writable
 from lockdoctor.history.database.paths import HISTORY, OPEN_LOCK, is_open, resolve_place
 from lockdoctor.options.run import HistoryFlags
 
@@ -32,7 +32,20 @@ def resolve_history_place(
             named = config.history
         else:
             named = read_history_setting(find_config(config, environ))
+        if isinstance(named, Path) and _is_out_of_reach(named):
+            named = None
     return resolve_place(named, environ)
+
+
+def _is_out_of_reach(path: Path) -> bool:
+    """
+    Return whether a path is some account's default history, and this account cannot use it.
+
+    `init` names the cron user's history in the config, so that root finds it. A colleague or
+    another host with that config has no access to it, and keeps a history of their own.
+    """
+    default = Path(".local", "state", "lockdoctor", "history.sqlite3").parts
+    return path.parts[-len(default) :] == default and not can_write_in(path.parent)
 
 
 def resolve_scan_history(
