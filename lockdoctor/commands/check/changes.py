@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 import io
+import shlex
 import sys
 from collections.abc import Iterator, Sequence
 
@@ -26,6 +27,7 @@ from lockdoctor.commands.check.notify.messages import format_mail
 from lockdoctor.commands.check.notify.model import Alert, Message, make_note
 from lockdoctor.commands.check.notify.state_machine import plan_alerts, rank_alert
 from lockdoctor.commands.check.options import CheckFlags, CheckFormat
+from lockdoctor.commands.check.program import PROGRAM, find_program
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.model.notifications import AlertRecord
 from lockdoctor.errors import ConfigError, HistoryError
@@ -44,6 +46,8 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
 
     is_terminal: bool = False
     """A terminal has its own record, so that trying the cron line does not use up a mail."""
+    program: str = PROGRAM
+    """How the printed commands start lockdoctor. Root's PATH lacks a user's pipx directory."""
     warnings: io.StringIO = field(default_factory=io.StringIO)
     """The config file's warnings, and what the run wrote to standard error in `hold_warnings`."""
 
@@ -77,7 +81,12 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
         topics[index] = self._with_warnings(topics[index])
         if self.is_terminal:
             topics = [
-                replace(topic, scope=digest(b"terminal", topic.scope.encode()), old_scope="")
+                replace(
+                    topic,
+                    scope=digest(b"terminal", topic.scope.encode()),
+                    old_scope="",
+                    pointer_scope="",
+                )
                 for topic in topics
             ]
         with RecordStore(job) as store:
@@ -94,7 +103,9 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
             due.sort(key=lambda message: rank_alert(message.alerts[0]))
             told: list[Alert] = []
             try:
-                texts = [format_mail(message, remark) for message in due]
+                texts = [
+                    format_mail(replace(message, program=self.program), remark) for message in due
+                ]
                 if texts:
                     mail = "\n\n".join(f"{text.title}\n{text.body}".rstrip("\n") for text in texts)
                     write_output("the result", lambda out: write_escaped(f"{mail}\n", out))
@@ -128,7 +139,7 @@ def build_change_printer(flags: CheckFlags) -> ChangePrinter:
         raise ConfigError(
             f"--changes prints its own text. Replace --format {name} with --output {name}=FILE."
         )
-    return ChangePrinter(is_terminal=sys.stdout.isatty())
+    return ChangePrinter(is_terminal=sys.stdout.isatty(), program=shlex.join(find_program()))
 
 
 def _build_unrecorded_message(job: Job, topic: Topic) -> Message:

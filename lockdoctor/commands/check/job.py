@@ -17,6 +17,7 @@ from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.options import CheckFlags
 from lockdoctor.config.connection import merge_sources
 from lockdoctor.config.file import NOTIFY_REPEAT_S, Config, find_config
+from lockdoctor.core.report.user_flags import is_descriptor_path
 from lockdoctor.errors import ConfigError, LockdoctorError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -83,6 +84,8 @@ class Job(Struct, frozen=True, kw_only=True):
     """Identifies the command line, for what belongs to no cluster, such as a broken config."""
     clusters: Mapping[str, str] = {}
     """The job's ID for each cluster's name, "" if it has none. Empty until the config is read."""
+    file_id: str = ""
+    """If the config's [connection] gives the endpoints, an ID that outlasts an edit of them."""
     history: HistoryLocation | None = None
     """None with --no-history, if the setting that names it is broken, or until a pipe is read."""
     spare: Path | None = None
@@ -104,11 +107,10 @@ def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
         # A pipe, as from <(sops -d FILE), can be read once, and the check needs it.
         if named or not (config and config.is_fifo()):
             history = resolve_scan_history(flags, environ, config)
-    selected = (flags.endpoints, flags.discovery_srv, *map(environ.get, _SELECTING_VARIABLES[1:]))
     line = identify_job(
         config,
         flags.cluster,
-        list(filter(None, selected)),
+        _list_given_addresses(flags, environ),
         _list_given_prefixes(flags),
         history,
     )
@@ -136,7 +138,7 @@ def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[s
         history = resolve_scan_history(flags, environ, config)
     prefixes = _list_given_prefixes(flags)
     is_config_named = flags.config or environ.get("LOCKDOCTOR_CONFIG")
-    clusters = {}
+    clusters, file_id = {}, ""
     for name in config.clusters if flags.all_clusters else [flags.cluster]:
         selected = dataclasses.replace(flags, cluster=name)
         values = {}
@@ -151,14 +153,27 @@ def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[s
         # writes one during an incident, whose RESOLVED must still follow.
         file = config.file if is_config_named or name or not prefixes else None
         clusters[name or ""] = identify_job(file, name, endpoints, prefixes, history)
+        # Every <(command) has the same path. Hosts may have other clusters in files of one path.
+        is_lasting = file is not None and not is_descriptor_path(str(file))
+        has_address = config.connection.keys() & {"endpoints", "discovery_srv"}
+        if is_lasting and has_address and not (name or _list_given_addresses(flags, environ)):
+            words = identify_job(file, None, (), prefixes, history), _name_host(history)
+            file_id = digest(b"file", *map(os.fsencode, words))
     return replace(
         job,
         clusters=clusters,
+        file_id=file_id,
         history=history,
         host=_name_host(history),
         repeat_s=config.notify_repeat_s,
         page_url=config.page_url,
     )
+
+
+def _list_given_addresses(flags: CheckFlags, environ: Mapping[str, str]) -> list[str]:
+    """Return the endpoints and domains from flags and variables, which override the config's."""
+    given = (flags.endpoints, flags.discovery_srv, *map(environ.get, _SELECTING_VARIABLES[1:]))
+    return list(filter(None, given))
 
 
 def _name_host(history: HistoryLocation | None) -> str:

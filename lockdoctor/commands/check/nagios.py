@@ -27,6 +27,8 @@ from lockdoctor.commands.check.summary import (
 )
 from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.formatting import count, lock_title, safe
+from lockdoctor.core.locks.hand_made import has_leader_word
+from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import UndeterminedReason
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
@@ -109,9 +111,12 @@ def _report_lines(report: Report) -> Iterator[str]:
         for group in report.undetermined_groups
         if group.reason is not UndeterminedReason.LEASE_GONE  # a busy lock, between two requests
     )
-    contended = next((lock for lock in report.recognized_groups if lock.lock.waiters), None)
+    # The waiters behind a leader are its standbys, which are meant to wait.
+    queued = (lock.lock for lock in report.recognized_groups if lock.lock.waiters)
+    locks = (lock for lock in queued if lock.kind is Kind.LOCK and not has_leader_word(lock.name))
+    contended = next(locks, None)
     if contended and not report.findings:
-        yield f"To inspect a lock with waiters: {show_command(contended.lock, report.user_flags)}"
+        yield f"To inspect a lock with waiters: {show_command(contended, report.user_flags)}"
     if cached := sum(group.lock_count for group in report.cached):
         yield f"Unchanged since an earlier check, so not sampled: {count(cached, 'lock')}"
     yield from (f"Did not scan {gap_text(gap)}" for gap in report.coverage_gaps)

@@ -136,6 +136,10 @@ class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The cluster's revision in the latest check, and that check's time."""
     claimed_until: float = 0.0
     """Until this time, another run is sending a message."""
+    has_read_alarms: bool = False
+    """Some check of this job could read etcd's alarms, so losing them is worth a note."""
+    kept_under: str = ""
+    """Set only in a job's pointer: the scope of the record that the job last used."""
 
 
 UpdateAlertRecord: TypeAlias = Callable[[AlertRecord | None], AlertRecord]

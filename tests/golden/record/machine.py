@@ -26,6 +26,7 @@ from typing import Any
 import pytest
 
 from lockdoctor import __version__
+from lockdoctor.commands.check import changes
 from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.connection.connection import Connection
 from lockdoctor.etcd.writer import EtcdWriter
@@ -94,6 +95,7 @@ def _pin_environment(patch: pytest.MonkeyPatch) -> None:
         patch.setenv(name, value)
     numbers = itertools.count(1)
     patch.setattr(secrets, "token_hex", lambda size: f"{next(numbers):0{2 * size}x}")
+    patch.setattr(changes, "find_program", lambda: ["lockdoctor"])
     patch.setattr(socket, "gethostname", lambda: "ops-1")
     patch.setattr(pwd, "getpwuid", lambda _: SimpleNamespace(pw_dir="/home/ops", pw_name="alice"))
     patch.setattr(os, "getpid", lambda: 4_200_000)  # more than Linux gives

@@ -7,12 +7,15 @@ import io
 from datetime import datetime, timezone
 from pathlib import Path
 
+from msgspec.structs import replace
+
 from lockdoctor.commands.check.changes import ChangePrinter
 from lockdoctor.commands.check.health import CheckResult, FailedCheck
 from lockdoctor.commands.check.job import Job
 from lockdoctor.commands.check.metrics import MetricLimits
 from lockdoctor.core.analysis.accepted_findings import apply_acceptances
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
+from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.errors import ClusterError, OutputError
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from tests.support.fakes.cluster import FakeClock, FakeCluster
@@ -89,6 +92,7 @@ class CronJob:
             report = scenario.run(request)
         except ClusterError as error:
             return FailedCheck(at=clock.now(), took_s=0.0, reason=str(error))
+        report = replace(report, user_flags=UserFlags(prefixes=(self.prefix.decode(),)))
         today = datetime.fromtimestamp(clock.now(), timezone.utc).date()
         return CheckResult(
             report=apply_acceptances(report, self.acceptances, today),

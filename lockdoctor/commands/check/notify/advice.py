@@ -2,10 +2,13 @@
 
 from __future__ import annotations
 
+from collections.abc import Iterator, Sequence
+
 from lockdoctor.commands.check.finding_details import block_lines, format_step, login_lines
 from lockdoctor.commands.check.health import CheckResult
 from lockdoctor.commands.check.notify.long_ttl import MIN_UNRENEWED_S
 from lockdoctor.commands.check.notify.model import SESSIONS_SUBJECT, Change, Message
+from lockdoctor.commands.check.program import with_program
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.hand_made import has_leader_word
@@ -45,25 +48,41 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
     notification, check = change.notification, message.check
     if check is None or change.event.is_end:
         return []
+
+    def locate(step: Step) -> Step:
+        return step._replace(command=with_program(step.command, message.program))
+
     if notification.advice:
         return [f"What to do: {notification.advice}."]
     if notification.lock_to_show:
-        return [format_step(_show_step(notification.lock_to_show, check.report))]
+        return [format_step(locate(_show_step(notification.lock_to_show, check.report)))]
     block = find_block(change, message)
     if block is None:
-        return _advise_without_verdict(change, check) if change.outcome and not is_brief else []
+        steps = _advise_without_verdict(change, check) if change.outcome and not is_brief else []
+        return [format_step(locate(step)) for step in steps]
     if treated := _describe_treatment(block, check):
         return [*block_lines(block, ()), *treated]
     steps = [_offer_restart(step, block) for step in block.steps if step.is_revoke or not is_brief]
     if is_brief:
-        return block_lines(block, steps)
+        return block_lines(block, list(map(locate, steps)))
     lines = []
     recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
     is_familiar = recurrence is not None and recurrence.times >= MIN_FAMILIAR_TIMES
     if init and init in steps and is_familiar and not notification.is_outlier:
         steps.remove(init)
-        lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
-    return [*lines, *block_lines(block, steps), *login_lines(block)]
+        lines.append(format_step(locate(init)._replace(label="If these are healthy jobs", note="")))
+    lines += block_lines(block, list(map(locate, steps)))
+    return [*lines, *login_lines(block), *_describe_write_access(steps, check.report)]
+
+
+def _describe_write_access(steps: Sequence[Step], report: Report) -> Iterator[str]:
+    """Warn that the check's own login may be read-only. etcd says so only after the prompt."""
+    if not any(step.is_revoke for step in steps):
+        return
+    if report.user_flags.credentials:
+        yield "`revoke` needs write permission. If the check's user is read-only, add --user NAME."
+    elif "--cert" in report.user_flags.portable:  # etcd may take its name for the user's
+        yield "With authentication on, `revoke` needs a --cert or --user with write permission."
 
 
 def _show_step(lock: Lock, report: Report) -> Step:
@@ -85,12 +104,14 @@ def _offer_restart(step: Step, block: Block) -> Step:
     return step
 
 
-def _advise_without_verdict(change: Change, check: CheckResult) -> list[str]:
+def _advise_without_verdict(change: Change, check: CheckResult) -> list[Step]:
     command = rescan_command(check.report, {"--local": True})
-    lines = [format_step(Step("Find the process", command, ON_EACH_HOST))]
+    steps = [Step("Find the process", command, ON_EACH_HOST)]
     if change.notification.subject == SESSIONS_SUBJECT:
-        lines.append("If they are a pool: raise pile_up at the top of lockdoctor.toml.")
-    return lines
+        steps.append(
+            Step("If they are a pool", text="raise pile_up at the top of lockdoctor.toml.")
+        )
+    return steps
 
 
 def _describe_treatment(block: Block, check: CheckResult) -> list[str]:

@@ -15,6 +15,7 @@ from lockdoctor.commands.check.health import (
     CheckOutcome,
     ClusterChecks,
     FailedCheck,
+    Health,
     is_failing,
 )
 from lockdoctor.commands.check.job import Job
@@ -61,6 +62,8 @@ class RecordStore(contextlib.ExitStack):
         """Why the history cannot be written. Each further attempt could take seconds."""
         self._history: SqliteHistory | PostgresHistory | None = None
         self._spare: SqliteHistory | PostgresHistory | None = None
+        self._moved: dict[str, str] = {}
+        """The scope under which the history keeps a record, if `follow_edit` found another."""
         try:
             self._history = self._open(job.history) if job.history else None
         except HistoryError as error:
@@ -84,6 +87,26 @@ class RecordStore(contextlib.ExitStack):
                 return adopt_old_notifications(rows, at, repeat_s)
         return _EMPTY
 
+    def follow_edit(self, scope: str, pointer_scope: str, *, may_create: bool) -> None:
+        """
+        Let a job whose endpoints were edited go on with the record that it used before.
+
+        A record's scope depends on the endpoints, and must stay so for the older releases that
+        share a history. So a second record, whose scope does not, points to the one in use.
+
+        Args:
+            may_create: Whether to store the pointer if there is none yet.
+        """
+        with contextlib.suppress(HistoryError):  # `update` meets it too, and uses the spare file
+            if self._history is None:
+                return
+            last = (self._history.load_alert_record(pointer_scope) or _EMPTY).kept_under
+            if last and last != scope and self._history.load_alert_record(scope) is None:
+                self._moved[scope] = last
+            elif last != scope and (last or may_create):
+                pointer = AlertRecord(kept_under=scope)
+                self._history.update_alert_record(pointer_scope, lambda _: pointer)
+
     def update(
         self, scope: str, update: Callable[[AlertRecord], AlertRecord], initial: AlertRecord
     ) -> None:
@@ -96,11 +119,12 @@ class RecordStore(contextlib.ExitStack):
         Raises:
             HistoryError: Neither the history nor the spare file can be written.
         """
+        saved_scope = self._moved.get(scope, scope)
         if self._history and self._error is None:
             unsaved = self._load_unsaved(scope)
             try:
                 self._history.update_alert_record(
-                    scope, lambda saved: update(_merge(saved or initial, unsaved))
+                    saved_scope, lambda saved: update(_merge(saved or initial, unsaved))
                 )
             except HistoryError as error:
                 self._error = error
@@ -111,7 +135,7 @@ class RecordStore(contextlib.ExitStack):
                 return
         saved = None
         with contextlib.suppress(HistoryError):  # a locked history can still be read
-            saved = self._history.load_alert_record(scope) if self._history else None
+            saved = self._history.load_alert_record(saved_scope) if self._history else None
         try:
             self._open_spare().update_alert_record(
                 scope, lambda unsaved: update(_merge(saved or initial, unsaved or _EMPTY))
@@ -159,6 +183,8 @@ class Topic(Struct, frozen=True, kw_only=True):
     scope: str
     old_scope: str
     """Where lockdoctor 0.5.0 keeps the same record; empty if it has none."""
+    pointer_scope: str = ""
+    """Leads to the record after the config file's endpoints were edited; see `follow_edit`."""
     seen: Observation
     is_superseded: bool = False
     """The record's failure is over, but the cluster's own record has a failure to tell."""
@@ -203,7 +229,9 @@ def list_topics(
     elif job.clusters:
         ((name, job_id),) = job.clusters.items()
         yield replace(build_topic(name, job.id, None, None), is_superseded=is_failing(check))
-        yield build_topic(label, job_id, label if destination else "", check)
+        topic = build_topic(label, job_id, label if destination else "", check)
+        pointer_scope = job.file_id and digest(job.file_id.encode(), destination.encode())
+        yield replace(topic, pointer_scope=pointer_scope)
     else:
         yield build_topic(label, job.id, None if destination else "", check)
 
@@ -224,6 +252,11 @@ class Claim:
         self._plan = Plan(_EMPTY, [], [])
         seen = topic.seen
         self._seen = replace(seen, notifications=[*seen.notifications, *store.take_notes()])
+        if topic.pointer_scope:
+            # Each pod that shares a history is a new host, and must not leave a pointer per check.
+            has_finding = any(one.severity is not Health.OK for one in seen.notifications)
+            may_create = has_finding or not job.host
+            store.follow_edit(topic.scope, topic.pointer_scope, may_create=may_create)
         old = store.load_old_record(topic.old_scope, seen.at, job.repeat_s)
         store.update(topic.scope, self._claim, old)
 

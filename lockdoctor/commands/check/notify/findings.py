@@ -16,6 +16,7 @@ from lockdoctor.commands.check.health import (
     is_failing,
 )
 from lockdoctor.commands.check.metrics import finding_prefix
+from lockdoctor.commands.check.notify.blind_spots import list_blind_spots
 from lockdoctor.commands.check.notify.long_ttl import reword_long_ttl
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
@@ -90,6 +91,7 @@ def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Not
             for finding in check.effective_findings
         )
         notifications += _list_notes(check)
+        notifications += list_blind_spots(check)
         notifications += _list_empty_elections(check)
         if audience.is_people:
             notifications = list(map(reword_long_ttl, notifications))

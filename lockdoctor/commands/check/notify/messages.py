@@ -18,6 +18,7 @@ from lockdoctor.commands.check.notify.paragraphs import (
     write_paragraph,
 )
 from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
+from lockdoctor.commands.check.program import with_program
 from lockdoctor.core.formatting import and_more, count, safe
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.steps import rescan_command
@@ -163,7 +164,9 @@ def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[lis
 
     details = [f"  {line}" for line in advise(alert.lead, is_brief=False)]
     details += describe_family(alert, advise)
-    list_them = f"  List them: {rescan_command(message.check.report)}"
+    list_them = (
+        f"  List them: {with_program(rescan_command(message.check.report), message.program)}"
+    )
     if alert.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
         details.append(list_them)
     return details, [f"  {line}" for line in advise(alert.lead)]

@@ -11,6 +11,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import CheckResult, Health
 from lockdoctor.commands.check.metrics import LONG_HOLD_VERDICTS
+from lockdoctor.commands.check.program import PROGRAM
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.locks import Hold, Lock
@@ -201,6 +202,8 @@ class Message(Struct, frozen=True, kw_only=True):
     """When the message was created, as a POSIX timestamp."""
     repeat_s: float
     page_url: str | None
+    program: str = PROGRAM
+    """How its commands start lockdoctor, as shell words."""
 
     @property
     def changes(self) -> list[Change]:

@@ -15,6 +15,7 @@ from datetime import datetime, timezone
 from functools import cached_property
 
 from lockdoctor.commands.check.health import CheckResult
+from lockdoctor.commands.check.notify.blind_spots import is_lease_list_denied
 from lockdoctor.commands.check.notify.findings import (
     Audience,
     alarm_subject,
@@ -90,6 +91,9 @@ class OutcomeFinder:
     def find_outcome(self, tracked: TrackedFinding, missing_s: float) -> Outcome | None:
         """Return what became of a finding that complete checks lack; None if it is too early."""
         is_overdue = missing_s >= MAX_MISSING_S
+        if hidden := self._name_hidden_part(tracked):
+            reason = f"may not have ended: this check can no longer read {hidden}"
+            return self._find_setting(tracked) or still_open(reason)
         # Not at once: in a shared history, a host with another config file may still check it.
         if not self.covers(tracked):
             return not_reported("is not checked anymore") if is_overdue else None
@@ -113,6 +117,14 @@ class OutcomeFinder:
             return not_reported(reason) if missing_s >= MAX_UNCALLED_S else None
         is_closed = is_overdue or self._is_healthy(tracked)
         return not_reported("is still held, but has no finding") if is_closed else None
+
+    def _name_hidden_part(self, tracked: TrackedFinding) -> str | None:
+        """Name what would show whether a finding has ended, if etcd denies that to this check."""
+        if tracked.subject == SESSIONS_SUBJECT and is_lease_list_denied(self._report):
+            return "the list of leases"
+        if self._report.cluster.alarms is not None:
+            return None
+        return "etcd's alarms" if tracked.subject in map(alarm_subject, KNOWN_ALARMS) else None
 
     def _is_healthy(self, tracked: TrackedFinding) -> bool:
         """Return whether this check has evidence that a finding's lock is healthy."""

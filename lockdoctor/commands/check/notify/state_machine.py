@@ -12,6 +12,7 @@ First each finding moves, in `_advance_findings`. Programs are told of every mov
                 nothing is new                          STILL_OPEN
     lacks it    what it reported is gone                ENDED
                 its leases, locks or waiters remain     STILL_OPEN
+                etcd hides the leases or alarms now     STILL_OPEN
                 a foreign key would block a caller      NO_LONGER_REPORTED, in a week
                 a setting or a new cluster explains it  NO_LONGER_REPORTED
                 nothing explains it                     NO_LONGER_REPORTED, in an hour
@@ -33,6 +34,7 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lockdoctor.commands.check.health import Health, is_failing
+from lockdoctor.commands.check.notify.blind_spots import follow_alarm_access
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     LOWEST_RANK,
@@ -91,6 +93,9 @@ class Plan(NamedTuple):
 def plan_alerts(record: AlertRecord, seen: Observation, repeat_s: float) -> Plan:
     """Compare a check with the record, and return what is due."""
     record, changes = _advance_findings(record, seen)
+    if seen.result:
+        record, lost = follow_alarm_access(record, seen.result.report)
+        seen = replace(seen, notifications=[*seen.notifications, *lost])
     if seen.result and seen.audience.is_people:
         record, stalled = follow_unknown_keys(record, seen.result, seen.at)
         seen = replace(seen, notifications=[*seen.notifications, *stalled])

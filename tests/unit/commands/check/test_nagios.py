@@ -10,6 +10,7 @@ import pytest
 from lockdoctor.commands.check.health import CheckOutcome, ClusterChecks, FailedCheck
 from lockdoctor.commands.check.nagios import status_line, write_nagios
 from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import Confidence, Severity, UndeterminedReason, VerdictKind
 from tests.support.factories.checks import FAILED, a_check_result, a_healthy_lock, a_leak
 from tests.support.factories.report_examples import HOSTILE, an_accepted_leak, everything
@@ -150,3 +151,20 @@ def test_error_shared_by_clusters_appears_once_in_status_line() -> None:
 
     assert f"; c0, c1, c2 and 9 more: {FAILED.reason} | " in first
     assert [line.partition(":")[0] for line in others] == list(by_name)
+
+
+@pytest.mark.parametrize(
+    ("name", "kind", "is_suggested"),
+    [
+        (b"/jobs/orders", Kind.LOCK, True),
+        (b"/jobs/scheduler", Kind.ELECTION, False),
+        (b"/jobs/leader", Kind.LOCK, False),
+    ],
+)
+def test_first_check_suggests_inspecting_a_queue_but_not_a_leader(name, kind, is_suggested):
+    lock = a_lock(name, kind=kind, waiters=2)
+    verdict = a_verdict(VerdictKind.HEALTHY, lock=lock, severity=Severity.OK)
+
+    lines = render(a_check_result(a_lock_report(lock, verdict), past_runs=0))
+
+    assert any("lockdoctor show" in line for line in lines) is is_suggested

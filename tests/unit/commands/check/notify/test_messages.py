@@ -3,14 +3,17 @@
 from __future__ import annotations
 
 import re
+import shlex
 
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.commands.check import changes
 from lockdoctor.commands.check.notify.messages import format_chat, format_mail
 from lockdoctor.commands.check.notify.payloads import alerts_json, webhook_json
 from lockdoctor.commands.check.notify.state_machine import rank_alert
 from lockdoctor.core.model.recent_runs import SeenHolder
+from lockdoctor.core.report.user_flags import UserFlags
 from tests.support.commands.incident import revoke_steps
 from tests.support.factories.checks import a_check_result, a_leak, a_suspect
 from tests.support.factories.notifications import PROGRAM, REPEAT_S, Recipient
@@ -170,3 +173,38 @@ def test_blocking_lock_with_an_empty_queue_says_why_it_is_blocking(gave_up, why)
 
     assert why in body
     assert "no waiters" not in body
+
+
+def test_every_command_in_a_mail_has_the_full_path_and_keeps_the_lock_name(incident, monkeypatch):
+    name = "/l/run: lockdoctor show"
+    incident.lock(name)
+    incident.lock(name)
+    mail = ""
+    with monkeypatch.context() as patch:
+        patch.setattr(changes, "find_program", lambda: ["/home/o p/bin/lockdoctor"])
+        for _ in range(4):
+            mail += incident.run("check /l/ --changes")
+            incident.cluster.clock.advance(300)
+
+    steps = [line.partition("): ")[2] for line in mail.splitlines() if line.startswith("  ")]
+
+    assert [shlex.split(step)[:3] for step in steps] == [
+        ["/home/o p/bin/lockdoctor", "show", name],
+        ["/home/o p/bin/lockdoctor", "revoke", name],
+        ["/home/o p/bin/lockdoctor", "init", f"{name}/"],
+    ]
+
+
+@pytest.mark.parametrize(
+    ("flags", "is_said"),
+    [
+        (UserFlags(credentials="a password"), True),
+        (UserFlags(portable=("--cert", "/ops.pem")), True),
+        (UserFlags(portable=("--cacert", "/ca.pem")), False),
+    ],
+)
+def test_message_of_a_check_that_logs_in_says_that_revoke_needs_write_permission(flags, is_said):
+    message = Recipient().receive(a_check_result(a_leak(), user_flags=flags))
+
+    for text in (format_mail(message), format_chat(message)):
+        assert ("write permission" in text.body) is is_said

@@ -244,7 +244,7 @@ def test_alarm_is_not_resolved_by_a_check_that_could_not_read_the_alarms():
 
     assert [hook.events(a_check_result(cluster=one)) for one in clusters] == [
         ["opened"],
-        [],
+        ["note"],
         ["ended"],
     ]
 
