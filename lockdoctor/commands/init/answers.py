@@ -30,7 +30,7 @@ def apply_answer(family: Family, limits: Limits) -> Family:
         return replace(family, table=limits, reason=_COMMENTS[limits["kind"]])
     # The kind allows `revoke --yes`, so it is kept from whatever may match a waiter.
     is_one_holder = family.scope is Scope.NAME and not may_wait(family)
-    if family.is_plain_key and is_one_holder and not family.has_own_table:
+    if is_one_holder and (family.undeclared or (family.is_plain_key and not family.has_own_table)):
         limits = Limits(kind=Kind.LOCK) | limits
     return replace(family, table=limits, reason="A job: a longer hold is a leak.")
 

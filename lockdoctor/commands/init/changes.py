@@ -13,7 +13,12 @@ from lockdoctor.commands.init.facts import format_age
 from lockdoctor.commands.init.family import LEADER, Family
 from lockdoctor.commands.init.patterns import find_overridden_table, split_by_name
 from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog, show
-from lockdoctor.commands.init.toml_text import format_doubt, format_table, list_table_lines
+from lockdoctor.commands.init.toml_text import (
+    format_doubt,
+    format_prefix,
+    format_table,
+    list_table_lines,
+)
 from lockdoctor.config.tables import merge_tables
 from lockdoctor.core.formatting import brief_name, count, safe
 from lockdoctor.core.locks.durations import format_duration
@@ -53,7 +58,8 @@ def comment_out_doubts(families: Sequence[Family], file: ConfigFile, policy: Pol
 
 def print_change(file: ConfigFile, tables: Sequence[Family], comments: Sequence[str]) -> str:
     """Print what --write would append, for people to add by hand, and return the outcome."""
-    text = "\n".join((*(format_table(family, file.cluster) for family in tables), *comments))
+    blocks = (format_table(family, file.cluster) for family in tables)
+    text = "\n".join((*map(format_prefix, file.added_prefixes), *blocks, *comments))
 
     def write(out: TextIO) -> None:
         if buffer := getattr(out, "buffer", None):
@@ -85,7 +91,10 @@ def write_change(
     except (FileRefusedError, OutputError):
         print_change(file, tables, ())  # so that the answers are not lost
         raise
-    numbers = {"table": len(tables), "commented-out table": len(comments)}
+    numbers = {
+        "table": len(tables) + len(file.added_prefixes),
+        "commented-out table": len(comments),
+    }
     added = " and ".join(count(number, noun) for noun, number in numbers.items() if number)
     return f"{'Created' if file.is_new else 'Updated'} {file.name}{added and f' with {added}'}."
 
@@ -95,6 +104,8 @@ def _describe_change(file: ConfigFile, tables: Sequence[Family]) -> Iterator[str
     if file.beginning:
         yield f"\n{file.name} is new, so it begins with the settings of this run:\n"
         yield from (line and f"  {safe(line)}" for line in file.beginning.splitlines())
+    for prefix in file.added_prefixes:
+        yield from ("", *(f"  {safe(line)}" for line in format_prefix(prefix).splitlines()))
     lines_by_effects: dict[str, list[str]] = {}
     for family in tables:
         lines = [f"  {safe(line)}" for line in list_table_lines(family, file.cluster)]

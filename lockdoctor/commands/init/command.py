@@ -25,10 +25,11 @@ def init(flags: InitFlags) -> int:
 
     Scans once, and asks whether the long holds in the history were jobs, a
     leader or leaks. Locks with only brief holds get a limit without a question.
-    A new file also gets the connection and the prefixes. Without a terminal it
-    prints the TOML and changes nothing. The default prefixes are those in
-    lockdoctor.toml, or else /. For one lock, --max-hold or --kind with --write is
-    the answer.
+    It asks for a limit for each lock that was force-released in the last week.
+    A new file also gets the connection, the history and the prefixes. Without a
+    terminal it prints the TOML and changes nothing. The default prefixes are
+    those in lockdoctor.toml, or else all keys. For one lock, --max-hold or --kind
+    with --write is the answer.
     """
     from lockdoctor.commands.init.runner import run_init  # loads grpc and rich
 

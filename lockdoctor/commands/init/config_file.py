@@ -18,7 +18,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.family import Family
-from lockdoctor.commands.init.toml_text import format_table
+from lockdoctor.commands.init.toml_text import format_prefix, format_table
 from lockdoctor.config.file import parse_config
 from lockdoctor.config.tables import find_lock_tables
 from lockdoctor.config.toml_lines import find_line
@@ -47,6 +47,8 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
     """The only cluster to which new tables apply; None for all."""
     beginning: str = ""
     """The connection and the prefixes that it gets first, if it is new."""
+    added_prefixes: tuple[bytes, ...] = ()
+    """The prefixes that it gets so that checks reach the declared locks."""
 
     @cached_property
     def text(self) -> str:
@@ -119,6 +121,7 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         """
         lines = self.content.splitlines(keepends=True)
         blocks = [self.beginning] if self.beginning else []
+        blocks += map(format_prefix, self.added_prefixes)
         for family in tables:
             numbers = self.find_limit_lines(family)
             for number in numbers:

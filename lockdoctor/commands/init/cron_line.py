@@ -13,11 +13,11 @@ import os
 import pwd
 import shlex
 import shutil
-import sys
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
+from lockdoctor.commands.check.program import find_program
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.config.connection import ConnectionValues, find_differences, with_absolute_paths
 from lockdoctor.config.file import Config
@@ -27,7 +27,7 @@ from lockdoctor.core.report.user_flags import is_descriptor_path
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.files.safe_writes import state_directory
 from lockdoctor.history.database.paths import default_path
-from lockdoctor.options.cluster import list_configured_prefixes
+from lockdoctor.options.cluster import EVERY_KEY, list_configured_prefixes
 from lockdoctor.options.run import LookupFlags
 from lockdoctor.runtime.http_client import parse_address
 
@@ -111,12 +111,12 @@ def list_cron_instructions(
         command = f"{assignment} {command}"
         test = f"{assignment} {shlex.join([*program, *file, '--notify-test'])}"
         alerts = Instruction("To send a test notification:", test)
+    elif shutil.which("sendmail", path=MAIL_PATH):
+        alerts = Instruction("Cron mails each change to the MAILTO address in the crontab.")
     else:
-        mail = "Cron mails each change to the MAILTO address in the crontab."
-        if shutil.which("sendmail", path=MAIL_PATH) is None:
-            mail = "This host has no sendmail, so cron discards what a check prints."
-        chat = "To use chat or a webhook, run this command, type a --notify URL, and then run init"
-        alerts = Instruction(f"{mail} {chat} again:", _build_save_command(url_file, None))
+        alerts = Instruction(
+            f"This host cannot send mail. For chat, set {NOTIFY_VARIABLE} and run init again."
+        )
 
     if len(os.fsencode(_escape_for_cron(command))) > MAX_COMMAND_BYTES:
         script = _name_state_file("check", [command], environ).with_suffix(".sh")
@@ -124,6 +124,8 @@ def list_cron_instructions(
         save = f"mkdir -p {directory} && printf '%s\\n' {shlex.quote(command)} > {target}"
         yield Instruction("The command is too long for a crontab. Save it as a script:", save)
         command = f"/bin/sh {target}"
+    if EVERY_KEY in prefixes:
+        yield Instruction("With authentication on, --all-keys needs read permission on every key.")
     line = f"{SCHEDULE} {_escape_for_cron(command)}"
     yield Instruction("To check from cron, add this line with `crontab -e`:", line)
     yield alerts
@@ -135,7 +137,7 @@ def _list_check_flags(
     """Yield the flags for whatever this run used and the config file does not say."""
     in_file = config.cluster(flags.cluster) if flags.cluster else config.connection
     yield from format_flags([("cluster", flags.cluster), *find_differences(connection, in_file)])
-    if unusual := find_unusual_history(history, config):
+    if unusual := _find_unusual_history(history, config):
         yield from ("--history", str(unusual))
     yield from format_limit_flags(flags)
     for url in flags.metrics:
@@ -184,7 +186,9 @@ def _build_save_command(path: Path, variable: str | None) -> str:
     return f"(umask 077; mkdir -p {directory}; {source} > {target})"
 
 
-def find_unusual_history(history: HistoryLocation | None, config: Config) -> HistoryLocation | None:
+def _find_unusual_history(
+    history: HistoryLocation | None, config: Config
+) -> HistoryLocation | None:
     """Return this run's history, unless a check from cron would find it by itself."""
     history = history.absolute() if isinstance(history, Path) else history
     found = config.history
@@ -195,15 +199,6 @@ def find_unusual_history(history: HistoryLocation | None, config: Config) -> His
             return history
     is_same = str(history) == str(found.absolute() if isinstance(found, Path) else found)
     return None if is_same else history
-
-
-def find_program() -> list[str]:
-    """Return the words that start this lockdoctor without the help of PATH."""
-    script = shutil.which(sys.argv[0]) if Path(sys.argv[0]).name.startswith("lockdoctor") else None
-    if script is None:
-        return [sys.executable, "-m", "lockdoctor"]
-    # The single file finds its Python in PATH. Symlinks stay: an upgrade may change their target.
-    return [*[sys.executable] * script.endswith(".pyz"), str(Path(script).absolute())]
 
 
 def _prefix_words(prefix: bytes) -> list[str]:

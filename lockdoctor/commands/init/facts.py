@@ -29,7 +29,11 @@ _ODD_ENDINGS = {Ending.EXPIRED: "expired", Ending.FORCE_RELEASED: "force-release
 def list_facts(family: Family) -> Iterator[str]:
     """Yield the sentences that a person needs to resolve a doubt."""
     name, long_holds = brief_name(family.subject), family.long_holds
-    if long_holds:
+    if family.freed and family.doubt is ReasonToAsk.FORCE_RELEASED:
+        which = f"{count(len(family.freed), 'lock')} like {name} were"
+        which = which if family.freed[1:] else f"{brief_name(family.freed[0].name)} was"
+        yield f"{which} force-released in the last week."
+    elif long_holds:
         yield f"{name} {_describe_long_holds(family)}."
     elif family.is_singled_out and family.limit_s is not None:
         yield f"{name} has a limit of {format_duration(family.limit_s)}."

@@ -7,7 +7,7 @@ import enum
 from msgspec import Struct, field
 
 from lockdoctor.core.evidence.queue import Ending
-from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.locks.name_pattern import WILDCARD
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Scope, Thresholds, inherit_limits
 from lockdoctor.core.model.hold_lengths import PastHold
@@ -30,6 +30,8 @@ class ReasonToAsk(enum.Enum):
     NEVER_RELEASED = "never released"
     HELD_LONGER = "may be leaked"
     """It has been released before, but its current hold is suspect."""
+    FORCE_RELEASED = "was force-released"
+    """Whoever freed it has called it a leak, so the only question is its limit."""
     COVERS_OTHERS = "matches other locks"
     """Its pattern also matches a lock of another family that has no table."""
     OTHER_CLUSTER = "maybe another cluster"
@@ -49,6 +51,8 @@ class Family(Struct, frozen=True, kw_only=True):
     """Its locks that are held now, longest first."""
     holds: tuple[PastHold, ...] = ()
     """The holds that have ended, oldest first, with the brief ones of siblings in other rows."""
+    freed: tuple[Lock, ...] = ()
+    """Its locks that were force-released in the last week, with the kind that a check would see."""
     has_long_siblings: bool = False
     released_in_scan: int = 0
     history_s: float = 0.0
@@ -106,6 +110,11 @@ class Family(Struct, frozen=True, kw_only=True):
         return self.limit_s is not None or not self.is_lock
 
     @property
+    def undeclared(self) -> list[bytes]:
+        """The force-released keys that checks skip, whatever their limit, for lack of a kind."""
+        return [lock.name for lock in self.freed if lock.kind is Kind.UNKNOWN]
+
+    @property
     def long_holds(self) -> list[PastHold]:
         """The ended holds that a person must judge."""
         limit_s = self.limit_s
@@ -142,7 +151,11 @@ class Family(Struct, frozen=True, kw_only=True):
         if self.doubt in {ReasonToAsk.HELD_LONGER, ReasonToAsk.OVER_LIMIT, ReasonToAsk.DEADLOCK}:
             is_alone = len({hold.lock for hold in self.holds}) == 1
             return is_alone or self._released_in_history < MIN_REGULAR_RELEASES
-        return self.doubt not in {ReasonToAsk.COVERS_OTHERS, ReasonToAsk.OTHER_CLUSTER}
+        return self.doubt not in {
+            ReasonToAsk.FORCE_RELEASED,
+            ReasonToAsk.COVERS_OTHERS,
+            ReasonToAsk.OTHER_CLUSTER,
+        }
 
 
 def is_long(hold: PastHold, limit_s: float | None = None) -> bool:

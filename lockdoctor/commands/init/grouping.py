@@ -7,14 +7,16 @@ from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import pairwise
 
 from lockdoctor.commands.init.family import Family, can_be_pattern, is_long
+from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.durations import MINUTE_S
 from lockdoctor.core.locks.grouping import QueueId, build_released_lock
-from lockdoctor.core.locks.locks import Basis, Kind, LockId
+from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId
 from lockdoctor.core.locks.name_pattern import WILDCARD
 from lockdoctor.core.locks.plain_keys import is_plain
 from lockdoctor.core.locks.policy import LockSettings, Policy, Scope, is_under_prefix
 from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.core.model.hold_lengths import (
+    RECURRENCE_WINDOW_S,
     HoldRecord,
     PastHold,
     family_of,
@@ -45,6 +47,7 @@ def find_families(
     current = {lock.lock.name: lock for lock in report.all_locks}
     past = {lock.name: lock for record in records.values() for lock in record.locks}
     ids = past | {name: lock.lock.id for name, lock in current.items()}
+    freed = _find_freed_locks(records.values(), policy, report.ended_at)
     # The locks of a family have the same tables, since it is configured as a whole or not at all.
     groups: dict[tuple[bytes, bytes, bytes | None, int], list[bytes]] = defaultdict(list)
     plain: set[bytes] = set()
@@ -54,14 +57,17 @@ def find_families(
             continue
         seen, settings = current.get(name), policy.settings_for(name)
         lock = seen.lock if seen else build_released_lock(QueueId(*ids[name]), policy)
-        is_named_key = lock.kind is Kind.UNKNOWN and name == prefix and not is_plain(lock)
+        # A key that is free now has no lease to show that it is more than data.
+        is_named = (name == prefix and not is_plain(lock)) or (name == answered and not seen)
+        is_named_key = lock.kind is Kind.UNKNOWN and is_named
+        is_freed_key = name in freed and freed[name].kind is Kind.UNKNOWN
         # --kind has hidden what the scan would make of it.
         has_flag = name == answered and lock.basis is Basis.POLICY
         is_one_key = lock.holder is not None and lock.holder.key == name
         is_flagged_key = has_flag and is_one_key and not policy.kind_of(name)
-        if is_named_key or is_flagged_key or lock.basis.is_hint:
+        if is_named_key or is_freed_key or is_flagged_key or lock.basis.is_hint:
             plain.add(name)
-        if lock.kind is Kind.LOCK or is_named_key or has_flag or settings.lock_tables:
+        if lock.kind is Kind.LOCK or name in plain or has_flag or settings.lock_tables:
             only = name if name == answered or _stands_out(seen, prefix, settings) else None
             groups[prefix, _find_pattern(name, prefix, settings), only, id(settings)].append(name)
 
@@ -86,6 +92,7 @@ def find_families(
             names=frozenset(names),
             held=tuple(sorted(held, key=lambda lock: (-lock.held_s, lock.lock.name))),
             holds=holds,
+            freed=tuple(freed[name] for name in sorted(names) if name in freed),
             has_long_siblings=len(with_siblings) > len(holds),
             released_in_scan=sum(lock.activity.releases for lock in scanned),
             history_s=min(age_s, followed_s[prefix]),
@@ -96,6 +103,20 @@ def find_families(
         )
         families.append(family)
     return sorted(families, key=lambda family: family.subject)
+
+
+def _find_freed_locks(
+    records: Iterable[HoldRecord], policy: Policy, now: float
+) -> dict[bytes, Lock]:
+    """Return the locks and unrecognized keys that were force-released in the last week, by name."""
+    ids = {
+        hold.lock
+        for record in records
+        for hold in record.holds
+        if hold.ending is Ending.FORCE_RELEASED and now - hold.ended_at < RECURRENCE_WINDOW_S
+    }
+    locks = (build_released_lock(QueueId(*lock_id), policy) for lock_id in ids)
+    return {lock.name: lock for lock in locks if lock.kind in {Kind.LOCK, Kind.UNKNOWN}}
 
 
 def _stands_out(lock: LockReport | None, prefix: bytes, settings: LockSettings) -> bool:

@@ -66,10 +66,13 @@ def split_by_name(family: Family) -> Iterator[Family]:
     names = {hold.lock.name for hold in family.long_holds}
     names.update(lock.lock.name for lock in family.held if lock.leak or lock.is_undetermined)
     names.update(lock.lock.name for lock in family.deadlocked)
+    names.update(lock.name for lock in family.freed)
     for name in sorted(names & family.names):
         one = replace(family, subject=name, scope=Scope.NAME, names=frozenset({name}))
         held = tuple(lock for lock in family.held if lock.lock.name == name)
-        yield replace(one, held=held, holds=select_holds(family.holds, {name}), also_matches=())
+        freed = tuple(lock for lock in family.freed if lock.name == name)
+        holds = select_holds(family.holds, {name})
+        yield replace(one, held=held, freed=freed, holds=holds, also_matches=())
 
 
 def widen(family: Family, longest_s: Mapping[bytes, float], policy: Policy) -> Family | None:
@@ -102,6 +105,8 @@ def widen(family: Family, longest_s: Mapping[bytes, float], policy: Policy) -> F
         )
         wider = replace(family, subject=pattern, scope=Scope.PATTERN, also_matches=others)
         is_alike = any(longest_s[other] >= alike_s for other in others)
-        if is_alike and not find_overridden_table(wider, policy):
+        # The bug that leaked /orders/17 will leak /orders/18 next, which no run has seen yet.
+        is_next_leak = family.freed and pattern == family_pattern(name) != name
+        if (is_alike or is_next_leak) and not find_overridden_table(wider, policy):
             return wider
     return None

@@ -86,6 +86,9 @@ def propose(family: Family, policy: Policy) -> Family:
     has_other_finding = any(lock.has_finding and not lock.leak for lock in family.held)
     if doubt := _find_doubt(family, has_other_finding=has_other_finding):
         return _leave_to_person(family, doubt, family.limit_s)
+    if _is_unprotected(family):
+        # How long a leak lasted says nothing about a healthy hold, so nothing is suggested.
+        return replace(family, doubt=ReasonToAsk.FORCE_RELEASED)
     if not family.is_lock:
         return replace(family, reason=f"none; its kind is {family.settings['kind'].value}")
     if family.limit_s is not None:
@@ -96,11 +99,18 @@ def propose(family: Family, policy: Policy) -> Family:
     return _limit_brief_holds(family, policy)
 
 
+def _is_unprotected(family: Family) -> bool:
+    """Return whether a lock was force-released lately, and no limit would report its next leak."""
+    return bool(family.undeclared or (family.freed and not family.is_settled))
+
+
 def _find_doubt(family: Family, *, has_other_finding: bool) -> ReasonToAsk | None:
     """Return the first reason why the family could be a leader, a long job or a leak."""
     if not family.is_settled and any(lock.leaks_sessions for lock in family.held):
         return ReasonToAsk.LEAKS_SESSIONS
-    if family.long_holds:
+    # A force-released hold was no job, so there is no need to ask what it was.
+    were_leaks = all(hold.ending is Ending.FORCE_RELEASED for hold in family.long_holds)
+    if family.long_holds and not (were_leaks and _is_unprotected(family)):
         return ReasonToAsk.LONG_HOLDS
     if family.is_settled:
         return ReasonToAsk.OVER_LIMIT if family.is_singled_out else None

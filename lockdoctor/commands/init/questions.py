@@ -11,7 +11,7 @@ from lockdoctor.commands.init.answers import MAY_BE_WAITER, apply_answer, may_wa
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.facts import format_age, list_facts
 from lockdoctor.commands.init.family import Family, ReasonToAsk
-from lockdoctor.commands.init.patterns import widen
+from lockdoctor.commands.init.patterns import split_by_name, widen
 from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog
 from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.durations import format_duration, parse_duration
@@ -62,6 +62,9 @@ def ask_for_tables(
         if answer is None:
             left_to_warn |= family.names
             continue
+        if answer.scope is Scope.PATTERN and answer.undeclared and "max_hold_s" in answer.table:
+            answers += _declare_by_name(dialog, answer)
+            continue
         wider = widen(answer, longest_s, policy)
         is_harmless = wider is not None and left_to_warn.isdisjoint(wider.also_matches)
         # The file refuses a pattern for a lock whose table by name would win over it.
@@ -76,7 +79,8 @@ def ask_for_tables(
 
 def _ask_about(dialog: Dialog, family: Family) -> Family | None:
     """Return the family with the table that the person asks for; None to leave it as it is."""
-    choice = _ask_kind(dialog, family)
+    is_freed = family.doubt is ReasonToAsk.FORCE_RELEASED
+    choice = "k" if is_freed else _ask_kind(dialog, family)
     if choice in _KINDS:
         return apply_answer(family, Limits(kind=_KINDS[choice]))
     if choice == "s" or (choice == "k" and family.doubt is ReasonToAsk.DEADLOCK):
@@ -86,12 +90,24 @@ def _ask_about(dialog: Dialog, family: Family) -> Family | None:
         return None
     if choice == "j":
         return _ask_limit(dialog, family, family.suggested_s)
-    if family.limit_s is not None:
+    if family.limit_s is not None and not family.undeclared:
         return None
     dialog.say("With a limit, the next leak that blocks others is CRITICAL.")
     # How long a leak lasted says nothing about a healthy hold, so nothing is suggested.
     answer = _ask_limit(dialog, family, None)
     return answer and replace(answer, reason="It has leaked before: a longer hold is a leak.")
+
+
+def _declare_by_name(dialog: Dialog, answer: Family) -> list[Family]:
+    """Return a table for each force-released key of a family whose kind is unknown."""
+    # With the kind in a pattern, `revoke --yes` could delete registrations that match it too.
+    pattern = brief_name(answer.subject)
+    dialog.say(
+        f"Checks will still skip other keys like {pattern}. If all are locks, add a [[lock]]"
+        ' with that pattern, kind = "lock" and max_hold.'
+    )
+    keys = (one for one in split_by_name(answer) if one.undeclared)
+    return [replace(apply_answer(one, answer.table), reason=answer.reason) for one in keys]
 
 
 def _ask_kind(dialog: Dialog, family: Family) -> str:
@@ -134,7 +150,8 @@ def _offer_pattern(dialog: Dialog, wider: Family, longest_s: Mapping[bytes, floa
     """List the other locks that a pattern would reach, longest holds first, and ask about it."""
     others = sorted(wider.also_matches, key=lambda name: (-longest_s[name], name))
     pattern = brief_name(wider.subject)
-    dialog.say(f"The pattern {pattern} would cover every lock there. Others seen so far:")
+    seen = " Others seen so far:" if others else ""
+    dialog.say(f"The pattern {pattern} would cover every lock there.{seen}")
     for name in others[:MAX_LISTED_LOCKS]:
         line = f"  {brief_name(name)}"
         if longest_s[name] >= 1:

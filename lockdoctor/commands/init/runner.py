@@ -8,11 +8,11 @@ import shlex
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import TextIO
+from typing import NamedTuple, TextIO
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.init import changes, cron_line
+from lockdoctor.commands.init import changes, coverage, cron_line
 from lockdoctor.commands.init.answers import apply_flags, find_answered_lock
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.cron_line import Instruction
@@ -40,7 +40,7 @@ from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.core.model.hold_lengths import HoldRecord
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import count_leased_keys
-from lockdoctor.errors import ClusterError, FileRefusedError, HistoryError
+from lockdoctor.errors import AccessDeniedError, ClusterError, FileRefusedError, HistoryError
 from lockdoctor.files.inputs import CONFIG, read_bytes
 from lockdoctor.history.reader import open_reader
 from lockdoctor.options.cluster import LimitFlags, list_configured_prefixes
@@ -55,11 +55,29 @@ from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
 from lockdoctor.scan.bootstrap import execute_scan
 from lockdoctor.scan.prepare import Run, build_scan_request, prepare_run
-from lockdoctor.scan.request import ScanMode
+from lockdoctor.scan.request import ScanMode, ScanRequest
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
 HAS_LINE = "If a line already checks these locks, add that --config to it instead."
 OWN_FILE = "For settings and a cron line, run init with --config and a file for this cluster."
+
+
+class _Survey(NamedTuple):
+    """What the scan and the history show, before any question is asked."""
+
+    report: Report
+    families: list[Family]
+    policy: Policy
+    """That of the config file, without the flags: it is the file that changes."""
+    longest_s: Mapping[bytes, float]
+    """The longest hold of each lock that the scan or the history has seen."""
+    answered: Family | None
+    """The lock that --max-hold or --kind is about, with its new table."""
+    wider: Prefixes
+    """The prefixes in use, if this run covers only a part of them."""
+    has_checks: bool
+    """Whether `check` has run with this history, so that a cron line probably exists."""
+    history_s: float
 
 
 def run_init(flags: InitFlags) -> ExitStatus:
@@ -68,60 +86,86 @@ def run_init(flags: InitFlags) -> ExitStatus:
     may_write = flags.write or is_interactive
     out = sys.stdout if may_write else sys.stderr  # otherwise, standard output is the TOML
     file, config = _open_config(flags, may_write=may_write)
-    configured = outermost_prefixes(list_configured_prefixes(config.tables))
-    if not (flags.selects_keys or configured):
-        flags = dataclasses.replace(flags, prefix=["/"])
+    configured = _list_prefixes(config)
+    is_bare = not (flags.selects_keys or configured)
+    if is_bare:
+        flags = dataclasses.replace(flags, all_keys=True)
 
     run = prepare_run(flags, ScanMode.INIT, config)
-    report = _scan(run)
-    records, runs, sightings = _read_history(run, report.cluster.cluster_id)
-    longest_s = measure_longest_holds(report, records.values(), sightings)
-    wider = find_wider_prefixes(report.prefixes, configured, longest_s, runs)
-    named = find_answered_lock(flags, report.prefixes, longest_s, is_part=bool(wider))
-    policy = run.config.build_policy(Limits())  # without the flags: it is the file that changes
+    report = _scan_all_keys(run) if is_bare else _scan(run, build_scan_request(run))
     is_other = clusters.is_other_cluster(config, flags, os.environ)
-    found = find_families(report, records, runs, policy, named)
-    answered = [apply_flags(family, flags) for family in found if family.subject == named]
-    others = (family for family in found if family.subject != named)
-    families = answered + propose_all(others, policy, is_other_cluster=is_other)
-    history_s = max(measure_history_s(runs, prefix) for prefix in report.prefixes)
+    survey = _survey(run, report, configured, is_other=is_other)
+    families = survey.families
     notes = [*_list_scan_notes(run, report), *_list_file_notes(families, file, is_other=is_other)]
-    show(out, *render_families(families, report, history_s), *(f"\n{note}" for note in notes))
+    show(
+        out, *render_families(families, report, survey.history_s), *(f"\n{note}" for note in notes)
+    )
 
     is_doubted = find_cluster_doubt(run, report).refusal is not None
     # An answer would change the other cluster's alarms, and no check of this one would read it.
     is_foreign = is_other and is_doubted
-    if is_foreign and answered:
+    if is_foreign and survey.answered:
         raise FileRefusedError(f"{file.path} is for another cluster. {OWN_FILE}")
     if is_foreign and is_interactive and not flags.write:
         show(out, f"\n{file.name} is left as it is. {OWN_FILE}")
         return ExitStatus.NOTHING_FOUND
 
-    prefixes = configured if wider or covers(configured, report.prefixes) else report.prefixes
-    file, connection, steps = _prepare_connection(run, config, file, prefixes)
+    if file.is_new and not survey.wider:
+        configured = report.prefixes
+    file, connection, steps = _prepare_connection(run, config, file, configured)
     dialog = Dialog(sys.stdin, sys.stderr) if is_interactive else None
-    show(out, "", _update(file, families, policy, longest_s, dialog, writes=flags.write))
+    tables = _choose_tables(survey, file, dialog)
+    declared = [family for family in tables if family.doubt or family is survey.answered]
+    if not is_doubted:
+        missing = coverage.find_missing_prefixes(
+            declared, survey.policy, configured, report.prefixes
+        )
+        added = _offer_prefixes(run, missing, out, None if flags.write else dialog)
+        file = replace(file, added_prefixes=tuple(added))
+    show(out, "", _update(file, families, tables, survey.policy, dialog, writes=flags.write))
 
-    if answered:
+    # The `init` that `revoke` suggests repeats its flags, which were about the freed locks alone.
+    is_about_freed = is_interactive and coverage.names_freed_locks(report.prefixes, families)
+    if survey.answered or (is_about_freed and declared):
         flags = dataclasses.replace(flags, **Limits(kind=None, max_hold_s=None))
-    if set(wider or prefixes) != set(report.prefixes):
+    checked = survey.wider or (configured if covers(configured, report.prefixes) else ())
+    if is_about_freed or (checked and set(checked) != set(report.prefixes)):
         flags = _drop_limit_flags(flags, out)
-    has_file = file.path.is_file() or file.path.is_fifo()
     if is_doubted:  # with --config, its limits would let `revoke --yes` act on this cluster
         show(out, f"\n{file.name} may be for another cluster. {OWN_FILE}")
-    elif not wider:
+    else:
         config = read_config(file.path) if may_write and file.path.is_file() else config
-        config = replace(config, file=file.path if has_file else None)
-        steps += cron_line.list_cron_instructions(
-            flags, config, connection, run.history, prefixes, os.environ
-        )
-        if file.is_new and has_file:
-            steps.insert(-1, Instruction(HAS_LINE))
-        show_steps(out, steps)
-    elif has_file:  # a new file names the password's file, so the checks that read it need that too
-        steps = steps if file.is_new else []
-        show_steps(out, [*steps, *_list_one_lock_steps(file, report, wider, configured)])
+        run = dataclasses.replace(run, flags=flags)
+        show_steps(out, _list_cron_steps(run, survey, file, config, connection, steps))
     return ExitStatus.NOTHING_FOUND
+
+
+def _list_prefixes(config: Config) -> Prefixes:
+    return outermost_prefixes(list_configured_prefixes(config.tables))
+
+
+def _survey(
+    run: Run[InitFlags], report: Report, configured: Prefixes, *, is_other: bool
+) -> _Survey:
+    """Join a scan with the history, and propose what each family of locks should get."""
+    records, runs, sightings = _read_history(run, report.cluster.cluster_id)
+    longest_s = measure_longest_holds(report, records.values(), sightings)
+    wider = find_wider_prefixes(report.prefixes, configured, longest_s, runs)
+    named = find_answered_lock(run.flags, report.prefixes, longest_s, is_part=bool(wider))
+    policy = run.config.build_policy(Limits())
+    found = find_families(report, records, runs, policy, named)
+    answered = [apply_flags(family, run.flags) for family in found if family.subject == named]
+    others = (family for family in found if family.subject != named)
+    return _Survey(
+        report=report,
+        families=answered + propose_all(others, policy, is_other_cluster=is_other),
+        policy=policy,
+        longest_s=longest_s,
+        answered=next(iter(answered), None),
+        wider=wider,
+        has_checks=any(stored.command == ScanMode.CHECK.value for stored in runs),
+        history_s=max(measure_history_s(runs, prefix) for prefix in report.prefixes),
+    )
 
 
 def _open_config(flags: InitFlags, *, may_write: bool) -> tuple[ConfigFile, Config]:
@@ -134,14 +178,28 @@ def _open_config(flags: InitFlags, *, may_write: bool) -> tuple[ConfigFile, Conf
     return replace(file, cluster=clusters.find_table_scope(config, flags, os.environ)), config
 
 
-def _scan(run: Run[InitFlags]) -> Report:
+def _scan_all_keys(run: Run[InitFlags]) -> Report:
+    """Scan every key, or those under / if the etcd user may read no more than that."""
+    request = build_scan_request(run)
+    try:
+        return _scan(run, request)
+    except AccessDeniedError as denied:
+        try:
+            report = _scan(run, replace(request, prefixes=(b"/",)))
+        except AccessDeniedError:
+            raise denied from None
+        print_message(f"Only the keys under / are covered. {denied}")
+        return report
+
+
+def _scan(run: Run[InitFlags], request: ScanRequest) -> Report:
     """
     Scan the prefixes, and return the report.
 
     Raises:
         ClusterError: The scan is incomplete. A lock that it missed could be a leader.
     """
-    result = execute_scan(run, build_scan_request(run))
+    result = execute_scan(run, request)
     report = result.report
     if result.by_signal:
         raise KeyboardInterrupt
@@ -208,29 +266,57 @@ def _prepare_connection(
         return file, *cron_line.replace_secrets(connection, os.environ)
     # The limits of a file without an address would confirm leaks on every other cluster too.
     connection, steps = cron_line.replace_secrets(clusters.with_address(connection), os.environ)
-    history = cron_line.find_unusual_history(run.history, config)
+    # Even the default history is named, so that root finds it when it runs a command from a mail.
+    history = run.history.absolute() if isinstance(run.history, Path) else run.history
     beginning = format_beginning(connection, history, prefixes)
     return replace(file, beginning=beginning), connection, steps
+
+
+def _choose_tables(survey: _Survey, file: ConfigFile, dialog: Dialog | None) -> list[Family]:
+    """Return the families that get a table: those with a proposal, and those with an answer."""
+    if dialog is None:
+        return [family for family in survey.families if family.table]
+    tables = ask_for_tables(dialog, survey.families, file, survey.policy, survey.longest_s)
+    return list(changes.confine(tables, survey.policy, dialog))
+
+
+def _offer_prefixes(
+    run: Run[InitFlags], missing: Mapping[bytes, bytes], out: TextIO, dialog: Dialog | None
+) -> Iterator[bytes]:
+    """
+    Yield the prefixes to add to the file: those that a dialog confirms, or all without one.
+
+    Args:
+        missing: Each prefix, with the name or pattern of the lock that needs it.
+    """
+    for prefix, subject in missing.items():
+        # It can be wider than this run. One that the role cannot read would fail every check.
+        request = replace(build_scan_request(run), prefixes=(prefix,), window_s=0.0)
+        try:
+            report = execute_scan(run, request).report
+        except ClusterError as error:
+            show(out, f"\n{coverage.describe_gap(subject)} {safe(str(error))}")
+            continue
+        show(out, *coverage.describe_prefix(prefix, subject, report))
+        if dialog is None or dialog.confirm("Add this prefix?"):
+            yield prefix
 
 
 def _update(
     file: ConfigFile,
     families: list[Family],
+    tables: list[Family],
     policy: Policy,
-    longest_s: Mapping[bytes, float],
     dialog: Dialog | None,
     *,
     writes: bool,
 ) -> str:
-    """Resolve the doubts with a person or leave them as comments, and return the outcome."""
-    tables, comments, hint = [family for family in families if family.table], [], ""
-    if dialog:
-        tables = ask_for_tables(dialog, families, file, policy, longest_s)
-        tables = list(changes.confine(tables, policy, dialog))
-    elif doubts := sum(bool(family.doubt) for family in families):
+    """Write or print the tables, and any unasked questions as comments. Return the outcome."""
+    comments, hint = [], ""
+    if not dialog and (doubts := sum(bool(family.doubt) for family in families)):
         comments = changes.comment_out_doubts(families, file, policy)
         hint = f" On a terminal, init asks about {count(doubts, 'family', 'families')}."
-    if not (tables or comments or file.beginning):
+    if not (tables or comments or file.beginning or file.added_prefixes):
         return f"Nothing to add to {file.name}.{hint}"
     if not (writes or dialog):
         return changes.print_change(file, tables, comments) + hint
@@ -246,6 +332,45 @@ def _drop_limit_flags(flags: InitFlags, out: TextIO) -> InitFlags:
             " one lock that is held or in the history.",
         )
     return dataclasses.replace(flags, **dataclasses.asdict(LimitFlags()))
+
+
+def _list_cron_steps(
+    run: Run[InitFlags],
+    survey: _Survey,
+    file: ConfigFile,
+    config: Config,
+    connection: ConnectionValues,
+    secret_steps: list[Instruction],
+) -> list[Instruction]:
+    """
+    Return which leaks cron would still miss, and then the cron line or how to change it.
+
+    Args:
+        config: The config file as `init` has left it.
+    """
+    flags, report, wider = run.flags, survey.report, survey.wider
+    has_file = file.path.is_file() or file.path.is_fifo()
+    config, configured = (
+        replace(config, file=file.path if has_file else None),
+        _list_prefixes(config),
+    )
+    policy = clusters.select_cluster(config, flags, os.environ).build_policy(flags.limits())
+    warnings = "\n".join(coverage.list_silent_leaks(survey.families, policy))
+    steps = [Instruction(warnings)] if warnings else []
+    if wider and survey.has_checks:
+        if has_file:
+            # A new file names the password's file, so the checks that read it need that too.
+            steps += secret_steps if file.is_new else []
+            steps += _list_one_lock_steps(file, report, wider, configured)
+        return steps
+    prefixes = configured if covers(configured, report.prefixes) else wider or report.prefixes
+    steps += secret_steps
+    steps += cron_line.list_cron_instructions(
+        flags, config, connection, run.history, prefixes, os.environ
+    )
+    if has_file and (file.is_new or wider):
+        steps.insert(-1, Instruction(HAS_LINE))
+    return steps
 
 
 def _list_one_lock_steps(

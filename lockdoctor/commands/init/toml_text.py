@@ -38,6 +38,8 @@ def format_doubt(family: Family, cluster: str | None, text: str) -> str:
     settings, advice = "", "For a job, set max_hold above its longest run."
     if family.may_be_leader:
         settings += f"# {format_settings(LEADER)[0]}  # a leader\n"
+    if family.undeclared and family.scope is Scope.NAME:
+        advice = 'For a job, set kind = "lock", and max_hold above its longest run.'
     if family.suggested_s:
         settings += f"# {format_settings({'max_hold': family.suggested_s})[0]}  # a job\n"
         advice = "Uncomment one setting if it fits."
@@ -52,11 +54,16 @@ def format_beginning(
     blocks = [format_settings({"history": str(history)})] if history else []
     if connection:
         blocks.append(["[connection]", *format_settings(connection)])
-    for prefix in filter(None, prefixes):  # no table can select every key
-        text = prefix.decode("utf-8", "surrogateescape")
-        selector = {"prefix": text} if text.isprintable() else {"prefix_hex": prefix.hex()}
-        blocks.append(["[[prefix]]", *format_settings(selector)])
-    return "\n".join("\n".join((*block, "")) for block in blocks)
+    texts = ["\n".join((*block, "")) for block in blocks]
+    texts += map(format_prefix, filter(None, prefixes))  # no table can select every key
+    return "\n".join(texts)
+
+
+def format_prefix(prefix: bytes) -> str:
+    """Return the [[prefix]] table that makes checks read a prefix."""
+    text = prefix.decode("utf-8", "surrogateescape")
+    selector = {"prefix": text} if text.isprintable() else {"prefix_hex": prefix.hex()}
+    return "\n".join(("[[prefix]]", *format_settings(selector), ""))
 
 
 def format_settings(values: Mapping[str, object]) -> list[str]:

@@ -135,7 +135,7 @@ def test_answer_whose_pattern_reaches_another_table_gives_tables_by_name(team):
     team.file.write_text('[[prefix]]\nprefix = "/answers/export"\nmax_hold = "6h"\n')
     team.held("1", *JOBS_S, was_reported=True)
     team.held("2", 0.1)
-    team.init(typed="j\n\ny\n")
+    team.init("--write", typed="j\n\n")
 
     limits_s = [team.limits(name).max_hold_s for name in ("export", "1", "2")]
     assert limits_s == [6 * HOUR_S, 2 * HOUR_S, None]

@@ -57,13 +57,16 @@ class InitAnswers:
         brackets = re.search(r"\[([^\[]+)\] $", prompt)
         assert brackets, f"The prompt has no choices:\n{screen}"
         choices = brackets[1].lower().split("/")
-        if "j" in choices:
-            question = screen.rpartition("\n\n")[2]
+        question = screen.rpartition("\n\n")[2]
+        if "j" in choices or "force-released in the last week" in " ".join(question.split()):
             self._subject = next(iter(find_named(question, self._services)), None)
+        if "j" in choices:
             return self._kind if self._kind in choices else ""
         if "y" in choices:
             pattern = re.search(r"/\S*\*[^\s?]*", prompt)
             return "n" if pattern and self._reaches_others(pattern[0]) else "y"
+        if self._subject is None or self._subject.is_leader:
+            return ""  # no limit for a freed key that guards no job
         limit_s = max(MIN_LIMIT_S, int(self._subject.job_s * 1.2))
         self.limits[self._subject.lock] = limit_s
         return f"{limit_s}s"

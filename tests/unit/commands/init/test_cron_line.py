@@ -145,7 +145,9 @@ def test_host_without_a_mail_program_is_told_that_alerts_are_lost(tmp_path, monk
     if has_mail:
         (tmp_path / "sendmail").touch(0o755)
 
-    assert ("discards" in cron_line({}).alerts.sentence) is not has_mail
+    sentence, recipe = cron_line({}).alerts
+
+    assert ("cannot send mail" in sentence, recipe) == (not has_mail, "")
 
 
 def test_each_connection_gets_its_own_password_file():

@@ -1,0 +1,267 @@
+"""A lock that was force-released or declared ends up checked, or `init` says that it is not."""
+
+import re
+import shlex
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.config.file import read_config
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.policy import Scope
+from tests.support.commands.incident import put, unwrapped
+
+FILE = Path("lockdoctor.toml")
+LIMIT, DECLARED = {"max_hold_s": 300.0}, {"kind": Kind.LOCK, "max_hold_s": 300.0}
+QUESTION = "after how long?"
+CRON_S, DAY_S = 300, 86_400
+UUID = b"9b1deb4d3b7d4bad"
+
+
+def tables():
+    locks = (table for table in read_config(FILE).tables if table.scope is not Scope.PREFIX)
+    return {table.prefix.decode(): table.limits for table in locks}
+
+
+def prefixes():
+    selecting = (table for table in read_config(FILE).tables if table.scope is Scope.PREFIX)
+    return [table.prefix.decode() for table in selecting]
+
+
+def check_of(screen):
+    """Return the arguments of the printed cron line."""
+    (line,) = re.findall(r"\*/5 .*? (check .*)", screen)
+    return line
+
+
+def free(incident, name, flags=""):
+    incident.run(f"revoke {name} {flags} --force --yes")
+    assert incident.status == 0
+
+
+def leak_and_free(incident, *names):
+    for name in names:
+        incident.lock(name)
+        free(incident, name)
+
+
+def run_cron(incident, line):
+    """Return the mails of the checks within a limit of 5m plus two more."""
+    mails = ""
+    for _ in range(3):
+        incident.cluster.clock.advance(CRON_S)
+        mails += incident.run(line)
+    return mails
+
+
+def test_bare_init_covers_a_lock_without_a_leading_slash_that_is_declared_later(incident):
+    put(incident, "rx/manifest")
+    screen = incident.run("init --write")
+
+    incident.run("init rx/manifest --kind lock --max-hold 5m --write")
+
+    assert (prefixes(), "--all-keys" in shlex.split(check_of(screen))) == ([], True)
+    assert "read permission on every key" in screen
+    assert "rx/manifest is leaked" in run_cron(incident, check_of(screen))
+
+
+def test_bare_init_still_works_for_a_role_that_reads_only_under_the_slash(incident):
+    incident.cluster.denied_prefixes.add(b"")
+
+    screen = incident.run("init --write")
+
+    assert (incident.status, prefixes()) == (0, ["/"])
+    assert "Only the keys under / are covered" in screen
+
+
+def test_new_file_names_the_history_even_if_that_is_the_default(incident, monkeypatch, tmp_path):
+    with monkeypatch.context() as patch:
+        patch.delenv("LOCKDOCTOR_HISTORY")
+        patch.setattr("lockdoctor.history.database.paths.state_directory", lambda _: tmp_path)
+        incident.run("init /a/ --write --window 0")
+
+    assert read_config(FILE).history == tmp_path / "history.sqlite3"
+
+
+def test_every_kind_of_freed_lock_is_asked_about_and_its_next_leak_is_mailed(incident):
+    def leak_all():
+        incident.lock("/billing/acme")
+        incident.cluster.put(b"/locks/export", UUID, incident.cluster.session(15))
+        put(incident, "/my-lock/job", "rx/manifest")
+
+    leak_all()
+    names = ["/billing/acme", "/locks/export", "/my-lock/job", "rx/manifest"]
+    for name in names:
+        free(incident, name, "--kind lock")
+
+    screen = incident.run("init", "5m\n" * len(names) + "y\n")
+    leak_all()
+
+    assert (screen.count(QUESTION), "[j]" in screen, "not warn" in screen) == (4, False, False)
+    mails = run_cron(incident, check_of(screen))
+    assert [name for name in names if f"{name} is leaked" in mails] == names
+
+
+@pytest.mark.parametrize(("days", "questions"), [(6, 1), (8, 0)])
+def test_lock_is_asked_about_for_a_week(incident, days, questions):
+    leak_and_free(incident, "/jobs/a")
+    incident.cluster.clock.advance(days * DAY_S)
+
+    assert incident.run("init", "\n").count(QUESTION) == questions
+
+
+@pytest.mark.parametrize(
+    "config",
+    [
+        '[[lock]]\nname = "/jobs/a"\nmax_hold = "1h"\n',
+        '[[lock]]\nname = "/jobs/a"\nkind = "election"\n',
+        '[[prefix]]\nprefix = "/other/"\n',
+    ],
+    ids=["has a limit", "a leader", "outside the scope"],
+)
+def test_freed_lock_that_needs_no_limit_is_not_asked_about(incident, config):
+    leak_and_free(incident, "/jobs/a")
+    FILE.write_text(config)
+
+    assert "was force-released" not in incident.run("init", "\n")
+
+
+def test_lock_that_its_client_released_is_not_asked_about(incident):
+    lease = incident.lock("/jobs/a")
+    incident.run("check /jobs/")
+    incident.unlock("/jobs/a", lease)
+
+    assert QUESTION not in incident.run("init", "\n")
+
+
+def test_reported_hold_that_was_freed_needs_only_the_question_about_its_limit(incident):
+    incident.lock("/jobs/a")
+    for _ in range(15):
+        incident.cluster.clock.advance(CRON_S)
+        incident.run("check /jobs/")
+    free(incident, "/jobs/a")
+
+    assert "[j]" not in incident.run("init /jobs/", "5m\ny\n")
+    assert tables() == {"/jobs/a": LIMIT}
+
+
+def test_family_gets_one_question(incident):
+    leak_and_free(incident, "/orders/17", "/orders/18")
+
+    assert incident.run("init", "5m\ny\n").count(QUESTION) == 1
+    assert tables() == {"/orders/*": LIMIT}
+
+
+def test_unrecognized_keys_of_one_family_are_declared_only_by_name(incident):
+    for name in ("jobs/17", "jobs/18"):
+        put(incident, name)
+        free(incident, name, "--kind lock")
+
+    screen = incident.run("init", "5m\ny\n")
+
+    assert (screen.count(QUESTION), tables()) == (1, {"jobs/17": DECLARED, "jobs/18": DECLARED})
+    assert "still skip other keys like jobs/*" in unwrapped(screen)
+
+
+def test_one_numbered_lock_is_offered_its_family_and_a_prefix_for_it(incident):
+    leak_and_free(incident, "/orders/17")
+
+    screen = incident.run("init /orders/17/", "5m\ny\ny\ny\n")
+    incident.lock("/orders/18")
+
+    assert "/orders/18 is leaked" in run_cron(incident, check_of(screen))
+
+
+@pytest.mark.parametrize("config", ["", '[[prefix]]\nprefix = "rx/"\nmax_hold = "1h"\n'])
+@pytest.mark.parametrize(
+    ("typed", "written"), [("5m\ny\n", {"rx/manifest": DECLARED}), ("\ny\n", {}), ("5m\nn\n", {})]
+)
+def test_unrecognized_key_is_declared_or_said_to_be_unchecked(incident, config, typed, written):
+    put(incident, "rx/manifest")
+    free(incident, "rx/manifest", "--kind lock")
+    FILE.write_text(config)
+
+    screen = incident.run("init rx/manifest --kind lock", typed)
+
+    assert (tables(), "Cron will not warn about rx/manifest" in screen) == (written, not written)
+    assert "--kind" not in check_of(screen)
+    assert ("Not saved" in screen) is typed.startswith("\n")
+
+
+def test_enter_warns_about_a_single_key_but_not_about_a_queue(incident):
+    leak_and_free(incident, "/jobs/a")
+    put(incident, "/my-lock/job")
+    free(incident, "/my-lock/job", "--kind lock")
+
+    screen = incident.run("init", "\n\ny\n")
+
+    assert (tables(), re.findall(r"not warn about (\S+)", screen)) == ({}, ["/my-lock/job"])
+
+
+def test_first_init_after_an_incident_prints_a_line_for_all_that_was_scanned(incident):
+    incident.lock("/jobs/a")
+    incident.run("scan /jobs/ --window 0")
+    free(incident, "/jobs/a")
+
+    screen = incident.run("init /jobs/a/", "5m\ny\n")
+
+    assert (prefixes(), check_of(screen).split()[:2]) == ([], ["check", "/jobs/"])
+
+
+SLASH = '[[prefix]]\nprefix = "/"\n'
+
+
+@pytest.mark.parametrize(
+    ("config", "arguments", "typed", "is_added"),
+    [
+        (SLASH, "--kind lock --max-hold 5m --write", None, True),
+        (SLASH, "", "j\n5m\ny\ny\n", True),
+        (SLASH, "", "j\n5m\n\ny\n", False),
+        (f'{SLASH}[[lock]]\nname = "rx/manifest"\nkind = "lock"\n', "--write", None, True),
+        (SLASH, "--kind registration --write", None, False),
+        (SLASH, "--write", None, False),
+        ('[[prefix]]\nprefix = "rx/"\n', "--kind lock --max-hold 5m --write", None, False),
+        ("# no prefixes\n", "--kind lock --max-hold 5m --write", None, False),
+        (
+            f'{SLASH}[[prefix]]\nprefix = "rx/"\nkind = "ignore"\n',
+            "--kind lock --write",
+            None,
+            False,
+        ),
+    ],
+    ids=[
+        *("--write", "yes", "Enter", "declared earlier", "no lock", "undeclared", "covered"),
+        *("the line selects the keys", "ignored"),
+    ],
+)
+def test_prefix_is_offered_for_a_declared_lock_outside_all_others(
+    incident, config, arguments, typed, is_added
+):
+    FILE.write_text(config)
+    put(incident, "rx/manifest")
+
+    incident.run(f"init rx/manifest {arguments}", typed)
+
+    assert (incident.status, "rx/manifest" in prefixes()) == (0, is_added)
+
+
+def test_offer_lists_the_other_keys_and_the_existing_cron_line_then_warns(incident):
+    FILE.write_text(SLASH)
+    put(incident, "rx/manifest", "rx/manifest-cache", "rx/other")
+
+    screen = incident.run("init rx/manifest --kind lock --max-hold 5m --write")
+
+    assert re.findall(r"^  (rx/\S+)$", screen, re.MULTILINE) == ["rx/manifest-cache"]
+    assert "`revoke --yes` reads" in screen
+    assert "rx/manifest is leaked" in run_cron(incident, "check --changes")
+
+
+def test_prefix_that_the_role_cannot_read_is_not_added(incident):
+    FILE.write_text(SLASH.replace("/", "/other/"))
+    leak_and_free(incident, "/orders/17")
+    incident.cluster.denied_prefixes.add(b"/orders/")
+
+    screen = incident.run("init /orders/17/", "5m\ny\ny\n")
+
+    assert (prefixes(), tables()) == (["/other/"], {"/orders/*": LIMIT})
+    assert "cron will not check it" in unwrapped(screen)
