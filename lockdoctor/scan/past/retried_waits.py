@@ -1,12 +1,14 @@
 """
 Confirm that sessions which an earlier run saw queued in a cycle still wait for each other.
 
-One read cannot show that: it may fall between two attempts, or catch the key of a TryLock.
+One read cannot show that: it may fall between two attempts, or catch the key of a TryLock. Nor can
+one attempt: a healthy job may try another job's lock for a second now and then.
 """
 
 from __future__ import annotations
 
 import contextlib
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
@@ -26,7 +28,10 @@ from lockdoctor.scan.past.earlier_waiters import MAX_KEYS_PER_READ
 from lockdoctor.scan.past.previous_holds import are_old_reads_slow
 
 MIN_CONFIRM_S = 3.0
-"""How long any run may look for the next attempts. It must fit into the timeout of a `check`."""
+"""How long any run looks for an attempt. With the reads that count it, this must fit a `check`."""
+
+MIN_QUEUED_READS, COUNTED_READS = 4, 6
+"""A session waits if it is queued in this many of the last reads, which are MIN_WAIT_S apart."""
 
 MAX_OLD_READS, MAX_OLD_READS_S = 16, 1.0
 """How many old revisions are searched for one session's attempts, and for how long in all."""
@@ -45,7 +50,7 @@ async def confirm_retried_waits(
     spare_s: float,
 ) -> frozenset[tuple[Hold, LeaseId]]:
     """
-    Return each hold of such a cycle with the session whose key stayed behind it long enough.
+    Return each hold of such a cycle with the session that was queued behind it most of the time.
 
     Args:
         spare_s: How much of its window the run can spend on a longer pause between two attempts.
@@ -54,15 +59,26 @@ async def confirm_retried_waits(
     wanted = dict(islice(_find_unconfirmed_waits(readers, prior_runs, seen_by), MAX_LOCKS))
     pending, began_at = set(wanted), clock.now()
     seen: set[LockKey] = set()
+    stayed: set[_Wait] = set()
+    queued_reads: dict[_Wait, list[bool]] = defaultdict(list)
     while pending:
+        queued: set[_Wait] = set()
         for holder in {holder for holder, _ in pending}:
             keys = (await cluster.keys(holder.key.rpartition(b"/")[0] + b"/")).keys
             queue = sorted(keys, key=lambda key: key.create_revision)
             waiters = set(find_waiters_behind(holder, queue))
-            pending -= {(holder, key.lease_id) for key in waiters & seen}
+            queued |= {(holder, key.lease_id) for key in waiters}
+            stayed |= {(holder, key.lease_id) for key in waiters & seen}
             seen |= waiters
+        for wait in pending:
+            queued_reads[wait].append(wait in queued)
+        pending -= {
+            wait for wait in stayed if sum(queued_reads[wait][-COUNTED_READS:]) >= MIN_QUEUED_READS
+        }
         pause_s = 0.0 if stop.should_end_sampling else min(spare_s, MAX_PAUSE_S)
-        if not pending or clock.now() >= began_at + max(MIN_CONFIRM_S, pause_s):
+        # Once an attempt has been seen, the next one gets the time to be counted.
+        extra_s = MIN_QUEUED_READS * MIN_WAIT_S if seen else 0.0
+        if not pending or clock.now() >= began_at + max(MIN_CONFIRM_S, pause_s) + extra_s:
             break
         await clock.sleep(MIN_WAIT_S)
     # A check cannot outwait a long pause. So that a reported deadlock does not come and go, any

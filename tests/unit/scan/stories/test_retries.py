@@ -224,6 +224,22 @@ def test_first_check_of_a_prefix_is_critical_for_crossed_retries_that_a_scan_saw
     assert (verdicts(incident, "check /l/"), incident.status) == (["deadlock"], 2)
 
 
+@pytest.mark.parametrize("after_s", [60 + step * 0.37 for step in range(9)])
+@pytest.mark.parametrize(
+    ("timeout_s", "pause_s", "expected"),
+    [(1, 2, []), (1, 0.01, ["deadlock"]), (5, 2, ["deadlock"])],
+)
+def test_check_needs_sessions_that_are_queued_most_of_the_time(
+    incident, timeout_s, pause_s, expected, after_s
+):
+    cross(incident, timeout_s=timeout_s, pause_s=pause_s)
+    incident.cluster.clock.advance(2.3)
+    assert " waiters=2;" in incident.run("check /l/ --max-hold 1h")
+    incident.cluster.clock.advance(after_s)
+
+    assert verdicts(incident, "check /l/ --max-hold 1h") == expected
+
+
 def test_polls_that_two_checks_happen_to_see_are_no_deadlock(incident):
     first, second = incident.lock("/l/a"), incident.lock("/l/b")
     for _ in range(2):
