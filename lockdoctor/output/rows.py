@@ -39,6 +39,9 @@ MAX_ROWS = 12
 EMPTY_CELL = "-"
 """The text of a cell that has no value."""
 
+MIN_HOLDER_CHARS = 7
+"""A program's name that is cut shorter than this cannot be recognized."""
+
 _KIND_NOUNS = {
     Kind.LOCK: "lock",
     Kind.ELECTION: "election",
@@ -73,6 +76,8 @@ class LockRow(Struct, frozen=True, kw_only=True):
     """Whether the run saw the hold begin, so that `held_s` is its actual age."""
     holder: str = ""
     """The holding process, if a profile or the key's value names it. Safe to print."""
+    pid: int | None = None
+    """The PID of `holder`, if --local or --pid found it."""
     is_accepted: bool = False
     report: LockReport | None = None
     """The lock's full report; None for a folded row."""
@@ -91,6 +96,17 @@ class LockRow(Struct, frozen=True, kw_only=True):
     def ttl_text(self) -> str:
         """The TTL cell: 58/60s, or 58m/1h for a long lease."""
         return ttl_text(self.ttl)
+
+    def format_holder(self, width: int) -> str:
+        """Return the HOLDER cell: orders (4711). To fit, it loses the name, but never the PID."""
+        if self.pid is None:
+            return (
+                formatting.shorten_middle(self.holder, max(width, MIN_HOLDER_CHARS)) or EMPTY_CELL
+            )
+        room = width - len(f" ({self.pid})")
+        if room < min(len(self.holder), MIN_HOLDER_CHARS):
+            return str(self.pid)
+        return f"{formatting.shorten_middle(self.holder, room)} ({self.pid})"
 
     @property
     def is_held_bound(self) -> bool:
@@ -174,6 +190,15 @@ def read_holder_name(lock: Lock, *, is_requested: bool = False) -> str:
 def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[LockRow]:
     """Return the rows of a report's lock table, with this run's TTL samples. See `lock_rows`."""
     return lock_rows(report.listed_groups, max_rows, report.sampled_since, report.creators)
+
+
+def insert_unknown_rows(
+    rows: Sequence[LockRow], keys: Sequence[LockReport], report: Report
+) -> list[LockRow]:
+    """Return the rows, with one for each key of unknown kind before the first healthy lock."""
+    at = next((index for index, row in enumerate(rows) if row.tone is Tone.GOOD), len(rows))
+    unknown = (lock_row(key, report.sampled_since, report.creators) for key in keys)
+    return [*rows[:at], *unknown, *rows[at:]]
 
 
 def lock_rows(

@@ -9,6 +9,7 @@ from collections.abc import Iterator
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.report.unknown_keys import select_traced_keys
 from lockdoctor.processes.correlate import find_live_leases
 from lockdoctor.processes.source_types import AwaitedReplies, ProcessData
 
@@ -46,8 +47,9 @@ def find_awaited_replies(report: Report, found: ProcessData) -> AwaitedReplies |
 
 
 def _list_leases_in_question(report: Report) -> Iterator[LeaseId]:
-    """Yield the leases behind the findings, or that of the report's only subject, as in `show`."""
+    """Yield the leases of findings, of keys that may be locks, and of a report's only subject."""
     locks = [lock for _, lock in report.located_findings if lock]
+    locks += select_traced_keys(report.unknown_rows, report.possible_locks)
     if len(report.listed_groups) == 1 and report.lock_count <= 1:
         locks += report.listed_groups
     yield from (

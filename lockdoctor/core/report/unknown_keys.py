@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import Counter, defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
@@ -15,7 +15,7 @@ from lockdoctor.core.locks.hand_made import (
 )
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind, Lock
-from lockdoctor.core.report.findings import LockReport, expand_locks
+from lockdoctor.core.report.findings import LockReport, expand_in_order, expand_locks
 
 MAX_UNKNOWN_ROWS = 3
 """How many keys of unknown kind get a row beside the recognized locks."""
@@ -138,6 +138,16 @@ def select_unknown_rows(reports: Iterable[LockReport]) -> tuple[LockReport, ...]
     return tuple(
         next(report.for_lock(lock) for report in steady if lock in expand_locks([report]))
         for lock in islice(rank_likely_locks(expand_locks(steady)), MAX_UNKNOWN_ROWS)
+    )
+
+
+def select_traced_keys(
+    unknown_rows: Sequence[LockReport], possible_locks: Sequence[LockReport]
+) -> Sequence[LockReport]:
+    """Return the keys of unknown kind whose process and code --local and --source look for."""
+    first = (report.for_lock(lock) for lock, report in expand_in_order(possible_locks))
+    return (
+        unknown_rows or select_unknown_rows(possible_locks) or list(islice(first, MAX_UNKNOWN_ROWS))
     )
 
 

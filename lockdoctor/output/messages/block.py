@@ -13,6 +13,7 @@ from functools import cached_property
 from itertools import islice
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import StillRunning
 from lockdoctor.core.formatting import count
@@ -20,8 +21,9 @@ from lockdoctor.core.locks.hand_made import possible_queue_of
 from lockdoctor.core.locks.locks import Seniority
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.verdict import VerdictKind
-from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.findings import Finding, LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.report.unknown_keys import select_traced_keys
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import (
     Fixable,
@@ -29,6 +31,7 @@ from lockdoctor.output.messages.code_lines import (
     find_code_answer,
 )
 from lockdoctor.output.messages.findings import (
+    KEPT_ALIVE,
     MAX_LISTED,
     NAME_ONLY,
     TURNS_ONLY,
@@ -48,6 +51,7 @@ from lockdoctor.output.messages.findings import (
 from lockdoctor.output.messages.holder import (
     NOT_READ,
     describe_source_gaps,
+    find_holding_client,
     has_exited,
     has_searched,
     holder_lines,
@@ -70,6 +74,8 @@ class Block(Struct, frozen=True, dict=True):
     """The findings on other locks that are only named beside it."""
     is_one_session: bool = False
     """One session holds all these locks. Otherwise they have the same status."""
+    has_holder_column: bool = False
+    """The table names the processes that this run found, so the block does not."""
 
     @classmethod
     def of_lock(cls, lock: LockReport, report: Report) -> Block:
@@ -80,6 +86,14 @@ class Block(Struct, frozen=True, dict=True):
     def holder(self) -> list[HolderLine]:
         """The lines on the process behind it; none if nothing is known and nothing was tried."""
         return holder_lines(self.finding, self.report)
+
+    @cached_property
+    def brief_holder(self) -> list[HolderLine]:
+        """The same, for a screen with several locks."""
+        lock = self.finding.lock
+        if self.has_holder_column and lock and find_holding_client(lock, self.report):
+            return []
+        return holder_lines(self.finding, self.report, is_brief=True)
 
     @cached_property
     def code(self) -> list[HolderLine]:
@@ -108,18 +122,23 @@ class Block(Struct, frozen=True, dict=True):
 
     @cached_property
     def is_plain(self) -> bool:
-        """Whether it is one of several, and has nothing to say that others could not share."""
+        """Whether it is one of several, and can share its message with others like it."""
         if not (len(self.report.flagged_locks) > 1 and is_told_by_row(self.finding)):
             return False
         if self.is_one_session and self.alike:
             return False
-        return not (self._caveats or self._lesser_findings or self.holder or self.code)
+        holders = (holder_lines(other, self.report, is_brief=True) for other in self.alike)
+        if self.brief_holder and any(lines != self.brief_holder for lines in holders):
+            return False
+        return not (self._caveats or self._lesser_findings)
 
     @property
     def repeats_rows(self) -> bool:
         """Whether it has no fact that the table lacks."""
+        if self.brief_holder or self.code:
+            return False
         if self.finding.verdict.kind is VerdictKind.LONG_TTL:
-            return not (self.holder or self.code or self.finding.blocked_waiters)
+            return not self.finding.blocked_waiters
         return self.is_plain and not self.contrast
 
     @property
@@ -176,7 +195,10 @@ class Block(Struct, frozen=True, dict=True):
         subject, pronoun = f"{brief_title(lock)} is", "It"
         if self.is_plain and self.alike:
             subject, pronoun = f"{self._name_locks()} are", "Each"
-        sentences = [f"{subject} {describe_state(verdict, lock, self.report)}."]
+        state = describe_state(verdict, lock, self.report)
+        if pronoun == "Each" and state == KEPT_ALIVE and not self.contrast:
+            state += ", so they will not expire"
+        sentences = [f"{subject} {state}."]
         if self.contrast:
             sentences.append(self.contrast.replace("It", pronoun))
         if with_doubt and (look_alikes := list_look_alikes(self.doubted_locks)):
@@ -202,13 +224,14 @@ def merge_plain_blocks(blocks: Sequence[Block]) -> list[Block]:
         verdict, lock = underlying_leak(block.finding)
         key: object = id(block)
         if lock and block.is_plain:
-            state = describe_state(verdict, lock, block.report)
-            key = block.finding.verdict.severity, state, block.contrast, bool(block.doubted_locks)
+            state = block.finding.verdict.severity, describe_state(verdict, lock, block.report)
+            lines = *block.brief_holder, *block.brief_code
+            key = state, lines, block.contrast, bool(block.doubted_locks)
         groups[key].append(block)
     merged = []
     for first, *others in groups.values():
         alike = [*first.alike, *(finding for other in others for finding in other.findings)]
-        merged.append(Block(first.finding, first.report, alike) if others else first)
+        merged.append(replace(first, alike=alike, is_one_session=False) if others else first)
     return merged
 
 
@@ -231,7 +254,10 @@ def fold_blocks(report: Report) -> list[Block]:
         elif lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
             state = finding_status(findings[0]), verdict.severity, verdict.confidence
             facts = lock.max_hold_s, lock.stands_out, describe_state(verdict, lock, report)
-            key = family_pattern(lock.lock.name), state, facts, is_told_by_row(findings[0])
+            # A block shows its first lock's code, or says that its holder was not found.
+            is_found = has_searched(report) and find_holding_client(lock, report) is not None
+            cause = is_found, find_code_answer(findings[0])
+            key = family_pattern(lock.lock.name), state, facts, cause, is_told_by_row(findings[0])
         groups[key].append(findings)
     blocks = []
     for sessions in groups.values():
@@ -256,6 +282,23 @@ def unflagged_lines(report: Report) -> list[HolderLine]:
             first = first._replace(text=f"{brief_title(block.finding.lock)}: {first.text}")
         lines += first, *rest
     return lines + source_lines(report)
+
+
+def unknown_key_lines(report: Report, *, has_holder_column: bool) -> list[HolderLine]:
+    """Return what --local and --source say about the keys that may or may not be locks."""
+    keys = select_traced_keys(report.unknown_rows, report.possible_locks)
+    by_line: dict[HolderLine, list[str]] = defaultdict(list)
+    for key in keys:
+        block = Block(Finding(key.verdict, key), report, has_holder_column=has_holder_column)
+        for line in (*block.brief_holder, *block.brief_code):
+            by_line[line].append(brief_title(key))
+    key_count = count_covered_locks(report.unknown_rows or report.possible_locks)
+    return [
+        line
+        if len(titles) == key_count or line.is_command
+        else line._replace(text=f"{join_names(titles)}: {line.text}")
+        for line, titles in by_line.items()
+    ]
 
 
 def _list_unflagged_blocks(report: Report) -> Iterator[Block]:

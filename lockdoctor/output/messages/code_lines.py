@@ -64,11 +64,28 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
     return [HolderLine(CODE, code), HolderLine(FIX, fix)]
 
 
+def locate_leak(finding: Finding) -> str:
+    """Return the file and line that can leak a finding's lock; "" if --source names none."""
+    answer = find_code_answer(finding)
+    if not isinstance(answer, Fixable):
+        return ""
+    place = answer.helper[0] if isinstance(answer, CodeLead) and answer.helper else answer
+    return f"{_format_path(place.file)}:{place.line}"
+
+
 def find_code_answer(finding: Finding) -> _CodeAnswer | None:
     """Return what --source says about a finding; None if it was not asked."""
     answers = (fact for fact in list_evidence(finding) if isinstance(fact, _CodeAnswer))
     # A verdict has a lead only if that says more than its process does.
     return min(answers, key=lambda answer: not isinstance(answer, _Lead), default=None)
+
+
+def names_line(finding: Finding) -> bool:
+    """Return whether --source points at any line, and does not only say why it cannot."""
+    answer = find_code_answer(finding)
+    if isinstance(answer, CodeMentions):
+        return bool(answer.places)
+    return answer is not None and not isinstance(answer, CodeUndecided)
 
 
 def names_leaking_line(finding: Finding) -> bool:

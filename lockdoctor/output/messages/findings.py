@@ -71,6 +71,8 @@ MAX_LISTED = 2
 
 MAX_CYCLE_SESSIONS = 4
 
+KEPT_ALIVE = "kept alive"
+
 NAME_ONLY = "Only its name says that it is a lock."
 TURNS_ONLY = "Nothing else shows that it is a lock."
 LOCK_AT_LEAST_FOR = "ShedLock also keeps a finished task's lock for lockAtLeastFor."
@@ -146,7 +148,7 @@ def describe_state(verdict: Verdict, lock: LockReport, report: Report) -> str:
     # A remembered keepalive needs its time, which the follow-up's note gives once for all locks.
     if lock.slow_expiry or is_keepalive_remembered(lock, report):
         return word
-    return "kept alive" if word == status.SUSPECT else f"{word} and kept alive"
+    return KEPT_ALIVE if word == status.SUSPECT else f"{word} and {KEPT_ALIVE}"
 
 
 def list_look_alikes(locks: Sequence[LockReport]) -> str:

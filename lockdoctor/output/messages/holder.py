@@ -4,7 +4,9 @@ from __future__ import annotations
 
 import ipaddress
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
 from lockdoctor.core.evidence.process_data import LocalProcess, ProcessReport
@@ -31,13 +33,16 @@ from lockdoctor.output.messages.clients import (
     merge_clients,
     shorten_name,
 )
-from lockdoctor.output.rows import read_holder_name
+from lockdoctor.output.rows import LockRow, read_holder_name
 
 HOLDER = "Holder"
 CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
 
 MAX_LISTED = 3
 """The most processes, addresses or code locations to list; JSON has all of them."""
+
+MAX_OTHER_HOLDERS = 12
+"""The most processes to name for the locks that have no row: about four lines."""
 
 MIN_KEYLESS_LEASES = 3
 """How many keyless leases get a process named. One or two are normal."""
@@ -48,8 +53,13 @@ _NO_WAIT_HINT = "Without waiting for a keepalive, only Go's sessions can be foun
 _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 
-def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
-    """Say who is behind a finding, from the best source that knows; or why a search failed."""
+def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
+    """
+    Say who is behind a finding, from the best source that knows; or why a search failed.
+
+    Args:
+        is_brief: Leave out how the process was identified.
+    """
     verdict, lock = finding
     if lock is None:
         found = keeper_lines(report, verdict.leases, is_leak=True) or _count_lines(finding)
@@ -59,7 +69,12 @@ def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
     if key is None or lock.is_released or verdict.kind is VerdictKind.LOST_LOCK:
         return []
     if clients := [client for client in merge_clients(report) if key.lease_id in client.leases]:
-        return [_name_holder(client, key.lease_id) for client in clients[:MAX_LISTED]]
+        return [
+            _name_holder(
+                client, is_by_replies=client.only_receives([key.lease_id]) and not is_brief
+            )
+            for client in clients[:MAX_LISTED]
+        ]
     if has_exited(lock):
         # Only holders are stored with a name, and this one may have been a waiter then.
         seen = report.seen_holders.get(key.lease_id)
@@ -74,10 +89,43 @@ def holder_lines(finding: Finding, report: Report) -> list[HolderLine]:
     return lines or list(_not_found_lines(report, [key.lease_id] if key.has_lease else []))
 
 
-def _name_holder(client: Client, lease_id: LeaseId) -> HolderLine:
+def _name_holder(client: Client, *, is_by_replies: bool) -> HolderLine:
     # A proxy receives the replies too, so the line claims no more than was seen.
-    proof = ", which receives its keepalive replies" if client.only_receives([lease_id]) else ""
+    proof = ", which receives its keepalive replies" if is_by_replies else ""
     return HolderLine(HOLDER, _describe_client(client) + proof)
+
+
+def find_holding_client(lock: LockReport, report: Report) -> Client | None:
+    """Return the process that this run found to hold a lock, if any."""
+    key = None if lock.is_released else lock.lock.holder
+    clients = merge_clients(report) if key else ()
+    return next((client for client in clients if key and key.lease_id in client.leases), None)
+
+
+def add_holders(rows: Iterable[LockRow], report: Report) -> list[LockRow]:
+    """Return the rows with the processes that this run found, for the HOLDER column."""
+    filled = []
+    for row in rows:
+        client = find_holding_client(row.report, report) if row.report else None
+        pid = client.local.pid if client and client.local else None
+        filled.append(replace(row, holder=client.short_program, pid=pid) if client else row)
+    return filled
+
+
+def list_other_holders(report: Report, rows: Sequence[LockRow]) -> list[HolderLine]:
+    """Name the processes that hold a flagged lock and are in no row, the worst lock's first."""
+    shown = {row.pid for row in rows}
+    found = (find_holding_client(lock, report) for lock in report.flagged_locks)
+    names = list(
+        dict.fromkeys(
+            f"{client.short_program} ({client.local.pid})"
+            for client in found
+            if client and client.local and client.local.pid not in shown
+        )
+    )
+    if more := len(names[MAX_OTHER_HOLDERS:]):
+        names[MAX_OTHER_HOLDERS:] = [f"and {more:,} more"]
+    return [HolderLine(HOLDER, f"also {', '.join(names)}.")] if names else []
 
 
 def has_searched(report: Report) -> bool:

@@ -12,6 +12,9 @@ from lockdoctor.core.report.report import Report
 MIN_KEYLESS_TO_NOTE = 10
 """Fewer keyless leases are normal: each client has one between two locks."""
 
+MANY_KEYLESS = 100
+"""So many are mentioned even if they are expiring. A client may be granting leases in a loop."""
+
 _STATES = {
     VerdictKind.IDLE_SESSION: "kept alive",
     VerdictKind.EXPIRING: "expiring",
@@ -19,33 +22,61 @@ _STATES = {
 }
 
 
-def summarize_keyless_leases(report: Report) -> str | None:
-    """Give the keyless leases' number, states and growth; None if few, or a finding has them."""
-    if not _deserves_note(report):
-        return None
+def summarize_keyless_leases(report: Report) -> str:
+    """Give the keyless leases' number, TTL and growth; "" if few, or a finding has them."""
+    may_be_sessions = _may_be_sessions(report)
+    if not (may_be_sessions or has_many_keyless_leases(report)):
+        return ""
     kinds = Counter(session.verdict.kind for session in report.sessions)
     parts = [f"{kinds[kind]:,} {state}" for kind, state in _STATES.items() if kinds[kind]]
     if len(parts) == 1:  # the count would only repeat the total
         parts = [state for kind, state in _STATES.items() if kinds[kind]]
-    text = f"{count(kinds.total(), 'keyless lease')} in the cluster ({', '.join(parts)})"
+    text = f"{count(kinds.total(), 'keyless lease')} in the cluster"
+    if not may_be_sessions:
+        return f"{text}{_describe_ttl(report)}."
+    text += f" ({', '.join(parts)})"
+    if has_many_keyless_leases(report):
+        text += _describe_ttl(report)
     if before := report.previous_keyless_count:
-        ago, added = duration(report.ended_at - before.at), kinds.total() - before.leases
+        span, added = duration(report.ended_at - before.at), kinds.total() - before.leases
         if added <= 0:
-            return f"{text}, no more than {ago} ago."
-        text += f", {added:,} more than {ago} ago"
+            return f"{text}. Their number has not grown in {span}."
+        text += f", up by {added:,} in {span}"
     return f"{text}. A count that keeps growing is a session leak."
+
+
+def _describe_ttl(report: Report) -> str:
+    """Return ", with a TTL of 5m" for the commonest TTL, which hints at the client."""
+    ttls = Counter(filter(None, (session.trace.granted_ttl_s for session in report.sessions)))
+    for ttl_s, lease_count in ttls.most_common(1):
+        share = "" if lease_count == len(report.sessions) else f"{lease_count:,} "
+        return f", {share}with a TTL of {duration(ttl_s)}"
+    return ""
+
+
+def has_many_keyless_leases(report: Report) -> bool:
+    """Return whether a scan must mention the keyless leases, beyond what a finding counts."""
+    if not _has_session_finding(report):
+        return len(report.sessions) >= MANY_KEYLESS
+    kinds = [session.verdict.kind for session in report.sessions]
+    return kinds.count(VerdictKind.EXPIRING) >= MANY_KEYLESS
 
 
 def are_keyless_leases_growing(report: Report) -> bool:
     """Return whether the note reports growth, which makes their process worth finding."""
     before = report.previous_keyless_count
-    return before is not None and len(report.sessions) > before.leases and _deserves_note(report)
+    return before is not None and len(report.sessions) > before.leases and _may_be_sessions(report)
 
 
-def _deserves_note(report: Report) -> bool:
-    if any(verdict.kind in SESSION_VERDICTS for verdict in report.findings):
+def _may_be_sessions(report: Report) -> bool:
+    """Return whether enough leases may be kept alive for a session leak, but none is reported."""
+    if _has_session_finding(report):
         return False
     return _count_possible_sessions(report) >= MIN_KEYLESS_TO_NOTE
+
+
+def _has_session_finding(report: Report) -> bool:
+    return any(verdict.kind in SESSION_VERDICTS for verdict in report.findings)
 
 
 def _count_possible_sessions(report: Report) -> int:

@@ -25,6 +25,7 @@ from lockdoctor.output.messages.findings import (
 )
 from lockdoctor.output.messages.holder import is_holder_known, keeper_lines
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
+from lockdoctor.output.messages.resolved import list_unused_locks
 from lockdoctor.output.messages.steps import (
     DEFAULT_WINDOW_S,
     RELEASABLE,
@@ -49,6 +50,9 @@ from lockdoctor.output.messages.suggested_commands import Flags
 
 MAX_STEPS = 3
 
+NEXT_USE_WINDOW_S = 300
+"""How long to wait for a lock that is rarely used. Enter ends the wait sooner."""
+
 MAX_BLOCKS = 20
 """The steps are chosen for the worst blocks: about as many as a screen has rows."""
 
@@ -63,6 +67,10 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     blocks = fold_blocks(report) if blocks is None else blocks
     if on_keys := [block for block in blocks if block.finding.lock or block.finding.verdict.key]:
         steps = _steps_for_blocks(on_keys[:MAX_BLOCKS], report)
+        if list_unused_locks(report) and all(is_only_suspect(block.finding) for block in on_keys):
+            # The user is checking a `revoke`. What is left blocks nobody, and is probably a job.
+            others = (step for step in steps if not step.is_revoke)
+            steps = [_wait_for_next_use(report), *others]
     else:
         # Under a finding, "Free it now" would seem to be about that finding's lock.
         steps = stopped_holder_steps(report)
@@ -74,6 +82,12 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
         if are_keyless_leases_growing(report) and not keeper_lines(report, keyless, is_leak=False):
             steps += filter(None, [find_process(None, report)])
     return [*line_steps(unflagged_lines(report)), *steps[:MAX_STEPS]]
+
+
+def _wait_for_next_use(report: Report) -> Step:
+    """Return the scan that shows whether a lock that was just freed leaks again."""
+    label = "Wait for their next use" if list_unused_locks(report)[1:] else "Wait for its next use"
+    return Step(label, rescan_command(report, {"--window": duration(NEXT_USE_WINDOW_S)}))
 
 
 def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
@@ -109,7 +123,8 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     # One remembered holder must not hide the step that finds the others.
     causes = [underlying_leak(block.finding) for block in leaks]
     unknown = (cause for cause in causes if not is_holder_known(cause, report))
-    steps = [find_holder(next(unknown, causes[0]), report, for_all=len(leaks) > 1)]
+    has_several = bool(leaks[1:] or (first.alike and not first.is_one_session))
+    steps = [find_holder(next(unknown, causes[0]), report, for_all=has_several)]
     if _are_all_guesses(findings):  # `show` prints the `revoke` for one of them
         steps.append(inspect_step(findings[0], report)._replace(label="Inspect the first"))
     else:
@@ -151,6 +166,8 @@ def _are_all_guesses(findings: Sequence[Finding]) -> bool:
 
 def _steps_without_findings(report: Report) -> Iterator[Step]:
     """Yield the commands that could make an inconclusive scan conclusive, most useful first."""
+    if list_unused_locks(report):
+        yield _wait_for_next_use(report)
     if report.similar_prefixes:
         yield Step("Scan it", rescan_command(report, prefixes=[report.similar_prefixes[0].similar]))
     if any(
@@ -188,6 +205,10 @@ def _steps_at_limit(report: Report) -> Iterator[Step]:
     ]
     if decided_at := find_limit_time(before_limit, report):
         yield Step(f"Scan again after {format_time(decided_at)}", rescan_command(report))
+    elif before_limit:  # without a history, one scan has to outlast the limit
+        limit_s = max(lock.max_hold_s or 0.0 for lock in before_limit)
+        window = {"--window": duration(limit_s + DEFAULT_WINDOW_S)}
+        yield Step("Sample past the limit", rescan_command(report, window))
 
 
 def _unknown_keys_steps(report: Report) -> Iterator[Step]:

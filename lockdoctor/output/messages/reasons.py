@@ -32,6 +32,7 @@ from lockdoctor.core.formatting import (
     at_most,
     count,
     duration,
+    format_hold_time,
     format_time,
     lower_bound,
     safe,
@@ -64,6 +65,8 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
     if verdict.kind in LOCK_LEAKS:
         return _explain_leak(verdict, lock, report)
     match verdict.reason:
+        case UndeterminedReason.LIMIT_NOT_PASSED:
+            return compare_with_limit(lock)
         case NotRenewed() as countdown:
             return explain_countdown(countdown, lock)
         case MovesByExpiry(holds=holds):
@@ -122,6 +125,14 @@ def explain_countdown(countdown: NotRenewed, lock: LockReport) -> str:
     if lock.holder_trace and lock.holder_trace.has_client_exited:
         return "its process has exited"  # the Holder line says when the lease expires
     return explain_reason(countdown)
+
+
+def compare_with_limit(lock: LockReport) -> str:
+    """Describe a hold of unknown start that is not yet proven too long: held 10m+ of its 45m."""
+    limit = duration(lock.max_hold_s or 0.0)
+    if lock.held_s < 1:
+        return f"held for an unknown part of its {limit}"
+    return f"held {format_hold_time(lock.held_s)} of its {limit}"
 
 
 def describe_limit(verdict: Verdict, lock: LockReport) -> str:

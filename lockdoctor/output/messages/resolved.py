@@ -5,9 +5,11 @@ from __future__ import annotations
 from collections.abc import Iterator, Sequence
 
 from lockdoctor.core.formatting import brief_name, count, format_time
+from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.prior_runs import ResolvedFinding
 from lockdoctor.core.model.verdict import LOCK_LEAKS, SESSION_LEAKS, STUCK_VERDICTS, VerdictKind
+from lockdoctor.core.report.findings import expand_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.findings import join_names
@@ -34,10 +36,27 @@ def describe_resolved(report: Report) -> str:
             holds += f" of {brief_name(family_pattern(busiest.lock.name))}"
         verb = "was" if busiest.releases == 1 else "were"
         sentences.append(f"Since then, {holds} {verb} seen released.")
+    elif on_locks and {found.lock for found in on_locks} <= set(list_unused_locks(report)):
+        subject = "They are free, and were" if on_locks[1:] else "It is free, and was"
+        sentences.append(f"{subject} not used during this scan.")
     elif any(found.kind in STUCK_VERDICTS for found in on_locks):
         sentences.append("No release has been seen since.")
     others = (found for found in resolved if found.lock is None)
     return " ".join([*sentences, *dict.fromkeys(map(_describe_ended_group, others))])
+
+
+def list_unused_locks(report: Report) -> list[LockId]:
+    """Return the locks that were freed since the last run, and that no client has used since."""
+    freed = [
+        found.lock
+        for found in report.resolved
+        if found.lock and found.force_released_at is not None and not found.releases
+    ]
+    # A check sees only an instant, and skips the locks that have a cached verdict.
+    if not freed or not report.window_s or report.cached or report.interrupted:
+        return []
+    used = {lock.name for lock in expand_locks(report.lock_groups)}
+    return [lock for lock in dict.fromkeys(freed) if lock.name not in used]
 
 
 def _join_locks(findings: Sequence[ResolvedFinding]) -> str:

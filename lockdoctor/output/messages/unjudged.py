@@ -8,6 +8,7 @@ from itertools import chain
 from typing import NamedTuple
 
 from lockdoctor.core.formatting import brief_name, count, lower_bound
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import (
     UnjudgedKey,
@@ -33,15 +34,18 @@ class UnjudgedList(NamedTuple):
     steps: Sequence[Step]
 
 
-def list_unjudged(report: Report, max_keys: int) -> UnjudgedList:
-    """Name up to `max_keys` keys of a report that has some, and count the rest by directory."""
-    named = _select_keys(report.unjudged_keys, max_keys)
+def list_unjudged(report: Report, max_keys: int, in_table: Sequence[LockReport]) -> UnjudgedList:
+    """Name up to `max_keys` of the keys that have no row, and count the rest by directory."""
+    named = _select_keys(report, max_keys, in_table)
     rows = [
         (brief_name(lock.name), lower_bound(age_s) if age_s >= 1 else "") for lock, age_s in named
     ]
-    rest = report.unjudged - Counter(directory_of(key.lock.name) for key in named)
+    names = [key.lock.name for key in named] + [key.lock.name for key in in_table]
+    rest = report.unjudged - Counter(directory_of(name) for name in names)
     for name, key_count in fold_directories(rest, max(1, max_keys // 2)):
         rows.append((name, count(key_count, "key")))
+    if in_table:  # these are likelier locks, and their note has the step
+        return UnjudgedList(rows, ())
     # A key that this run saw take brief turns is not the one that is stuck.
     busy = {past.lock for past in report.unknown_turns}
     locks = (key.lock for key in chain(named, *report.unjudged_keys))
@@ -50,23 +54,32 @@ def list_unjudged(report: Report, max_keys: int) -> UnjudgedList:
     return UnjudgedList(rows, steps)
 
 
-def name_unjudged(report: Report) -> str:
-    """Say the same in one sentence, where there is no room for a list."""
-    names = [brief_name(key.lock.name) for key in _select_keys(report.unjudged_keys, MAX_KEYS)]
+def name_unjudged(report: Report, in_table: Sequence[LockReport]) -> str:
+    """Say the same in one sentence, where there is no room for a list; "" if all have a row."""
+    keys = _select_keys(report, MAX_KEYS, in_table)
+    names = [brief_name(key.lock.name) for key in keys]
     while names[1:] and len(", ".join(names)) > MAX_SENTENCE_NAME_CHARS:
         names.pop()
-    more = report.unjudged.total() - len(names)
+    more = report.unjudged.total() - len(in_table) - len(names)
+    if not names:
+        return (
+            f"Not judged (kind unknown): {count(more, 'more leased key')} (--all)." if more else ""
+        )
     rest = f" and {count(more, 'more leased key')} (--all)" if more else ""
     return f"Not judged (kind unknown): {', '.join(names)}{rest}."
 
 
-def _select_keys(directories: Sequence[Sequence[UnjudgedKey]], max_keys: int) -> list[UnjudgedKey]:
+def _select_keys(
+    report: Report, max_keys: int, in_table: Sequence[LockReport]
+) -> list[UnjudgedKey]:
     """Take the directories that fit as a whole, since a part of a registry tells nothing."""
     named: list[UnjudgedKey] = []
-    for keys in directories:
+    for keys in report.unjudged_keys:
         if len(named) + len(keys) <= max_keys:
             named += keys
-    return named or list(directories[0][:max_keys])
+    with_row = {key.lock.name for key in in_table}
+    named = named or report.unjudged_keys[0][:max_keys]
+    return [key for key in named if key.lock.name not in with_row]
 
 
 def fold_directories(counts: Mapping[bytes, int], max_rows: int) -> list[tuple[str, int]]:

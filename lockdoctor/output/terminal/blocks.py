@@ -11,6 +11,7 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
@@ -96,11 +97,15 @@ def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> It
     yield Segment(f"{INDENT * 2}{step.command}\n")
 
 
-def unjudged_parts(report: Report, max_keys: int) -> list[RenderableType]:
-    """Return the list of the leased keys of unknown kind, if there are any, with its step."""
+def unjudged_parts(
+    report: Report, max_keys: int, in_table: Sequence[LockReport] = ()
+) -> list[RenderableType]:
+    """Return the list of the leased keys of unknown kind that have no row, with its step."""
     if not (report.unjudged_keys and max_keys):
         return []
-    rows, steps = list_unjudged(report, max_keys)
+    rows, steps = list_unjudged(report, max_keys, in_table)
+    if not rows:
+        return []
     width = max(cell_len(name) for name, _ in rows) + GUTTER
     lines = (f"{INDENT}{set_cell_size(name, width)}{detail}".rstrip() for name, detail in rows)
     return [Text(f"\n{TITLE}"), *map(Text, lines), StepList(steps)]

@@ -2,7 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator
+import re
+from collections.abc import Iterator, Sequence
 
 from rich.console import RenderableType
 from rich.text import Text
@@ -18,12 +19,52 @@ from lockdoctor.output.messages.cluster_map import (
     instance_rows,
 )
 from lockdoctor.output.terminal.layout import bullets
-from lockdoctor.output.terminal.table import TONE_STYLES, Column, PlainTable, elide
+from lockdoctor.output.terminal.table import (
+    GUTTER,
+    TONE_STYLES,
+    Column,
+    PlainTable,
+    elide,
+    total_width,
+)
 
 MAX_LEADER_WIDTH = 24
 
 RECENT_CHANGE_S = 900.0
 """Changes are listed while the latest is this young, and may explain what the user sees."""
+
+
+class _MapTable(PlainTable, frozen=True):
+    """Continues a long KEYS cell on further lines. A terminal would break it inside a word."""
+
+    def _fit_columns(self, width: int, encoding: str) -> list[Column]:
+        *others, keys = super()._fit_columns(width, encoding)
+        room = width - total_width(others) - GUTTER
+        wrapped = [_wrap_counts(cell, room) for cell in keys.cells]
+
+        def pad(cells: Sequence[str]) -> list[str]:
+            rows = zip(cells, wrapped, strict=False)  # a column may have no styles
+            return [text for cell, lines in rows for text in (cell, *[""] * len(lines[1:]))]
+
+        return [
+            *(
+                column._replace(cells=pad(column.cells), styles=pad(column.styles))
+                for column in others
+            ),
+            keys._replace(cells=[line for lines in wrapped for line in lines]),
+        ]
+
+
+def _wrap_counts(text: str, width: int) -> list[str]:
+    """Wrap a list such as "7 locks, 8 other keys (2 leased)", keeping each count with its noun."""
+    first, *phrases = re.split(r"(?<=,) | (?=\()", text)
+    lines = [first]
+    for phrase in phrases:
+        if len(f"{lines[-1]} {phrase}") <= width:
+            lines[-1] += f" {phrase}"
+        else:
+            lines.append(phrase)
+    return lines
 
 
 def render_map(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:
@@ -36,7 +77,7 @@ def render_map(report: Report, *, shows_all: bool = False) -> Iterator[Renderabl
     leaders = [row.leader if shows_all else elide(row.leader, MAX_LEADER_WIDTH) for row in shown]
     held = [row.held for row in shown]
     styles = [TONE_STYLES[row.tone] for row in shown]
-    yield PlainTable(
+    yield _MapTable(
         [
             Column("NAME", [row.name for row in shown]),
             Column("STATUS", [row.status for row in shown], styles=styles),

@@ -2,7 +2,8 @@
 Fit a scan's report on one screen.
 
 The screen starts with what it cannot do without, and gains its other parts in the order of their
-importance for as long as they fit. Every finding gets its row before any gets a paragraph.
+importance for as long as they fit. Every finding gets its row before any gets a paragraph, but
+what the user asked for with --local or --source is cut last.
 """
 
 from __future__ import annotations
@@ -18,7 +19,13 @@ from rich.text import Text
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block, fold_blocks, merge_plain_blocks
-from lockdoctor.output.messages.holder import has_searched
+from lockdoctor.output.messages.code_lines import find_code_answer, locate_leak, names_line
+from lockdoctor.output.messages.holder import (
+    add_holders,
+    find_holding_client,
+    has_searched,
+    list_other_holders,
+)
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.summary import (
     Message,
@@ -29,7 +36,7 @@ from lockdoctor.output.messages.summary import (
     table_summary,
 )
 from lockdoctor.output.messages.unjudged import MAX_KEYS
-from lockdoctor.output.rows import MAX_ROWS, LockRow, WorstRows, lock_rows
+from lockdoctor.output.rows import MAX_ROWS, LockRow, WorstRows, insert_unknown_rows, lock_rows
 from lockdoctor.output.status import Tone, main_verdict
 from lockdoctor.output.terminal.blocks import StepList, message_parts, unjudged_parts
 from lockdoctor.output.terminal.cluster_map import render_changes, render_map
@@ -50,6 +57,9 @@ MIN_ROWLESS_BLOCKS = 2
 
 MIN_STEPS = 2
 
+MAX_FULL_BLOCKS = 3
+"""So many findings fit a screen with their holder and code. More get a HOLDER column instead."""
+
 
 class _Content(Struct, frozen=True, kw_only=True):
     """How much of each part a screen shows."""
@@ -58,6 +68,9 @@ class _Content(Struct, frozen=True, kw_only=True):
     other_rows: int
     blocks: int
     steps: int
+    fixes: int = 1
+    """How many of the blocks keep their Fix line."""
+    has_unknown_rows: bool = False
     notes: int = 0
     """How many of the notes that may give way."""
     unjudged_keys: int = 0
@@ -71,43 +84,88 @@ class _Content(Struct, frozen=True, kw_only=True):
 def fit_on_one_screen(report: Report, width: int, height: int) -> list[RenderableType]:
     """Return the fullest screen that fits a terminal, or the shortest if none does."""
     lines = min(max(height - 1, SCREEN_LINES), MAX_SCREEN_LINES)
-    return _Screen(report, max(width, SCREEN_WIDTH), lines).fill()
+    build = partial(_Screen, report, max(width, SCREEN_WIDTH), lines)
+    locks = (*report.flagged_locks, *(report.unknown_rows or report.possible_locks))
+    has_holders = has_searched(report) and any(find_holding_client(lock, report) for lock in locks)
+    screen = build(has_holder_column=has_holders and len(locks) > MAX_FULL_BLOCKS)
+    parts = screen.fill()
+    if has_holders and screen.hides_holder:
+        return build(has_holder_column=True).fill()
+    return parts
 
 
 class _Screen:
     """A report's parts, each built once: with 10,000 findings, one takes 0.1s (`make bench`)."""
 
-    def __init__(self, report: Report, width: int, lines: int) -> None:
+    def __init__(self, report: Report, width: int, lines: int, *, has_holder_column: bool) -> None:
         self._report, self._width, self._lines = report, width, lines
+        self._has_holder_column = has_holder_column
         self._flagged = report.flagged_locks
         self._finding_rows = cache(WorstRows(report).take)
         others = [lock for lock in report.listed_groups if not lock.has_finding]
         max_others = max(1, MAX_ROWS + lines - SCREEN_LINES - len(self._flagged))
         self._other_rows = lock_rows(others, max_others, report.sampled_since, report.creators)
-        blocks = fold_blocks(report)
+        blocks = [replace(one, has_holder_column=has_holder_column) for one in fold_blocks(report)]
         self._steps = next_steps(report, blocks)
-        self._blocks = merge_plain_blocks(blocks) if len(self._flagged) < lines else blocks
+        self._blocks = merge_plain_blocks(blocks)
         self._rowless = [block for block in self._blocks if block.finding.lock is None]
+        self._with_code = self._select_code_blocks()
         self._essential, self._by_importance = self._rank_blocks()
-        self._remarks = cache(
-            lambda with_unjudged: list(
-                remark_messages(
-                    report, with_unjudged=with_unjudged, is_brief=bool(self._flagged[1:])
-                )
-            )
-        )
-        self._unjudged = cache(partial(unjudged_parts, report))
+        self._remarks = cache(self._list_remarks)
+        self._unjudged = cache(self._list_unjudged)
         self._content = self._choose_least_content()
+
+    def _select_code_blocks(self) -> list[Block]:
+        """Return the worst block for each answer of --source, those that name a line first."""
+        first_by_answer: dict[object, Block] = {}
+        for block in self._blocks:
+            if block.finding.lock and (answer := find_code_answer(block.finding)):
+                first_by_answer.setdefault(locate_leak(block.finding) or answer, block)
+        return sorted(first_by_answer.values(), key=lambda block: not names_line(block.finding))
 
     def _rank_blocks(self) -> tuple[list[Block], list[Block]]:
         """Return the blocks that are always shown, and the others, the most important first."""
+        with_code = set(map(id, self._with_code))
+        on_locks = [one for one in self._blocks if one.finding.lock and id(one) not in with_code]
+        largest = max(on_locks, key=lambda block: len(block.alike), default=None)
+        on_locks = [*self._with_code, *on_locks][: self._lines]
         essential = self._rowless[:MIN_ROWLESS_BLOCKS]
-        on_locks = [block for block in self._blocks if block.finding.lock][: self._lines]
-        # No row answers --local or --source, so the worst lock's answer outranks the last rows.
-        if on_locks and (not self._flagged[1:] or has_searched(self._report) or on_locks[0].code):
+        # No row answers --source, or --local without a HOLDER column. That outranks the last rows.
+        is_asked = has_searched(self._report) and not self._has_holder_column
+        if on_locks and (not self._flagged[1:] or is_asked or on_locks[0].code):
             essential.append(on_locks.pop(0))
+        elif largest and 2 * len(largest.findings) > len(self._flagged) > MAX_ROWS:
+            # The rows fill the screen, and only this block says what most of them have in common.
+            essential.append(largest)
+            on_locks = [block for block in on_locks if block is not largest]
         on_locks.sort(key=lambda block: block.repeats_rows)
         return essential, [*self._rowless[MIN_ROWLESS_BLOCKS:], *on_locks]
+
+    @property
+    def hides_holder(self) -> bool:
+        """Whether a holder that was found is only in a part that did not fit."""
+        if self._has_holder_column:
+            return False
+        omitted = (block.finding.lock for block in self._by_importance[self._content.blocks :])
+        unknown = () if self._content.has_unknown_rows else self._report.unknown_rows
+        return any(
+            lock and find_holding_client(lock, self._report) for lock in (*omitted, *unknown)
+        )
+
+    def _list_remarks(self, *, has_unknown_rows: bool, with_unjudged: bool) -> list[Message]:
+        return list(
+            remark_messages(
+                self._report,
+                unknown_rows=self._report.unknown_rows if has_unknown_rows else (),
+                with_unjudged=with_unjudged,
+                is_brief=bool(self._flagged[1:]),
+                has_holder_column=self._has_holder_column,
+            )
+        )
+
+    def _list_unjudged(self, max_keys: int, *, has_unknown_rows: bool) -> list[RenderableType]:
+        in_table = self._report.unknown_rows if has_unknown_rows else ()
+        return unjudged_parts(self._report, max_keys, in_table)
 
     def _choose_least_content(self) -> _Content:
         # A lock that keeps waiters out, and is not known to be healthy, needs attention too.
@@ -119,14 +177,22 @@ class _Screen:
             other_rows=0 if self._flagged else min(MIN_ROWS, max(1, wanted)),
             blocks=0,
             steps=len(self._steps) if has_last_step else len(self._steps) - 1,
+            has_unknown_rows=not self._flagged,
             has_changes=not self._flagged,
         )
 
     def fill(self) -> list[RenderableType]:
         """Add each part that fits, and return the screen."""
+        if not self._has_holder_column:  # otherwise the rows are an answer too
+            further = self._with_code[1:MAX_FULL_BLOCKS]
+            self._add_most("blocks", sum(names_line(block.finding) for block in further))
         if self._add(finding_rows=len(self._flagged)):
+            if self._has_holder_column:
+                self._add(has_unknown_rows=True)
             self._add_most("blocks", len(self._by_importance))
+            self._add_most("fixes", len(self._essential) + self._content.blocks)
             self._add(steps=len(self._steps))
+            self._add(has_unknown_rows=True)
             self._add_lesser_parts()
         else:
             self._add_worst_rows()
@@ -143,7 +209,8 @@ class _Screen:
 
     def _add_lesser_parts(self) -> None:
         """Add what gives way to the findings: notes, blank lines, healthy rows and the map."""
-        note_count = len(self._remarks(with_unjudged=True))
+        has_rows = self._content.has_unknown_rows
+        note_count = len(self._remarks(has_unknown_rows=has_rows, with_unjudged=True))
         has_all_notes = self._add_most("notes", note_count)
         self._add(has_changes=True)
         self._add(is_tight=False)
@@ -186,19 +253,29 @@ class _Screen:
 
     def _render(self, content: _Content) -> Iterator[RenderableType]:
         report = self._report
-        finding_rows = self._finding_rows(content.finding_rows)
-        rows = [*finding_rows, *self._other_rows[: content.other_rows]]
-        all_remarks = self._remarks(with_unjudged=not content.unjudged_keys)
+        rows = [*self._finding_rows(content.finding_rows), *self._other_rows[: content.other_rows]]
+        is_folded = report.lock_count > MAX_ROWS and len(rows) < report.lock_count
+        if content.has_unknown_rows:
+            rows = insert_unknown_rows(rows, report.unknown_rows, report)
+        if self._has_holder_column:
+            rows = add_holders(rows, report)
+        all_remarks = self._remarks(
+            has_unknown_rows=content.has_unknown_rows, with_unjudged=not content.unjudged_keys
+        )
         remarks = _cut_notes(all_remarks, content.notes) if self._flagged else all_remarks
         if content.has_map:
             yield from (*render_map(report), Text(""))
         if rows:
-            is_folded = report.lock_count > MAX_ROWS and len(rows) < report.lock_count
-            yield lock_table(rows, is_snapshot=not report.window_s, is_folded=is_folded)
+            yield lock_table(
+                rows,
+                is_snapshot=not report.window_s,
+                is_folded=is_folded,
+                needs_holders=self._has_holder_column,
+            )
             yield Text("")
         is_cut = remarks != all_remarks or bool(report.changes and not content.has_changes)
         yield Text(table_summary(report, rows, is_cut=is_cut))
-        findings = self._finding_messages(content, finding_rows)
+        findings = self._finding_messages(content, rows)
         messages = [*alarm_messages(report), *findings, *remarks]
         is_crowded = content.is_tight and len(self._flagged) > 1
         parts = list(message_parts(messages, is_tight=content.is_tight))
@@ -206,13 +283,16 @@ class _Screen:
         if content.has_changes:
             yield from render_changes(report)
         yield StepList(self._steps[: content.steps])
-        yield from self._unjudged(content.unjudged_keys)
+        yield from self._unjudged(content.unjudged_keys, has_unknown_rows=content.has_unknown_rows)
 
     def _finding_messages(self, content: _Content, rows: Sequence[LockRow]) -> Iterator[Message]:
         """Yield the chosen blocks, worst first, and a line on the findings that are left out."""
         chosen = set(map(id, (*self._essential, *self._by_importance[: content.blocks])))
         shown = [block for block in self._blocks if id(block) in chosen]
-        yield from block_messages(shown, is_tight=content.is_tight)
+        omitted = self._by_importance[content.blocks :]
+        yield from block_messages(
+            shown, omitted, is_tight=content.is_tight, max_fixes=content.fixes
+        )
         named = {row.report.lock.id for row in rows if row.report}
         unnamed = [
             *(
@@ -222,13 +302,14 @@ class _Screen:
             ),
             *(block.finding for block in self._rowless if id(block) not in chosen),
         ]
-        omitted = self._by_importance[content.blocks :]
         # A row is enough for a plain block, unless no line at all would give the severity.
         has_severity = (
             shown and shown[0].finding.verdict.severity is self._report.findings[0].severity
         )
         if unnamed or (omitted and not (has_severity and omitted[0].repeats_rows)):
-            yield count_omitted([found for block in omitted for found in block.findings], unnamed)
+            message = count_omitted([found for one in omitted for found in one.findings], unnamed)
+            holders = list_other_holders(self._report, rows) if self._has_holder_column else ()
+            yield message._replace(lines=holders)
 
 
 def _cut_notes(remarks: Iterable[Message], max_notes: int) -> list[Message]:

@@ -50,6 +50,9 @@ _LAYOUTS = (
 
 _SNAPSHOT_LAYOUTS = (("LEASE", "TTL"), ("LEASE",))
 
+_HOLDER_LAYOUTS = (("LEASE", "TTL", "TTL HISTORY"), ("TTL", "HISTORY"), ("HISTORY",))
+"""The same for a table whose HOLDER column answers --local."""
+
 _PLACED = {"LOCK", "STATUS", "HELD", "WAITERS"}.union(*_LAYOUTS)
 """The columns that have a fixed place. Any other, such as HOLDER, follows if there is room."""
 
@@ -209,6 +212,25 @@ class LockTable(NamedTable, frozen=True):
         return layout, _select(columns, layout)
 
 
+class HolderTable(LockTable, frozen=True):
+    """The lock table with a HOLDER column. The lease goes first, then the programs' names."""
+
+    rows: Sequence[LockRow] = ()
+
+    def _fit_columns(self, width: int, encoding: str) -> list[Column]:
+        _, columns = self._compact(width, encoding)
+        for layout in self.layouts:
+            shown = _select(columns, layout)
+            if total_width([*shown, columns["HOLDER"]]) <= width:
+                return [*shown, columns["HOLDER"]]
+        room = min(HOLDER_WIDTH, width - total_width(shown) - GUTTER)
+        holders = Column("HOLDER", [row.format_holder(room) for row in self.rows])
+        return [*shown, _encode_column(holders, encoding)]
+
+    def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
+        return total_width([*_select(columns, self.layouts[-1]), columns["HOLDER"]]) <= width
+
+
 def _select(columns: Mapping[str, Column], layout: Sequence[str]) -> list[Column]:
     return [columns[title] for title in ("LOCK", "STATUS", *layout, "HELD", "WAITERS")]
 
@@ -243,6 +265,7 @@ def lock_table(
     is_snapshot: bool = False,
     is_folded: bool = False,
     may_have_caption: bool = True,
+    needs_holders: bool = False,
 ) -> LockTable:
     """
     Return the table of locks.
@@ -251,9 +274,11 @@ def lock_table(
         is_snapshot: Each lease was sampled once, so there is no TTL history to make room for.
         is_folded: There are more locks than rows, so the names vary from frame to frame.
         may_have_caption: A directory that all rows share may be named in a line above the table.
+        needs_holders: The user asked for the holders, so other columns make room for them.
     """
     statuses = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
     history = history_column(rows)
+    holders = Column("HOLDER", [row.format_holder(HOLDER_WIDTH) for row in rows])
     columns = [
         Column("LOCK", [row.name for row in rows]),
         Column("STATUS", statuses, styles=[TONE_STYLES[row.tone] for row in rows]),
@@ -267,20 +292,22 @@ def lock_table(
             Column(heading.upper(), [cell(row.facts) for row in rows], is_numeric)
             for heading, cell, is_numeric in FACT_COLUMNS
         ),
-        *_unless_empty(
-            Column("HOLDER", [elide(row.holder, HOLDER_WIDTH) or EMPTY_CELL for row in rows])
-        ),
+        *([holders] if needs_holders else _unless_empty(holders)),
     ]
     if len({row.kind for row in rows}) > 1:
         columns.append(Column("KIND", [row.kind.value for row in rows]))
-    reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})
-    reserved["LOCK"] = FOLDED_NAME_WIDTH if is_folded else 0
     # The names in a row of several families go on after its stem.
     stems = [row.name if row.stem is None else f"{row.stem}*" for row in rows]
+    directories = list_shared_directories(stems) if rows and may_have_caption else ()
+    if needs_holders:  # only a final report has this table, so no column needs to stay put
+        layouts = (*_SNAPSHOT_LAYOUTS[:1], ("TTL",), ()) if is_snapshot else _HOLDER_LAYOUTS
+        return HolderTable(columns, layouts=layouts, directories=directories, rows=rows)
+    reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})
+    reserved["LOCK"] = FOLDED_NAME_WIDTH if is_folded else 0
     return LockTable(
         [column._replace(min_width=reserved.get(column.title, 0)) for column in columns],
         layouts=_SNAPSHOT_LAYOUTS if is_snapshot else _LAYOUTS,
-        directories=list_shared_directories(stems) if rows and may_have_caption else (),
+        directories=directories,
     )
 
 

@@ -1,6 +1,7 @@
-"""A scan names the leased keys that it did not judge."""
+"""A scan gives the likeliest locks of unknown kind a row, and lists the other leased keys."""
 
 import re
+from pathlib import Path
 
 import pytest
 from hypothesis import given
@@ -19,6 +20,11 @@ def rows_of(screen):
     return [row.split() for row in rows]
 
 
+def table_keys(screen):
+    """Return the names in the table of locks whose status is unknown."""
+    return re.findall(r"^(\S+) +unknown ", screen.partition("LOCK  ")[2], re.MULTILINE)
+
+
 def test_bare_scan_leads_to_a_stuck_key_and_frees_it(incident):
     put(incident, *SERVICES, *STUCK)
     incident.run("scan --all-keys")
@@ -26,11 +32,9 @@ def test_bare_scan_leads_to_a_stuck_key_and_frees_it(incident):
 
     screen = incident.run("scan --all-keys")
 
-    assert rows_of(screen) == [
-        ["mailer/digest", "3h+"],
-        ["/pricing/running/eu", "3h+"],
-        ["/services/*", "5", "keys"],
-    ]
+    assert table_keys(screen) == STUCK
+    assert screen.count(" 3h") == len(STUCK)
+    assert rows_of(screen) == [["/services/*", "5", "keys"]]
     assert (incident.status, incident.took_s < 5) == (0, True)  # one keepalive period
     (show,) = re.findall("lockdoctor .*", screen)
     (revoke,) = revoke_steps(incident.run(show))
@@ -54,23 +58,40 @@ def test_findings_still_fit_on_one_screen_with_the_names(incident, lock_count):
 def test_all_lists_every_key(incident):
     put(incident, *SERVICES, *STUCK)
 
-    assert len(rows_of(incident.run("scan --all-keys --all"))) == 7
+    screen = incident.run("scan --all-keys --all")
+
+    assert [*table_keys(screen), *(row[0] for row in rows_of(screen))] == [*STUCK, *SERVICES]
 
 
 def test_lone_key_precedes_the_lone_instances_of_many_services(incident):
     put(incident, *(f"/app/services/s{number}/1" for number in range(9)), "/app/jobs/nightly")
 
-    rows = rows_of(incident.run("scan --all-keys"))
+    screen = incident.run("scan --all-keys")
 
-    assert (rows[0], rows[-1]) == (["/app/jobs/nightly"], ["/app/services/*", "4", "keys"])
+    assert table_keys(screen) == ["/app/jobs/nightly"]
+    assert rows_of(screen)[-1] == ["/app/services/*", "4", "keys"]
 
 
 def test_oldest_keys_are_named_if_no_directory_is_small(incident):
     put(incident, *(f"/jobs/{number}" for number in range(9, 0, -1)))
 
-    rows = rows_of(incident.run("scan --all-keys"))
+    screen = incident.run("scan --all-keys")
 
-    assert [row[0] for row in rows] == [*(f"/jobs/{number}" for number in "987654"), "/jobs/*"]
+    assert table_keys(screen) == ["/jobs/9", "/jobs/8", "/jobs/7"]
+    assert [row[0] for row in rows_of(screen)] == ["/jobs/6", "/jobs/5", "/jobs/4", "/jobs/*"]
+
+
+@pytest.mark.parametrize("line", ["scan --all-keys", "scan rx/", "show rx/manifest"])
+def test_source_answers_for_a_key_of_unknown_kind_and_changes_no_status(incident, line):
+    put(incident, "rx/manifest", *SERVICES, value="")
+    Path("app.js").write_text('client.lock("rx/manifest");\nclient.put("/services/" + id);\n')
+    incident.run(line)
+    status = incident.status
+
+    screen = incident.run(f"{line} --source app.js")
+
+    assert re.findall(r"Code: +(\S+)", screen) == ["app.js:1"]
+    assert incident.status == status
 
 
 def test_step_is_for_a_key_that_is_not_named_like_a_leader(incident):

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+from collections import defaultdict
 from itertools import product
 
 import pytest
@@ -10,14 +11,18 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.evidence.turns import BriefTurns
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import rank_lock
 from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.messages.block import fold_blocks, merge_plain_blocks
+from lockdoctor.output.messages.summary import block_messages
 from lockdoctor.output.terminal.layout import count_screen_lines, render_lines
 from lockdoctor.output.terminal.one_screen import fit_on_one_screen
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
+from tests.support.factories.processes import code_lead
 from tests.support.factories.report_examples import a_healthy_lock, leaked_sessions
 from tests.support.factories.reports import a_lock, a_lock_report, a_report, a_verdict
 
@@ -147,7 +152,7 @@ def test_limit_that_cannot_decide_names_the_oldest_and_the_scan_that_can(inciden
     screen = incident.run("scan /jobs/ --max-hold 10m")
 
     assert incident.status == 0
-    assert "UNKNOWN /jobs/z, /jobs/y and 3 more" in unwrapped(screen)
+    assert re.search(r"UNKNOWN  /jobs/z: held \S+ of its 10m\. 4 more holds .*\n\n", screen)
     *time, command = re.search(r"Scan again after (..):(..):(..) UTC: +(.*)", screen).groups()
     hours, minutes, seconds = map(int, time)
     wait_s = (hours * 3600 + minutes * 60 + seconds - incident.cluster.clock.now()) % 86400
@@ -161,8 +166,8 @@ def test_limit_promises_no_later_answer_without_a_history(incident):
 
     screen = unwrapped(incident.run("scan /jobs/ --max-hold 10m --no-history"))
 
-    assert "--window" in screen
     assert " after " not in screen
+    assert "  leaked  " in incident.run(re.search("lockdoctor .*", screen)[0])
 
 
 def test_holds_that_stand_out_are_told_apart_from_possible_jobs():
@@ -184,3 +189,92 @@ def test_limit_that_cannot_decide_says_so_beside_many_findings(incident):
         incident.lock(f"/jobs/{name}")
 
     assert "UNKNOWN  /jobs/old" in incident.run("scan /jobs/ --max-hold 10m")
+
+
+def with_holders(report, pid_of=lambda index: 4_000_000 + index):
+    """Return the report as after --local, with a Python process behind each flagged lock."""
+    leases = defaultdict(set)
+    for index, lock in enumerate(report.flagged_locks):
+        leases[pid_of(index)].add(lock.lock.holder.lease_id)
+    processes = (
+        LocalProcess(
+            pid=pid,
+            program="python3",
+            script="send_reminders.py",
+            user="app",
+            replies=SeenReplies(new=frozenset(held)),
+        )
+        for pid, held in leases.items()
+    )
+    return replace(report, local_processes=tuple(processes))
+
+
+@settings(max_examples=20, derandomize=True, phases=[Phase.explicit, Phase.generate])
+@given(st.integers(2, 16).flatmap(lambda n: st.lists(finding_shapes, min_size=n, max_size=n)))
+@example([(SUSPECT, 1, False)] * 4)
+@example([(SUSPECT, 1, True)] * 16)
+def test_local_shows_every_pid_once(shapes):
+    screen = screen_of(with_holders(crowded_report(shapes)))
+
+    assert sorted(map(int, re.findall(r"4\d{6}\b", screen))) == [
+        4_000_000 + index for index in range(len(shapes))
+    ]
+
+
+@pytest.mark.parametrize(("lock_count", "has_column"), [(3, False), (4, True)])
+def test_holders_move_from_their_blocks_to_a_column_after_three(lock_count, has_column):
+    screen = screen_of(with_holders(crowded_report([(SUSPECT, 0, False)] * lock_count)))
+
+    assert ("HOLDER" in screen, "Holder:" in screen) == (has_column, not has_column)
+
+
+def test_family_with_several_holders_is_not_attributed_to_the_first():
+    report = with_holders(crowded_report([(SUSPECT, 0, True)] * 5), lambda index: 1 + index % 2)
+
+    first, *_ = block_messages(merge_plain_blocks(fold_blocks(report)))
+
+    assert first.text.startswith("/tenant/1000 is ")
+
+
+@pytest.mark.parametrize("is_in_family", [False, True])
+def test_rows_that_fill_the_screen_leave_room_for_what_they_have_in_common(is_in_family):
+    screen = screen_of(crowded_report([(SUSPECT, 0, is_in_family)] * 40))
+
+    assert "WARNING  40 locks are kept alive" in screen
+
+
+def with_leads(report, line_of):
+    """Return the report as after --source. `line_of` maps a lock's rank to its line, or None."""
+    locks = list(report.lock_groups)
+    for index, lock in enumerate(report.flagged_locks):
+        if line := line_of(index):
+            verdict = lock.verdict.with_evidence(code_lead(file="pay.go", line=line))
+            locks[index] = replace(lock, verdicts=(verdict,))
+    return replace(report, lock_groups=tuple(locks))
+
+
+@pytest.mark.parametrize("is_in_family", [False, True])
+@pytest.mark.parametrize(
+    ("line_of", "lines"),
+    [
+        (lambda _: 70, [70]),
+        (lambda index: 70 if index == 15 else None, [70]),
+        (lambda index: 70 + index % 3, [70, 71, 72]),
+    ],
+    ids=["shared", "only the last lock's", "three lines"],
+)
+def test_source_shows_each_line_once_among_sixteen_findings(line_of, lines, is_in_family):
+    shapes = [(SUSPECT, int(index < 4), is_in_family) for index in range(16)]
+
+    screen = screen_of(with_leads(crowded_report(shapes), line_of))
+
+    assert list(map(int, re.findall(r"pay\.go:(\d+)", screen))) == lines
+
+
+def test_line_counts_the_locks_that_share_it_and_have_no_block():
+    shapes = [(SUSPECT, int(index < 4), False) for index in range(16)]
+
+    screen = screen_of(with_leads(crowded_report(shapes), lambda _: 70))
+
+    assert "4 locks are blocking" in screen
+    assert "the same line for 12 more locks" in screen

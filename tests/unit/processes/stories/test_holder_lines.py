@@ -14,6 +14,7 @@ from lockdoctor.core.evidence.processes import (
     OpenerParked,
     WrittenFrom,
 )
+from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
 from lockdoctor.processes.awaited_replies import find_awaited_replies
@@ -21,7 +22,14 @@ from lockdoctor.processes.correlate import add_local_evidence, find_live_leases
 from lockdoctor.processes.source_types import ProcessData
 from tests.support.factories.processes import a_process, goroutine_counts, leaking_code
 from tests.support.factories.report_examples import a_leak
-from tests.support.factories.reports import a_report, a_session
+from tests.support.factories.reports import (
+    a_key,
+    a_lock,
+    a_lock_report,
+    a_report,
+    a_session,
+    a_verdict,
+)
 from tests.support.output.screen import holder_lines
 
 LOCK = a_leak()
@@ -155,6 +163,19 @@ def test_replies_are_awaited_only_for_a_holder_that_go_does_not_explain():
     assert find(process(1)).ttls.keys() == {HELD}
     assert find(process(1, HELD, is_proxy=True)).ttls.keys() == {HELD}
     assert find(process(1, HELD)) is None
+
+
+@pytest.mark.parametrize(("name", "is_awaited"), [(b"rx/manifest", True), (b"/services/a", False)])
+def test_reply_is_awaited_for_a_key_of_unknown_kind_unless_it_is_a_registration(name, is_awaited):
+    key = a_key(key=name, lease_id=0x77)
+    lock = a_lock(
+        name, holder=key, recipe=Recipe.SINGLE_KEY, kind=Kind.UNKNOWN, layout="single-key-empty"
+    )
+    report = a_report(LOCK, a_lock_report(lock, a_verdict(VerdictKind.UNDETERMINED, lock=lock)))
+
+    awaited = find_awaited_replies(report, ProcessData(local=(process(1),)))
+
+    assert awaited.ttls.keys() - {HELD} == ({key.lease_id} if is_awaited else set())
 
 
 def test_no_connection_is_claimed_only_if_every_process_was_visible():

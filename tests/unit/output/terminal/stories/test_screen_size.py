@@ -45,6 +45,32 @@ def test_directory_goes_first_and_then_the_start_of_the_lease(name, lease):
     assert "HISTORY" in header
 
 
+@given(st.integers(5, 36), st.integers(1, 40))
+def test_holder_column_cuts_neither_a_name_nor_a_pid(name_chars, program_chars):
+    facts = LockFacts(status="blocking", waiter_count=2)
+    name, holder = "n" * name_chars, "p" * program_chars
+    row = LockRow(name=name, facts=facts, tone=Tone.WARNING, holder=holder, pid=4_194_303)
+
+    header, line = render_lines([lock_table([row], needs_holders=True)], width=80, color=False)
+
+    assert line.startswith(f"{name} ")
+    assert line.rstrip(")").endswith("4194303")
+    assert "HISTORY" in header
+    assert len(line) <= 80
+
+
+def test_map_continues_its_counts_on_a_second_line(incident):
+    directory = "/a-team-with-a-rather-long-name-for-its-keys"
+    incident.lock(f"{directory}/job"), incident.lock(f"{directory}/job")
+    for number in range(8):
+        incident.cluster.put(f"{directory}/setting{number}".encode())
+
+    _, first, second, *_ = incident.run("scan --all-keys --all").splitlines()
+
+    assert first.startswith(directory)
+    assert (len(first) <= 80, second.strip()) == (True, "8 other keys")
+
+
 def test_columns_stay_put_when_waiters_give_up():
     names = "/shop/locks/invoice/1001", "/shop/locks/stock/sku-42"
 
