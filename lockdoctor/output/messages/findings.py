@@ -75,7 +75,6 @@ KEPT_ALIVE = "kept alive"
 
 NAME_ONLY = "Only its name says that it is a lock."
 TURNS_ONLY = "Nothing else shows that it is a lock."
-LOCK_AT_LEAST_FOR = "ShedLock also keeps a finished task's lock for lockAtLeastFor."
 MAY_BE_DATA = "It may be data rather than a hold."
 LEADER_NAME = "Its name suggests a leader, which is held by design."
 
@@ -295,8 +294,6 @@ def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     """Yield when a hold without keepalives expires, and the turns that made it a finding."""
     if lock.slow_expiry and not lock.has_holder_exited:  # or the Holder line has the expiry
         yield lock.slow_expiry.sentence()
-        if lock.lock.layout == "shedlock":
-            yield LOCK_AT_LEAST_FOR
     if turns := first_evidence([verdict], BriefTurns):
         yield turns.sentence()
         if lock.lock.basis is Basis.TURNS:

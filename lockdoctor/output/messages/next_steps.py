@@ -174,11 +174,7 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
         isinstance(note, KeysOutside) and note.keys and note.leases != 0 for note in report.notes
     ):
         yield Step("Scan all keys", rescan_command(report, prefixes=[b""]))
-    window_s = suggest_window_s(report)
-    if window_s is not None:
-        if window_s > MAX_WINDOW_S and report.past_runs is not None:
-            yield Step(f"Scan again in {duration(window_s)}", rescan_command(report))
-        yield Step("Sample for longer", rescan_command(report, window_flags(window_s)))
+    yield from _steps_until_keepalive(report)
     yield from _steps_at_limit(report)
     if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan_command(report))
@@ -191,6 +187,18 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
     if not report.lock_groups and report.empty_prefixes and not is_whole_cluster:
         command = commands.scan_command([b"/"], report.user_flags.for_other_keys())
         yield Step("Find other locks", command)
+
+
+def _steps_until_keepalive(report: Report) -> Iterator[Step]:
+    """Yield what to do about the locks whose next keepalive the scan could not wait for."""
+    lock = pick_undetermined_lock(report)
+    if lock and lock.slow_expiry and lock.max_hold_s is None:  # its keepalive may be an hour away
+        yield inspect_step(Finding(lock.verdict, lock), report)
+    window_s = suggest_window_s(report)
+    if window_s is not None:
+        if window_s > MAX_WINDOW_S and report.past_runs is not None:
+            yield Step(f"Scan again in {duration(window_s)}", rescan_command(report))
+        yield Step("Sample for longer", rescan_command(report, window_flags(window_s)))
 
 
 def _steps_at_limit(report: Report) -> Iterator[Step]:

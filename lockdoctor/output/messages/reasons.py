@@ -65,8 +65,8 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
     if verdict.kind in LOCK_LEAKS:
         return _explain_leak(verdict, lock, report)
     match verdict.reason:
-        case UndeterminedReason.LIMIT_NOT_PASSED:
-            return compare_with_limit(lock)
+        case UndeterminedReason() as reason:
+            return _explain_undetermined(reason, lock)
         case NotRenewed() as countdown:
             return explain_countdown(countdown, lock)
         case MovesByExpiry(holds=holds):
@@ -125,6 +125,14 @@ def explain_countdown(countdown: NotRenewed, lock: LockReport) -> str:
     if lock.holder_trace and lock.holder_trace.has_client_exited:
         return "its process has exited"  # the Holder line says when the lease expires
     return explain_reason(countdown)
+
+
+def _explain_undetermined(reason: UndeterminedReason, lock: LockReport) -> str:
+    if reason is UndeterminedReason.LIMIT_NOT_PASSED:
+        return compare_with_limit(lock)
+    if reason is UndeterminedReason.NO_RENEWAL_SEEN and lock.slow_expiry:
+        return f"{REASON_TEXTS[reason]}, and its lease {lock.slow_expiry.clause()}"
+    return REASON_TEXTS[reason]
 
 
 def compare_with_limit(lock: LockReport) -> str:

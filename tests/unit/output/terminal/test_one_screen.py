@@ -278,3 +278,17 @@ def test_line_counts_the_locks_that_share_it_and_have_no_block():
 
     assert "4 locks are blocking" in screen
     assert "the same line for 12 more locks" in screen
+
+
+def test_leader_without_a_keepalive_that_blocks_a_candidate_gets_its_expiry(incident):
+    cluster = incident.cluster
+    for lease in (cluster.grant(3600), cluster.session(15)):
+        cluster.put(b"/e/leader/%x" % lease, b"node", lease)
+    cluster.clock.advance(600)
+
+    screen = unwrapped(incident.run("scan /e/"))
+
+    assert re.search(
+        r"expires in (49m5\ds|50m) unless renewed. Until then it blocks 1 waiter", screen
+    )
+    assert "Scan again" not in screen

@@ -176,7 +176,6 @@ def test_hung_shedlock_task_is_freed_by_the_step_of_its_mail(incident):
     mail = incident.run("check --all-keys --max-hold 5m --changes")
     incident.run(revoke_steps(mail)[0] + " --no-history", f"{TASK}\n")
 
-    assert "lockAtLeastFor" in mail
     assert keys_of(incident) == set()
 
 

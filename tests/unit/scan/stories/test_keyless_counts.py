@@ -114,7 +114,7 @@ def test_continuous_scan_quotes_true_counts_across_its_intervals():
         assert leak.before == pytest.approx((at_s - leak.over_s) / 10, abs=1)
 
 
-@pytest.mark.parametrize(("added", "growth"), [(6, ", 6 more than "), (0, ", no more than ")])
+@pytest.mark.parametrize(("added", "growth"), [(6, ", up by 6 in "), (0, " not grown in ")])
 def test_note_on_many_keyless_leases_has_their_growth_since_the_last_run(scenario, added, growth):
     open_sessions(scenario, 35)
     first = scenario.run()
@@ -132,7 +132,7 @@ def test_few_keyless_leases_get_no_note_however_they_grew(scenario):
     open_sessions(scenario, 9)
     report = scenario.run(after_s=60.0)
 
-    assert (summarize_keyless_leases(report), are_keyless_leases_growing(report)) == (None, False)
+    assert (summarize_keyless_leases(report), are_keyless_leases_growing(report)) == ("", False)
 
 
 def test_check_lists_a_lock_that_it_could_not_classify_but_no_keyless_lease(scenario):

@@ -22,15 +22,11 @@ def test_source_is_offered_beside_a_projects_build_file(incident, file, is_offer
     assert ("--local --source ." in incident.run("scan /shop/")) is is_offered
 
 
-def test_full_screen_keeps_a_mention_and_leaves_out_a_search_that_found_none(incident, monkeypatch):
+def test_screen_says_once_that_the_other_names_have_no_mention(incident):
     for name in ("/shop/a", "/shop/b", "/shop/c"):
         incident.lock(name)
     Path("a.js").write_text("lock('/shop/a')")
 
-    screens = []
-    for height in ("12", "60"):
-        monkeypatch.setenv("LINES", height)
-        screens.append(incident.run("scan /shop/ --source ."))
+    screen = incident.run("scan /shop/ --source .")
 
-    assert ["a.js:1" in screen for screen in screens] == [True, True]
-    assert ["no mention" in screen for screen in screens] == [False, True]
+    assert (screen.count("a.js:1"), screen.count("no mention")) == (1, 1)
