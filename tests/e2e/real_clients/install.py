@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import hashlib
+import os
 import shutil
 import subprocess
 import sys
@@ -10,6 +11,7 @@ from collections.abc import Sequence
 from pathlib import Path
 
 from tests.support.go_programs import CACHE, build
+from tests.support.paths import ROOT
 
 SERVICES = Path(__file__).with_name("services")
 COPY_JARS = "org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies"
@@ -34,6 +36,15 @@ def install_python(source: Path) -> list[str]:
         ["bin/pip", "install", "--quiet", "--disable-pip-version-check", "-r", "requirements.txt"],
     )
     return [str(directory / "bin" / "python"), str(source)]
+
+
+def install_dependencies() -> Path:
+    """Return a virtual environment with lockdoctor's own libraries, for another account to copy."""
+    # Root's Python may be under /root, where no other account can read it.
+    python = "/usr/bin/python3" if os.geteuid() == 0 else sys.executable
+    pip = ["bin/pip", "install", "--quiet", "--disable-pip-version-check", "--require-hashes"]
+    files = [ROOT / "requirements" / "base.txt"]
+    return _install("lockdoctor", files, [python, "-m", "venv", "."], [*pip, "-r", "base.txt"])
 
 
 def install_node(source: Path) -> list[str]:

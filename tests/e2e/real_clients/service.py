@@ -2,7 +2,8 @@
 Runs one of the programs in services/, and sends it requests.
 
 Each has one lock for each tenant. Its arguments are etcd's address and, if it sends no keepalives,
-a TTL. It reads requests of the form `TENANT ITEMS`, one on each line, and answers:
+a TTL. Those in monitoring.py log in with ETCD_USER and ETCD_PASSWORD, if these are set. Each reads
+requests of the form `TENANT ITEMS`, one on each line, and answers:
 
 - `done`, after it has held the tenant's lock for 0.1s per item;
 - `busy`, if it could not acquire the lock;

@@ -1,5 +1,6 @@
 """Exports each tenant under a refreshed lock of python-etcd3. service.py describes the protocol."""
 
+import os
 import sys
 import threading
 import time
@@ -8,7 +9,9 @@ import etcd3
 
 HOST, PORT = sys.argv[1].split(":")
 TTL_S = 20
-etcd = etcd3.client(host=HOST, port=int(PORT))
+USER, PASSWORD = os.environ.get("ETCD_USER"), os.environ.get("ETCD_PASSWORD")
+etcd = etcd3.client(host=HOST, port=int(PORT), user=USER, password=PASSWORD)
+etcd.call_credentials = None  # gRPC refuses these without TLS, and the metadata has the token too
 
 
 def refresh(lock, finished):

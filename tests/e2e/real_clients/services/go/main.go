@@ -36,7 +36,11 @@ func bill(client *clientv3.Client, tenant string, items int) string {
 }
 
 func main() {
-	client, err := clientv3.New(clientv3.Config{Endpoints: []string{os.Args[1]}})
+	client, err := clientv3.New(clientv3.Config{
+		Endpoints: []string{os.Args[1]},
+		Username:  os.Getenv("ETCD_USER"),
+		Password:  os.Getenv("ETCD_PASSWORD"),
+	})
 	if err != nil {
 		log.Fatal(err)
 	}

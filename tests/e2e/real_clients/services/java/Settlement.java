@@ -2,6 +2,7 @@ import static java.nio.charset.StandardCharsets.UTF_8;
 
 import io.etcd.jetcd.ByteSequence;
 import io.etcd.jetcd.Client;
+import io.etcd.jetcd.ClientBuilder;
 import io.etcd.jetcd.support.CloseableClient;
 import io.etcd.jetcd.support.Observers;
 import java.util.Scanner;
@@ -31,7 +32,12 @@ public class Settlement {
   }
 
   public static void main(String[] args) throws Exception {
-    try (Client client = Client.builder().endpoints("http://" + args[0]).build()) {
+    ClientBuilder builder = Client.builder().endpoints("http://" + args[0]);
+    if (System.getenv("ETCD_USER") != null) {
+      builder.user(ByteSequence.from(System.getenv("ETCD_USER"), UTF_8));
+      builder.password(ByteSequence.from(System.getenv("ETCD_PASSWORD"), UTF_8));
+    }
+    try (Client client = builder.build()) {
       Scanner requests = new Scanner(System.in);
       while (requests.hasNext()) {
         System.out.println(settle(client, requests.next(), requests.nextInt()));

@@ -3,7 +3,8 @@ const { createInterface } = require("node:readline");
 const { setTimeout: sleep } = require("node:timers/promises");
 const { Etcd3, EtcdLockFailedError } = require("etcd3");
 
-const client = new Etcd3({ hosts: process.argv[2] });
+const { ETCD_USER: username, ETCD_PASSWORD: password } = process.env;
+const client = new Etcd3({ hosts: process.argv[2], auth: username && { username, password } });
 
 async function send(tenant, items) {
   const lock = await client.lock(`notify/campaign/${tenant}`).acquire();
