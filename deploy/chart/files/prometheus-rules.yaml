@@ -1,1 +1,1 @@
-../../../docs/operating/prometheus-rules.yaml
+../../prometheus/prometheus-rules.yaml

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+import os
 import re
 import shlex
 import stat
@@ -23,7 +24,7 @@ from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.typer_adapter import Job
 from lockdoctor.remediation.plan.unattended import MAX_KEEPALIVE_WAIT_S
 from tests.project.docs.operating import PROGRAM, cron_command, statements, text, unit
-from tests.project.docs.pages import OPERATING, arguments
+from tests.project.docs.pages import OPERATING, Page, arguments
 from tests.support.paths import ROOT
 from tests.support.programs import installed
 
@@ -250,9 +251,28 @@ def test_parsed_job_exposes_its_flags(words: list[str]) -> None:
     assert "flags" in getattr(parsed, "keywords", {})
 
 
-def test_operating_page_links_every_example_file() -> None:
-    page = (ROOT / "docs/guides/checks.md").read_text()
-    files = [path for path in (ROOT / "docs/operating").rglob("*") if path.is_file()]
+def list_deployed_files() -> dict[Path, Path]:
+    """Return each file that moved to deploy/, by its path in earlier releases."""
+    directories = (ROOT / "deploy" / name for name in ("cron", "systemd", "nagios", "prometheus"))
+    return {
+        OPERATING / file.relative_to(directory): file
+        for directory in directories
+        for file in directory.rglob("*")
+        if file.is_file()
+    }
 
-    assert files
-    assert [file for file in files if f"(../{file.relative_to(ROOT / 'docs')})" not in page] == []
+
+def test_checks_guide_links_every_example_file() -> None:
+    guide, moved = Page(ROOT / "docs/guides/checks.md"), list_deployed_files()
+    linked = {Path(os.path.normpath(guide.path.parent / link)) for link in guide.links()}
+    files = {moved.get(path, path) for path in OPERATING.rglob("*") if path.is_file()}
+
+    assert files.union(moved.values()) - linked == set()
+
+
+def test_files_in_deploy_are_also_at_their_old_paths() -> None:
+    """All are links but the systemd drop-in, whose directory people copy with `cp -r`."""
+    moved = list_deployed_files()
+
+    assert len(moved) == 12
+    assert [old for old, new in moved.items() if old.read_bytes() != new.read_bytes()] == []
