@@ -9,6 +9,7 @@ from typing import TextIO, TypeVar
 from rich.console import RenderableType
 from rich.text import Text
 
+from lockdoctor.commands.history.times import Times
 from lockdoctor.core.evidence.cluster_changes import ClusterChange
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import (
@@ -21,7 +22,6 @@ from lockdoctor.core.formatting import (
     duration,
     format_datetime,
     format_minute,
-    format_timestamp,
     lower_bound,
     safe,
     zone_label,
@@ -91,7 +91,7 @@ def render_stored_changes(
         yield from _omitted_note(len(changes) - MAX_ROWS, "earlier change", JSON_HINT)
 
 
-def render_runs(runs: Sequence[StoredRun], now: float) -> Iterator[RenderableType]:
+def render_runs(runs: Sequence[StoredRun], times: Times) -> Iterator[RenderableType]:
     """Yield a table of runs for each cluster and set of prefixes, latest run first."""
     if not runs:
         yield Text("No runs are stored.")
@@ -104,24 +104,29 @@ def render_runs(runs: Sequence[StoredRun], now: float) -> Iterator[RenderableTyp
     for scope_runs in by_scope.values():
         was_restored = lineages[scope_runs[0].cluster_id] > 1
         yield Text(_scope_name(scope_runs[0], with_lineage=was_restored), style="bold")
-        yield _run_table(scope_runs)
+        yield _run_table(scope_runs, times)
         yield Text("")
     yield Text(
         f"{count(len(runs), 'run')} since {format_datetime(runs[-1].started_at)}, the latest"
-        f" {format_ago(runs[0].ended_at, now)}."
+        f" {_format_ago(runs[0].ended_at, times)}."
     )
     yield from _omitted_note(len(runs) - MAX_RUNS, "earlier run", JSON_HINT)
-    if ahead := sum(run.ended_at > now for run in runs):
+    if ahead := sum(run.ended_at > times.now for run in runs):
         yield Text(
             f"Dated after this machine's clock: {count(ahead, 'run')}. lockdoctor keeps such runs,"
             " but ignores them until the clock catches up."
         )
 
 
-def _run_table(runs: Sequence[StoredRun]) -> PlainTable:
+def _format_ago(at: float, times: Times) -> str:
+    """Format the time since an event for a sentence, which never has a date."""
+    return times.format(at, lambda at: format_ago(at, times.now))
+
+
+def _run_table(runs: Sequence[StoredRun], times: Times) -> PlainTable:
     return PlainTable(
         [
-            Column(f"STARTED ({zone_label()})", [format_timestamp(run.started_at) for run in runs]),
+            Column(times.format_heading("STARTED"), [times.format(run.started_at) for run in runs]),
             Column("COMMAND", [safe(run.command) for run in runs]),
             severity_column([run.severity for run in runs]),
             _numeric_column(
@@ -137,28 +142,29 @@ def _run_table(runs: Sequence[StoredRun]) -> PlainTable:
     )
 
 
-def render_stored(subject: bytes, stored: Stored, now: float) -> Iterator[RenderableType]:
+def render_stored(subject: bytes, stored: Stored, times: Times) -> Iterator[RenderableType]:
     """Yield what is stored about one lock or lease, latest first. `stored` must not be empty."""
-    yield Text(f"{_summary(subject, stored)}, {_describe_last_seen(stored, now)}", style="bold")
+    yield Text(f"{_summary(subject, stored)}, {_describe_last_seen(stored, times)}", style="bold")
     for usual in stored.usual:
         yield Text(_describe_usual_hold(usual, subject))
     if stored.findings:
         yield Text("\nFindings", style="bold")
         yield _finding_table(
-            _newest_rows(stored.findings, lambda finding: finding.last_at), subject
+            _newest_rows(stored.findings, lambda finding: finding.last_at), subject, times
         )
         yield from _omitted_note(len(stored.findings) - MAX_ROWS, "earlier finding", _EXPORT_HINT)
     if stored.holds:
         yield Text("\nHolders and waiters", style="bold")
         yield from _hold_tables(
-            _newest_rows(stored.holds, lambda hold: hold.last_asked_at), subject
+            _newest_rows(stored.holds, lambda hold: hold.last_asked_at), subject, times
         )
         yield from _omitted_note(len(stored.holds) - MAX_ROWS, "earlier hold", _EXPORT_HINT)
     if stored.leases:
         yield Text("\nTTL samples", style="bold")
-        yield _lease_table(_newest_rows(stored.leases, lambda lease: lease.last_answered_at))
+        yield _lease_table(_newest_rows(stored.leases, lambda lease: lease.last_answered_at), times)
         yield from _omitted_note(len(stored.leases) - MAX_ROWS, "earlier row", _EXPORT_HINT)
-    yield Text(f'\nTimes are {zone_label()}. "+" means at least.', style="dim")
+    zone = "" if times.is_relative else f"Times are {zone_label()}. "
+    yield Text(f'\n{zone}"+" means at least.', style="dim")
 
 
 def _describe_usual_hold(usual: StoredUsualHold, subject: bytes) -> str:
@@ -169,14 +175,16 @@ def _describe_usual_hold(usual: StoredUsualHold, subject: bytes) -> str:
     return f"{count(usual.holds, 'hold')}{family} with an unknown ending lasted {bounds}."
 
 
-def _describe_last_seen(stored: Stored, now: float) -> str:
+def _describe_last_seen(stored: Stored, times: Times) -> str:
     timestamps = [hold.last_asked_at for hold in stored.holds]
     timestamps += [lease.last_answered_at for lease in stored.leases]
     timestamps += [finding.last_at for finding in stored.findings]
-    return f"last seen {format_ago(max(timestamps), now)}"
+    return f"last seen {_format_ago(max(timestamps), times)}"
 
 
-def _hold_tables(holds: Sequence[StoredSightings], subject: bytes) -> Iterator[RenderableType]:
+def _hold_tables(
+    holds: Sequence[StoredSightings], subject: bytes, times: Times
+) -> Iterator[RenderableType]:
     """Yield one table of holds per lock. A lease can hold keys of several locks."""
     by_lock: dict[bytes, list[StoredSightings]] = {}
     for hold in holds:
@@ -195,7 +203,7 @@ def _hold_tables(holds: Sequence[StoredSightings], subject: bytes) -> Iterator[R
                     "REVISION", (str(hold.hold.create_revision) for hold in lock_holds)
                 ),
                 *_seen_columns(
-                    [(hold.first_answered_at, hold.last_asked_at) for hold in lock_holds]
+                    [(hold.first_answered_at, hold.last_asked_at) for hold in lock_holds], times
                 ),
                 _numeric_column("HELD", map(format_hold_duration, lock_holds)),
                 _numeric_column("RUNS", (f"{hold.runs:,}" for hold in lock_holds)),
@@ -204,7 +212,7 @@ def _hold_tables(holds: Sequence[StoredSightings], subject: bytes) -> Iterator[R
         )
 
 
-def _lease_table(leases: Sequence[StoredLease]) -> PlainTable:
+def _lease_table(leases: Sequence[StoredLease], times: Times) -> PlainTable:
     ttls = [
         "gone"
         if lease.granted_ttl_s is None
@@ -215,28 +223,30 @@ def _lease_table(leases: Sequence[StoredLease]) -> PlainTable:
         [
             Column("LEASE", [hex_id(lease.lease_id) for lease in leases]),
             Column("LAST TTL", ttls),
-            *_seen_columns([(lease.first_answered_at, lease.last_answered_at) for lease in leases]),
+            *_seen_columns(
+                [(lease.first_answered_at, lease.last_answered_at) for lease in leases], times
+            ),
             _numeric_column("SAMPLES", (f"{lease.readings:,}" for lease in leases)),
         ]
     )
 
 
-def _finding_table(findings: Sequence[StoredFinding], subject: bytes) -> PlainTable:
+def _finding_table(findings: Sequence[StoredFinding], subject: bytes, times: Times) -> PlainTable:
     locks = [finding.lock_name or subject for finding in findings]
     return PlainTable(
         [
             *([Column("LOCK", list(map(display_name, locks)))] if set(locks) != {subject} else []),
             Column("STATUS", list(map(stored_status, findings))),
-            *_seen_columns([(finding.since_at, finding.last_at) for finding in findings]),
+            *_seen_columns([(finding.since_at, finding.last_at) for finding in findings], times),
             _numeric_column("RUNS", (f"{finding.runs:,}" for finding in findings)),
         ]
     )
 
 
-def _seen_columns(spans: Sequence[tuple[float, float]]) -> tuple[Column, Column]:
+def _seen_columns(spans: Sequence[tuple[float, float]], times: Times) -> tuple[Column, Column]:
     return (
-        Column("FIRST SEEN", [format_minute(first_at) for first_at, _ in spans]),
-        Column("LAST SEEN", [format_minute(last_at) for _, last_at in spans]),
+        Column("FIRST SEEN", [times.format(first_at, format_minute) for first_at, _ in spans]),
+        Column("LAST SEEN", [times.format(last_at, format_minute) for _, last_at in spans]),
     )
 
 

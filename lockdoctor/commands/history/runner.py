@@ -20,6 +20,7 @@ from lockdoctor.commands.history.render import (
     render_stored_changes,
     write_runs_csv,
 )
+from lockdoctor.commands.history.times import choose_times
 from lockdoctor.core.formatting import count, format_bytes, printable
 from lockdoctor.core.locks.leases import try_parse_lease_id
 from lockdoctor.errors import ConfigError, NotFoundError
@@ -46,7 +47,7 @@ def list_runs(history_flags: HistorySourceFlags, format_flags: ListFormatFlags) 
     if format_flags.format == OutputFormat.CSV:
         write_output(_OUTPUT_NAME, partial(write_runs_csv, runs))
     else:
-        parts = render_runs(runs, SystemClock().now())
+        parts = render_runs(runs, choose_times())
         write_result(format_flags.format, _OUTPUT_NAME, partial(write_runs, runs), parts)
     return ExitStatus.NOTHING_FOUND
 
@@ -62,7 +63,7 @@ def show_stored(
             f"{printable(name)} is not in the history. `lockdoctor history runs` lists what was"
             " scanned."
         )
-    parts = render_stored(name, stored, SystemClock().now())
+    parts = render_stored(name, stored, choose_times())
     write_result(format_flags.format, _OUTPUT_NAME, partial(write_stored, name, stored), parts)
     return ExitStatus.NOTHING_FOUND
 

@@ -10,6 +10,7 @@ from typing import Any, TextIO
 from rich.console import RenderableType
 from rich.text import Text
 
+from lockdoctor.commands.history.times import DATES, Times, choose_times
 from lockdoctor.commands.journal.options import EntryFlags, ListFlags
 from lockdoctor.commands.revoke.render import RESULT_STYLES
 from lockdoctor.core.formatting import (
@@ -47,7 +48,7 @@ from lockdoctor.output.json.values import (
 )
 from lockdoctor.output.messages.suggested_commands import build_command
 from lockdoctor.output.terminal.layout import Indented, NoWrapText, indented
-from lockdoctor.output.terminal.table import GUTTER, MIN_NAME_WIDTH, Column, PlainTable
+from lockdoctor.output.terminal.table import GUTTER, Column, PlainTable
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.plan.journal_entry import Entry, Intent, OutcomeLine, is_value_truncated
 from lockdoctor.remediation.plan.messages import RESULT_MESSAGES
@@ -76,10 +77,14 @@ def _describe_subject(intent: Intent) -> str:
 
 
 def render_entry_list(
-    shown: Sequence[Entry], total: int, notes: Iterable[str], user_flags: UserFlags = NO_USER_FLAGS
+    shown: Sequence[Entry],
+    total: int,
+    notes: Iterable[str],
+    user_flags: UserFlags = NO_USER_FLAGS,
+    times: Times = DATES,
 ) -> Iterator[RenderableType]:
     """Render the table of `journal list`; `total` is the number of entries in the journal."""
-    yield _JournalTable(_build_columns(shown)) if shown else Text("The journal is empty.")
+    yield _JournalTable(_build_columns(shown, times)) if shown else Text("The journal is empty.")
     if len(shown) < total:
         yield Text(f"\nShowing the last {len(shown):,} of {total:,} entries. Use --limit for more.")
     if unknown := [entry.intent for entry in shown if entry.result is Result.UNKNOWN]:
@@ -96,7 +101,7 @@ def _entry_argument(intent: Intent) -> bytes:
     return safe(intent.entry_id).encode()
 
 
-def _build_columns(shown: Sequence[Entry]) -> list[Column]:
+def _build_columns(shown: Sequence[Entry], times: Times) -> list[Column]:
     intents = [entry.intent for entry in shown]
     results = [entry.result for entry in shown]
     return [
@@ -108,17 +113,17 @@ def _build_columns(shown: Sequence[Entry]) -> list[Column]:
             styles=[RESULT_STYLES[result] for result in results],
         ),
         Column("ENTRY", [safe(intent.entry_id) for intent in intents]),
-        Column(f"TIME ({zone_label()})", [format_timestamp(intent.at) for intent in intents]),
+        Column(times.format_heading("TIME"), [times.format(intent.at) for intent in intents]),
         Column("BY", list(map(_format_actor, intents))),
     ]
 
 
 class _JournalTable(PlainTable, frozen=True):
-    """The table of entries, which drops its last columns rather than shorten a short lock name."""
+    """The table of entries, which drops its last columns before it shortens a lock name."""
 
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
         lock, *others = super()._fit_columns(width, encoding)
-        available_width = width - min(lock.width, MIN_NAME_WIDTH)
+        available_width = width - lock.width
         while (
             others[-1].title != "ENTRY"
             and sum(column.width + GUTTER for column in others) > available_width
@@ -134,11 +139,11 @@ def _format_actor(intent: Intent) -> str:
 
 
 def render_entry(
-    entry: Entry, notes: Iterable[str], user_flags: UserFlags = NO_USER_FLAGS
+    entry: Entry, notes: Iterable[str], user_flags: UserFlags = NO_USER_FLAGS, times: Times = DATES
 ) -> Iterator[RenderableType]:
     """Render one entry for `journal show`, with the command that reverses it."""
     intent = entry.intent
-    for label, value in _list_fields(entry):
+    for label, value in _list_fields(entry, times):
         yield Indented(f"{label}:".ljust(LABEL_WIDTH) if label else " " * LABEL_WIDTH, [value])
     keys = intent.keys
     if keys:
@@ -183,7 +188,7 @@ def _is_lock_key(key: bytes, intent: Intent) -> bool:
     return any(key == lock or key.startswith(lock + b"/") for lock in intent.locks)
 
 
-def _list_fields(entry: Entry) -> Iterator[tuple[str, str]]:
+def _list_fields(entry: Entry, times: Times) -> Iterator[tuple[str, str]]:
     """Yield an entry's fields as (label, value). An empty label continues the previous field."""
     intent, outcome = entry.intent, entry.outcome
     reversed_entry = f" of entry {safe(intent.of)}" if intent.of else ""
@@ -200,7 +205,8 @@ def _list_fields(entry: Entry) -> Iterator[tuple[str, str]]:
     else:
         yield "Result", f"{RESULT_MESSAGES[entry.result]} (took {format_latency(outcome.took_s)})"
         yield "", safe(outcome.detail)
-    yield "Time", f"{format_timestamp(intent.at)} {zone_label()}"
+    date = f"{format_timestamp(intent.at)} {zone_label()}"  # to compare with the client's logs
+    yield "Time", f"{times.format(intent.at)} ({date})" if times.is_relative else date
     yield "By", f"{safe(intent.who.user)}@{safe(intent.who.host)} (pid {intent.who.pid})"
     if intent.treated_under is not None:
         yield "", f"check --treat, allowed for {display_name(intent.treated_under)}"
@@ -332,7 +338,9 @@ def list_entries(flags: ListFlags, form: ListFormatFlags, journal: JournalFlags)
         write_output("the list", partial(write_entries_csv, shown))
     else:
         write = partial(write_entries, shown, journal_file.notes, with_values=False)
-        parts = render_entry_list(shown, total, journal_file.notes, _build_user_flags(journal))
+        parts = render_entry_list(
+            shown, total, journal_file.notes, _build_user_flags(journal), choose_times()
+        )
         write_result(form.format, "the list", write, parts)
     return ExitStatus.NOTHING_FOUND
 
@@ -346,7 +354,7 @@ def show_entry(entry: EntryFlags, form: FormatFlags, journal: JournalFlags) -> E
         form.format,
         "the entry",
         write,
-        render_entry(journal_entry, journal_file.notes, _build_user_flags(journal)),
+        render_entry(journal_entry, journal_file.notes, _build_user_flags(journal), choose_times()),
     )
     return ExitStatus.NOTHING_FOUND
 

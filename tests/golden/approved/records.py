@@ -8,6 +8,7 @@ from functools import partial
 from msgspec.structs import replace
 
 from lockdoctor.commands.history.render import MAX_RUNS, render_runs, render_stored
+from lockdoctor.commands.history.times import Times
 from lockdoctor.commands.journal.query import MAX_KEYS, render_entry, render_entry_list
 from lockdoctor.commands.selfcheck.render import selfcheck_parts
 from lockdoctor.commands.selfcheck.rules import (
@@ -38,11 +39,11 @@ from tests.support.factories.stored import (
 
 
 def runs(*stored: StoredRun) -> str:
-    return page(render_runs(stored, NOON + 24 * HOUR))
+    return page(render_runs(stored, Times(NOON + 24 * HOUR)))
 
 
 def stored_lock(stored: Stored) -> str:
-    return page(render_stored(NAME, stored, NOON + 4 * HOUR))
+    return page(render_stored(NAME, stored, Times(NOON + 4 * HOUR)))
 
 
 def _long_history() -> Stored:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import pytest
 
 from lockdoctor.commands.history.render import MAX_RUNS, render_runs, render_stored
+from lockdoctor.commands.history.times import Times
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.history_rows import Stored, StoredRun
 from lockdoctor.core.model.verdict import Severity
@@ -22,11 +23,11 @@ from tests.support.factories.stored import (
 
 
 def text_of_runs(*runs: StoredRun, width: int = 80, color: bool = False) -> str:
-    return page(render_runs(runs, NOON + 24 * HOUR), width, color=color)
+    return page(render_runs(runs, Times(NOON + 24 * HOUR)), width, color=color)
 
 
 def text_of(name: bytes, stored: Stored, width: int = 80) -> str:
-    return page(render_stored(name, stored, NOON + 4 * HOUR), width)
+    return page(render_stored(name, stored, Times(NOON + 4 * HOUR)), width)
 
 
 def test_long_run_list_is_truncated_with_count() -> None:

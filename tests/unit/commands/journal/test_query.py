@@ -5,6 +5,7 @@ from __future__ import annotations
 from collections.abc import Sequence
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.commands.journal.query import render_entry, render_entry_list
 from lockdoctor.core.locks.actions import Result
@@ -47,3 +48,11 @@ def test_control_characters_and_invalid_bytes_are_escaped(width: int) -> None:
         assert "\x1b" not in shown
         assert "\udcff" not in shown
         assert r"\x1b[31m" in shown or width < 80
+
+
+@pytest.mark.parametrize("length", [10, 25, 45])
+def test_list_drops_columns_before_it_shortens_a_lock_name(length: int) -> None:
+    name = "/".ljust(length, "x")
+    entry = Entry(replace(DONE.intent, locks=(name.encode(),)), DONE.outcome)
+
+    assert page(render_entry_list([entry], 1, ()), 80).splitlines()[1].startswith(f"{name} ")
