@@ -92,16 +92,8 @@ def ttl_history(
     trace: RenewalTrace | None, since: float = -math.inf, until: float = math.inf
 ) -> TtlHistory | None:
     """Build a lease's TTL history between two POSIX times; None without a usable sample."""
-    if trace is None:
-        return None
-    samples = [
-        sample
-        for sample in trace.samples
-        if isinstance(sample, LeaseSample)
-        and is_usable(sample)
-        and since <= sample.answered_at <= until
-    ]
-    if not samples:
+    samples = _list_usable_samples(trace, since, until) if trace else []
+    if trace is None or not samples:
         return None
     increases = [
         increase
@@ -124,6 +116,21 @@ def ttl_history(
             if before.raft_term != after.raft_term
         ),
     )
+
+
+def find_keepalive_interval(trace: RenewalTrace) -> float | None:
+    """Return `ttl_history(trace).interval_s` without building the rest, as JSON does per lease."""
+    return _measure_keepalive_interval(trace, _list_usable_samples(trace, -math.inf, math.inf))
+
+
+def _list_usable_samples(trace: RenewalTrace, since: float, until: float) -> list[LeaseSample]:
+    return [
+        sample
+        for sample in trace.samples
+        if isinstance(sample, LeaseSample)
+        and is_usable(sample)
+        and since <= sample.answered_at <= until
+    ]
 
 
 def _measure_keepalive_interval(trace: RenewalTrace, samples: list[LeaseSample]) -> float | None:

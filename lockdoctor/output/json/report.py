@@ -51,7 +51,7 @@ from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.messages.cluster_map import describe_instances
 from lockdoctor.output.messages.remedies import remedy_text
 from lockdoctor.output.messages.run_notes import note_text
-from lockdoctor.output.ttl_history import ttl_history
+from lockdoctor.output.ttl_history import find_keepalive_interval
 
 
 def write_document(report: Report | None, out: TextIO, **more: Json) -> None:
@@ -340,13 +340,13 @@ def _session_json(session: SessionReport) -> Json:
 def _lease_fields(trace: RenewalTrace | None) -> Json:
     """Return the JSON fields of a lease's TTL and samples; null or empty if it was not sampled."""
     last = trace.samples[-1] if trace and trace.samples else None
-    history = ttl_history(trace) if trace and trace.renewals else None
+    interval_s = find_keepalive_interval(trace) if trace and trace.renewals else None
     return {
         "granted_ttl_s": trace.granted_ttl_s if trace else None,
         "remaining_ttl_s": _remaining_ttl_s(last),
         "is_gone": trace.is_gone if last and trace else None,
         "renewals": trace.renewals if trace else None,
-        "renewal_period_s": round_to_ms(history.interval_s if history else None),
+        "renewal_period_s": round_to_ms(interval_s),
         "looks": [_sample_json(trace, sample) for sample in trace.samples] if trace else [],
     }
 
