@@ -2,9 +2,11 @@
 
 from __future__ import annotations
 
+import copy
 import math
+from bisect import bisect_left
 from collections import Counter, defaultdict
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
 from typing import TYPE_CHECKING, AnyStr, NamedTuple
 
@@ -16,6 +18,7 @@ from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.locks.recipes.owner_notes import NoteKind, extract_owner_notes
 from lockdoctor.core.locks.recipes.process_names import identifies_process
 from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.model.verdict import Severity
 from lockdoctor.core.report.findings import LockReport, expand_in_order
 from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.status import (
@@ -24,6 +27,7 @@ from lockdoctor.output.status import (
     kind_status,
     lock_status,
     lock_tone,
+    main_verdict,
     verdict_status,
     verdict_tone,
 )
@@ -103,10 +107,11 @@ class LockRow(Struct, frozen=True, kw_only=True):
             return (
                 formatting.shorten_middle(self.holder, max(width, MIN_HOLDER_CHARS)) or EMPTY_CELL
             )
-        room = width - len(f" ({self.pid})")
-        if room < min(len(self.holder), MIN_HOLDER_CHARS):
-            return str(self.pid)
-        return f"{formatting.shorten_middle(self.holder, room)} ({self.pid})"
+        for suffix in (f" ({self.pid})", f" {self.pid}"):
+            if (room := width - len(suffix)) >= MIN_HOLDER_CHARS:
+                name = self.holder if len(self.holder) <= room else f"{self.holder[: room - 1]}…"
+                return name + suffix
+        return str(self.pid)
 
     @property
     def is_held_bound(self) -> bool:
@@ -342,44 +347,67 @@ def split_by_family(report: LockReport) -> Iterator[tuple[bytes, list[Lock]]]:
 
 def family_row(family: bytes, parts: Sequence[tuple[LockReport, Sequence[Lock]]]) -> LockRow:
     """Return the folded row of a family's locks, given with the reports that cover them."""
-    fold, *others = (_Fold.of(family, locks[0], report, len(locks)) for report, locks in parts)
+    return _add_up(_Fold.of(family, locks[0], report, len(locks)) for report, locks in parts).row()
+
+
+def _add_up(folds: Iterable[_Fold]) -> _Fold:
+    first, *others = folds
+    total = copy.copy(first)
     for other in others:
-        fold.add(other)
-    return fold.row()
+        total.add(other)
+    return total
 
 
 class WorstRows:
     """The rows of a report's findings, for a table that may be too short for all of them."""
 
-    def __init__(self, report: Report) -> None:
+    def __init__(self, report: Report, max_rows: int) -> None:
+        """Fold the locks beyond `max_rows` once, since no table has room for them."""
         self._report = report
-        families: dict[tuple[bytes, str, Tone], list[int]] = defaultdict(list)
+        positions: dict[tuple[bytes, str, Tone], list[int]] = defaultdict(list)
+        self.statuses: Counter[tuple[str, Severity]] = Counter()
+        """How many of the locks have each status and severity, the worst first."""
         for index, lock in enumerate(report.flagged_locks):
-            families[family_pattern(lock.lock.name), lock_status(lock), lock_tone(lock)].append(
-                index
-            )
-        self._families = list(families.values())
+            verdict = main_verdict(lock)
+            word = verdict_status(verdict, lock.lock.kind)
+            positions[family_pattern(lock.lock.name), word, verdict_tone(verdict)].append(index)
+            self.statuses[word, verdict.severity] += 1
+        self._families = [(family, indexes) for (family, _, _), indexes in positions.items()]
         """For each family and status, the positions of its locks."""
+        self._max_rows = max_rows
+        self._tails: dict[int, list[_Fold]] = {}
+        """For each family that has had a row, by its first position: its locks beyond max_rows."""
 
     def take(self, max_rows: int) -> list[LockRow]:
         """Return the worst locks, and the rest by family if that takes under half the rows."""
         for singles in range(max_rows, max_rows // 2, -1):
-            rest = [family for family in self._families if family[-1] >= singles]
+            rest = [family for family in self._families if family[1][-1] >= singles]
             if singles + len(rest) <= max_rows:
                 break
         else:
             singles, rest = max_rows, []
-        folds = sorted([index for index in family if index >= singles] for family in rest)
-        return [*(self._row([index]) for index in range(singles)), *map(self._row, folds)]
+        rest.sort(key=lambda family: next(index for index in family[1] if index >= singles))
+        folds = [self._fold(family, positions, singles) for family, positions in rest]
+        return [
+            *map(self._row, self._report.flagged_locks[:singles]),
+            *(self._row(fold.first_report) if fold.count == 1 else fold.row() for fold in folds),
+        ]
 
-    def _row(self, positions: Sequence[int]) -> LockRow:
-        report = self._report
-        locks = [report.flagged_locks[index] for index in positions]
-        if len(locks) == 1:
-            return lock_row(locks[0], report.sampled_since, report.creators)
-        return family_row(
-            family_pattern(locks[0].lock.name), [(lock, [lock.lock]) for lock in locks]
-        )
+    def _row(self, lock: LockReport) -> LockRow:
+        return lock_row(lock, self._report.sampled_since, self._report.creators)
+
+    def _fold(self, family: bytes, positions: Sequence[int], start: int) -> _Fold:
+        """Fold a family's locks from the position `start` on."""
+        locks = self._report.flagged_locks
+
+        def fold_each(begin: int, end: int) -> list[_Fold]:
+            selected = positions[bisect_left(positions, begin) : bisect_left(positions, end)]
+            return [_Fold.of(family, locks[index].lock, locks[index], 1) for index in selected]
+
+        if positions[0] not in self._tails:
+            tail = fold_each(self._max_rows, len(locks))
+            self._tails[positions[0]] = [_add_up(tail)] if tail else []
+        return _add_up([*fold_each(start, self._max_rows), *self._tails[positions[0]]])
 
 
 def count_kinds(report: Report) -> Counter[Kind]:
@@ -393,11 +421,11 @@ def count_kinds(report: Report) -> Counter[Kind]:
     return counts
 
 
-def count_statuses(report: Report) -> Counter[str]:
-    """Count the locks of each status, worst first, cached verdicts included."""
+def count_statuses(report: Report, groups: Iterable[LockReport] | None = None) -> Counter[str]:
+    """Count the locks of each status, worst first: the cached ones, and all or some groups."""
     counts: Counter[str] = Counter()
     # Each is a report on one or more equivalent locks, sorted worst first.
-    for lock in report.recognized_groups:
+    for lock in report.recognized_groups if groups is None else groups:
         counts[lock_status(lock)] += lock.lock_count
     for cached in report.cached:
         counts[kind_status(cached.verdict, cached.kind)] += cached.lock_count

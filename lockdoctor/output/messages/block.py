@@ -147,14 +147,25 @@ class Block(Struct, frozen=True, dict=True):
         lock = self.finding.lock
         return lock.turns.sentence() if lock and lock.turns and lock.stands_out else ""
 
-    @property
+    @cached_property
     def doubted_locks(self) -> list[LockReport]:
         """Those of its locks that may be healthy, unless a Code line or brief turns say more."""
-        return [
-            finding.lock
-            for finding in (self.findings if self.states_doubt and not self.contrast else ())
-            if finding.lock and classify_finding(finding) is Situation.POSSIBLE_LEAK
-        ]
+        if self.contrast or not self.states_doubt:
+            return []
+        # A session's locks can differ. In any other block, the first lock stands for the rest.
+        if self.is_one_session:
+            doubted = [
+                one for one in self.findings if classify_finding(one) is Situation.POSSIBLE_LEAK
+            ]
+        else:
+            doubted = (
+                self.findings if classify_finding(self.finding) is Situation.POSSIBLE_LEAK else []
+            )
+        return [finding.lock for finding in doubted if finding.lock]
+
+    @cached_property
+    def _look_alikes(self) -> str:
+        return list_look_alikes(self.doubted_locks)
 
     @property
     def _caveats(self) -> list[str]:
@@ -194,18 +205,19 @@ class Block(Struct, frozen=True, dict=True):
             return "\n".join([text, *cycle_lines(self.finding.verdict)])
         subject, pronoun = f"{brief_title(lock)} is", "It"
         if self.is_plain and self.alike:
-            subject, pronoun = f"{self._name_locks()} are", "Each"
+            subject, pronoun = f"{self._lock_names} are", "Each"
         state = describe_state(verdict, lock, self.report)
         if pronoun == "Each" and state == KEPT_ALIVE and not self.contrast:
             state += ", so they will not expire"
         sentences = [f"{subject} {state}."]
         if self.contrast:
             sentences.append(self.contrast.replace("It", pronoun))
-        if with_doubt and (look_alikes := list_look_alikes(self.doubted_locks)):
-            sentences.append(f"{pronoun} may be {look_alikes}.")
+        if with_doubt and self._look_alikes:
+            sentences.append(f"{pronoun} may be {self._look_alikes}.")
         return " ".join([*sentences, *self._caveats])
 
-    def _name_locks(self) -> str:
+    @cached_property
+    def _lock_names(self) -> str:
         """Count its locks if the table shows which they are, and otherwise name them."""
         locks = [finding.lock for finding in self.findings if finding.lock]
         word = lock_status(locks[0])

@@ -8,6 +8,7 @@ what the user asked for with --local or --source is cut last.
 
 from __future__ import annotations
 
+from collections import Counter
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cache, partial
 
@@ -16,10 +17,10 @@ from msgspec.structs import replace
 from rich.console import RenderableType
 from rich.text import Text
 
-from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block, fold_blocks, merge_plain_blocks
 from lockdoctor.output.messages.code_lines import find_code_answer, locate_leak, names_line
+from lockdoctor.output.messages.findings import finding_status
 from lockdoctor.output.messages.holder import (
     add_holders,
     find_holding_client,
@@ -37,7 +38,7 @@ from lockdoctor.output.messages.summary import (
 )
 from lockdoctor.output.messages.unjudged import MAX_KEYS
 from lockdoctor.output.rows import MAX_ROWS, LockRow, WorstRows, insert_unknown_rows, lock_rows
-from lockdoctor.output.status import Tone, main_verdict
+from lockdoctor.output.status import Tone, lock_status, main_verdict
 from lockdoctor.output.terminal.blocks import StepList, message_parts, unjudged_parts
 from lockdoctor.output.terminal.cluster_map import render_changes, render_map
 from lockdoctor.output.terminal.layout import count_screen_lines
@@ -57,6 +58,9 @@ MIN_ROWLESS_BLOCKS = 2
 
 MIN_STEPS = 2
 
+MAX_MERGED_BLOCKS = 1000
+"""Comparing more blocks would take seconds. A family of locks is a single block, however large."""
+
 MAX_FULL_BLOCKS = 3
 """So many findings fit a screen with their holder and code. More get a HOLDER column instead."""
 
@@ -71,6 +75,8 @@ class _Content(Struct, frozen=True, kw_only=True):
     fixes: int = 1
     """How many of the blocks keep their Fix line."""
     has_unknown_rows: bool = False
+    has_unknown_note: bool = False
+    """The note on those rows, with their code, and their holders unless a column has them."""
     notes: int = 0
     """How many of the notes that may give way."""
     unjudged_keys: int = 0
@@ -101,13 +107,16 @@ class _Screen:
         self._report, self._width, self._lines = report, width, lines
         self._has_holder_column = has_holder_column
         self._flagged = report.flagged_locks
-        self._finding_rows = cache(WorstRows(report).take)
+        self._worst_rows = WorstRows(report, lines)
+        self._finding_rows = cache(self._worst_rows.take)
         others = [lock for lock in report.listed_groups if not lock.has_finding]
         max_others = max(1, MAX_ROWS + lines - SCREEN_LINES - len(self._flagged))
         self._other_rows = lock_rows(others, max_others, report.sampled_since, report.creators)
-        blocks = [replace(one, has_holder_column=has_holder_column) for one in fold_blocks(report)]
+        blocks = fold_blocks(report)
+        if has_holder_column:
+            blocks = [replace(block, has_holder_column=True) for block in blocks]
         self._steps = next_steps(report, blocks)
-        self._blocks = merge_plain_blocks(blocks)
+        self._blocks = merge_plain_blocks(blocks) if len(blocks) <= MAX_MERGED_BLOCKS else blocks
         self._rowless = [block for block in self._blocks if block.finding.lock is None]
         self._with_code = self._select_code_blocks()
         self._essential, self._by_importance = self._rank_blocks()
@@ -118,7 +127,7 @@ class _Screen:
     def _select_code_blocks(self) -> list[Block]:
         """Return the worst block for each answer of --source, those that name a line first."""
         first_by_answer: dict[object, Block] = {}
-        for block in self._blocks:
+        for block in self._blocks[:MAX_MERGED_BLOCKS]:
             if block.finding.lock and (answer := find_code_answer(block.finding)):
                 first_by_answer.setdefault(locate_leak(block.finding) or answer, block)
         return sorted(first_by_answer.values(), key=lambda block: not names_line(block.finding))
@@ -134,7 +143,7 @@ class _Screen:
         is_asked = has_searched(self._report) and not self._has_holder_column
         if on_locks and (not self._flagged[1:] or is_asked or on_locks[0].code):
             essential.append(on_locks.pop(0))
-        elif largest and 2 * len(largest.findings) > len(self._flagged) > MAX_ROWS:
+        elif largest and 2 * (1 + len(largest.alike)) > len(self._flagged) > MAX_ROWS:
             # The rows fill the screen, and only this block says what most of them have in common.
             essential.append(largest)
             on_locks = [block for block in on_locks if block is not largest]
@@ -147,20 +156,29 @@ class _Screen:
         if self._has_holder_column:
             return False
         omitted = (block.finding.lock for block in self._by_importance[self._content.blocks :])
-        unknown = () if self._content.has_unknown_rows else self._report.unknown_rows
+        unknown = () if self._content.has_unknown_note else self._report.unknown_rows
         return any(
             lock and find_holding_client(lock, self._report) for lock in (*omitted, *unknown)
         )
 
-    def _list_remarks(self, *, has_unknown_rows: bool, with_unjudged: bool) -> list[Message]:
+    def _list_remarks(self, *, has_rows: bool, has_note: bool, has_list: bool) -> list[Message]:
+        """Return the remarks, given which parts of the screen cover the keys of unknown kind."""
         return list(
             remark_messages(
                 self._report,
-                unknown_rows=self._report.unknown_rows if has_unknown_rows else (),
-                with_unjudged=with_unjudged,
+                unknown_rows=self._report.unknown_rows if has_rows else (),
+                with_unknown_note=has_note,
+                with_unjudged=not has_list,
                 is_brief=bool(self._flagged[1:]),
                 has_holder_column=self._has_holder_column,
             )
+        )
+
+    def _select_remarks(self, content: _Content) -> list[Message]:
+        return self._remarks(
+            has_rows=content.has_unknown_rows,
+            has_note=content.has_unknown_note,
+            has_list=bool(content.unjudged_keys),
         )
 
     def _list_unjudged(self, max_keys: int, *, has_unknown_rows: bool) -> list[RenderableType]:
@@ -178,6 +196,7 @@ class _Screen:
             blocks=0,
             steps=len(self._steps) if has_last_step else len(self._steps) - 1,
             has_unknown_rows=not self._flagged,
+            has_unknown_note=not self._flagged,
             has_changes=not self._flagged,
         )
 
@@ -193,6 +212,7 @@ class _Screen:
             self._add_most("fixes", len(self._essential) + self._content.blocks)
             self._add(steps=len(self._steps))
             self._add(has_unknown_rows=True)
+            self._add(has_unknown_rows=True, has_unknown_note=True)
             self._add_lesser_parts()
         else:
             self._add_worst_rows()
@@ -209,8 +229,7 @@ class _Screen:
 
     def _add_lesser_parts(self) -> None:
         """Add what gives way to the findings: notes, blank lines, healthy rows and the map."""
-        has_rows = self._content.has_unknown_rows
-        note_count = len(self._remarks(has_unknown_rows=has_rows, with_unjudged=True))
+        note_count = len(self._select_remarks(self._content))
         has_all_notes = self._add_most("notes", note_count)
         self._add(has_changes=True)
         self._add(is_tight=False)
@@ -259,9 +278,7 @@ class _Screen:
             rows = insert_unknown_rows(rows, report.unknown_rows, report)
         if self._has_holder_column:
             rows = add_holders(rows, report)
-        all_remarks = self._remarks(
-            has_unknown_rows=content.has_unknown_rows, with_unjudged=not content.unjudged_keys
-        )
+        all_remarks = self._select_remarks(content)
         remarks = _cut_notes(all_remarks, content.notes) if self._flagged else all_remarks
         if content.has_map:
             yield from (*render_map(report), Text(""))
@@ -293,21 +310,18 @@ class _Screen:
         yield from block_messages(
             shown, omitted, is_tight=content.is_tight, max_fixes=content.fixes
         )
-        named = {row.report.lock.id for row in rows if row.report}
-        unnamed = [
-            *(
-                Finding(main_verdict(lock), lock)
-                for lock in self._flagged
-                if lock.lock.id not in named
-            ),
-            *(block.finding for block in self._rowless if id(block) not in chosen),
-        ]
+        named = (row.report for row in rows if row.report and row.report.has_finding)
+        unnamed = self._worst_rows.statuses - Counter(
+            (lock_status(lock), main_verdict(lock).severity) for lock in named
+        )
+        rowless = (block.finding for block in self._rowless if id(block) not in chosen)
+        unnamed.update((finding_status(found), found.verdict.severity) for found in rowless)
         # A row is enough for a plain block, unless no line at all would give the severity.
         has_severity = (
             shown and shown[0].finding.verdict.severity is self._report.findings[0].severity
         )
         if unnamed or (omitted and not (has_severity and omitted[0].repeats_rows)):
-            message = count_omitted([found for one in omitted for found in one.findings], unnamed)
+            message = count_omitted(omitted, unnamed)
             holders = list_other_holders(self._report, rows) if self._has_holder_column else ()
             yield message._replace(lines=holders)
 

@@ -219,6 +219,8 @@ class HolderTable(LockTable, frozen=True):
 
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
         _, columns = self._compact(width, encoding)
+        waiters = [cell.removeprefix("0, ") for cell in columns["WAITERS"].cells]
+        columns["WAITERS"] = Column("WAITERS", waiters)  # "4+ gave up" is enough
         for layout in self.layouts:
             shown = _select(columns, layout)
             if total_width([*shown, columns["HOLDER"]]) <= width:

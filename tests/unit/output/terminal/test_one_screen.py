@@ -13,6 +13,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.evidence.turns import BriefTurns
+from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import rank_lock
 from lockdoctor.core.report.notes import KeysOutside
@@ -24,7 +25,7 @@ from lockdoctor.output.terminal.one_screen import fit_on_one_screen
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 from tests.support.factories.processes import code_lead
 from tests.support.factories.report_examples import a_healthy_lock, leaked_sessions
-from tests.support.factories.reports import a_lock, a_lock_report, a_report, a_verdict
+from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report, a_verdict
 
 WORDS = ["".join(letters) for letters in product("ghjkl", "mnpq", "xz")]
 """Forty names that form no family."""
@@ -226,6 +227,29 @@ def test_holders_move_from_their_blocks_to_a_column_after_three(lock_count, has_
     screen = screen_of(with_holders(crowded_report([(SUSPECT, 0, False)] * lock_count)))
 
     assert ("HOLDER" in screen, "Holder:" in screen) == (has_column, not has_column)
+
+
+@pytest.mark.parametrize("lock_count", [1, 2, 4, 8])
+def test_holder_of_an_unknown_key_stays_beside_lines_of_code(lock_count):
+    key = a_key(b"rx/manifest", lease_id=0x99)
+    lock = a_lock(
+        key.key, holder=key, recipe=Recipe.SINGLE_KEY, kind=Kind.UNKNOWN, layout="single-key-empty"
+    )
+    unknown = a_lock_report(lock, a_verdict(VerdictKind.UNDETERMINED, lock=lock))
+    node = LocalProcess(pid=777, program="node", user="app", leases=frozenset({key.lease_id}))
+    report = crowded_report([(SUSPECT, 1, False)] * lock_count)
+    report = with_holders(with_leads(report, lambda index: 70 + index))
+
+    screen = screen_of(
+        replace(
+            report,
+            lock_groups=(*report.lock_groups, unknown),
+            local_processes=(*report.local_processes, node),
+        )
+    )
+
+    assert re.search(r"\nrx/manifest +unknown ", screen)
+    assert len(re.findall(r"\b777\b", screen)) == 1
 
 
 def test_family_with_several_holders_is_not_attributed_to_the_first():
