@@ -13,14 +13,14 @@ from lockdoctor.core.interfaces import MAX_KEYS_PER_WRITE
 from lockdoctor.core.locks.actions import Result, WriteOutcome, WriteResult
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.write_policy.reasons import Drift
 from lockdoctor.errors import NO_RESPONSE_ERRORS, ClusterError, JournalError, WrongClusterError
 from lockdoctor.remediation.context import RemediationContext, read_keys
 from lockdoctor.remediation.messages import describe_action_result
-from lockdoctor.remediation.plan.approval import find_key_changes
+from lockdoctor.remediation.plan.drift import find_key_changes
 from lockdoctor.remediation.plan.journal_entry import Intent, OutcomeLine
 from lockdoctor.remediation.plan.model import ActionResult, AnyTarget, Target
 from lockdoctor.remediation.plan.refusals import (
-    Drift,
     Failure,
     FailureKind,
     FailureReason,

@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterator, Mapping
 
 from msgspec.structs import replace
 
@@ -21,8 +20,8 @@ from lockdoctor.core.locks.leases import (
     hex_id,
 )
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.write_policy.reasons import KeysUnseen
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.versions import can_delete_when_full, parse_version
 from lockdoctor.output.messages.clients import shorten_name
@@ -35,10 +34,15 @@ from lockdoctor.output.messages.holder import (
 from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.output.rows import read_holder_name
 from lockdoctor.remediation.context import RemediationContext, read_keys
-from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate, list_attached_keys
+from lockdoctor.remediation.plan.approval import (
+    FreshSamples,
+    approve_candidate,
+    choose_action,
+    list_attached_keys,
+)
+from lockdoctor.remediation.plan.candidates import Candidate
 from lockdoctor.remediation.plan.model import Refusal, RevokePlan, Selection, Target
-from lockdoctor.remediation.plan.refusals import KeyChangedHands, KeysUnseen
-from lockdoctor.remediation.plan.selection import Candidate, select_candidates
+from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.resolve_target import reject_mistyped_lease
 
 
@@ -46,7 +50,7 @@ async def plan_revocation(
     context: RemediationContext, report: Report, selection: Selection
 ) -> RevokePlan:
     """
-    Build a plan from a scan report: select candidates, re-read them, and run the safety checks.
+    Build a plan from a scan report: select candidates, read them again, and ask the write policy.
 
     This only reads from etcd.
 
@@ -62,27 +66,22 @@ async def plan_revocation(
     refused = list(selected.refused)
     arguments = dict(selection.lease_arguments)
     for candidate in selected.candidates:
-        lease, own = leases.get(candidate.lease_id), selection
-        if selection.keeps_shared_sessions and candidate.is_session_shared:
-            own = replace(selection, action=Action.RELEASE)
+        lease = leases.get(candidate.lease_id)
         if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
             argument = arguments.get(candidate.lease_id, hex_id(candidate.lease_id).encode())
             await reject_mistyped_lease(context.cluster, argument, is_lease=True)
         try:
-            keys = await read_keys(context.key_writer, _list_keys_to_read(candidate, lease, own))
+            fresh = await _read_again(context, candidate, lease, selection)
         except AccessDeniedError as error:
             refused.append(candidate.build_refusal(KeysUnseen(str(error))))
             continue
-        guarded = await _find_guarded_keys(context, candidate)
-        fresh = FreshSamples(lease=lease, keys=keys, alarms=alarms, guarded=guarded)
-        planned = approve_candidate(candidate, fresh, own, report.prefixes, context.recipes)
+        fresh = replace(fresh, alarms=alarms)
+        planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
         if isinstance(planned, Refusal):
             refused.append(planned)
-        elif await _rests_on_earlier_holders(context, candidate, keys, selection):
-            refused.append(candidate.build_refusal(KeyChangedHands()))
         else:
             target = replace(planned, process=_name_holder(report, candidate))
-            (offered if candidate.is_offer else targets).append(target)
+            (offered if candidate.needs_answer else targets).append(target)
     may_end_shared_session = any(
         target.action is Action.REVOKE and not target.is_session_shared
         for target in (*targets, *offered)
@@ -103,7 +102,6 @@ async def plan_revocation(
         idle_sessions=selected.idle_sessions,
         has_session_leak=selected.has_session_leak,
         undetermined=report.undetermined_count,
-        spared=selected.spared,
         unjudged=report.unjudged.total(),
         reuse_note=describe_reuse(report.reused) if report.reused else None,
         process_notes=tuple(describe_source_gaps(report)),
@@ -125,48 +123,11 @@ def _name_holder(report: Report, candidate: Candidate) -> str | None:
     lease_id = candidate.lease_id
     if process := name_lease_holder(report, lease_id) or recall_lease_holder(report, lease_id):
         return process
-    for queued in candidate.contenders:
+    for queued in (contender.queued for contender in candidate.contenders):
         lock = queued.report.lock
         if queued.key == lock.holder and (claimed := read_holder_name(lock)):
             return f"{shorten_name(claimed)} (from the key's value)"
     return None
-
-
-async def _find_guarded_keys(context: RemediationContext, candidate: Candidate) -> frozenset[bytes]:
-    """Return the candidate's keys that have a lock queue under their name, and so may be data."""
-    guarded = set()
-    for key in (queued.key.key for queued in candidate.contenders if queued.may_be_guarded_data):
-        # Ask etcd, since the report cannot tell: a scan of one key omits the locks next to it.
-        with contextlib.suppress(AccessDeniedError):
-            snapshot = await context.cluster.keys(key + b"/", context.recipes.may_match_unleased)
-            if any(queue_of_key(other, context.recipes).name == key for other in snapshot.keys):
-                guarded.add(key)
-    return frozenset(guarded)
-
-
-async def _rests_on_earlier_holders(
-    context: RemediationContext,
-    candidate: Candidate,
-    keys: Mapping[bytes, LockKey],
-    selection: Selection,
-) -> bool:
-    """
-    Return whether a limit selected a one-key lock that has passed on by being overwritten.
-
-    A holder may rewrite its value, or move to a fresh lease. If both differ, it is another holder.
-    Values are never stored, so only etcd's old revisions can tell, until they are compacted.
-    """
-    if selection.even_if_healthy or selection.whole_prefix or candidate.is_offer:
-        return False
-    for queued in candidate.contenders:
-        key, verdict = keys[queued.key.key], queued.find_selecting_verdict(selection)
-        is_over_limit = verdict is not None and verdict.kind is VerdictKind.LEAKED_LOCK
-        if is_over_limit and key.version > 1 and key.key == queued.report.lock.name:
-            for revision in (key.mod_revision - 1, key.create_revision):
-                old = await context.key_writer.key(key.key, revision)
-                if old and old.lease_id != key.lease_id and old.value != key.value:
-                    return True
-    return False
 
 
 async def _read_leases(
@@ -177,11 +138,49 @@ async def _read_leases(
     return {sample.lease_id: sample async for sample in samples}
 
 
-def _list_keys_to_read(
-    candidate: Candidate, lease: Sample | FailedSample | None, selection: Selection
-) -> Iterator[bytes]:
-    """Yield the keys to re-read for a candidate: its lock keys, and any that a revoke deletes."""
-    yield from {queued.key.key for queued in candidate.contenders}
+async def _read_again(
+    context: RemediationContext,
+    candidate: Candidate,
+    lease: Sample | FailedSample | None,
+    selection: Selection,
+) -> FreshSamples:
+    """Read a candidate's lock keys, those that a revoke would delete, and what the scan lacks."""
+    names = [contender.queued.key.key for contender in candidate.contenders]
     attached = list_attached_keys(lease)
-    if selection.action is Action.REVOKE and len(attached) <= selection.max_keys:
-        yield from attached
+    if choose_action(candidate, selection) is Action.REVOKE and len(attached) <= selection.max_keys:
+        names += attached
+    keys = await read_keys(context.key_writer, dict.fromkeys(names))
+    guarded, overwritten = set(), set()
+    for contender in candidate.contenders:
+        name, facts = contender.queued.key.key, contender.facts
+        if contender.queued.may_be_guarded_data and await _has_lock_under_name(context, name):
+            guarded.add(name)
+        # A single key is named like its lock. Only a limit makes the age of such a key matter.
+        is_dated = facts.is_confirmed_leak and name == facts.lock and name in keys
+        if is_dated and await _has_changed_hands(context, keys[name]):
+            overwritten.add(name)
+    return FreshSamples(
+        lease=lease, keys=keys, guarded=frozenset(guarded), overwritten=frozenset(overwritten)
+    )
+
+
+async def _has_lock_under_name(context: RemediationContext, key: bytes) -> bool:
+    # Ask etcd, since the report cannot tell: a scan of one key omits the locks next to it.
+    with contextlib.suppress(AccessDeniedError):
+        snapshot = await context.cluster.keys(key + b"/", context.recipes.may_match_unleased)
+        return any(queue_of_key(other, context.recipes).name == key for other in snapshot.keys)
+    return False
+
+
+async def _has_changed_hands(context: RemediationContext, key: LockKey) -> bool:
+    """
+    Return whether a single-key lock has passed to another holder by being overwritten.
+
+    A holder may rewrite its value, or move to a fresh lease. If both differ, it is another holder.
+    Values are never stored, so only etcd's old revisions can tell, until they are compacted.
+    """
+    for revision in (key.mod_revision - 1, key.create_revision) if key.version > 1 else ():
+        old = await context.key_writer.key(key.key, revision)
+        if old and old.lease_id != key.lease_id and old.value != key.value:
+            return True
+    return False

@@ -10,13 +10,14 @@ from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.write_policy.reasons import Drift
 from lockdoctor.errors import JournalError
 from lockdoctor.remediation.context import RemediationContext, read_keys, require_cluster
 from lockdoctor.remediation.guarded_writer import GuardedWriter, make_moved_check
-from lockdoctor.remediation.plan.approval import find_key_changes
+from lockdoctor.remediation.plan.drift import find_key_changes
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import ActionResult
-from lockdoctor.remediation.plan.refusals import Drift, Failure, FailureKind, KeyGone, KeyRewritten
+from lockdoctor.remediation.plan.refusals import Failure, FailureKind, KeyGone, KeyRewritten
 
 
 async def undo_quarantine(

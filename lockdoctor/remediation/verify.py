@@ -15,7 +15,7 @@ from lockdoctor.core.locks.leases import FailedSample, LeadershipProbe, Sample
 from lockdoctor.core.locks.locks import Hold, LockKey
 from lockdoctor.errors import ClusterError, WrongClusterError
 from lockdoctor.remediation.context import RemediationContext, read_queue
-from lockdoctor.remediation.plan.approval import find_lock
+from lockdoctor.remediation.plan.drift import find_lock
 from lockdoctor.remediation.plan.model import (
     ActionResult,
     ApprovedHold,

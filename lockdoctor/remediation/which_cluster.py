@@ -21,12 +21,12 @@ from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.write_policy.reasons import ForeignLimit
 from lockdoctor.errors import FileRefusedError, HistoryError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.history.reader import open_reader
 from lockdoctor.options.run import SetupFlags
 from lockdoctor.remediation.plan.cluster_doubt import NO_DOUBT, ClusterDoubt
-from lockdoctor.remediation.plan.refusals import ForeignLimit
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.terminal import print_message
 from lockdoctor.scan.prepare import Run

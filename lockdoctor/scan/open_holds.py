@@ -54,9 +54,9 @@ class OpenHolds:
         self._missed = next(self._find_missed_holders(), None)
         min_stood_s = compute_min_stood_s(request.window_s, request.policy)
         # A write without a question never acts on a cycle of retries, so it need not wait for one.
-        is_scripted = request.policy.is_writing and not request.may_follow_up
+        with_retries = request.awaits_stuck_holds
         self._waits = PendingWaits(
-            collector.readers, collector.prior_runs, min_stood_s, with_retries=not is_scripted
+            collector.readers, collector.prior_runs, min_stood_s, with_retries=with_retries
         )
 
     def build_outlook(self, now: float) -> Outlook:

@@ -25,6 +25,7 @@ from lockdoctor.config.connection import (
 from lockdoctor.config.file import Config, find_config, is_pipe, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags, with_scan_flags
 from lockdoctor.core.analysis.accepted_findings import apply_acceptances
+from lockdoctor.core.evidence.queue import MIN_STOOD_S
 from lockdoctor.core.locks.leases import MAX_LOOKUPS_PER_S
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.report import Report
@@ -183,14 +184,21 @@ def prepare_run(
     whole_config, config = config, select_cluster(config, flags, os.environ)
     if isinstance(flags, LockFlags):
         select_prefixes(flags, config.tables)  # report bad usage before asking for a password
-    policy = config.build_policy(flags.limits())
+    policy = replace(config.build_policy(flags.limits()), is_alerting=mode.is_alerting)
     return Run(
         flags=flags,
         mode=mode,
         config=config,
         whole_config=whole_config,
-        policy=replace(policy, is_alerting=mode.is_alerting, is_writing=mode is ScanMode.REVOKE),
+        policy=with_revoke_settings(policy) if mode is ScanMode.REVOKE else policy,
         settings=resolve_connection_settings(flags, config, os.environ, warn, may_ask=may_ask),
+    )
+
+
+def with_revoke_settings(policy: Policy) -> Policy:
+    """Return the policy with the stricter settings of `revoke`, whose verdicts lead to writes."""
+    return replace(
+        policy, longer_limit_wins=True, min_deadlock_s=MIN_STOOD_S, details_named_locks=True
     )
 
 

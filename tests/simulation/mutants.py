@@ -20,7 +20,6 @@ from lockdoctor.core.locks.policy import Policy, Thresholds
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.rules import lock_rules, orphaned_leases
 from lockdoctor.core.rules.lock_context import LockContext
-from lockdoctor.remediation.plan.queued_key import QueuedKey
 from tests.simulation.predicates.reasons import REASON
 from tests.simulation.recall import MISSED
 
@@ -89,7 +88,6 @@ def _gate_without_kind(patch: pytest.MonkeyPatch) -> None:
 
     patch.setattr(Policy, "configures_kinds", True)
     patch.setattr(grouping, "with_configured_kind", always_a_lock)
-    patch.setattr(QueuedKey, "needs_name", property(lambda _: False))
 
 
 def _cleared_without_reason(patch: pytest.MonkeyPatch) -> None:

@@ -28,7 +28,6 @@ from lockdoctor.output.json.values import (
 )
 from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.messages import (
-    REMEDIATION_SKIP_MESSAGES,
     format_failure,
     format_refusal_reasons,
 )
@@ -141,5 +140,5 @@ def _refusal_json(refusal: Refusal) -> Json:
 def _skipped_json(skipped: SkippedLock) -> Json:
     return {
         **text_and_base64("lock", skipped.lock.lock.name),
-        "why": REMEDIATION_SKIP_MESSAGES[skipped.why],
+        "why": skipped.why.value,
     }

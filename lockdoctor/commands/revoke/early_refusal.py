@@ -17,7 +17,7 @@ from lockdoctor.remediation.plan.model import Selection
 
 def may_refuse_early(flags: RevokeFlags, selection: Selection, policy: Policy) -> bool:
     """Return whether the flags and the config leave it to one sample to rule out any write."""
-    widens = flags.even_if_healthy or flags.verdict or flags.pid or flags.local
+    widens = flags.force or flags.verdict or flags.pid or flags.local
     if not flags.yes or widens or flags.window is not None or selection.leases:
         return False
     return not any(_has_limit(name, policy) for name in (*selection.names, *selection.keys))

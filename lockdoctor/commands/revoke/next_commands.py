@@ -21,6 +21,7 @@ from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
+from lockdoctor.core.write_policy import reasons
 from lockdoctor.options.cluster import LimitFlags, decode_hex_flag, select_prefixes
 from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
@@ -33,7 +34,6 @@ from lockdoctor.output.messages.suggested_commands import (
     scan_command,
     show_name_command,
 )
-from lockdoctor.remediation.plan import refusals
 from lockdoctor.remediation.plan.model import ApprovedHold, LeftAlone, Refusal, RevokePlan
 
 MAX_NAMED_KEYS = 10
@@ -48,7 +48,7 @@ _FLAG_NAMES = {
     "max_targets": "--max",
     "how": "--how",
     "quarantine_s": "--quarantine-for",
-    "even_if_healthy": "--force",
+    "force": "--force",
     "outside_keys": "--include-outside-keys",
     "max_keys": "--max-keys",
     "whole_prefix": "--whole-prefix",
@@ -110,22 +110,18 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
         """Yield commands that select the locks that this run left alone, by status or by key."""
-        if not all(lock.may_be_suggested for lock in left_alone):  # a status would select it too
-            others = (lock for lock in left_alone if lock.may_be_suggested)
-            left_alone = [replace(lock, needs_name=True) for lock in others]
-        if by_status := [lock for lock in left_alone if not lock.needs_name]:
-            flags = {"--verdict": sorted({lock.status for lock in by_status})}
+        suggested = [lock for lock in left_alone if lock.may_be_suggested]
+        # A status would also select the locks that must not be suggested, such as a leader.
+        is_status_safe = all(lock.may_be_suggested for lock in left_alone if lock.has_selector)
+        if by_status := [lock for lock in suggested if lock.has_selector and is_status_safe]:
+            flags: Flags = {"--verdict": sorted({lock.status for lock in by_status})}
             yield self._build_revoke(
                 {**flags, **self._keep_if_shared(by_status)}, count=len(by_status)
             )
-        short = (lock for lock in left_alone if len(lock.key) <= MAX_NAME_BYTES)
-        if named := [lock for lock in short if lock.needs_name][:MAX_NAMED_KEYS]:
-            yield self._select_by_key(named, {})
-
-    def _select_by_key(self, locks: Sequence[LeftAlone], changes: Flags) -> str:
-        keys = [lock.key for lock in locks]
-        flags: Flags = {"--lock-key": keys, "--verdict": None, **changes}
-        return self._build_revoke({**flags, **self._keep_if_shared(locks)}, count=len(keys))
+        others = (lock for lock in suggested if not (lock.has_selector and is_status_safe))
+        if named := [lock for lock in others if len(lock.key) <= MAX_NAME_BYTES][:MAX_NAMED_KEYS]:
+            flags = {"--lock-key": [lock.key for lock in named], **_PROMPT}
+            yield self._build_revoke({**flags, **self._keep_if_shared(named)}, count=len(named))
 
     def _keep_if_shared(self, targets: Sequence[LeftAlone | Refusal]) -> dict[str, FlagValue]:
         """Return the flag that keeps a suggestion from ending a shared session, if it would."""
@@ -248,27 +244,32 @@ def _format_flag_value(value: object) -> FlagValue:
     return str(value)
 
 
-def _find_overrides(reason: refusals.RefusalReason) -> Flags | None:
+def _find_overrides(reason: reasons.RefusalReason) -> Flags | None:
     """Return the flag changes that get past a refusal; None if there are none that are safe."""
     match reason:
-        case refusals.NotKeptAlive() | refusals.NoLimit() | refusals.NeedsPerson():
+        case (
+            reasons.NotKeptAlive()
+            | reasons.NoLimit()
+            | reasons.FewKeepalives()
+            | reasons.NotALeak()
+        ):
             return _PROMPT
-        case refusals.NotJudged(verdict=VerdictKind.LEAKED_SESSION | VerdictKind.SESSION_PILE_UP):
+        case reasons.NotJudged(verdict=VerdictKind.LEAKED_SESSION | VerdictKind.SESSION_PILE_UP):
             return _PROMPT
-        case refusals.NotJudged(selector=str(selector)):
+        case reasons.NotJudged(selector=str(selector)):
             return {"--verdict": [selector]}
-        case refusals.NotJudged() | refusals.NotOverLimit():
+        case reasons.NotJudged() | reasons.NotOverLimit():
             return {"--force": True}
         case (
-            refusals.TooManyKeys()
-            | refusals.OutsideKeys()
-            | refusals.UnjudgedKeys()
-            | refusals.KeysUnseen()
-            | refusals.QueuePositionLost()
+            reasons.TooManyKeys()
+            | reasons.OutsideKeys()
+            | reasons.UnjudgedKeys()
+            | reasons.KeysUnseen()
+            | reasons.QueuePositionLost()
         ):
             return {"--how": "release"}
-        case refusals.HolderIsWaiting(is_attempt=True, limit_s=float()):
+        case reasons.HolderIsWaiting(is_attempt=True, limit_s=float()):
             return {}  # naming the lock is enough
-        case refusals.NothingToRelease():
+        case reasons.NothingToRelease():
             return {"--how": None}
     return None

@@ -75,7 +75,7 @@ class OverrideFlags:
     """The flags that override safety checks."""
 
     heading: ClassVar[str] = "Safety overrides (not implied by --yes)"
-    even_if_healthy: bool = option(
+    force: bool = option(
         "--force --even-if-healthy",
         "Revoke named targets whatever their status, with the other keys on their lease.",
         False,

@@ -24,6 +24,7 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE, hex_id
 from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.write_policy.reasons import REVOKES_WHEN_FULL, NotJudged
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.output.messages.run_notes import empty_prefix_text
@@ -75,7 +76,6 @@ from lockdoctor.remediation.plan.model import (
     RevokePlan,
     Target,
 )
-from lockdoctor.remediation.plan.refusals import REVOKES_WHEN_FULL
 
 MAX_REFUSALS = 10
 MAX_KEYS = 10
@@ -168,7 +168,7 @@ def _render_alarms(plan: RevokePlan) -> Parts:
 
 def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
     """Return the message for a plan without targets, with the most specific reason available."""
-    if plan.refused or plan.too_young or plan.spared:
+    if plan.refused or plan.too_young or (commands.flags.whole_prefix and plan.left_alone):
         return "Nothing to revoke."
     if commands.flags.from_plan is not None:
         return "Nothing to revoke: the plan is empty."
@@ -337,19 +337,17 @@ def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
         return
     yield Text(f"Left alone: {count(len(locks), 'lock')}", style="bold")
     for lock in locks[:MAX_NAMED_KEYS]:
-        limit_s = lock.under_limit_s
-        doubt = f"; may be healthy, and within its limit of {duration(limit_s)}" if limit_s else ""
+        # If the only reason is the status, the sentence would just repeat it.
+        why = "" if type(lock.reason) is NotJudged else f": {lock.reason.sentence()}"
         if lock.is_presumed_leader:
-            doubt = "; its name suggests a leader"
-        elif lock.is_waiting:
-            doubt = "; its holder may be stuck behind another lock"
-        yield indented(f"{display_name(lock.lock)} ({lock.status}{doubt})")
+            why = why or ": Its name suggests a leader."
+        yield indented(f"{display_name(lock.lock)} ({lock.status}){why}")
     if locks[MAX_NAMED_KEYS:]:
         yield indented(and_more(len(locks) - MAX_NAMED_KEYS, "more lock"))
     if lines := list(commands.include_left_alone(locks)):
         which = "them" if locks[1:] else "it"
-        has_leader = any(lock.is_presumed_leader for lock in locks)
-        yield Text(f"To revoke {'the rest' if has_leader else which}:")
+        is_all = all(lock.may_be_suggested for lock in locks)
+        yield Text(f"To revoke {which if is_all else 'some of them'}:")
         yield from (NoWrapText(f"  {line}") for line in lines)
 
 
@@ -358,10 +356,6 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
     selected = len(plan.targets) + len(plan.offered) + len(plan.refused) + plan.beyond_most
     if plan.too_young:
         yield Text(f"Skipped {count(plan.too_young, 'lock')} held for less than --min-held.")
-    if plan.spared:
-        yield Text(
-            f"Skipped {count(plan.spared, 'key')} that may be waiting, or just got the lock."
-        )
     if plan.beyond_most:
         yield Text(f"--max leaves out {plan.beyond_most:,} more. To include them:")
         yield NoWrapText(f"  {commands.raise_max(selected)}")

@@ -39,6 +39,8 @@ from lockdoctor.core.locks.leases import try_parse_lease_id
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.write_policy.request import Caller
+from lockdoctor.core.write_policy.rules import SELECTABLE_VERDICTS
 from lockdoctor.errors import ClusterError, ConfigError, NotFoundError, OutputError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.files.inputs import PLAN as PLAN_FILE
@@ -57,11 +59,8 @@ from lockdoctor.remediation.not_found import explain_not_found, look_up_name_rec
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.messages import RESULT_MESSAGES, format_target_name
 from lockdoctor.remediation.plan.model import (
-    DEFAULT_VERDICTS,
-    SELECTABLE_VERDICTS,
     ActionResult,
     ApprovedHold,
-    Doubt,
     RemediationReport,
     RevokePlan,
     Selection,
@@ -99,17 +98,6 @@ _STATUS_BY_FLAG_VALUE = {
 }
 """The values of --verdict that select only the suspected leaks with a certain STATUS."""
 
-_NEEDS_PERSON = frozenset(
-    {
-        Doubt.NAME_ONLY,
-        Doubt.TURNS_ONLY,
-        Doubt.NOT_A_LOCK,
-        Doubt.MAY_HAVE_WAITED,
-        Doubt.FOREIGN_LIMIT,
-    }
-)
-"""No message suggests --yes for a key with one of these doubts: it may be data, or a waiter."""
-
 
 def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selection:
     """
@@ -139,18 +127,17 @@ def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selectio
         ),
         keys=tuple(parse_lock_keys(flags)),
         sessions=flags.sessions,
-        verdicts=verdicts if flags.verdict else DEFAULT_VERDICTS,
+        verdicts=verdicts,
         statuses=frozenset(
             _STATUS_BY_FLAG_VALUE[value]
             for value in flags.verdict
             if value in _STATUS_BY_FLAG_VALUE
         ),
-        may_prompt=may_prompt,
-        offers=may_prompt and not flags.verdict,
+        caller=Caller.PROMPT if may_prompt else Caller.SCRIPT,
         min_held_s=flags.min_held_s,
         max_targets=flags.max_targets,
         quarantine_s=max(1, math.ceil(flags.quarantine_s)),
-        even_if_healthy=flags.even_if_healthy,
+        force=flags.force,
         outside_keys=flags.outside_keys,
         max_keys=flags.max_keys,
         whole_prefix=flags.whole_prefix,
@@ -183,7 +170,7 @@ def build_revoke_scan_request(
     # What is written without a question, and each keyless lease, needs a keepalive of its own.
     may_follow_up = run.may_follow_up and not (flags.yes or flags.plan or flags.sessions)
     window_s = flags.window_s
-    is_forced = selection.is_named and selection.even_if_healthy
+    is_forced = selection.is_named and selection.force
     if is_forced and flags.window is None and not (selection.min_held_s or selection.sessions):
         window_s, may_follow_up = 0.0, True  # it needs no proof, so it waits for none
     if selection.is_named and not (flags.selects_keys or selection.sessions):
@@ -220,8 +207,7 @@ def build_revoke_scan_request(
 def validate_flags(selection: Selection, flags: RevokeFlags) -> None:
     """Raise ConfigError for flags that contradict each other."""
     selects_targets = (
-        replace(selection, may_prompt=False, offers=False, keeps_shared_sessions=False)
-        != Selection()
+        replace(selection, caller=Caller.SCRIPT, keeps_shared_sessions=False) != Selection()
         or flags.selects_keys
     )
     for flag, value in (("--from-plan", flags.from_plan), ("--undo", flags.undo)):
@@ -440,11 +426,7 @@ def _explain_how_to_confirm(flags: RevokeFlags, plan: RevokePlan) -> str:
     """Say how to free named locks that are only offered."""
     text = "To confirm, run `revoke` on a terminal"
     holds = [hold for target in plan.offered for hold in target.approved_holds]
-    is_selectable = all(
-        hold.status in {SUSPECT, BLOCKING} and _NEEDS_PERSON.isdisjoint(hold.doubts)
-        for hold in holds
-    )
-    if plan.targets or not (holds and is_selectable):
+    if plan.targets or not all(target.has_selector for target in plan.offered):
         return f"{text}."
     statuses = sorted({f"--verdict {hold.status}" for hold in holds})
     return f"{text}, or add {' '.join(statuses)} {_format_yes_flags(flags, plan)}."

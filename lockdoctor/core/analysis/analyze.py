@@ -142,9 +142,7 @@ def _build_report(
         lease_count=len(data.sessions.listed) if data.sessions.was_listed else None,
         sessions=tuple(
             report_session(
-                session,
-                decode_lease_origin(session.trace.lease_id, members, data.ended_at),
-                data.creators.get(session.trace.lease_id),
+                session, decode_lease_origin(session.trace.lease_id, members, data.ended_at)
             )
             for session in live
         ),
@@ -170,7 +168,6 @@ def _build_report(
             *data.current_keys,
             *(key for key, _ in (data.cached.skipped if data.cached else ())),
         ),
-        first_holds=data.first_holds if data.policy.is_writing else None,
         seen_holders=data.current_holders,
         pending=(*locks.losses, *expiring_waiters, *resolver.pending),
         resolved=tuple(resolver.resolved),

@@ -62,7 +62,7 @@ def _may_be_freed(lock: LockReport, policy: Policy) -> bool:
     if lock.verdict.severity:
         return True
     holder = lock.lock.holder
-    if not policy.is_writing or holder is None:
+    if not policy.details_named_locks or holder is None:
         return False
     return lock.lock.name in policy.named_locks or holder.key in policy.named_keys
 

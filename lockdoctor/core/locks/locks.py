@@ -160,13 +160,8 @@ class KnownKind(NamedTuple):
 
     @property
     def is_guessed_lock(self) -> bool:
-        """Return whether the key only looks like a lock, by its name, its behavior or its layout."""
+        """Return whether the key only looks like a lock: by its name, behavior or layout."""
         return self.kind is Kind.LOCK and self.basis.is_likely
-
-    @property
-    def is_remediable(self) -> bool:
-        """Return whether `revoke` and --treat may act on a confirmed leak without an override."""
-        return self.kind is Kind.LOCK and self.basis.is_certain
 
 
 CONTENDED_KINDS = (Kind.LOCK, Kind.ELECTION)

@@ -252,8 +252,10 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     True for `check` and `serve`, where a suspected leak warns only after `suspect_after`: a later
     run will have more evidence. Someone who runs `scan` needs to see the suspicion now.
     """
-    is_writing: bool = False
-    """The verdicts select what to revoke, so the longer of a flag's and a [[lock]]'s limit wins."""
+    longer_limit_wins: bool = False
+    """If both a flag and a [[lock]] limit a hold, use the longer limit instead of the table's."""
+    min_deadlock_s: float = 5.0
+    """How long a cycle of waits must last to be a deadlock, however short the scan's window is."""
     recipes: RecipeRegistry = field(default_factory=load_built_in_recipes)
     """The recipes from lockdoctor.toml, followed by the built-in ones."""
     named_locks: frozenset[bytes] = frozenset()
@@ -262,6 +264,11 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     """
     The keys named individually on the command line. --kind applies to them even if they look like
     data.
+    """
+    details_named_locks: bool = False
+    """
+    For a named lock, find out whether its session is shared even if it has no finding, and keep
+    its own verdict beside that of a deadlock that is only likely.
     """
     warnings: tuple[str, ...] = ()
     """The parts of lockdoctor.toml that have no effect, one sentence each."""
@@ -307,9 +314,10 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
             limits |= declared
             if "critical_hold_s" in declared and "max_hold_s" not in from_file:
                 limits.pop("max_hold_s", None)  # the table's critical_hold is the lock's limit
-            if self.is_writing and flags_limit_s > (Thresholds(**limits).configured_limit_s or 0.0):
+            is_flag_longer = flags_limit_s > (Thresholds(**limits).configured_limit_s or 0.0)
+            if self.longer_limit_wins and is_flag_longer:
                 limits["max_hold_s"] = flags_limit_s
-            if self.is_writing and self.flag_kind and limits["kind"] is Kind.LOCK:
+            if self.longer_limit_wins and self.flag_kind and limits["kind"] is Kind.LOCK:
                 limits["kind"] = self.flag_kind  # any other kind has no limit at all
         if from_file.get("kind") is Kind.ELECTION:
             limits["kind"] = Kind.ELECTION
@@ -392,11 +400,6 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     def has_limit(self, name: bytes) -> bool:
         """Return whether a hold limit is configured for a lock."""
         return self.thresholds_for(name).configured_limit_s is not None
-
-    def limit_of(self, name: bytes) -> float:
-        """Return a lock's configured hold limit in seconds; infinity if it has none."""
-        limit_s = self.thresholds_for(name).configured_limit_s
-        return math.inf if limit_s is None else limit_s
 
     def has_own_limit(self, name: bytes) -> bool:
         """Return whether a hold limit was set for this very lock: in a [[lock]], or by its name."""

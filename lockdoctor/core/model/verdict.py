@@ -432,10 +432,10 @@ class Verdict(Struct, frozen=True, kw_only=True):
     """Set if the operator has accepted the verdict, which is then not a finding."""
     has_blocked: bool = False
     """The hold has blocked a waiter, in this run or before it; set for suspected leaks only."""
-    needs_person: bool = False
+    has_few_keepalives: bool = False
     """
-    Only a prompt may act on it: it selects nothing for --yes, --plan or --treat, even with
-    --verdict. It rests on behavior that healthy clients can share, and that scripts never acted on.
+    No keepalive was seen, or too few to show an orphaned lease. The verdict rests only on the
+    hold's limit, or on the short holds of similar keys. Set for leaks only.
     """
 
     @property

@@ -242,7 +242,7 @@ class SessionReport(Struct, frozen=True, kw_only=True):
     gave_up_on: bytes | None = None
     """The lock on which it gave up, also according to old revisions or a recent run."""
     is_abandoned: bool = False
-    """It was seen to stay open after its only attempt gave up, or its creator has exited."""
+    """It was seen to stay open after its only attempt gave up, or after its key was moved."""
     origin: LeaseOrigin | None = None
     """The member that granted the lease, and when, as decoded from its ID; None if none fits."""
 

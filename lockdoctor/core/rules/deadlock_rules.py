@@ -46,9 +46,6 @@ from lockdoctor.core.rules.wait_graph import (
     map_awaited_locks,
 )
 
-MIN_WINDOW_S = 5.0
-"""The shortest --window that takes the place of MIN_STOOD_S."""
-
 MAX_CYCLE_NOTES = 3
 """How many excused cycles a report names."""
 
@@ -71,8 +68,8 @@ class WaitAnalysis(NamedTuple):
 
 
 def compute_min_stood_s(window_s: float, policy: Policy) -> float:
-    """Return how long a cycle must stand to be a deadlock. No write rests on a short window."""
-    if policy.is_writing or window_s < MIN_WINDOW_S:
+    """Return how long a cycle must last to be a deadlock. A short --window can lower that."""
+    if window_s < policy.min_deadlock_s:
         return MIN_STOOD_S
     return min(window_s, MIN_STOOD_S)
 
@@ -104,15 +101,17 @@ def analyze_waits(
     notes = excused or notes  # the second search finds the first one's excused cycles again
     if not (retried or excused):
         notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports))
-    # A scan that was cut short, or a write without a window, has not seen whether its waits stand.
-    # Those that outlasted it accuse nobody, but they still protect the locks behind them.
-    if (window_s or policy.is_writing) and compared_s < min_stood_s:
-        analyzer = _WaitAnalyzer(held, queued, policy, compared_s)
-    tree = analyzer.tree
+    # A run that was cut short, or has no window, has not seen whether its waits last. So it reports
+    # no deadlock, but it notes each wait that lasted as long as the run did. A check knows the age
+    # of a wait from earlier checks.
+    recent = analyzer
+    if compared_s < min_stood_s and analyzer.reports and (window_s or not policy.is_alerting):
+        recent = _WaitAnalyzer(held, queued, policy, compared_s)
+    tree = (recent if window_s else analyzer).tree
     rows = list(tree.list_rows())
     roots = {row.lock for row in rows if not row.level}  # the locks at the top of the tree
     # A long wait in a queue that moves is stuck behind nothing, but it can explain a long hold.
-    queued_for = map_awaited_locks(analyzer.contended, analyzer.has_stood)
+    queued_for = map_awaited_locks(recent.contended, recent.has_stood)
 
     def adjust(report: LockReport) -> LockReport:
         """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
@@ -128,12 +127,11 @@ def analyze_waits(
             return _adjust_blocked(report, analyzer.describe_wait(tree.waits[lock_id][0]))
         if lock_id in roots:
             report = _adjust_root(report, _describe_blocked(tree, [lock_id]))
-        may_be_freed = policy.is_writing or report.verdict.kind is VerdictKind.LEAKED_LOCK
-        if may_be_freed and lock_id in queued_for:
-            return _adjust_blocked(report, analyzer.describe_wait(queued_for[lock_id][0]))
+        if lock_id in queued_for:
+            return _note_wait(report, analyzer.describe_wait(queued_for[lock_id][0]))
         return report
 
-    tried = analyzer.map_tried_locks()
+    tried = recent.map_tried_locks()
     adjusted = [_add_attempts(adjust(report), tried, retried, policy) for report in reports]
     return WaitAnalysis(adjusted, rows, notes)
 
@@ -151,8 +149,8 @@ def _add_attempts(
     deadlock = retried.get(report.lock.id)
     if deadlock is None:
         return _note_wait(report, tried[holder.lease_id])
-    # No script acts on this deadlock, so one that names the lock still needs the leak's verdict.
-    if policy.is_writing and policy.named_keys and not report.waits_for:
+    # This deadlock is only likely, so a script that names the lock needs the leak's own verdict.
+    if policy.details_named_locks and policy.named_keys and not report.waits_for:
         return replace(report, verdicts=(deadlock.verdict, *report.verdicts))
     return _add_deadlock(report, deadlock)
 

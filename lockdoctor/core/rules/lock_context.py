@@ -332,7 +332,6 @@ class LockContext(NamedTuple):
             reason=reason or evidence[0],
             evidence=tuple(evidence),
             remedy=remedy,
-            needs_person=self.lock.basis is Basis.TURNS,
         )
 
     def hold_evidence(self) -> Iterator[Evidence]:

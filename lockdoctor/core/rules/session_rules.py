@@ -97,11 +97,7 @@ def summarize_exited_creators(
         )
 
 
-def report_session(
-    context: SessionContext,
-    origin: LeaseOrigin | None = None,
-    creator: SessionCreator | None = None,
-) -> SessionReport:
+def report_session(context: SessionContext, origin: LeaseOrigin | None = None) -> SessionReport:
     """Classify one keyless lease on its own. That is never a finding: it may be in a pool."""
     return SessionReport(
         trace=context.trace,
@@ -109,7 +105,7 @@ def report_session(
         is_new=context.is_new,
         gave_up=context.gave_up,
         gave_up_on=context.gave_up_on,
-        is_abandoned=context.is_left_open or (creator is not None and creator.has_ended),
+        is_abandoned=context.is_left_open,
         origin=origin,
     )
 

@@ -5,8 +5,8 @@ Many clients send none, and take a TTL that covers their longest job. If they fo
 lock blocks others until it expires. Such a hold is leaked if it is over its limit, and suspect if
 it stands out from brief turns (`core/analysis/brief_turns.py`).
 
-Some keys are meant to expire, such as those that suppress duplicates. So only a person may act on
-these verdicts.
+Some keys are meant to expire, such as those that suppress duplicates. So these verdicts say that
+keepalives are missing, and the write policy does not let a script act on them.
 """
 
 from __future__ import annotations
@@ -44,7 +44,7 @@ def detect_unrenewed_hold(context: LockContext) -> Verdict | None:
     trace = context.lease.trace
     if trace and trace.last and is_overdue(trace) and context.lock.renewal is Renewal.USUAL:
         verdict = verdict.with_evidence(describe_missing_renewal(trace, trace.last.granted_ttl_s))
-    return replace(verdict, needs_person=True, remedy=Advice.REVOKE_AND_FIX)
+    return replace(verdict, has_few_keepalives=True, remedy=Advice.REVOKE_AND_FIX)
 
 
 def detect_standout(context: LockContext) -> Verdict | None:
@@ -52,4 +52,4 @@ def detect_standout(context: LockContext) -> Verdict | None:
     if not (context.stands_out and context.is_kept_alive and context.can_leak_by_age):
         return None
     verdict = None if is_over_limit(context) else judge_suspect(context)
-    return replace(verdict, needs_person=True) if verdict else None
+    return replace(verdict, has_few_keepalives=True) if verdict else None

@@ -12,6 +12,7 @@ from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.notes import Note
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
@@ -38,15 +39,16 @@ class SuggestedCommand(Struct, frozen=True):
 
 
 def suggest_commands(
-    finding: Finding, user_flags: UserFlags = NO_USER_FLAGS
+    finding: Finding, user_flags: UserFlags = NO_USER_FLAGS, notes: Sequence[Note] = ()
 ) -> tuple[SuggestedCommand, ...]:
     """Return the commands to suggest for a finding: read-only ones first, then those that write."""
-    return tuple(
-        suggestion for suggestion in _candidate_commands(finding, user_flags) if suggestion.lines
-    )
+    candidates = _candidate_commands(finding, user_flags, notes)
+    return tuple(suggestion for suggestion in candidates if suggestion.lines)
 
 
-def _candidate_commands(finding: Finding, user_flags: UserFlags) -> Iterator[SuggestedCommand]:
+def _candidate_commands(
+    finding: Finding, user_flags: UserFlags, notes: Sequence[Note]
+) -> Iterator[SuggestedCommand]:
     """Yield the commands for a finding's verdict. Some may have no lines."""
     verdict, leases = finding.verdict, finding.verdict.leases[:MAX_LEASE_COMMANDS]
     if _may_be_data(finding):
@@ -63,7 +65,7 @@ def _candidate_commands(finding: Finding, user_flags: UserFlags) -> Iterator[Sug
         case VerdictKind.LEAKED_LOCK | VerdictKind.SUSPECTED_LEAK:
             yield from (
                 _suggest_show_leases(leases, user_flags),
-                _suggest_release(finding, user_flags),
+                _suggest_release(finding, user_flags, notes),
             )
         case VerdictKind.DEADLOCK | VerdictKind.SELF_DEADLOCK:
             yield from (
@@ -73,7 +75,7 @@ def _candidate_commands(finding: Finding, user_flags: UserFlags) -> Iterator[Sug
         case VerdictKind.ETERNAL_LOCK:
             yield from (
                 _suggest_show_key(verdict.key, user_flags),
-                _suggest_release(finding, user_flags),
+                _suggest_release(finding, user_flags, notes),
             )
         case VerdictKind.DANGLING:
             yield from (
@@ -145,8 +147,11 @@ def _suggest_compare_members(user_flags: UserFlags) -> SuggestedCommand:
     return _suggest_etcdctl("Compare the members' data and versions", lines, user_flags)
 
 
-def _suggest_release(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
-    release = prepare_release(finding.lock, user_flags, finding.verdict) if finding.lock else None
+def _suggest_release(
+    finding: Finding, user_flags: UserFlags, notes: Sequence[Note]
+) -> SuggestedCommand:
+    verdict, lock = finding
+    release = prepare_release(lock, user_flags, verdict, notes) if lock else None
     line = release_command([release], user_flags) if release else None
     return SuggestedCommand("Free the lock (asks first)", (line,) if line else (), is_revoke=True)
 

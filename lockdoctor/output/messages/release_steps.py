@@ -7,6 +7,7 @@ from itertools import chain, islice
 from typing import NamedTuple
 
 from lockdoctor.core.analysis.shared_sessions import is_session_shared
+from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, LockKey
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.report.findings import Finding, LockReport
@@ -39,12 +40,16 @@ def release_group(
 ) -> GroupRelease | None:
     """Return the command for a group's locks, or for the worst of them if they are too many."""
     leaks = [(lock, verdict) for verdict, lock in map(underlying_leak, findings) if lock]
+    user_flags, notes = report.user_flags, report.notes
     # Lazily, because a family can have thousands of locks.
-    releases = (prepare_release(lock, report.user_flags, verdict) for lock, verdict in leaks)
+    releases = (prepare_release(lock, user_flags, verdict, notes) for lock, verdict in leaks)
     # Without our history a prefix selects other locks: none with the limit, all held ones without.
     may_use_prefix = len(leaks) >= MAX_NAMED and not report.user_flags.is_portable
     # With --kind, a prefix would also make locks of the keys that appear there later.
     may_use_prefix = may_use_prefix and "--kind" not in report.user_flags.limits
+    # A prefix does not free a holder that has queued for another lock, or a nearly declared lock.
+    is_protected = any(lock.waits_for for lock, _ in leaks) or find_missed_locks(notes)
+    may_use_prefix = may_use_prefix and not is_protected
     prefix = _find_family_prefix(findings, report) if may_use_prefix else None
     if prefix is None:
         max_named = DEFAULT_MAX_TARGETS if is_one_session else MAX_NAMED

@@ -222,7 +222,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     """
     if finding.lock and finding.lock.is_not_kept_alive and not finding.lock.leak:
         return _free_now(finding, report)
-    suggestions = suggest_commands(finding, report.user_flags)
+    suggestions = suggest_commands(finding, report.user_flags, report.notes)
     command = next((other.lines[0] for other in suggestions if other.is_revoke), None)
     if command is None:
         return None

@@ -6,6 +6,7 @@ import math
 from collections.abc import Mapping
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.core.evidence.holds import ProgressStopped
 from lockdoctor.core.evidence.keys import SessionsIdle
@@ -13,7 +14,8 @@ from lockdoctor.core.locks.locks import Basis, Kind
 from lockdoctor.core.locks.policy import Policy, Thresholds
 from lockdoctor.core.model.verdict import LOCK_LEAKS, Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import LockReport
-from lockdoctor.remediation.plan.refusals import ForeignLimit
+from lockdoctor.core.write_policy.facts import Facts
+from lockdoctor.core.write_policy.reasons import ForeignLimit
 
 
 class ClusterDoubt(Struct, frozen=True, kw_only=True):
@@ -26,36 +28,48 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
     trusted: tuple[Policy, ...] = ()
     """The settings that count all the same: the flags, and tables for any unnamed cluster."""
 
-    def find_protector(self, lock: LockReport, verdict: Verdict) -> str | None:
+    def add_to(self, facts: Facts, lock: LockReport, verdict: Verdict | None) -> Facts:
+        """Return the facts about a key, with those that follow from this doubt."""
+        if not (self.candidates or self.refusal):
+            return facts
+        return replace(
+            facts,
+            allowed_by_cluster=self._find_protector(lock, verdict) if verdict else None,
+            foreign_limit=self.refusal if self._rests_on_foreign_limit(lock, verdict) else None,
+            foreign_kind=self.refusal if self._rests_on_foreign_kind(lock) else None,
+        )
+
+    def _find_protector(self, lock: LockReport, verdict: Verdict) -> str | None:
         """Return a cluster in which a seeming leak would be a leader, or within its limit."""
         for name, policy in self.candidates.items() if verdict.kind in LOCK_LEAKS else ():
             limits = policy.thresholds_for(lock.lock.name)
             is_other_kind = limits.kind not in {None, Kind.LOCK, lock.lock.kind}
-            if is_other_kind or lock.held_s < (limits.configured_limit_s or 0.0):
+            if is_other_kind or lock.observed_held_s < (limits.configured_limit_s or 0.0):
                 return name
         return None
 
-    def rests_on_foreign_limit(self, lock: LockReport, verdict: Verdict | None) -> bool:
+    def _rests_on_foreign_limit(self, lock: LockReport, verdict: Verdict | None) -> bool:
         """Return whether only the doubted file confirms a finding."""
         if self.refusal is None or verdict is None:
             return False
         is_confirmed = any(
-            _confirms(policy.thresholds_for(lock.lock.name), verdict, lock.held_s)
+            _confirms(policy.thresholds_for(lock.lock.name), verdict, lock.observed_held_s)
             for policy in self.trusted
         )
-        return not is_confirmed or self.rests_on_foreign_kind(lock)
+        return not is_confirmed or self._rests_on_foreign_kind(lock)
 
-    def rests_on_foreign_kind(self, lock: LockReport) -> bool:
+    def _rests_on_foreign_kind(self, lock: LockReport) -> bool:
         """Return whether only the doubted file says that a key is a lock."""
         if self.refusal is None or lock.lock.basis not in {Basis.POLICY, Basis.OWN_RECIPE}:
             return False
         return all(policy.kind_of(lock.lock.name) is not lock.lock.kind for policy in self.trusted)
 
-    def rests_on_foreign_idle_limit(self, verdict: Verdict | None) -> bool:
-        """Return whether only the doubted file makes a keyless lease a leak."""
-        if self.refusal is None or verdict is None:
-            return False
-        return not any(_confirms(policy.thresholds_for(b""), verdict) for policy in self.trusted)
+    def find_foreign_idle_limit(self, verdict: Verdict | None) -> ForeignLimit | None:
+        """Return the refusal if only the config file makes a keyless lease a leak."""
+        if verdict is None:
+            return None
+        limits = (policy.thresholds_for(b"") for policy in self.trusted)
+        return None if any(_confirms(limit, verdict) for limit in limits) else self.refusal
 
 
 def _confirms(limits: Thresholds, verdict: Verdict, held_s: float = 0.0) -> bool:

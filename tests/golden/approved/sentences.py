@@ -7,6 +7,7 @@ from collections.abc import Callable, Iterable, Iterator
 from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.model.verdict import Advice, WatchLonger
 from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.write_policy.reasons import TreatSkip
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import finding_headline
 from lockdoctor.output.messages.process_details import describe_counters, process_lines
@@ -23,7 +24,6 @@ from lockdoctor.remediation.messages import (
     summarize_unattended,
 )
 from lockdoctor.remediation.plan.messages import (
-    REMEDIATION_SKIP_MESSAGES,
     RESTORE_SKIP_MESSAGES,
     format_refusal_reasons,
 )
@@ -157,7 +157,10 @@ PAGES = {
     "sentences/skipped": _page(
         lambda: (
             f"{why.name}: {text}"
-            for why, text in [*REMEDIATION_SKIP_MESSAGES.items(), *RESTORE_SKIP_MESSAGES.items()]
+            for why, text in [
+                *((why, why.value) for why in TreatSkip),
+                *RESTORE_SKIP_MESSAGES.items(),
+            ]
         )
     ),
     "sentences/outcomes": _page(treated),

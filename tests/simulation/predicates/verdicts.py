@@ -37,7 +37,7 @@ def _leaked_lock(claim: Claim) -> bool | None:
         return False
     renewed = lease.renewed_between(claim.at - held_s - NEAR_S, claim.run.ended_at)
     renewed += first.writes[1:]  # a rewrite on a new lease keeps the hold alive, too
-    stays = bool(renewed) or (claim.verdict.needs_person and lease.ttl_s > 60)
+    stays = bool(renewed) or (claim.verdict.has_few_keepalives and lease.ttl_s > 60)
     return first.purpose is Purpose.LOCK and held_s >= limit_s - NEAR_S and stays
 
 

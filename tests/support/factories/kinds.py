@@ -8,7 +8,8 @@ from types import ModuleType
 
 from lockdoctor.core import evidence
 from lockdoctor.core.evidence.fact import Evidence
-from lockdoctor.remediation.plan import refusals as reasons
+from lockdoctor.core.write_policy import reasons
+from lockdoctor.remediation.plan import refusals
 
 
 def _kinds(base: type, *modules: ModuleType) -> frozenset[type]:
@@ -23,4 +24,7 @@ _SUBJECTS = [
 ]
 
 EVIDENCE_KINDS = _kinds(Evidence, *_SUBJECTS) - {Evidence}
-REASON_KINDS = _kinds(reasons.RefusalReason, reasons) - {reasons.RefusalReason, reasons.Drift}
+REASON_KINDS = _kinds(reasons.RefusalReason, reasons, refusals) - {
+    reasons.RefusalReason,
+    reasons.Drift,
+}

@@ -17,6 +17,7 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.core.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.write_policy.reasons import NotJudged, OutsideKeys
 from lockdoctor.remediation.plan.journal_entry import Entry, EntryId
 from lockdoctor.remediation.plan.model import (
     ActionResult,
@@ -29,12 +30,7 @@ from lockdoctor.remediation.plan.model import (
     RevokePlan,
     Target,
 )
-from lockdoctor.remediation.plan.refusals import (
-    KeyRecreated,
-    LeaseGoneAlready,
-    NotJudged,
-    OutsideKeys,
-)
+from lockdoctor.remediation.plan.refusals import KeyRecreated, LeaseGoneAlready
 from tests.support.factories.report_examples import HOSTILE
 from tests.support.factories.reports import HOLDER, NOON, a_key, an_intent
 
@@ -113,7 +109,15 @@ def a_refusal(**fields: Any) -> Refusal:
 
 def left_alone(name: bytes, status: str = "suspect") -> LeftAlone:
     verdict = VerdictKind.SUSPECTED_LEAK
-    return LeftAlone(lock=name, key=name + b"/b1", verdict=verdict, status=status, needs_name=False)
+    return LeftAlone(
+        lock=name,
+        key=name + b"/b1",
+        verdict=verdict,
+        status=status,
+        reason=NotJudged(verdict, status),
+        has_selector=True,
+        may_be_suggested=True,
+    )
 
 
 def a_plan(*targets: Target, **fields: Any) -> RevokePlan:

@@ -5,6 +5,39 @@ from __future__ import annotations
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE
 from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.write_policy.reasons import (
+    AcceptedFinding,
+    AlarmForbids,
+    DeclaredElsewhere,
+    FewKeepalives,
+    ForeignLimit,
+    GuardedByQueue,
+    HolderChanged,
+    HolderIsWaiting,
+    IsWaiter,
+    KeyChangedHands,
+    KeysUnseen,
+    KindUnconfirmed,
+    KindUnknown,
+    MayBeWaiting,
+    NearlyDeclared,
+    NewHolder,
+    NoLimit,
+    NotALeak,
+    NothingToRelease,
+    NotJudged,
+    NotKeptAlive,
+    NotOverLimit,
+    NotTreated,
+    OutsideKeys,
+    ProductKeys,
+    QueuePositionLost,
+    RefusalReason,
+    TooManyKeys,
+    TooYoung,
+    TreatSkip,
+    UnjudgedKeys,
+)
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import (
     ActionResult,
@@ -14,51 +47,21 @@ from lockdoctor.remediation.plan.model import (
     SkippedKey,
 )
 from lockdoctor.remediation.plan.refusals import (
-    AcceptedFinding,
-    AlarmForbids,
-    DeclaredElsewhere,
     Failure,
     FailureKind,
-    ForeignLimit,
-    GuardedByQueue,
-    HolderChanged,
-    HolderIsWaiting,
     HoldOver,
     KeptAliveAgain,
     KeyAdded,
-    KeyChangedHands,
     KeyGone,
     KeyRecreated,
     KeyRewritten,
-    KeysUnseen,
-    KindUnconfirmed,
-    KindUnknown,
     LeaderChangedSince,
     LeaseGoneAlready,
-    MayBeWaiting,
-    NearlyDeclared,
-    NeedsPerson,
-    NoLimit,
     NoSuchLease,
     NotFound,
-    NothingToRelease,
-    NotJudged,
-    NotKeptAlive,
-    NotOverLimit,
-    OutsideKeys,
-    ProductKeys,
-    QueuePositionLost,
-    RefusalReason,
-    TooManyKeys,
-    TooYoung,
     TtlChanged,
-    UnjudgedKeys,
 )
-from lockdoctor.remediation.plan.unattended import (
-    RemediationSkipReason,
-    SkippedLock,
-    UnattendedResult,
-)
+from lockdoctor.remediation.plan.unattended import SkippedLock, UnattendedResult
 from tests.support.factories.plans import (
     a_refusal,
     a_target,
@@ -86,7 +89,11 @@ REASONS: tuple[RefusalReason, ...] = (
     KeyChangedHands(),
     NotKeptAlive(VerdictKind.EXPIRING, "expiring"),
     NoLimit(VerdictKind.UNDETERMINED, "unknown"),
-    NeedsPerson(VerdictKind.LEAKED_LOCK, "leaked"),
+    FewKeepalives(VerdictKind.LEAKED_LOCK, "leaked"),
+    NotALeak(VerdictKind.DEADLOCK, "deadlock"),
+    IsWaiter(),
+    NewHolder(b"/my-lock/orders", KEY),
+    NotTreated(TreatSkip.ENOUGH_TODAY),
     KindUnknown(KEY),
     KindUnconfirmed(KEY),
     GuardedByQueue(KEY),
@@ -157,7 +164,7 @@ UNATTENDED: tuple[UnattendedResult, ...] = (
         skipped=tuple(
             SkippedLock(report, why)
             for report in (a_lock_report(a_lock(b"/my-lock/mail")),)
-            for why in RemediationSkipReason
+            for why in TreatSkip
         ),
     ),
     UnattendedResult(failure="the disk is full"),

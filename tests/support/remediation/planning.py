@@ -6,19 +6,18 @@ from lockdoctor.core.locks.leases import NO_LEASE, FailedSample, Sample
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
 from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.write_policy.reasons import RefusalReason
 from lockdoctor.remediation.plan.approval import (
     FreshSamples,
     approve_candidate,
 )
+from lockdoctor.remediation.plan.candidates import Candidate
 from lockdoctor.remediation.plan.model import (
     Refusal,
     Selection,
     Target,
 )
-from lockdoctor.remediation.plan.refusals import (
-    RefusalReason,
-)
-from lockdoctor.remediation.plan.selection import Candidate, select_candidates
+from lockdoctor.remediation.plan.selection import select_candidates
 from tests.support.factories.reports import (
     HOLDER,
     a_lease_sample,
@@ -41,7 +40,7 @@ def planned(
     registry: RecipeRegistry | None = None,
 ) -> Target | Refusal:
     """Run `approve` on a candidate. Its lease and keys default to what the scan saw."""
-    holds = tuple(contender.key for contender in candidate.contenders)
+    holds = tuple(contender.queued.key for contender in candidate.contenders)
     current_keys = keys if keys is not None else holds
     attached = tuple(key.key for key in current_keys)
     lease_sample = lease or a_lease_sample(

@@ -12,17 +12,15 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import VerdictKind
-from lockdoctor.remediation.plan.model import Selection
-from lockdoctor.remediation.plan.refusals import (
-    KeyGone,
+from lockdoctor.core.write_policy.reasons import (
     KeysUnseen,
-    LeaseGoneAlready,
-    NotFound,
     NotJudged,
     OutsideKeys,
     TooManyKeys,
     UnjudgedKeys,
 )
+from lockdoctor.remediation.plan.model import Selection
+from lockdoctor.remediation.plan.refusals import KeyGone, LeaseGoneAlready, NotFound
 from tests.support.factories.remediation import (
     ORDERS,
     RemediationFixture,
@@ -228,7 +226,7 @@ REASONS: list[
         {},
         lambda fixture, lease: fixture.lock(lease, b"/l/another"),
         UnjudgedKeys,
-        {"even_if_healthy": True},
+        {"force": True},
     ),
     (
         {"max_keys": 1, "outside_keys": True},
@@ -298,7 +296,7 @@ def test_named_lease_or_key_that_is_not_leaked_is_refused() -> None:
         assert reasons[stranger] == (NotFound(1),)
         assert reasons[NO_LEASE] == (NotFound(None),)
 
-        forced = await fixture.plan(leases=(waiter, leader, stranger), even_if_healthy=True)
+        forced = await fixture.plan(leases=(waiter, leader, stranger), force=True)
         assert [target.lease_id for target in forced.targets] == [waiter, leader]
         assert [target.approved_holds[0].is_holder for target in forced.targets] == [False, True]
 
@@ -367,7 +365,7 @@ def test_session_leak_is_revoked_except_for_leases_with_keys() -> None:
         for n in range(60):
             fixture.cluster.at(fixture.clock.now() + n / 5, fixture.session)
         in_use = fixture.leak(b"/l/other")
-        plan = await fixture.plan(sessions=True, even_if_healthy=True, max_targets=100, prefixes=())
+        plan = await fixture.plan(sessions=True, force=True, max_targets=100, prefixes=())
 
         assert len(plan.targets) > 10
         assert in_use not in {target.lease_id for target in plan.targets}
@@ -385,7 +383,7 @@ def test_idle_sessions_are_revoked_only_with_force() -> None:
 
         plan = await fixture.plan(sessions=True)
         named = await fixture.plan(leases=(pooled[0],))
-        forced = await fixture.plan(sessions=True, even_if_healthy=True)
+        forced = await fixture.plan(sessions=True, force=True)
         release = await fixture.plan(RELEASE, leases=(pooled[0],))
 
         assert (plan.targets, plan.refused) == ((), ())

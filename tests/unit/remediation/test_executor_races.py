@@ -8,10 +8,9 @@ import pytest
 
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.write_policy.reasons import Drift, HolderChanged
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.refusals import (
-    Drift,
-    HolderChanged,
     KeyAdded,
     KeyGone,
     KeyRecreated,
@@ -202,7 +201,7 @@ def test_waiter_that_became_the_holder_is_refused() -> None:
 
     async def scenario(fixture: RemediationFixture) -> None:
         leaked, waiter = fixture.leak(), fixture.leak()
-        plan = await fixture.plan(leases=(waiter,), even_if_healthy=True)
+        plan = await fixture.plan(leases=(waiter,), force=True)
         fixture.cluster.delete(key_of(leaked))
 
         treated = only_result(await fixture.treat(plan))

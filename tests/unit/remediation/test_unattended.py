@@ -11,14 +11,11 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.write_policy.reasons import TreatSkip
 from lockdoctor.errors import AccessDeniedError
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.refusals import Failure, FailureKind
-from lockdoctor.remediation.plan.unattended import (
-    MAX_KEEPALIVE_WAIT_S,
-    RemediationSkipReason,
-    UnattendedResult,
-)
+from lockdoctor.remediation.plan.unattended import MAX_KEEPALIVE_WAIT_S, UnattendedResult
 from lockdoctor.remediation.unattended import remediate_unattended
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
@@ -159,7 +156,7 @@ def test_per_run_and_per_day_limits_apply_across_runs() -> None:
 
         assert [run.action_count for run in runs] == [2, 1, 0]
         assert len(fixture.keys) == 2
-        assert {skipped.why for skipped in runs[2].skipped} == {RemediationSkipReason.ENOUGH_TODAY}
+        assert {skipped.why for skipped in runs[2].skipped} == {TreatSkip.ENOUGH_TODAY}
 
     run_remediation_scenario(scenario)
 
@@ -173,7 +170,7 @@ def test_intent_without_outcome_counts_against_the_daily_limit() -> None:
 
         done = await treated(fixture, a_policy(max_per_day=1))
 
-        assert [skipped.why for skipped in done.skipped] == [RemediationSkipReason.ENOUGH_TODAY]
+        assert [skipped.why for skipped in done.skipped] == [TreatSkip.ENOUGH_TODAY]
         assert not done.results
 
     run_remediation_scenario(scenario)
@@ -247,7 +244,7 @@ def test_lease_that_is_no_longer_renewed_is_skipped() -> None:
 
         done = await treated(fixture, report=report)
 
-        assert [skipped.why for skipped in done.skipped] == [RemediationSkipReason.RENEWAL_UNSEEN]
+        assert [skipped.why for skipped in done.skipped] == [TreatSkip.RENEWAL_UNSEEN]
         assert (done.results, done.refused, done.failure) == ((), (), None)
         assert fixture.key_writer.steps == []
         assert fixture.journal.lines == []
@@ -267,7 +264,7 @@ def test_ttl_resets_by_leader_changes_do_not_count_as_renewals() -> None:
 
         done = await treated(fixture, report=report)
 
-        assert [skipped.why for skipped in done.skipped] == [RemediationSkipReason.RENEWAL_UNSEEN]
+        assert [skipped.why for skipped in done.skipped] == [TreatSkip.RENEWAL_UNSEEN]
         assert MAX_KEEPALIVE_WAIT_S <= fixture.clock.now() - began_at < MAX_KEEPALIVE_WAIT_S + 3.0
         assert key_of(leaked) in fixture.keys
 

@@ -13,6 +13,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.reporter import CheckReporter
 from lockdoctor.config.file import read_config
 from lockdoctor.errors import ConfigError
+from lockdoctor.scan.prepare import with_revoke_settings
 from lockdoctor.scan.request import ScanMode
 from tests.support.commands.incident import open_incident, unwrapped
 
@@ -83,7 +84,9 @@ def test_every_command_gets_the_same_policy_history_and_job(incident, tmp_path, 
     policy = read_config(Path("shop.toml")).for_cluster("prod").build_policy({"max_wait_s": 7.0})
     for run, request in prepared:
         mode = run.mode
-        of_mode = replace(policy, is_alerting=mode.is_alerting, is_writing=mode is ScanMode.REVOKE)
+        of_mode = replace(policy, is_alerting=mode.is_alerting)
+        if mode is ScanMode.REVOKE:
+            of_mode = with_revoke_settings(of_mode)
         assert replace(request.policy, named_locks=frozenset()) == of_mode
         assert request.policy.thresholds_for(b"/shop/export").max_hold_s == 6 * 3600
         assert run.history == history

@@ -11,10 +11,10 @@ from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import CORRUPT, NOSPACE, ClusterAlarm, has_alarm, sort_alarms
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.model.verdict import Severity
+from lockdoctor.core.write_policy.reasons import AlarmForbids
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.model import Refusal, Selection, Target
-from lockdoctor.remediation.plan.refusals import AlarmForbids
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status
 from tests.support.factories.checks import a_check_result, a_healthy_lock
@@ -86,7 +86,7 @@ def test_action_forbidden_by_alarm_is_refused(
     """NOSPACE blocks the grant and put that a quarantine needs. CORRUPT blocks everything."""
     selection = Selection(action=action)
     (candidate,) = select_candidates(a_report(a_lock_report()), selection).candidates
-    keys = {contender.key.key: contender.key for contender in candidate.contenders}
+    keys = {contender.facts.key: contender.queued.key for contender in candidate.contenders}
     lease = a_lease_sample(lease_id=HOLDER, attached_keys=tuple(keys))
     samples = FreshSamples(lease=lease, keys=keys, alarms=(alarm,))
     planned = approve_candidate(

@@ -94,10 +94,10 @@ def declaring(limits: Limits, flags: Limits, **fields: object) -> Thresholds:
     [
         (2, {}, 60),
         (600, {}, 60),
-        (2, {"is_writing": True}, 60),
-        (600, {"is_writing": True}, 600),
-        (2, {"is_writing": True, "named_locks": {b"/jobs/other"}}, 60),
-        (2, {"is_writing": True, "named_locks": {JOB}}, 2),
+        (2, {"longer_limit_wins": True}, 60),
+        (600, {"longer_limit_wins": True}, 600),
+        (2, {"longer_limit_wins": True, "named_locks": {b"/jobs/other"}}, 60),
+        (2, {"longer_limit_wins": True, "named_locks": {JOB}}, 2),
         (600, {"named_locks": {JOB}}, 600),
     ],
 )
@@ -123,10 +123,13 @@ def test_no_flag_overrides_an_election(scope, named) -> None:
     assert not policy.is_configured_by_flag(JOB)
 
 
-@pytest.mark.parametrize(("is_writing", "kind"), [(False, Kind.LOCK), (True, Kind.ELECTION)])
-def test_write_honors_a_flag_that_calls_a_declared_lock_an_election(is_writing, kind) -> None:
+@pytest.mark.parametrize(("longer_limit_wins", "kind"), [(False, Kind.LOCK), (True, Kind.ELECTION)])
+def test_longer_limit_is_that_of_an_election_by_flag(longer_limit_wins, kind) -> None:
     assert (
-        declaring({"kind": Kind.LOCK}, {"kind": Kind.ELECTION}, is_writing=is_writing).kind is kind
+        declaring(
+            {"kind": Kind.LOCK}, {"kind": Kind.ELECTION}, longer_limit_wins=longer_limit_wins
+        ).kind
+        is kind
     )
 
 

@@ -30,7 +30,6 @@ from lockdoctor.core.model.verdict import (
     Severity,
     Verdict,
     VerdictKind,
-    first_evidence,
 )
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
@@ -398,21 +397,21 @@ def a_hold(
 def judge(
     *reports: LockReport,
     retrying_s: Sequence[dict[int, float]] = (),
-    is_writing: bool = False,
+    is_alerting: bool = False,
     window_s: float = 45.0,
 ) -> list[Verdict]:
     """Return each lock's verdict. `retrying_s` has the sessions seen behind the first locks."""
     queued = dict(zip((report.lock.id for report in reports), retrying_s, strict=False))
-    policy = Policy(is_writing=is_writing)
+    policy = Policy(is_alerting=is_alerting)
     waits = analyze_waits(reports, queued, policy, window_s=window_s, compared_s=window_s)
     return [report.verdict for report in waits.reports]
 
 
 @pytest.mark.parametrize(
-    ("window_s", "is_writing", "expected_s"), [(4.9, False, 30), (5, False, 5), (5, True, 30)]
+    ("window_s", "min_s", "expected_s"), [(4.9, 5, 30), (5, 5, 5), (5, 30, 30)]
 )
-def test_short_window_replaces_the_30s_except_for_a_write(window_s, is_writing, expected_s):
-    assert compute_min_stood_s(window_s, Policy(is_writing=is_writing)) == expected_s
+def test_short_window_replaces_the_30s_down_to_the_minimum(window_s, min_s, expected_s):
+    assert compute_min_stood_s(window_s, Policy(min_deadlock_s=min_s)) == expected_s
 
 
 @pytest.mark.parametrize(("stood_s", "kind"), [(29.9, SUSPECT), (30.0, VerdictKind.DEADLOCK)])
@@ -432,44 +431,21 @@ def test_retries_of_a_third_session_leave_a_deadlock_proven():
     assert judge(*locks, retrying_s=[{2: 0.0, 3: 45.0}, {1: 0.0}]) == judge(*locks)
 
 
-@pytest.mark.parametrize("is_writing", [False, True])
-def test_wait_in_a_single_read_counts_only_against_a_write(is_writing):
+@pytest.mark.parametrize("is_alerting", [False, True])
+def test_wait_in_a_single_read_is_noted_except_by_a_check(is_alerting):
+    """A check can tell the age of a wait from earlier checks."""
     locks = a_hold(b"/l/a", 1, 2, waited_s=0.0), a_hold(b"/l/b", 2, 3)
 
-    _, behind = judge(*locks, is_writing=is_writing, window_s=0.0)
+    _, behind = judge(*locks, is_alerting=is_alerting, window_s=0.0)
 
-    assert (HolderWaits(b"/l/a") in behind.evidence) == is_writing
-
-
-@pytest.mark.parametrize(
-    ("kind", "is_writing", "is_protected"),
-    [(SUSPECT, False, False), (SUSPECT, True, True), (LEAKED, False, True)],
-)
-def test_long_wait_in_a_moving_queue_protects_what_may_be_freed(kind, is_writing, is_protected):
-    locks = a_hold(b"/l/a", 1, 2, held_s=1.0), a_hold(b"/l/b", 2, 3, kind=kind)
-
-    _, behind = judge(*locks, is_writing=is_writing)
-
-    assert (HolderWaits(b"/l/a") in behind.evidence) == is_protected
+    assert (HolderWaits(b"/l/a") in behind.evidence) != is_alerting
 
 
-@pytest.mark.parametrize(
-    ("kind", "severity"), [(SUSPECT, Severity.CRITICAL), (HEALTHY, Severity.OK)]
-)
-def test_likely_leak_is_critical_as_a_root_and_only_possible_behind_one(kind, severity):
-    root, behind = judge(a_hold(b"/l/a", 1, 2, kind=kind), a_hold(b"/l/b", 2, 3))
+@pytest.mark.parametrize("kind", [SUSPECT, LEAKED])
+@pytest.mark.parametrize(("waited_s", "is_noted"), [(29.9, False), (30.0, True)])
+def test_long_wait_in_a_moving_queue_is_noted(kind, waited_s, is_noted):
+    locks = a_hold(b"/l/a", 1, 2, held_s=1.0, waited_s=waited_s), a_hold(b"/l/b", 2, 3, kind=kind)
 
-    assert (root.severity, behind.confidence) == (severity, Confidence.POSSIBLE)
+    _, behind = judge(*locks)
 
-
-@pytest.mark.parametrize(
-    ("kind", "held_s", "is_stuck"),
-    [(HEALTHY, 29.9, False), (HEALTHY, 30.0, True), (LEAKED, 5.0, True)],
-)
-def test_one_attempt_protects_only_behind_a_stuck_hold(kind, held_s, is_stuck):
-    ahead = a_hold(b"/l/a", 1, kind=kind, held_s=held_s)
-
-    _, own = judge(ahead, a_hold(b"/l/b", 2), retrying_s=[{2: 0.0}])
-
-    attempt = HolderWaits(b"/l/a", is_attempt=True)
-    assert first_evidence([own], HolderWaits) == (attempt if is_stuck else None)
+    assert (HolderWaits(b"/l/a") in behind.evidence) == is_noted

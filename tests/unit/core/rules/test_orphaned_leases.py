@@ -17,7 +17,7 @@ from lockdoctor.core.evidence.queue import GaveUp, NoHandOver, Waiters
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity
 from lockdoctor.core.locks.durations import DAY_S
-from lockdoctor.core.locks.locks import Basis, Kind, Seniority
+from lockdoctor.core.locks.locks import Kind, Seniority
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, VerdictKind
 from lockdoctor.core.rules.orphaned_leases import (
@@ -145,13 +145,6 @@ def test_leaked_lock_cites_the_source_of_its_limit():
     source = LimitSource("[[prefix]]")
 
     assert source in state(changed(LEAKED, limit_source=source)).evidence
-
-
-@pytest.mark.parametrize(("basis", "needs_person"), [(Basis.LAYOUT, False), (Basis.TURNS, True)])
-def test_leak_needs_a_person_if_only_brief_turns_make_the_key_a_lock(basis, needs_person):
-    verdict = state(changed(LEAKED, lock=replace(MUTEX, basis=basis)))
-
-    assert (verdict.kind, verdict.needs_person) == (VerdictKind.LEAKED_LOCK, needs_person)
 
 
 @pytest.mark.parametrize(

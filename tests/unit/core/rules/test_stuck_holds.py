@@ -52,7 +52,7 @@ def test_only_a_person_may_act_on_an_unrenewed_hold(context, kind, severity):
     verdict = state(context)
 
     assert (verdict.kind, verdict.severity) == (kind, severity)
-    assert (verdict.needs_person, verdict.remedy) == (True, Advice.REVOKE_AND_FIX)
+    assert (verdict.has_few_keepalives, verdict.remedy) == (True, Advice.REVOKE_AND_FIX)
     assert first_evidence([verdict], SlowExpiry).ends_at == pytest.approx(600.0, abs=1.0)
 
 
@@ -135,11 +135,14 @@ def test_hold_like_one_that_was_just_released_does_not_stand_out():
     assert state(context).kind is VerdictKind.HEALTHY
 
 
-@pytest.mark.parametrize(("renewals", "needs_person"), [(1, True), (2, False)])
-def test_standout_needs_a_person_until_its_keepalives_make_it_a_suspect(renewals, needs_person):
+@pytest.mark.parametrize(("renewals", "has_few_keepalives"), [(1, True), (2, False)])
+def test_standout_has_few_keepalives_until_it_is_a_suspect_anyway(renewals, has_few_keepalives):
     verdict = state(changed(RENEWED_STANDOUT, renewals_of_hold=renewals))
 
-    assert (verdict.kind, verdict.needs_person) == (VerdictKind.SUSPECTED_LEAK, needs_person)
+    assert (verdict.kind, verdict.has_few_keepalives) == (
+        VerdictKind.SUSPECTED_LEAK,
+        has_few_keepalives,
+    )
 
 
 @pytest.mark.parametrize(

@@ -17,10 +17,10 @@ from lockdoctor.commands.selfcheck.rules import SelfCheckData, analyze
 from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.write_policy.reasons import AlarmForbids
 from lockdoctor.output.json.report import write_document
 from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.output.terminal.show import show_parts
-from lockdoctor.remediation.plan.refusals import AlarmForbids
 from tests.support.commands.gauges import samples, value
 from tests.support.factories.checks import a_check_result, a_healthy_lock, a_leak
 from tests.support.factories.output import page

@@ -10,16 +10,14 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseNotFound
 from lockdoctor.core.locks.locks import Lock, LockKey, Recipe
-from lockdoctor.remediation.plan.approval import CurrentState, find_target_changes
+from lockdoctor.core.write_policy.reasons import Drift, HolderChanged, KeysUnseen
+from lockdoctor.remediation.plan.drift import CurrentState, find_target_changes
 from lockdoctor.remediation.plan.model import Target
 from lockdoctor.remediation.plan.refusals import (
-    Drift,
-    HolderChanged,
     KeyAdded,
     KeyGone,
     KeyRecreated,
     KeyRewritten,
-    KeysUnseen,
     LeaderChangedSince,
     LeaseGoneAlready,
     TtlChanged,

@@ -15,32 +15,26 @@ from lockdoctor.core.locks.locks import Basis, Kind, Recipe
 from lockdoctor.core.locks.recipes.declaration import parse_user_recipe
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.model.verdict import Accepted, Confidence, VerdictKind
-from lockdoctor.remediation.plan.approval import (
-    CurrentState,
-    find_target_changes,
+from lockdoctor.core.write_policy.reasons import (
+    AcceptedFinding,
+    HolderIsWaiting,
+    KeysUnseen,
+    KindUnknown,
+    NotJudged,
+    QueuePositionLost,
+    RefusalReason,
+    UnjudgedKeys,
 )
+from lockdoctor.core.write_policy.rules import NAMED_VERDICTS, SELECTABLE_VERDICTS
+from lockdoctor.remediation.plan.drift import CurrentState, find_target_changes
 from lockdoctor.remediation.plan.model import (
-    SELECTABLE_VERDICTS,
-    STUCK_VERDICTS,
     ApprovedHold,
     Doubt,
     Selection,
     Target,
     count_by_verdict,
 )
-from lockdoctor.remediation.plan.refusals import (
-    AcceptedFinding,
-    HolderIsWaiting,
-    KeyGone,
-    KeyRecreated,
-    KeysUnseen,
-    KindUnknown,
-    LeaseGoneAlready,
-    NotJudged,
-    QueuePositionLost,
-    RefusalReason,
-    UnjudgedKeys,
-)
+from lockdoctor.remediation.plan.refusals import KeyGone, KeyRecreated, LeaseGoneAlready
 from lockdoctor.remediation.plan.selection import select_candidates
 from tests.support.factories.plans import a_plan, a_target
 from tests.support.factories.reports import (
@@ -84,7 +78,7 @@ def test_leaked_holder_is_planned_with_queue_and_evidence_but_no_value() -> None
 
 
 @pytest.mark.parametrize(
-    "kind", [kind for kind in VerdictKind if kind not in {VerdictKind.LEAKED_LOCK, *STUCK_VERDICTS}]
+    "kind", [kind for kind in VerdictKind if kind not in {VerdictKind.LEAKED_LOCK, *NAMED_VERDICTS}]
 )
 def test_other_verdicts_are_not_selected_and_need_force_when_named(kind: VerdictKind) -> None:
     report = a_report(a_lock_report(a_lock(), a_verdict(kind)))
@@ -94,33 +88,25 @@ def test_other_verdicts_are_not_selected_and_need_force_when_named(kind: Verdict
         (candidate,) = select_candidates(report, named).candidates
         (reason,) = reasons(planned(candidate, named))
         assert (type(reason), reason.verdict) == (NotJudged, kind)
-        assert isinstance(planned(candidate, replace(named, even_if_healthy=True)), Target)
+        assert isinstance(planned(candidate, replace(named, force=True)), Target)
 
 
 CERTAIN = {basis for basis in Basis if basis.is_certain}
 
 
-@pytest.mark.parametrize("confidence", list(Confidence))
 @pytest.mark.parametrize("basis", list(Basis))
-def test_leak_needs_proof_and_certain_kind_unless_selected_explicitly(
-    basis: Basis, confidence: Confidence
-) -> None:
-    kind = Kind.UNKNOWN if basis is Basis.UNKNOWN else Kind.LOCK
-    lock = a_lock(kind=kind, basis=basis)
-    report = a_report(a_lock_report(lock, a_verdict(lock=lock, confidence=confidence)))
-    is_planned = basis in CERTAIN and confidence is Confidence.PROVEN
-    assert bool(select_candidates(report, Selection()).candidates) is is_planned
+def test_script_needs_a_certain_kind_however_it_selects_a_leak(basis: Basis) -> None:
+    lock = a_lock(kind=Kind.UNKNOWN if basis is Basis.UNKNOWN else Kind.LOCK, basis=basis)
+    report = a_report(a_lock_report(lock, a_verdict(lock=lock)))
+    named = (Selection(keys=(a_key().key,)), Selection(leases=(HOLDER,)))
 
-    for named in (Selection(keys=(a_key().key,)), Selection(leases=(HOLDER,))):
-        (candidate,) = select_candidates(report, named).candidates
-        assert isinstance(planned(candidate, named), Target) is (basis in {*CERTAIN, Basis.LIKELY})
-
-    whole = Selection(whole_prefix=True)
-    (candidate,) = select_candidates(report, whole).candidates
-    assert isinstance(planned(candidate, whole), Target) is (basis in CERTAIN)
+    for selection in (Selection(), *named, Selection(whole_prefix=True)):
+        candidates = select_candidates(report, selection).candidates
+        plans = [planned(candidate, selection) for candidate in candidates]
+        assert any(isinstance(plan, Target) for plan in plans) is (basis in CERTAIN)
 
 
-@pytest.mark.parametrize("kind", list(SELECTABLE_VERDICTS))
+@pytest.mark.parametrize("kind", [kind for kind in VerdictKind if kind in SELECTABLE_VERDICTS])
 @pytest.mark.parametrize("basis", list(Basis))
 def test_selection_by_verdict_requires_certain_kind(basis: Basis, kind: VerdictKind) -> None:
     lock = a_lock(kind=Kind.UNKNOWN if basis is Basis.UNKNOWN else Kind.LOCK, basis=basis)
@@ -133,16 +119,6 @@ def test_selection_by_verdict_requires_certain_kind(basis: Basis, kind: VerdictK
     assert any(isinstance(plan, Target) for plan in plans) is (basis in CERTAIN)
     if basis is Basis.LIKELY:
         assert not count_by_verdict(select_candidates(report, Selection()).left_alone)
-
-
-@pytest.mark.parametrize("kind", [Kind.ELECTION, Kind.REGISTRATION, Kind.DATA])
-def test_only_locks_are_selected_as_leaked(kind: Kind) -> None:
-    """Other kinds of keys are held indefinitely by design."""
-    lock = a_lock(kind=kind)
-
-    assert not select_candidates(
-        a_report(a_lock_report(lock, a_verdict(lock=lock))), Selection()
-    ).candidates
 
 
 def test_locks_with_unselected_verdict_are_counted() -> None:
@@ -176,9 +152,7 @@ def test_verdict_on_leaseless_waiter_does_not_select_the_holder() -> None:
 def test_key_of_unknown_kind_is_refused_until_kind_is_configured(kind: VerdictKind) -> None:
     key = a_key(b"/my-lock/x")
     lock = a_lock(b"/my-lock/x", holder=key, recipe=Recipe.SINGLE_KEY, kind=Kind.UNKNOWN)
-    named = Selection(
-        keys=(key.key,), verdicts=frozenset(SELECTABLE_VERDICTS), even_if_healthy=True
-    )
+    named = Selection(keys=(key.key,), verdicts=frozenset(SELECTABLE_VERDICTS), force=True)
     for selection in (named, replace(named, keys=(), whole_prefix=True)):
         guessed = the_candidate(
             a_lock_report(lock, a_verdict(kind, lock=lock)), selection=selection
@@ -200,9 +174,9 @@ def test_unknown_key_on_named_lease_is_deleted_only_with_force() -> None:
     candidate = the_candidate(a_lock_report(), *reports, selection=named)
     keys = (a_key(), data)
 
-    assert [contender.key for contender in candidate.contenders] == [a_key()]
+    assert [contender.queued.key for contender in candidate.contenders] == [a_key()]
     assert reasons(planned(candidate, named, keys=keys)) == (UnjudgedKeys(1, data.key),)
-    target = planned(candidate, replace(named, even_if_healthy=True), keys=keys)
+    target = planned(candidate, replace(named, force=True), keys=keys)
     assert isinstance(target, Target)
     assert target.others == (data,)
 
@@ -261,7 +235,7 @@ def test_custom_recipe_allows_quarantine_only_if_ordered_by_create_revision() ->
 def test_shared_holder_is_planned_without_a_next_holder() -> None:
     reader = a_key(b"/my-lock/rw/read/1", lease_id=0xB1, create_revision=11)
     lock = replace(a_lock(waiters=1), sharers=(reader,))
-    named = Selection(leases=(LeaseId(0xB1),), even_if_healthy=True)
+    named = Selection(leases=(LeaseId(0xB1),), force=True)
     target = planned(the_candidate(a_lock_report(lock), selection=named), named)
 
     assert isinstance(target, Target)
@@ -280,7 +254,7 @@ def test_key_in_two_queues_is_selected_once_for_its_own_lock() -> None:
     reports = a_lock_report(other, a_verdict(lock=other)), a_lock_report(own, a_verdict(lock=own))
     for selection in (Selection(), Selection(keys=(nested_key.key,)), Selection(leases=(HOLDER,))):
         (contender,) = the_candidate(*reports, selection=selection).contenders
-        assert contender.report.lock.name == b"/my-lock/orders/part"
+        assert contender.queued.report.lock.name == b"/my-lock/orders/part"
 
 
 def test_holder_is_ordered_before_its_waiters() -> None:
@@ -290,7 +264,7 @@ def test_holder_is_ordered_before_its_waiters() -> None:
     selected = select_candidates(a_report(a_lock_report(lock)), named)
 
     assert [candidate.lease_id for candidate in selected.candidates] == [HOLDER, *waiters]
-    forced = replace(named, even_if_healthy=True)
+    forced = replace(named, force=True)
     targets = [planned(candidate, forced) for candidate in selected.candidates]
     assert [
         (hold.is_holder, hold.waiters, hold.next_key, hold.lock)

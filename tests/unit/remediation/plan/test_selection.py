@@ -16,11 +16,8 @@ from lockdoctor.core.locks.locks import Kind, Lock, Recipe
 from lockdoctor.core.locks.recipes.registry import load_built_in_recipes
 from lockdoctor.core.model.verdict import Accepted, Confidence, VerdictKind
 from lockdoctor.core.report.report import Report
-from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
-from lockdoctor.remediation.plan.model import Refusal, Selection, Target
-from lockdoctor.remediation.plan.refusals import (
+from lockdoctor.core.write_policy.reasons import (
     AlarmForbids,
-    NotFound,
     NothingToRelease,
     NotJudged,
     OutsideKeys,
@@ -30,7 +27,11 @@ from lockdoctor.remediation.plan.refusals import (
     TooYoung,
     UnjudgedKeys,
 )
-from lockdoctor.remediation.plan.selection import Candidate, select_candidates
+from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
+from lockdoctor.remediation.plan.candidates import Candidate
+from lockdoctor.remediation.plan.model import Refusal, Selection, Target
+from lockdoctor.remediation.plan.refusals import NotFound
+from lockdoctor.remediation.plan.selection import select_candidates
 from tests.support.factories.reports import (
     HOLDER,
     a_key,
@@ -91,7 +92,7 @@ def test_name_selects_a_key_or_a_locks_holder_or_is_refused() -> None:
     report, waiter = a_report(a_lock_report(a_lock(waiters=1))), a_lock(waiters=1).waiters[0]
     for name, key in ((b"/my-lock/orders", a_key().key), (waiter.key, waiter.key)):
         (candidate,) = select_candidates(report, Selection(names=(name,))).candidates
-        assert [contender.key.key for contender in candidate.contenders] == [key]
+        assert [contender.facts.key for contender in candidate.contenders] == [key]
     for unknown in (Selection(names=(b"/my-lock/x",)), Selection(keys=(b"/my-lock/x",))):
         result = select_candidates(report, unknown)
         (refusal,) = result.refused
@@ -109,7 +110,7 @@ def test_keys_on_one_lease_are_one_target() -> None:
     result = select_candidates(a_report(*reports), Selection())
 
     assert [
-        [contender.report.lock.name[-1:] for contender in c.contenders] for c in result.candidates
+        [contender.facts.lock[-1:] for contender in c.contenders] for c in result.candidates
     ] == [
         [b"0", b"2"],
         [b"1"],
@@ -143,7 +144,7 @@ def some_sessions() -> Report:
     [
         (Selection(), [HOLDER]),
         (Selection(sessions=True), [1, 2]),
-        (Selection(sessions=True, even_if_healthy=True), [1, 2, 3, 4, 5]),
+        (Selection(sessions=True, force=True), [1, 2, 3, 4, 5]),
         (Selection(sessions=True, whole_prefix=True), [HOLDER, 1, 2]),
         (Selection(leases=(LeaseId(5), LeaseId(3))), [3, 5]),
         (Selection(leases=(LeaseId(5),), sessions=True), [1, 2, 5]),
@@ -157,13 +158,12 @@ def test_sessions_are_selected_only_on_request(selection: Selection, leases: lis
 
 
 def test_keyless_lease_cannot_be_released() -> None:
-    result = select_candidates(some_sessions(), Selection(sessions=True, action=Action.RELEASE))
+    selection = Selection(sessions=True, action=Action.RELEASE)
+    candidates = select_candidates(some_sessions(), selection).candidates
 
-    assert result.candidates == []
-    assert [(refusal.lease_id, refusal.reasons) for refusal in result.refused] == [
-        (1, (NothingToRelease(),)),
-        (2, (NothingToRelease(),)),
-    ]
+    assert [reasons(planned(lease, selection)) for lease in candidates] == [
+        (NothingToRelease(),)
+    ] * 2
 
 
 def test_session_is_revoked_only_if_leaked_and_still_keyless() -> None:
@@ -178,14 +178,14 @@ def test_session_is_revoked_only_if_leaked_and_still_keyless() -> None:
     assert isinstance(approved(1), Target)
     assert reasons(approved(1, b"/x", b"/y")) == (NotFound(2),)
     assert reasons(approved(5)) == (NotJudged(VerdictKind.IDLE_SESSION),)
-    assert isinstance(approved(5, even_if_healthy=True), Target)
+    assert isinstance(approved(5, force=True), Target)
 
 
 @pytest.mark.parametrize(
     ("others", "reason", "override"),
     [
         ([b"/x", b"/y"], OutsideKeys(2, b"/x"), Selection(outside_keys=True)),
-        ([b"/my-lock/x"], UnjudgedKeys(1, b"/my-lock/x"), Selection(even_if_healthy=True)),
+        ([b"/my-lock/x"], UnjudgedKeys(1, b"/my-lock/x"), Selection(force=True)),
         ([b"/my-lock/x"], UnjudgedKeys(1, b"/my-lock/x"), Selection(whole_prefix=True)),
         (
             [b"/x/%02d" % n for n in range(10)],

@@ -18,12 +18,12 @@ from lockdoctor.core.locks.locks import Basis, Kind
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
 from lockdoctor.core.model.verdict import Confidence, VerdictKind
 from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.write_policy.reasons import TreatSkip
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.unattended import (
     MAX_SAMPLED_LEASES,
     NO_WRITE_RESULTS,
     RemediationChoice,
-    RemediationSkipReason,
     choose_locks_to_release,
     pick_leases_to_sample,
 )
@@ -87,7 +87,7 @@ def choice(
     )
 
 
-def why(result: RemediationChoice) -> list[RemediationSkipReason]:
+def why(result: RemediationChoice) -> list[TreatSkip]:
     assert not result.chosen
     return [skipped.why for skipped in result.skipped]
 
@@ -95,8 +95,8 @@ def why(result: RemediationChoice) -> list[RemediationSkipReason]:
 def test_leak_within_all_limits_is_chosen() -> None:
     (chosen,) = choice(a_leak()).chosen
 
-    assert chosen.verdict.lock == a_lock().id
-    assert (chosen.prefix, chosen.treat) == (PREFIX, a_remediation_rule())
+    assert chosen.lock.lock.id == a_lock().id
+    assert (chosen.prefix, chosen.treat.settings) == (PREFIX, a_remediation_rule())
 
 
 @pytest.mark.parametrize(
@@ -110,8 +110,8 @@ def test_lock_without_three_examples_is_skipped_unless_kind_is_configured(record
     now = replace(never, activity=replace(never.activity, releases=1))
     configured = Policy(tables=(ConfigTable(PREFIX, Limits(kind=Kind.LOCK), a_remediation_rule()),))
 
-    assert why(choice(never)) == [RemediationSkipReason.NEVER_RELEASED]
-    assert why(choice(now)) == [RemediationSkipReason.NEVER_RELEASED]
+    assert why(choice(never)) == [TreatSkip.NEVER_RELEASED]
+    assert why(choice(now)) == [TreatSkip.NEVER_RELEASED]
     assert len(choose_locks_to_release(a_report(never), configured, ()).chosen) == 1
 
 
@@ -139,7 +139,7 @@ def test_verdicts_other_than_leaked_lock_are_ignored(kind: VerdictKind) -> None:
 
 @pytest.mark.parametrize("confidence", list(Confidence)[1:])
 def test_unproven_leak_is_skipped(confidence: Confidence) -> None:
-    assert why(choice(a_leak(confidence=confidence))) == [RemediationSkipReason.NOT_PROVEN]
+    assert why(choice(a_leak(confidence=confidence))) == [TreatSkip.NOT_PROVEN]
 
 
 @pytest.mark.parametrize("basis", list(Basis))
@@ -150,30 +150,30 @@ def test_lock_of_uncertain_kind_is_skipped(basis: Basis) -> None:
 
     assert bool(result.chosen) is basis.is_certain
     if not basis.is_certain:
-        assert why(result) == [RemediationSkipReason.NOT_PROVEN]
+        assert why(result) == [TreatSkip.NOT_PROVEN]
 
 
 def test_hold_under_min_held_is_skipped() -> None:
     assert choice(a_leak(held_s=HELD_S)).chosen
-    assert why(choice(a_leak(held_s=HELD_S - 0.1))) == [RemediationSkipReason.HELD_TOO_BRIEFLY]
+    assert why(choice(a_leak(held_s=HELD_S - 0.1))) == [TreatSkip.HELD_TOO_BRIEFLY]
 
 
 def test_leak_seen_in_too_few_runs_is_skipped() -> None:
     assert choice(a_leak(runs=3)).chosen
-    assert why(choice(a_leak(runs=2))) == [RemediationSkipReason.IN_TOO_FEW_RUNS]
-    assert why(choice(a_leak(evidence=()), min_runs=2)) == [RemediationSkipReason.IN_TOO_FEW_RUNS]
+    assert why(choice(a_leak(runs=2))) == [TreatSkip.IN_TOO_FEW_RUNS]
+    assert why(choice(a_leak(evidence=()), min_runs=2)) == [TreatSkip.IN_TOO_FEW_RUNS]
     assert choice(a_leak(evidence=()), min_runs=1).chosen
 
 
 def test_foreign_key_under_the_lock_is_skipped() -> None:
-    assert why(choice(a_leak(foreign=True))) == [RemediationSkipReason.NO_CONTENDER]
+    assert why(choice(a_leak(foreign=True))) == [TreatSkip.NO_CONTENDER]
 
 
 def test_interrupted_run_chooses_nothing() -> None:
     report = a_report(a_leak(), interrupted="Ctrl-C")
 
     assert why(choose_locks_to_release(report, a_policy(a_remediation_rule()), ())) == [
-        RemediationSkipReason.RUN_CUT_SHORT
+        TreatSkip.RUN_CUT_SHORT
     ]
 
 
@@ -184,7 +184,7 @@ def test_longest_holds_are_chosen_up_to_max_per_run() -> None:
 
     names = [chosen.lock.lock.name for chosen in result.chosen]
     assert names == [b"/my-lock/4", b"/my-lock/3"]
-    assert {skipped.why for skipped in result.skipped} == {RemediationSkipReason.ENOUGH_IN_THIS_RUN}
+    assert {skipped.why for skipped in result.skipped} == {TreatSkip.ENOUGH_IN_THIS_RUN}
 
 
 @pytest.mark.parametrize("result", [None, *Result])
@@ -204,9 +204,7 @@ def test_daily_budget_is_per_day_prefix_and_cluster() -> None:
 
     assert choice(a_leak(), journal=elsewhere, max_per_day=1).chosen
     for recent in (an_entry(NOON - DAY_S + 1), an_entry(NOON + 3600)):
-        assert why(choice(a_leak(), journal=(recent,), max_per_day=1)) == [
-            RemediationSkipReason.ENOUGH_TODAY
-        ]
+        assert why(choice(a_leak(), journal=(recent,), max_per_day=1)) == [TreatSkip.ENOUGH_TODAY]
 
 
 def with_samples(lock: LockReport, *samples: tuple[float, int], **fields: Any) -> LockReport:
@@ -233,7 +231,7 @@ def test_renewal_must_be_observed_not_inferred(
     result = choice(with_samples(a_leak(), *looks))
 
     assert bool(result.chosen) is seen
-    assert seen or why(result) == [RemediationSkipReason.RENEWAL_UNSEEN]
+    assert seen or why(result) == [TreatSkip.RENEWAL_UNSEEN]
 
 
 def test_leases_are_sampled_and_only_renewed_ones_are_chosen() -> None:
@@ -247,10 +245,10 @@ def test_leases_are_sampled_and_only_renewed_ones_are_chosen() -> None:
 
     again = choose_locks_to_release(report, policy, (), renewed={LeaseId(1), LeaseId(2)})
     (chosen,) = again.chosen
-    assert chosen.verdict.leases == (2,)
+    assert chosen.facts.lease_id == 2
     assert [skipped.why for skipped in again.skipped] == [
-        RemediationSkipReason.RENEWAL_UNSEEN,
-        RemediationSkipReason.ENOUGH_IN_THIS_RUN,
+        TreatSkip.RENEWAL_UNSEEN,
+        TreatSkip.ENOUGH_IN_THIS_RUN,
     ]
 
 

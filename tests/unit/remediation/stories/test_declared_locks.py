@@ -13,9 +13,9 @@ from lockdoctor.config.file import Config
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope, TreatSettings
+from lockdoctor.core.write_policy.reasons import NearlyDeclared, NotOverLimit
 from lockdoctor.remediation.cautions import list_doubts
 from lockdoctor.remediation.plan.model import Doubt, Selection
-from lockdoctor.remediation.plan.refusals import NearlyDeclared, NotOverLimit
 from lockdoctor.remediation.plan.serialization import parse_plan, plan_to_json
 from lockdoctor.remediation.plan.unattended import choose_locks_to_release
 from lockdoctor.scan.prepare import prepare_run
@@ -122,7 +122,7 @@ def test_blocking_hold_under_its_limit_is_listed_and_no_command_is_suggested(wor
     plan, commands = revoke(None, *words, "--max-hold", "1h", waiters=1)
 
     assert (plan.targets, plan.offered, plan.refused) == ((), (), ())
-    assert [(lock.lock, lock.under_limit_s) for lock in plan.left_alone] == [(JOB, 3600.0)]
+    assert [(lock.lock, lock.reason) for lock in plan.left_alone] == [(JOB, NotOverLimit(3600.0))]
     assert list(commands.include_left_alone(plan.left_alone)) == []
 
 

@@ -54,7 +54,7 @@ def test_whole_prefix_says_that_it_skipped_a_successor(incident):
     screen = incident.run("revoke -p /l/ --whole-prefix --max-hold 1h --yes --window 20s")
 
     assert cluster.lease_ids == {successor}
-    assert "Skipped 1 key" in screen
+    assert "acquired the lock while this command ran" in " ".join(screen.split())
 
 
 def test_named_waiter_that_acquires_the_lock_is_left_alone(incident):
@@ -125,4 +125,4 @@ def test_time_spent_waiting_makes_no_successor_a_target_and_gives_no_all_clear(i
     )
 
     assert len(cluster.key_names) == 2
-    assert "Nothing to revoke.\n\nSkipped 1 key" in screen  # the successor is within its limit
+    assert "Left alone: 1 lock" in screen  # the third key; the successor is within its limit

@@ -118,14 +118,14 @@ def test_scan_ends_when_its_cycle_breaks(replicas):
 
 
 @pytest.mark.parametrize(
-    ("window_s", "is_writing", "is_deadlock"),
+    ("window_s", "is_revoke", "is_deadlock"),
     [(5, False, True), (4, False, False), (20, True, False)],
 )
 def test_short_window_decides_a_report_but_never_a_write(
-    replicas, window_s, is_writing, is_deadlock
+    replicas, window_s, is_revoke, is_deadlock
 ):
     replicas.deadlock()
-    policy = Policy(is_writing=is_writing, overrides=Limits(max_hold_s=1.0))
+    policy = Policy(min_deadlock_s=30 if is_revoke else 5, overrides=Limits(max_hold_s=1.0))
     report = replicas.run(replace(SCAN, window_s=window_s, policy=policy))
 
     assert (finding_kinds(report) == [DEADLOCK]) == is_deadlock

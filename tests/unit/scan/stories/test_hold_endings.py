@@ -17,8 +17,9 @@ from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
 from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.write_policy.reasons import TreatSkip
 from lockdoctor.output.status import lock_status
-from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
+from lockdoctor.remediation.plan.unattended import choose_locks_to_release
 from lockdoctor.scan import continuous_scan
 from lockdoctor.scan.request import ScanMode
 from tests.support.fakes.cluster import START
@@ -62,7 +63,7 @@ def test_treat_needs_three_released_holds(site, end, times, may_treat):
 
     assert len(choice.chosen) == may_treat
     assert [skipped.why for skipped in choice.skipped] == (
-        [] if may_treat else [RemediationSkipReason.NEVER_RELEASED]
+        [] if may_treat else [TreatSkip.NEVER_RELEASED]
     )
 
 

@@ -369,7 +369,7 @@ def test_key_update_on_same_lease_is_not_a_keepalive(scenario):
     (lock,) = scenario.run(check, after_s=MINUTE).all_locks
 
     assert lock.slow_expiry is not None
-    assert lock.verdict.needs_person
+    assert lock.verdict.has_few_keepalives
 
 
 def test_full_window_keeps_sampling_suspect_until_late_release(scenario):

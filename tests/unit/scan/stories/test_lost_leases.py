@@ -8,7 +8,8 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import VerdictKind
-from lockdoctor.remediation.plan.model import DEFAULT_VERDICTS, SELECTABLE_VERDICTS, Selection
+from lockdoctor.core.write_policy.rules import SELECTABLE_VERDICTS
+from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.keys.neighbors import read_neighbors
 from tests.support.eventually import run
@@ -95,7 +96,7 @@ def test_named_key_finds_its_leased_sibling(layout):
     assert len(run(scenario())) == 1
 
 
-@pytest.mark.parametrize("verdicts", [DEFAULT_VERDICTS, frozenset(SELECTABLE_VERDICTS)])
+@pytest.mark.parametrize("verdicts", [frozenset(), frozenset(SELECTABLE_VERDICTS)])
 @pytest.mark.parametrize("layout", ALWAYS_LEASED)
 def test_revoke_selects_no_such_key_by_prefix(layout, verdicts):
     report = scanned(lambda cluster: register(cluster, layout), replace(REQUEST, prefixes=(b"",)))

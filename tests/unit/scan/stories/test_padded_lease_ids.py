@@ -217,13 +217,11 @@ def test_waiter_does_not_protect_the_holder_that_a_script_names(incident, flags)
 
 def test_plan_that_has_the_key_as_a_lock_of_its_own_is_executed(incident):
     """Earlier releases saved such plans for every zero-padded key."""
-    Path("apart.toml").write_text('[[lock]]\npattern = "/l/job/*"\nmax_hold = "1h"\n')
+    Path("lockdoctor.toml").write_text('[[lock]]\npattern = "/l/job/*"\nmax_hold = "1h"\n')
     queue(incident)
     queue(incident, LEASE + 1)
 
-    incident.run(
-        f"revoke --lock-key {KEY} --kind lock --force --config apart.toml --plan plan.json"
-    )
+    incident.run(f"revoke --lock-key {KEY} --kind lock --force --plan plan.json")
     incident.run("revoke --from-plan plan.json --yes")
 
     assert '"mutex"' not in Path("plan.json").read_text()

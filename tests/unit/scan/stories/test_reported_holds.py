@@ -18,8 +18,9 @@ from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSetti
 from lockdoctor.core.model.hold_lengths import KEPT_REPORTED, HoldRecord, select_kept_holds
 from lockdoctor.core.model.run_record import ForceReleasedHold
 from lockdoctor.core.model.verdict import first_evidence
+from lockdoctor.core.write_policy.reasons import TreatSkip
 from lockdoctor.output.status import lock_status
-from lockdoctor.remediation.plan.unattended import RemediationSkipReason, choose_locks_to_release
+from lockdoctor.remediation.plan.unattended import choose_locks_to_release
 from lockdoctor.scan.request import ScanMode
 from tests.support.factories.past_holds import a_past_hold
 from tests.support.scan.repeated_scans import UNLIMITED as CHECK
@@ -196,9 +197,7 @@ def test_treat_says_that_reported_holds_set_no_example(site):
 
     choice = choose_locks_to_release(report, policy, (), renewed=())
 
-    assert [skipped.why for skipped in choice.skipped] == [
-        RemediationSkipReason.ONLY_REPORTED_RELEASES
-    ]
+    assert [skipped.why for skipped in choice.skipped] == [TreatSkip.ONLY_REPORTED_RELEASES]
 
 
 def test_releases_that_a_scan_saw_after_a_leak_count_for_the_next_check(site):

@@ -18,12 +18,9 @@ from lockdoctor.commands.check.nagios import write_nagios
 from lockdoctor.commands.check.prometheus import write_prometheus
 from lockdoctor.commands.check.render import write_check
 from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.write_policy.reasons import TreatSkip
 from lockdoctor.remediation.messages import summarize_unattended
-from lockdoctor.remediation.plan.unattended import (
-    RemediationSkipReason,
-    SkippedLock,
-    UnattendedResult,
-)
+from lockdoctor.remediation.plan.unattended import SkippedLock, UnattendedResult
 from tests.support.factories.checks import a_check_result, a_leak
 from tests.support.factories.plans import a_refusal, a_target, an_action_result, an_approved_hold
 from tests.support.factories.report_examples import HOSTILE
@@ -34,7 +31,7 @@ MAIL = a_lock_report(a_lock(b"/my-lock/mail"))
 DONE = UnattendedResult(
     results=(an_action_result(target=a_target(Action.RELEASE)),),
     refused=(a_refusal(),),
-    skipped=(SkippedLock(MAIL, RemediationSkipReason.HELD_TOO_BRIEFLY),),
+    skipped=(SkippedLock(MAIL, TreatSkip.HELD_TOO_BRIEFLY),),
 )
 
 

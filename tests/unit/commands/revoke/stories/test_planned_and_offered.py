@@ -7,9 +7,10 @@ from lockdoctor.commands.revoke.render import render_revoke_plan
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.write_policy.reasons import GuardedByQueue, KindUnknown, NotJudged
+from lockdoctor.core.write_policy.request import Caller
 from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.model import Refusal, Selection
-from lockdoctor.remediation.plan.refusals import GuardedByQueue, KindUnknown, NotJudged
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.remediation.plan.serialization import plan_to_json
 from tests.support.factories.output import page
@@ -174,13 +175,14 @@ def test_deadlocked_lease_with_other_keys_is_refused():
     run_remediation_scenario(scenario)
 
 
-def test_prefix_reports_one_side_of_a_deadlock_but_plans_nothing():
+def test_prefix_suggests_one_side_of_a_deadlock_but_plans_nothing():
     async def scenario(fixture):
         deadlock(fixture)
         plan, _ = await fixture.command("-p", "/l/")
 
         assert (plan.targets, plan.offered) == ((), ())
-        assert [lock.status for lock in plan.left_alone] == ["deadlock"]
+        assert [lock.status for lock in plan.left_alone] == ["deadlock"] * 2
+        assert sorted(lock.may_be_suggested for lock in plan.left_alone) == [False, True]
 
     run_remediation_scenario(scenario)
 
@@ -191,7 +193,7 @@ def test_prefix_reports_one_side_of_a_deadlock_but_plans_nothing():
 def test_named_stuck_holder_is_planned_if_proven_and_otherwise_offered(kind, confidence, offers):
     lock = a_lock()
     report = a_report(a_lock_report(lock, a_verdict(kind, lock=lock, confidence=confidence)))
-    selection = Selection(names=(lock.name,), offers=offers)
+    selection = Selection(names=(lock.name,), caller=Caller.PROMPT if offers else Caller.SCRIPT)
     (candidate,) = select_candidates(report, selection).candidates
     fresh = FreshSamples(
         lease=a_lease_sample(attached_keys=(lock.holder.key,)), keys={lock.holder.key: lock.holder}
@@ -201,7 +203,7 @@ def test_named_stuck_holder_is_planned_if_proven_and_otherwise_offered(kind, con
     )
 
     is_proven = confidence is Confidence.PROVEN
-    assert candidate.is_offer is (offers and not is_proven)
+    assert candidate.needs_answer is (offers and not is_proven)
     assert isinstance(planned, Refusal) is not (is_proven or offers)
     assert select_candidates(report, replace(selection, names=())).candidates == []
 

@@ -342,7 +342,7 @@ def test_command_suggested_for_refused_quarantine_keeps_how_and_dry_run():
         (line,) = printed_commands(plan, commands)
         flags = flags_of(*pasted(line))["flags"]
 
-        assert (flags.how, flags.dry_run, flags.even_if_healthy) == ("quarantine", True, True)
+        assert (flags.how, flags.dry_run, flags.force) == ("quarantine", True, True)
 
     run_remediation_scenario(scenario)
 

@@ -19,6 +19,6 @@ def test_confidence_is_capped_only_when_the_kind_is_likely(
     assert order.index(capped) >= order.index(confidence)
     if basis in {Basis.LIKELY, Basis.NAME, Basis.TURNS}:
         assert capped is not Confidence.PROVEN
-        assert not KnownKind(Kind.LOCK, basis).is_remediable
+        assert not basis.is_certain
     else:
         assert capped is confidence

@@ -49,7 +49,7 @@ def test_registration_is_never_classified_as_lock_whatever_its_value(name: str) 
         (lock,) = group_into_locks([changed], b"", Policy())
 
         assert lock.kind is not Kind.LOCK
-        assert not lock.known_kind.is_remediable
+        assert not (lock.kind is Kind.LOCK and lock.basis.is_certain)
 
 
 UNLEASED_LEADERS = ("vault-lock-unleased", "tidb-owner-unleased", "pd-leader", "pulsar-leader")

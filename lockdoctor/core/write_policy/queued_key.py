@@ -1,0 +1,183 @@
+"""Gather the facts about one key in a lock's queue from a scan's report."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable
+
+from msgspec import Struct
+
+from lockdoctor.core.analysis.shared_sessions import is_session_shared
+from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
+from lockdoctor.core.evidence.renewals import SlowByDesign, Unobservable
+from lockdoctor.core.locks.durations import DAY_S
+from lockdoctor.core.locks.hand_made import has_leader_word, looks_like_registration
+from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, LockKey, Seniority
+from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Confidence, Verdict, VerdictKind
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.notes import Note
+from lockdoctor.core.rules.renewal_evidence import expires_slowly
+from lockdoctor.core.write_policy.facts import Facts
+from lockdoctor.core.write_policy.request import Caller, Request
+from lockdoctor.core.write_policy.rules import NAMED_VERDICTS, SELECTABLE_VERDICTS, Outcome, decide
+
+# Scripts that pass `--verdict suspected-leak --yes` rely on these three kinds of hold being left
+# alone, so the thresholds must not follow changes to the verdict rules.
+MIN_QUIET_SUSPECT_S = 300.0
+"""A hold younger than this, with no waiters, is probably a running job."""
+MAX_SUSPECT_S = 7 * DAY_S
+"""A hold older than this is probably a leader."""
+LEADER_HISTORY_S = 3 * DAY_S
+"""
+A lock with this much history is probably a restarting leader, if it was never released or was once
+held for a day or more.
+"""
+
+
+class QueuedKey(Struct, frozen=True, kw_only=True):
+    """A holder's or waiter's key, together with the scan's report on its lock."""
+
+    report: LockReport
+    key: LockKey
+    scanned_at: float = 0.0
+    missed_by: bytes | None = None
+    """The name or pattern of a [[lock]] that nearly matches the lock, but has no effect."""
+    is_successor: bool = False
+    """Whether it acquired the lock after the command first read it."""
+
+    def gather_facts(self, verdict: Verdict | None, status: str | None = None) -> Facts:
+        """Return what the report says about this key, going by one of the key's verdicts."""
+        report, lock, key, known = self.report, self.report.lock, self.key, self.known_kind
+        is_first_holder = key == lock.holder
+        may_be_waiter = lock.seniority is Seniority.LATER
+        is_suspect = verdict is not None and verdict.kind is VerdictKind.SUSPECTED_LEAK
+        return Facts(
+            key=key.key,
+            lock=lock.name,
+            lease_id=key.lease_id,
+            may_be_data=lock.may_be_data(key),
+            is_guessed_lock=known.is_guessed_lock,
+            is_kind_likely=known.basis.is_likely,
+            resembles_other_kind=known.is_guessed_lock
+            and (may_be_waiter or _resembles_other_kind(key)),
+            is_product_key=lock.has_fixed_kind and key in lock.contenders,
+            is_waiter=not self.is_holder,
+            may_be_waiter=may_be_waiter,
+            is_new_holder=self.is_successor,
+            # A process that has exited waits for nothing, although its keys are still queued.
+            waits_for=report.waits_for
+            if is_first_holder and not report.has_holder_exited
+            else None,
+            held_s=report.observed_held_s if is_first_holder else 0.0,
+            verdict=verdict.kind if verdict else None,
+            status=status,
+            is_proven=verdict is not None and verdict.confidence is Confidence.PROVEN,
+            has_few_keepalives=verdict is not None and verdict.has_few_keepalives,
+            is_strong_suspect=is_suspect and self._is_strong_suspect(verdict),
+            pending_limit_s=report.max_hold_s if is_suspect else None,
+            has_stopped=is_first_holder and report.is_not_kept_alive,
+            may_never_renew=is_first_holder and self._may_never_renew(),
+            accepted=verdict.accepted if verdict else None,
+            nearly_declared_by=self.missed_by,
+        )
+
+    @property
+    def is_holder(self) -> bool:
+        """Return whether the key holds the lock, exclusively or shared with other keys."""
+        lock = self.report.lock
+        return self.key == lock.holder or self.key in lock.sharers
+
+    @property
+    def known_kind(self) -> KnownKind:
+        """Return the key's kind (lock, election, ...) and the evidence for that kind."""
+        return self.report.lock.kind_of(self.key)
+
+    @property
+    def may_be_guarded_data(self) -> bool:
+        """
+        Return whether this is a single-key lock whose kind rests only on a guess or a setting.
+
+        Such a key may really be the data that a lock queue of the same name protects.
+        """
+        is_recognized = self.known_kind.basis in {Basis.LAYOUT, Basis.OWN_RECIPE}
+        return not (self.report.lock.has_queue or is_recognized)
+
+    @property
+    def is_session_shared(self) -> bool:
+        """Return whether the key holds its lock on a session that is known to serve more."""
+        return is_session_shared(self.report, self.key)
+
+    @property
+    def verdicts(self) -> list[Verdict]:
+        """Return the verdicts on this key, most severe first. A waiter rarely has any."""
+        return [
+            verdict
+            for verdict in self.report.verdicts
+            if verdict.key == self.key.key
+            # A deadlock names one key, but it is about every holder in the cycle.
+            or (
+                verdict.kind in DEADLOCK_VERDICTS
+                and self.is_holder
+                and self.key.lease_id in verdict.leases
+            )
+        ]
+
+    @property
+    def verdict(self) -> Verdict | None:
+        """Return the verdict that could justify revoking this key, or else its most severe one."""
+        verdicts, has_limit = self.verdicts, self.report.max_hold_s is not None
+        for kinds in (SELECTABLE_VERDICTS, NAMED_VERDICTS):
+            for verdict in verdicts:
+                awaits_limit = has_limit and verdict.kind is VerdictKind.SUSPECTED_LEAK
+                if verdict.kind in kinds and not awaits_limit:
+                    return verdict
+        return next(iter(verdicts), None)
+
+    @property
+    def proven_stuck_verdict(self) -> Verdict | None:
+        """Return the key's proven deadlock or stall, which it may have beside a suspected leak."""
+        stuck = (verdict for verdict in self.verdicts if verdict.kind in NAMED_VERDICTS)
+        return next((found for found in stuck if found.confidence is Confidence.PROVEN), None)
+
+    def _may_never_renew(self) -> bool:
+        """
+        Return whether nothing has cleared a hold that has no limit, and may last for a long TTL.
+
+        A command from a notification lacks the history that showed such a hold to be stuck.
+        """
+        trace = self.report.holder_trace
+        if self.known_kind.kind is not Kind.LOCK or self.report.max_hold_s is not None:
+            return False
+        if trace is None or not expires_slowly(trace.samples[-1]):
+            return False
+        facts = (fact for verdict in self.verdicts for fact in verdict.evidence)
+        return any(isinstance(fact, Unobservable | SlowByDesign) for fact in facts)
+
+    def _is_strong_suspect(self, verdict: Verdict | None) -> bool:
+        """Return whether a suspect is neither a probable leader, nor a young and quiet hold."""
+        report, record = self.report, self.report.record
+        if verdict is None or report.held_s >= MAX_SUSPECT_S:
+            return False
+        # The history starts days before this hold, and looks like that of a leader.
+        if (
+            record is not None
+            and self.scanned_at - report.held_s - record.since_at >= LEADER_HISTORY_S
+            and (not record.released or record.longest_s >= DAY_S)
+        ):
+            return False
+        return (
+            verdict.confidence is not Confidence.POSSIBLE
+            or bool(report.lock.waiters or report.activity.gave_up)
+            or report.observed_held_s >= MIN_QUIET_SUSPECT_S
+        )
+
+
+def is_refused_by_name(report: LockReport, key: LockKey, notes: Iterable[Note]) -> bool:
+    """Return whether a prompt would refuse this key by name, so that no report may suggest that."""
+    name = report.lock.name
+    queued = QueuedKey(report=report, key=key, missed_by=find_missed_locks(notes).get(name))
+    request = Request(caller=Caller.PROMPT, names=(name,))
+    return decide(queued.gather_facts(queued.verdict), request).outcome is Outcome.REFUSE
+
+
+def _resembles_other_kind(key: LockKey) -> bool:
+    return not key.has_lease or has_leader_word(key.key) or looks_like_registration(key)

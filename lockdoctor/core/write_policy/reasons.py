@@ -1,0 +1,464 @@
+"""The reasons for which the write policy refuses a target or leaves it alone."""
+
+from __future__ import annotations
+
+import enum
+from typing import ClassVar
+
+from lockdoctor.core.evidence.coverage import reason_text
+from lockdoctor.core.evidence.fact import Fact
+from lockdoctor.core.evidence.queue import HolderWaits
+from lockdoctor.core.formatting import at_least, count, display_name, duration, safe
+from lockdoctor.core.locks.alarms import NOSPACE
+from lockdoctor.core.locks.leases import NoSampleReason
+from lockdoctor.core.model.verdict import SESSION_LEAKS, VerdictKind
+
+USE_RELEASE = "Use --how release to delete only the lock's key."
+USE_FORCE = "Use --force to revoke it anyway."
+USE_TERMINAL = "To be asked about it, run this on a terminal without --yes."
+REVOKES_WHEN_FULL = "--how revoke still works."
+
+
+class RefusalReason(Fact, frozen=True):
+    """Base class of the reasons why lockdoctor refuses to act on a target."""
+
+    hides_other_reasons: ClassVar[bool] = False
+    """
+    Whether a refusal gives no further reason. For a key that may be data, their advice would lead
+    the user to delete it step by step.
+    """
+
+    def advice(self) -> str:
+        """Return what the user can do about the refusal; empty if there is no specific advice."""
+        return ""
+
+
+class Drift(RefusalReason, frozen=True):
+    """Base class of the differences between a plan and the current state of etcd."""
+
+
+class NotJudged(RefusalReason, frozen=True, tag="not-judged"):
+    """The target has no verdict that justifies the action under the given flags."""
+
+    verdict: VerdictKind | None
+    status: str | None = None
+    """The key's STATUS, as shown in tables; None for a keyless lease."""
+
+    @property
+    def selector(self) -> str | None:
+        """Return the value of --verdict that selects the target; None if it needs --force."""
+        is_selectable = self.verdict in {
+            VerdictKind.LEAKED_LOCK,
+            VerdictKind.SUSPECTED_LEAK,
+            VerdictKind.ETERNAL_LOCK,
+        }
+        if self.verdict is None or not is_selectable:
+            return None
+        return self.status or self.verdict.status
+
+    def sentence(self) -> str:
+        match self.verdict:
+            case None:
+                return "Not flagged as leaked."
+            case VerdictKind.UNDETERMINED:
+                return "The scan could not tell whether it is leaked."
+            case VerdictKind.LEAKED_LOCK:
+                return "It is leaked, but --verdict does not select that status."
+            case VerdictKind.ETERNAL_LOCK:
+                return "The key has no lease."
+            case verdict if verdict in SESSION_LEAKS:
+                return "Sessions are leaking, but this one may belong to a pool."
+            case verdict:
+                return f"Its status is {self.status or verdict.status}, not a confirmed leak."
+
+    def advice(self) -> str:
+        if self.verdict in SESSION_LEAKS:
+            return USE_TERMINAL
+        return f"Use --verdict {self.selector} to include it." if self.selector else USE_FORCE
+
+
+class NotKeptAlive(NotJudged, frozen=True, tag="not-judged"):
+    """The holder sends no keepalives, which does not prove that it has stopped working."""
+
+    def sentence(self) -> str:
+        return "Its lease is not kept alive, but that is not a confirmed leak."
+
+    def advice(self) -> str:
+        return USE_TERMINAL
+
+
+class NoLimit(NotJudged, frozen=True, tag="not-judged"):
+    """The lock was sampled only once, because no further sample could confirm a leak."""
+
+    def sentence(self) -> str:
+        return "It has no max_hold, so it cannot be a confirmed leak."
+
+    def advice(self) -> str:
+        return USE_TERMINAL
+
+
+class FewKeepalives(NotJudged, frozen=True, tag="not-judged"):
+    """Too few keepalives were seen for an orphaned lease, so the key may be meant to expire."""
+
+    def sentence(self) -> str:
+        return "Too few keepalives were seen to confirm a leak, and some keys are meant to expire."
+
+    def advice(self) -> str:
+        return USE_TERMINAL
+
+
+class NotALeak(NotJudged, frozen=True, tag="not-judged"):
+    """The lock is deadlocked or stalled, which selects it only by name and only if proven."""
+
+    def sentence(self) -> str:
+        what = "stall" if self.verdict is VerdictKind.STALLED_HOLDER else "deadlock"
+        return f"A script frees it only by name, and only if the {what} is proven."
+
+    def advice(self) -> str:
+        return USE_TERMINAL
+
+
+class IsWaiter(RefusalReason, frozen=True, tag="is-waiter"):
+    """The key waits for a lock. Without its key, the client can enter beside the holder."""
+
+    def sentence(self) -> str:
+        return "The key is waiting for the lock, so it is deleted only if you name it."
+
+
+class NotOverLimit(RefusalReason, frozen=True, tag="not-over-limit"):
+    """The lock blocks others, but its hold is not proven to be over the configured limit."""
+
+    limit_s: float
+
+    def sentence(self) -> str:
+        return (
+            f"It may be a healthy job: it is not known to be over its limit of"
+            f" {duration(self.limit_s)}."
+        )
+
+    def advice(self) -> str:
+        return USE_FORCE
+
+
+class MayBeWaiting(RefusalReason, frozen=True, tag="may-be-waiting"):
+    """The key is behind another in a possible queue, so its limit does not make it a leak."""
+
+    def sentence(self) -> str:
+        return "It may be waiting behind an older key in its directory, so its age proves no leak."
+
+    def advice(self) -> str:
+        return "Free the oldest key first, or use --force."
+
+
+class KeyChangedHands(RefusalReason, frozen=True, tag="key-changed-hands"):
+    """A one-key lock has passed to another holder by a put, which does not restart its age."""
+
+    def sentence(self) -> str:
+        return "Its key got a new value and a new lease, so its age may include earlier holders."
+
+    def advice(self) -> str:
+        return "If its current holder is stuck, name the lock and use --force."
+
+
+class AcceptedFinding(RefusalReason, frozen=True, tag="accepted-as-is"):
+    """The finding is accepted in lockdoctor.toml."""
+
+    until: str
+    reason: str
+
+    def sentence(self) -> str:
+        return f"Accepted in lockdoctor.toml until {safe(self.until)}: {safe(self.reason)}."
+
+
+class NearlyDeclared(RefusalReason, frozen=True, tag="nearly-declared"):
+    """A [[lock]] in lockdoctor.toml misses the lock narrowly, and may be meant to protect it."""
+
+    written: bytes
+    """The table's name or pattern."""
+
+    def sentence(self) -> str:
+        return (
+            f'It may be a leader or a long job: the [[lock]] for "{display_name(self.written)}"'
+            " nearly matches it."
+        )
+
+    def advice(self) -> str:
+        return "Fix that table, or give this lock a [[lock]] of its own."
+
+
+class DeclaredElsewhere(RefusalReason, frozen=True, tag="declared-elsewhere"):
+    """The address may lead to a cluster whose [[lock]] tables protect the hold."""
+
+    cluster: str
+
+    def sentence(self) -> str:
+        return (
+            f"This address may lead to the cluster {safe(self.cluster)}, where the config file"
+            " allows this hold."
+        )
+
+    def advice(self) -> str:
+        return "Use --cluster to say which cluster it is."
+
+
+class ForeignLimit(RefusalReason, frozen=True, tag="foreign-limit"):
+    """The write rests on an auto-discovered config file, which may be for another cluster."""
+
+    file: str
+    is_address_reused: bool = False
+
+    def sentence(self) -> str:
+        why = (
+            "this address has also led to another cluster ID"
+            if self.is_address_reused
+            else "it names other addresses"
+        )
+        return f"This rests on {safe(self.file)}, which may be for another cluster: {why}."
+
+    def advice(self) -> str:
+        return "Only if that file is meant for this cluster too, name it with --config."
+
+
+class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
+    """The holder is itself waiting for another lock."""
+
+    behind: bytes
+    """The name of the lock that the holder is waiting for."""
+    is_attempt: bool = False
+    """The holder was seen in that queue, but may have left it."""
+    limit_s: float | None = None
+    """That lock's limit, if its hold is not known to be over it."""
+
+    @classmethod
+    def of(cls, wait: HolderWaits) -> HolderIsWaiting:
+        """Return the reason that corresponds to the scan's evidence."""
+        return cls(wait.lock, wait.is_attempt, wait.limit_s)
+
+    def sentence(self) -> str:
+        waits = "has itself queued" if self.is_attempt else "is itself waiting"
+        text = f"The holder {waits} for {display_name(self.behind)}"
+        if self.limit_s is None:
+            return f"{text}."
+        return f"{text}, which is not known to be over its limit of {duration(self.limit_s)}."
+
+    def advice(self) -> str:
+        if self.limit_s is None:
+            return "Free that one first, or use --force."
+        return "If it is not waiting for that job, name it." if self.is_attempt else USE_FORCE
+
+
+class KindUnknown(RefusalReason, frozen=True, tag="kind-unknown"):
+    """The key may be data: neither its recipe nor the configuration identifies it as a lock."""
+
+    hides_other_reasons: ClassVar[bool] = True
+
+    key: bytes
+
+    def sentence(self) -> str:
+        return f"{display_name(self.key)} is not known to be a lock, and may be data."
+
+    def advice(self) -> str:
+        return "For locks in an unknown format, see `lockdoctor revoke --help`."
+
+
+class KindUnconfirmed(KindUnknown, frozen=True, tag="kind-unknown"):
+    """The named key is a lock only by its name or its turns, which is not enough for a script."""
+
+    def advice(self) -> str:
+        return "If it is a lock, select only this key with --lock-key, and add --kind lock."
+
+
+class GuardedByQueue(RefusalReason, frozen=True, tag="guarded-by-queue"):
+    """The key has a lock queue under its name, so it is probably what that lock protects."""
+
+    hides_other_reasons: ClassVar[bool] = True
+
+    key: bytes
+
+    def sentence(self) -> str:
+        return (
+            f"The key {display_name(self.key)} is probably data: a"
+            " lock of the same name protects it."
+        )
+
+
+class ProductKeys(RefusalReason, frozen=True, tag="product-keys"):
+    """The selection includes a known product's leaders, registrations or data, by prefix only."""
+
+    hides_other_reasons: ClassVar[bool] = True
+
+    keys: int
+    first: bytes
+
+    def sentence(self) -> str:
+        return (
+            f"Skipped {_describe_keys(self.keys, self.first)}: a prefix never selects the leaders,"
+            " registrations or data of a known product."
+        )
+
+    def advice(self) -> str:
+        return "To revoke a leader, name it and use --force."
+
+
+class TooYoung(RefusalReason, frozen=True, tag="too-young"):
+    """The hold is not proven to be as old as --min-held."""
+
+    hides_other_reasons: ClassVar[bool] = True
+
+    at_least_s: float
+    asked_s: float
+
+    def sentence(self) -> str:
+        return f"Held for {at_least(self.at_least_s)}+, but --min-held is {duration(self.asked_s)}."
+
+
+class KeysUnseen(Drift, frozen=True, tag="keys-unseen"):
+    """The keys that a revocation would delete could not be read."""
+
+    reason: NoSampleReason | str | None
+    """The error or failure; None if etcd responded but did not list the lease's keys."""
+
+    def sentence(self) -> str:
+        return f"Cannot list the keys on the lease: {explain_unlisted_keys(self).rstrip('.')}."
+
+    def advice(self) -> str:
+        return USE_RELEASE
+
+
+class TooManyKeys(RefusalReason, frozen=True, tag="too-many-keys"):
+    """The lease has more keys than --max-keys allows."""
+
+    keys: int
+    limit: int
+
+    def sentence(self) -> str:
+        return f"The lease has {count(self.keys, 'key')}, and --max-keys is {self.limit:,}."
+
+    def advice(self) -> str:
+        return USE_RELEASE
+
+
+class OutsideKeys(RefusalReason, frozen=True, tag="outside-keys"):
+    """Revoking the lease would also delete keys outside the scanned prefixes."""
+
+    keys: int
+    first: bytes
+
+    def sentence(self) -> str:
+        keys = _describe_keys(self.keys, self.first)
+        return f"The lease also has {keys} outside the scanned prefixes."
+
+    def advice(self) -> str:
+        return USE_RELEASE
+
+
+class UnjudgedKeys(RefusalReason, frozen=True, tag="other-keys"):
+    """Revoking the lease would also delete unselected keys under the scanned prefixes."""
+
+    keys: int
+    first: bytes
+
+    def sentence(self) -> str:
+        return f"The lease also has {_describe_keys(self.keys, self.first)} not selected as leaked."
+
+    def advice(self) -> str:
+        return USE_RELEASE
+
+
+class NothingToRelease(RefusalReason, frozen=True, tag="nothing-to-release"):
+    """The lease has no keys to release or quarantine; it can only be revoked."""
+
+    hides_other_reasons: ClassVar[bool] = True
+
+    def sentence(self) -> str:
+        return "The lease has no key to release."
+
+    def advice(self) -> str:
+        return "Use --how revoke."
+
+
+class QueuePositionLost(RefusalReason, frozen=True, tag="loses-place"):
+    """The lock's queue is ordered by mod revision, so a quarantined key would lose its place."""
+
+    def sentence(self) -> str:
+        return "This lock orders its queue by last write, so a quarantine would release it at once."
+
+    def advice(self) -> str:
+        return "Use --how release."
+
+
+class AlarmForbids(RefusalReason, frozen=True, tag="alarm-forbids"):
+    """An active alarm would make etcd reject the action."""
+
+    alarm: str
+
+    def sentence(self) -> str:
+        return f"etcd rejects this write while the {safe(self.alarm)} alarm is active."
+
+    def advice(self) -> str:
+        return REVOKES_WHEN_FULL if self.alarm == NOSPACE else ""
+
+
+class HolderChanged(Drift, frozen=True, tag="holder-changed"):
+    """A planned holder no longer holds the lock, or a planned waiter has acquired it."""
+
+    hides_other_reasons: ClassVar[bool] = True
+
+    lock: bytes
+    now: bytes | None
+    """The current holder's key; None if the lock is free."""
+
+    def sentence(self) -> str:
+        if self.now is None:
+            return f"{display_name(self.lock)} is no longer held."
+        return f"{display_name(self.lock)} is now held by {display_name(self.now)}."
+
+
+class NewHolder(HolderChanged, frozen=True, tag="holder-changed"):
+    """The key acquired the lock after the command first read that lock."""
+
+    def sentence(self) -> str:
+        return "It acquired the lock while this command ran."
+
+
+class TreatSkip(enum.Enum):
+    """Why `check --treat` skips a leaked lock that a script could free. The value is a clause."""
+
+    RUN_CUT_SHORT = "the check ended early"
+    NOT_PROVEN = "the leak is not confirmed"
+    NO_CONTENDER = "the blocking key does not belong to this lock"
+    NEARLY_DECLARED = "a [[lock]] in lockdoctor.toml nearly matches it"
+    WITHIN_FLAG_LIMIT = "it is leaked by its [[lock]], but not by the flags"
+    NEVER_RELEASED = "it was not seen released 3 times, so it may be a leader"
+    ONLY_REPORTED_RELEASES = (
+        "holds that were reported do not count toward its 3 releases, so it may be a leader;"
+        ' if it is not, set kind = "lock"'
+    )
+    HELD_TOO_BRIEFLY = "held for less than treat_min_held"
+    IN_TOO_FEW_RUNS = "leaked in fewer than treat_min_runs consecutive checks"
+    ENOUGH_TODAY = "treat_max_per_day was reached"
+    ENOUGH_IN_THIS_RUN = "treat_max_per_run was reached"
+    RENEWAL_UNSEEN = "this check saw no keepalive"
+
+
+class NotTreated(RefusalReason, frozen=True, tag="not-treated"):
+    """The lock does not meet one of the further conditions of `check --treat`."""
+
+    why: TreatSkip
+
+    def sentence(self) -> str:
+        return f"--treat skips it: {self.why.value}."
+
+
+def explain_unlisted_keys(reason: KeysUnseen) -> str:
+    """Return why the keys on a lease could not be listed, as a clause for a message."""
+    if reason.reason is None:
+        return "this etcd user may not read all of them"
+    return reason_text(reason.reason)
+
+
+def _describe_keys(key_count: int, first_key: bytes) -> str:
+    """Return a key count with an example, such as "3 keys (/a, ...)"."""
+    return (
+        f"{count(key_count, 'key')} ({display_name(first_key)}{', ...' if key_count > 1 else ''})"
+    )

@@ -1,0 +1,69 @@
+"""Who asks for a write, how the targets are chosen, and which overrides are given."""
+
+from __future__ import annotations
+
+import enum
+
+from msgspec import Struct
+
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
+
+
+class Caller(enum.Enum):
+    """Who asks for a write."""
+
+    PROMPT = enum.auto()
+    """`revoke` for a person, who sees the plan and confirms it. A dry run plans the same."""
+    SCRIPT = enum.auto()
+    """`revoke` with --yes, --plan or -o json. --from-plan executes what --plan decided."""
+    TREAT = enum.auto()
+    """`check --treat`, which counts as a script that selects by prefix."""
+
+
+class Request(Struct, frozen=True, kw_only=True):
+    """The flags that the write policy reads."""
+
+    caller: Caller = Caller.SCRIPT
+    names: tuple[bytes, ...] = ()
+    """Lock names, each of which selects the lock's holders. Any other name is taken as a key."""
+    keys: tuple[bytes, ...] = ()
+    """Exact keys, from --lock-key."""
+    leases: tuple[LeaseId, ...] = ()
+    """Lease IDs. Each selects the locks that the lease holds, or else its waiting keys."""
+    whole_prefix: bool = False
+    """--whole-prefix: select every holder, whatever its status."""
+    verdicts: frozenset[VerdictKind] = frozenset()
+    """The verdicts that --verdict selects: leaked, no-lease or suspected-leak."""
+    statuses: frozenset[str] = frozenset()
+    """The statuses of suspected leaks that --verdict selects: suspect or blocking."""
+    min_held_s: float = 0.0
+    action: Action = Action.REVOKE
+    """--how: revoke the lease, or only release or quarantine the key."""
+    keeps_shared_sessions: bool = False
+    """True at a prompt, unless --how or --include-outside-keys is given."""
+    force: bool = False
+    outside_keys: bool = False
+    """--include-outside-keys: allow revoking a lease that has keys outside the scanned prefixes."""
+    max_keys: int = 10
+    """--max-keys: refuse to revoke a lease that has more keys than this."""
+
+    @property
+    def is_named(self) -> bool:
+        """Return whether the targets are named, rather than selected by their status."""
+        return bool(self.leases or self.keys or self.names)
+
+    @property
+    def has_verdict_flag(self) -> bool:
+        """Return whether --verdict was given. It replaces the default, which is `leaked`."""
+        return bool(self.verdicts or self.statuses)
+
+    @property
+    def may_ask(self) -> bool:
+        """Return whether a person can be asked about a target. With --verdict, nobody is."""
+        return self.caller is Caller.PROMPT and not self.has_verdict_flag
+
+    def choose_action(self, *, is_session_shared: bool) -> Action:
+        """Return what to do with a target. A prompt keeps a session that serves other keys."""
+        return Action.RELEASE if self.keeps_shared_sessions and is_session_shared else self.action

@@ -1,0 +1,95 @@
+"""The keys and leases that a command has chosen, with the facts that the write policy needs."""
+
+from __future__ import annotations
+
+from collections.abc import Container
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import Verdict
+from lockdoctor.core.write_policy.facts import Facts
+from lockdoctor.core.write_policy.queued_key import QueuedKey
+from lockdoctor.core.write_policy.reasons import RefusalReason
+from lockdoctor.core.write_policy.rules import Scope, find_scope, is_selected
+from lockdoctor.output.status import lock_status, verdict_status
+from lockdoctor.remediation.plan.model import WAITING_STATUS, Refusal, Selection
+
+
+class Contender(Struct, frozen=True):
+    """A holder's or waiter's key, the verdict on which a write would rest, and its facts."""
+
+    queued: QueuedKey
+    verdict: Verdict | None
+    facts: Facts
+
+
+class Candidate(Struct, frozen=True, kw_only=True):
+    """A chosen lease, or a chosen key without a lease, before it is read again."""
+
+    lease_id: LeaseId
+    contenders: tuple[Contender, ...] = ()
+    """The chosen keys on the lease, oldest first; empty for a keyless lease."""
+    session: Verdict | None = None
+    """The verdict on the lease, if it is keyless."""
+    session_facts: Facts = Facts()
+    needs_answer: bool = False
+    """Whether a prompt would ask about this candidate by itself."""
+
+    @property
+    def was_seen(self) -> bool:
+        """Return whether the scan saw this candidate. A lease named by the user may not exist."""
+        return bool(self.contenders) or self.session is not None
+
+    @property
+    def is_session_shared(self) -> bool:
+        """Return whether the lease is known to serve more than one hold."""
+        return any(contender.queued.is_session_shared for contender in self.contenders)
+
+    def build_refusal(self, *reasons: RefusalReason) -> Refusal:
+        first = self.contenders[0].queued if self.contenders else None
+        return Refusal(
+            lease_id=self.lease_id,
+            lock=first.report.lock.name if first else None,
+            key=first.key.key if first else None,
+            more_keys=tuple(contender.queued.key.key for contender in self.contenders[1:]),
+            reasons=reasons,
+            is_session_shared=self.is_session_shared,
+        )
+
+
+def describe_contender(
+    queued: QueuedKey, selection: Selection, queue_names: Container[bytes] = ()
+) -> Contender:
+    """
+    Gather the facts about a key. If it is named, a proven deadlock or stall can select it.
+
+    Args:
+        queue_names: The names of the scanned locks that have a queue.
+    """
+
+    def describe(verdict: Verdict | None) -> Contender:
+        facts = replace(
+            queued.gather_facts(verdict, _describe_status(queued, verdict)),
+            has_lock_under_name=queued.key.key in queue_names and queued.may_be_guarded_data,
+            is_sampled_once=selection.is_unsampled and queued.report.is_undetermined,
+        )
+        return Contender(queued, verdict, selection.doubt.add_to(facts, queued.report, verdict))
+
+    contender = describe(queued.verdict)
+    facts = contender.facts
+    is_enough = is_selected(facts, selection) and not facts.has_few_keepalives
+    if is_enough or find_scope(facts, selection) is not Scope.NAME:
+        return contender
+    stuck = queued.proven_stuck_verdict
+    return describe(stuck) if stuck else contender
+
+
+def _describe_status(queued: QueuedKey, verdict: Verdict | None) -> str:
+    """Return the STATUS that tables show for a key."""
+    if verdict is None and not queued.is_holder:
+        return WAITING_STATUS
+    if verdict is None or verdict is queued.report.verdict:
+        return lock_status(queued.report)
+    return verdict_status(verdict, queued.report.lock.kind)

@@ -1,0 +1,118 @@
+"""Find out whether a target has changed since the plan was made. This precedes each write."""
+
+from __future__ import annotations
+
+import math
+from collections.abc import Iterator, Mapping, Sequence
+
+from msgspec import Struct
+
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.grouping import queue_of
+from lockdoctor.core.locks.leases import FailedSample, LeaseNotFound, LeaseSample, Sample
+from lockdoctor.core.locks.locks import Lock, LockKey
+from lockdoctor.core.write_policy.reasons import Drift, HolderChanged, KeysUnseen
+from lockdoctor.remediation.plan.model import ApprovedHold, RevokePlan, Target
+from lockdoctor.remediation.plan.refusals import (
+    KeptAliveAgain,
+    KeyAdded,
+    KeyGone,
+    KeyRecreated,
+    KeyRewritten,
+    LeaderChangedSince,
+    LeaseGoneAlready,
+    TtlChanged,
+)
+
+
+class CurrentState(Struct, frozen=True, kw_only=True):
+    """The state of one target, re-read from etcd just before acting on it."""
+
+    raft_term: int | None
+    """The highest raft term in any response; None if no response included one."""
+    lease: Sample | FailedSample | None
+    """The lease and its keys; None if the target has no lease. A failed sample is not a change."""
+    keys: Mapping[bytes, LockKey]
+    """The target's keys that still exist, with their values, by key."""
+    locks: Sequence[Lock]
+    """The locks found in the queues of the target's holds. An empty queue has no lock."""
+
+    def is_gone(self, target: Target) -> bool:
+        """Return whether the target's keys are gone, along with any lease to revoke."""
+        if any(key.key in self.keys for key in target.affected_keys):
+            return False
+        return target.action is not Action.REVOKE or isinstance(self.lease, LeaseNotFound)
+
+
+def find_lock(locks: Sequence[Lock], approved_hold: ApprovedHold) -> Lock | None:
+    """
+    Find the lock that an approved hold belongs to, even if its recipe has changed since the plan.
+
+    Locks are matched by queue, which a mutex and an election of the same name share. A single-key
+    lock is also matched by key, since a new lease or new neighboring keys can change its recipe.
+    """
+    queue = queue_of(approved_hold.lock)
+    for lock in locks:
+        if queue_of(lock) == queue:
+            return lock
+        keys = (key.key for key in lock.contenders)
+        if not approved_hold.has_queue and approved_hold.hold.key in keys:
+            return lock
+    return None
+
+
+def find_key_changes(planned: LockKey, current: LockKey | None) -> Iterator[Drift]:
+    """Yield how a key has changed since it was read for the plan; `current` is None if deleted."""
+    if current is None:
+        yield KeyGone(planned.key)
+    elif current.create_revision != planned.create_revision:
+        yield KeyRecreated(planned.key)
+    elif (current.mod_revision, current.lease_id) != (planned.mod_revision, planned.lease_id):
+        yield KeyRewritten(planned.key)
+
+
+def find_target_changes(
+    target: Target, plan: RevokePlan, current: CurrentState
+) -> tuple[Drift, ...]:
+    """Return how a target has changed since the plan was made; empty if it has not."""
+    changes: list[Drift] = []
+    if current.raft_term is not None and current.raft_term != plan.raft_term:
+        changes.append(LeaderChangedSince(plan.raft_term, current.raft_term))
+    changes += _find_lease_changes(target, current.lease)
+    for key in target.affected_keys:
+        changes += find_key_changes(key, current.keys.get(key.key))
+    for approved_hold in target.approved_holds:
+        changes += _find_holder_changes(approved_hold, current)
+    return tuple(changes)
+
+
+def _find_lease_changes(target: Target, lease: Sample | FailedSample | None) -> Iterator[Drift]:
+    """Yield how a target's lease has changed since the plan: gone, granted anew, or new keys."""
+    if isinstance(lease, LeaseNotFound):
+        yield LeaseGoneAlready()
+    elif isinstance(lease, LeaseSample):
+        if lease.granted_ttl_s != target.granted_ttl_s:
+            yield TtlChanged(target.granted_ttl_s, lease.granted_ttl_s)
+        # The extra second allows for rounding, and for the clocks of the scan and of this read.
+        elif lease.asked_at + lease.remaining_ttl_s > (target.expires_by or math.inf) + 1:
+            yield KeptAliveAgain()
+        if target.action is Action.REVOKE:
+            yield from _find_unapproved_keys(target, lease)
+
+
+def _find_unapproved_keys(target: Target, lease: LeaseSample) -> Iterator[Drift]:
+    """Yield a change for each key that revoking the lease would delete, but the plan lacks."""
+    if lease.attached_keys is None:
+        yield KeysUnseen(None)
+        return
+    approved = {key.key for key in target.affected_keys}
+    yield from (KeyAdded(key) for key in lease.attached_keys if key not in approved)
+
+
+def _find_holder_changes(approved_hold: ApprovedHold, current: CurrentState) -> Iterator[Drift]:
+    """Yield a change if the planned holder has lost the lock, or the planned waiter acquired it."""
+    lock = find_lock(current.locks, approved_hold)
+    holders = (lock.holder, *lock.sharers) if lock and lock.holder else ()
+    is_holder = any(key.key == approved_hold.hold.key for key in holders)
+    if is_holder is not approved_hold.is_holder:
+        yield HolderChanged(approved_hold.lock.name, holders[0].key if holders else None)

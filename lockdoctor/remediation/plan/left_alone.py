@@ -1,0 +1,51 @@
+"""Describe a finding that a command leaves alone, and how another command could select it."""
+
+from __future__ import annotations
+
+from lockdoctor.core.evidence.queue import CheapestBreak
+from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, first_evidence
+from lockdoctor.core.write_policy.reasons import RefusalReason
+from lockdoctor.core.write_policy.request import Caller, Request
+from lockdoctor.core.write_policy.rules import Outcome, decide, has_finding
+from lockdoctor.remediation.plan.candidates import Contender
+from lockdoctor.remediation.plan.model import LeftAlone
+
+
+def describe_left_alone(contender: Contender, reasons: tuple[RefusalReason, ...]) -> LeftAlone:
+    """Return the entry for a key that the policy skipped for these reasons."""
+    queued, verdict, facts = contender.queued, contender.verdict, contender.facts
+    by_status = decide(facts, request_by_status(contender)).outcome
+    return LeftAlone(
+        lock=facts.lock,
+        key=queued.key.key,
+        verdict=facts.verdict,
+        status=facts.status or "",
+        reason=reasons[0],
+        has_selector=by_status is not Outcome.SKIP,
+        may_be_suggested=verdict is not None and _may_be_suggested(contender),
+        is_session_shared=queued.is_session_shared,
+        is_presumed_leader=queued.report.is_presumed_leader,
+    )
+
+
+def request_by_status(contender: Contender) -> Request:
+    """Return the request of a script whose --verdict is this key's status."""
+    facts = contender.facts
+    verdicts = frozenset([facts.verdict] if facts.verdict else ())
+    return Request(verdicts=verdicts, statuses=frozenset([facts.status or ""]))
+
+
+def _may_be_suggested(contender: Contender) -> bool:
+    """Return whether a command that names the key would be accepted, and is good advice."""
+    queued, verdict, facts = contender.queued, contender.verdict, contender.facts
+    if not has_finding(facts) or facts.may_be_waiter or facts.is_new_holder:
+        return False
+    if queued.report.is_presumed_leader or (facts.waits_for and facts.waits_for.is_likely_cause):
+        return False
+    # Revoking the cheapest session in a cycle ends the deadlock.
+    if verdict and verdict.kind in DEADLOCK_VERDICTS:
+        cheapest = first_evidence([verdict], CheapestBreak)
+        if cheapest is None or cheapest.lease != facts.lease_id:
+            return False
+    by_name = Request(caller=Caller.PROMPT, names=(facts.lock,))
+    return decide(facts, by_name).outcome <= Outcome.ASK
