@@ -420,16 +420,12 @@ class Rule(NamedTuple):
         if scope is Scope.WHOLE_PREFIX:
             response = self.by_whole_prefix
         outcome = response.at_prompt if request.may_ask else response.in_script
-        if self is POSSIBLE_WAITER and scope is Scope.PREFIX and request.caller is Caller.SCRIPT:
-            return Outcome.ALLOW  # a script that sets the kind gets every key of the queue
         if request.force and self.is_forceable:
             # --sessions --force takes every idle lease, since such leases have no names to give.
             is_lifted = scope is Scope.NAME or is_keyless or outcome is Outcome.REFUSE
             return Outcome.ALLOW if is_lifted else outcome
         return outcome
 
-
-POSSIBLE_WAITER = Rule(possible_waiter, OK, SKIP, OK)
 
 # fmt: off
 KEY_RULES = (
@@ -442,8 +438,8 @@ KEY_RULES = (
     Rule(guessed_lock,              ASK,     OFFER,     REFUSE),
     Rule(guessed_other_kind,        OK,      SKIP,      REFUSE),
     Rule(kind_from_another_config,  ASK,     ASK,       REFUSE),
-    Rule(waiter,                    OK,      OK,        SKIP),
-    POSSIBLE_WAITER,
+    Rule(waiter,                    OK,      SKIP,      SKIP),
+    Rule(possible_waiter,           OK,      SKIP,      OK),
     Rule(within_limit,              REFUSE,  SKIP,      OK,      FORCEABLE),
     Rule(no_finding,                REFUSE,  SKIP,      OK,      FORCEABLE),
     Rule(not_kept_alive,            ASK,     SKIP,      OK,      FORCEABLE),

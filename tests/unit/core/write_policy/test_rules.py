@@ -1,0 +1,278 @@
+"""Each rule of the write policy on both sides, and what must hold for all facts and requests."""
+
+from __future__ import annotations
+
+from datetime import date
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import fields, replace
+
+from lockdoctor.core.evidence.queue import HolderWaits
+from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.policy import TreatSettings
+from lockdoctor.core.model.verdict import Accepted, VerdictKind
+from lockdoctor.core.write_policy import reasons, rules
+from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, TreatFacts
+from lockdoctor.core.write_policy.request import Caller, Request
+from lockdoctor.core.write_policy.rules import KEY_RULES, SESSION_RULES, Outcome, decide
+from tests.support.effort import examples
+
+KEY, LOCK, LEASE = b"/l/job/a1", b"/l/job", 0xA1
+LEAK = Facts(
+    key=KEY,
+    lock=LOCK,
+    lease_id=LEASE,
+    held_s=60.0,
+    verdict=VerdictKind.LEAKED_LOCK,
+    status="leaked",
+    is_proven=True,
+)
+SESSION = Facts(
+    lease_id=LEASE,
+    verdict=VerdictKind.LEAKED_SESSION,
+    has_session_leak=True,
+    is_in_session_leak=True,
+    is_leak_likely=True,
+    is_abandoned=True,
+)
+FOREIGN = reasons.ForeignLimit("lockdoctor.toml")
+ACCEPTED = Accepted(date(2999, 1, 1), "known")
+SUSPECT = {"verdict": VerdictKind.SUSPECTED_LEAK, "status": "blocking", "is_proven": False}
+UNKNOWN = {"verdict": VerdictKind.UNDETERMINED, "status": "unknown", "is_proven": False}
+OUTSIDE, INSIDE = OtherKey(b"/services/a", is_outside=True), OtherKey(b"/l/b", is_outside=False)
+
+
+def revoked(*others, key_count=2, **more):
+    lease = LeaseFacts(action_revokes=True, key_count=key_count, other_keys=others, **more)
+    return {"lease": lease}
+
+
+def outcomes(facts, **flags):
+    """Return the outcomes by name and by prefix, each at a prompt and in a script."""
+    by_name = {"names": (LOCK,)} if facts.key else {"leases": (LEASE,)}
+    requests = (
+        Request(caller=caller, **scope, **flags)
+        for scope in (by_name, {})
+        for caller in (Caller.PROMPT, Caller.SCRIPT)
+    )
+    return " ".join(decide(facts, request).outcome.name.lower() for request in requests)
+
+
+ALLOWED, REFUSED = "allow allow allow allow", "refuse refuse refuse refuse"
+ASKED, OFFERED = "ask refuse ask refuse", "ask refuse ask skip"
+ONLY_BY_FORCE, ONLY_BY_NAME = "refuse refuse skip skip", "allow allow skip skip"
+ASKED_BY_NAME, REFUSED_BY_PREFIX = "ask refuse skip skip", "allow allow refuse refuse"
+
+KEY_CASES = {
+    # rule: the facts and flags of its risk, its outcomes, and the nearest facts without the risk
+    "too_young": ({"held_s": 59.9}, {"min_held_s": 60.0}, ONLY_BY_FORCE, {}),
+    "new_holder": ({"is_new_holder": True}, {}, "refuse refuse allow allow", {}),
+    "product_key": ({"is_product_key": True}, {}, REFUSED_BY_PREFIX, {}),
+    "data_under_a_lock": ({"has_lock_under_name": True}, {}, REFUSED, {}),
+    "unknown_kind": ({"may_be_data": True}, {}, REFUSED, {}),
+    "guessed_lock": ({"is_guessed_lock": True, "is_kind_likely": True}, {}, OFFERED, {}),
+    "guessed_other_kind": ({"is_kind_likely": True}, {}, ONLY_BY_NAME, {}),
+    "kind_from_another_config": ({"foreign_kind": FOREIGN}, {}, ASKED, {}),
+    "waiter": ({"is_waiter": True}, {}, ONLY_BY_NAME, {}),
+    "possible_waiter": ({"may_be_waiter": True}, {}, ONLY_BY_NAME, {}),
+    "within_limit": (
+        {**SUSPECT, "pending_limit_s": 3600.0},
+        {"statuses": frozenset({"blocking"})},
+        ONLY_BY_FORCE,
+        SUSPECT,
+    ),
+    "no_finding": (UNKNOWN, {}, ONLY_BY_FORCE, {}),
+    "not_kept_alive": ({**UNKNOWN, "has_stopped": True}, {}, ASKED_BY_NAME, {}),
+    "nearly_declared": ({"nearly_declared_by": b"/l/Job"}, {}, REFUSED, {}),
+    "few_keepalives": ({"has_few_keepalives": True}, {}, OFFERED, {}),
+    "unselected_leak": (SUSPECT, {}, OFFERED, {}),
+    "unselected_finding": ({"verdict": VerdictKind.ETERNAL_LOCK}, {}, ASKED_BY_NAME, {}),
+    "allowed_elsewhere": ({"allowed_by_cluster": "prod"}, {}, REFUSED, {}),
+    "limit_from_another_config": ({"foreign_limit": FOREIGN}, {}, ASKED, {}),
+    "holder_is_waiting": ({"waits_for": HolderWaits(b"/l/b")}, {}, REFUSED, {}),
+    "holder_has_queued": (
+        {"waits_for": HolderWaits(b"/l/b", is_attempt=True)},
+        {},
+        REFUSED_BY_PREFIX,
+        {},
+    ),
+    "accepted": ({"accepted": ACCEPTED}, {}, ONLY_BY_FORCE, {}),
+    "changed_hands": ({"has_changed_hands": True}, {}, REFUSED, {}),
+    "impossible_write": (revoked(alarm="CORRUPT"), {}, REFUSED, revoked(alarm="NOSPACE")),
+    "unlisted_keys": (revoked(key_count=None), {}, REFUSED, {"lease": LeaseFacts(key_count=None)}),
+    "too_many_keys": (revoked(key_count=11), {}, REFUSED, revoked(key_count=10)),
+    "keys_outside": (revoked(OUTSIDE), {}, REFUSED, {"lease": LeaseFacts(other_keys=(OUTSIDE,))}),
+    "other_keys": (revoked(INSIDE), {}, REFUSED, {"lease": LeaseFacts(other_keys=(INSIDE,))}),
+}
+SESSION_CASES = {
+    "impossible_write": (revoked(alarm="CORRUPT"), REFUSED),
+    "session_without_leak": (
+        {"has_session_leak": False, "is_in_session_leak": False},
+        ONLY_BY_FORCE,
+    ),
+    "session_not_abandoned": ({"is_abandoned": False}, OFFERED),
+    "limit_from_another_config": ({"foreign_limit": FOREIGN}, ASKED),
+    "unlisted_keys": (revoked(key_count=None), REFUSED),
+}
+
+
+@pytest.mark.parametrize("rule", KEY_RULES, ids=lambda rule: rule.find_risk.__name__)
+def test_rule_for_keys_objects_to_its_risk_and_not_to_the_nearest_case(rule):
+    risk, flags, expected, nearest = KEY_CASES[rule.find_risk.__name__]
+    risky, named = replace(LEAK, **risk), Request(names=(LOCK,), **flags)
+
+    assert rule.find_risk(risky, named) is not None
+    assert outcomes(risky, **flags) == expected
+    assert outcomes(replace(LEAK, **nearest), **flags) == ALLOWED
+    is_forced = decide(risky, replace(named, force=True)).outcome is Outcome.ALLOW
+    assert is_forced == (rule.is_forceable or expected.startswith("allow allow"))
+
+
+@pytest.mark.parametrize("rule", SESSION_RULES, ids=lambda rule: rule.find_risk.__name__)
+def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session(rule):
+    risk, expected = SESSION_CASES[rule.find_risk.__name__]
+    risky = replace(SESSION, **risk)
+
+    assert rule.find_risk(risky, Request()) is not None
+    assert (outcomes(risky), outcomes(SESSION)) == (expected, ALLOWED)
+    assert outcomes(risky, force=True) == (ALLOWED if rule.is_forceable else expected)
+
+
+@pytest.mark.parametrize(
+    ("facts", "flags", "expected"),
+    [
+        ({**SUSPECT, "is_new_holder": True}, {}, ONLY_BY_FORCE),
+        ({"verdict": VerdictKind.DEADLOCK}, {}, ONLY_BY_NAME),
+        ({"verdict": VerdictKind.DEADLOCK, "is_proven": False}, {}, ASKED_BY_NAME),
+        (SUSPECT, {"force": True}, "allow allow ask skip"),
+        (SUSPECT, {"verdicts": frozenset({VerdictKind.SUSPECTED_LEAK})}, ONLY_BY_FORCE),
+        (
+            {**SUSPECT, "is_strong_suspect": True},
+            {"verdicts": frozenset({VerdictKind.SUSPECTED_LEAK})},
+            ALLOWED,
+        ),
+        ({}, {"statuses": frozenset({"blocking"})}, ONLY_BY_FORCE),
+        ({**UNKNOWN, "has_stopped": True, "waits_for": HolderWaits(b"/r")}, {}, ONLY_BY_FORCE),
+        (revoked(OUTSIDE._replace(is_intent=True)), {}, "allow refuse allow refuse"),
+        (revoked(OUTSIDE), {"outside_keys": True}, ALLOWED),
+        ({"is_quarantine_futile": True}, {"action": Action.QUARANTINE}, REFUSED),
+    ],
+)
+def test_rules_combine(facts, flags, expected):
+    assert outcomes(replace(LEAK, **facts), **flags) == expected
+
+
+def test_refusal_of_a_key_that_may_be_data_gives_no_advice_for_other_reasons():
+    facts = replace(LEAK, is_guessed_lock=True, resembles_other_kind=True, **UNKNOWN)
+
+    decision = decide(facts, Request(caller=Caller.PROMPT, names=(LOCK,)))
+
+    assert decision.reasons == (reasons.KindUnknown(KEY),)
+
+
+def rarely(value, default=None):
+    """Most risks must be absent, or nearly every example would be refused."""
+    return st.sampled_from([default] * 7 + [value])
+
+
+@st.composite
+def any_facts(draw):
+    flags = [field.name for field in fields(Facts) if field.type is bool]
+    stuck = [
+        kind for kind in VerdictKind if kind in rules.SELECTABLE_VERDICTS | rules.NAMED_VERDICTS
+    ]
+    lease = LeaseFacts(
+        action_revokes=draw(st.booleans()),
+        key_count=draw(st.sampled_from([1, 1, 1, 1, 11, None])),
+        other_keys=draw(rarely((draw(st.sampled_from([INSIDE, OUTSIDE])),), ())),
+    )
+    chosen = draw(st.lists(st.sampled_from(flags), max_size=4))
+    base = draw(st.sampled_from([LEAK, LEAK, LEAK, SESSION]))
+    return replace(
+        base,
+        verdict=draw(st.sampled_from([VerdictKind.LEAKED_LOCK] * 4 + stuck + [None])),
+        status=draw(st.sampled_from(["suspect", "blocking"])),
+        pending_limit_s=draw(rarely(3600.0)),
+        waits_for=draw(rarely(HolderWaits(b"/l/b", draw(st.booleans())))),
+        accepted=draw(rarely(ACCEPTED)),
+        nearly_declared_by=draw(rarely(b"/l/Job")),
+        foreign_limit=draw(rarely(FOREIGN)),
+        foreign_kind=draw(rarely(FOREIGN)),
+        lease=lease,
+        **{name: not getattr(base, name) for name in chosen},
+    )
+
+
+def all_requests():
+    """Yield every combination of a scope, a --verdict and the overrides."""
+    scopes = [
+        {},
+        {"names": (LOCK,)},
+        {"keys": (KEY,)},
+        {"leases": (LEASE,)},
+        {"whole_prefix": True},
+    ]
+    selections = [
+        {},
+        {"verdicts": rules.SELECTABLE_VERDICTS},
+        {"statuses": frozenset({"suspect", "blocking"})},
+    ]
+    overrides = [{}, {"force": True}, {"outside_keys": True, "max_keys": 20}]
+    for scope in scopes:
+        for selection in selections:
+            yield from (Request(**scope, **selection, **override) for override in overrides)
+
+
+REQUESTS = list(all_requests())
+TREATABLE = TreatFacts(
+    settings=TreatSettings(how=Action.REVOKE, min_held_s=1.0, min_runs=1),
+    is_kind_configured=True,
+    has_seen_keepalive=True,
+)
+
+
+@examples(2000)
+@given(any_facts())
+def test_script_is_never_allowed_what_a_prompt_would_not_offer(facts):
+    for request in REQUESTS:
+        if decide(facts, request).outcome is Outcome.ALLOW:
+            assert decide(facts, replace(request, caller=Caller.PROMPT)).outcome <= Outcome.ASK
+        else:
+            assert decide(facts, request).reasons
+
+
+@examples(2000)
+@given(any_facts())
+def test_treat_is_never_allowed_what_a_script_is_not(facts):
+    treat = Request(caller=Caller.TREAT, keys=(KEY,))
+    if decide(replace(facts, treat=TREATABLE), treat).outcome is Outcome.ALLOW:
+        assert decide(facts, Request()).outcome is Outcome.ALLOW
+        assert facts.is_confirmed_leak
+
+
+def test_treat_is_allowed_a_confirmed_leak():
+    treat = Request(caller=Caller.TREAT, keys=(KEY,))
+
+    assert decide(replace(LEAK, treat=TREATABLE), treat).outcome is Outcome.ALLOW
+
+
+@examples(2000)
+@given(
+    any_facts(),
+    st.sampled_from(
+        [
+            {"is_waiter": True},
+            {"may_be_waiter": True},
+            {"waits_for": HolderWaits(b"/l/b")},
+            revoked(INSIDE),  # such as the session's key in another queue, outside a deadlock
+        ]
+    ),
+    st.sampled_from(Caller),
+)
+def test_waiter_is_deleted_only_by_name_or_with_an_override(facts, waiting, caller):
+    facts = replace(facts, key=KEY, **waiting)
+    for request in REQUESTS:
+        if decide(facts, replace(request, caller=caller)).outcome <= Outcome.ASK:
+            assert request.is_named or request.force or request.whole_prefix
