@@ -136,13 +136,14 @@ def test_locks_with_unselected_verdict_are_counted() -> None:
     assert not select_candidates(report, Selection(leases=(HOLDER,))).left_alone
 
 
-def test_verdict_on_leaseless_waiter_does_not_select_the_holder() -> None:
+def test_leaseless_waiter_is_selected_only_by_name_and_never_selects_the_holder() -> None:
     waiting = a_key(b"/my-lock/orders/694d7a1b2c3d4e5f", lease_id=0, create_revision=20)
     lock = replace(a_lock(), waiters=(waiting,))
     verdict = a_verdict(VerdictKind.ETERNAL_LOCK, lock=lock, key=waiting.key, leases=())
-    candidate = the_candidate(a_lock_report(lock, verdict), selection=ETERNAL)
-    target = planned(candidate, ETERNAL)
+    report, named = a_lock_report(lock, verdict), replace(ETERNAL, keys=(waiting.key,))
+    target = planned(the_candidate(report, selection=named), named)
 
+    assert select_candidates(a_report(report), ETERNAL).candidates == []
     assert isinstance(target, Target)
     assert (target.action, target.holds) == (Action.RELEASE, (waiting,))
     assert not target.approved_holds[0].is_holder

@@ -40,3 +40,18 @@ def test_only_a_long_wait_protects_the_lock(tmp_path, capfd, line, is_long_wait)
         incident.run(line)
 
         assert (b"/l/slow/%x" % holder in cluster.key_names) is is_long_wait
+
+
+def test_treat_that_frees_a_mutex_keeps_the_key_that_it_protects(incident):
+    Path("lockdoctor.toml").write_text(f"{CONFIG}treat_max_per_run = 2\n")
+    incident.lock("/l/state")
+    incident.run("check /l/")
+    incident.cluster.clock.advance(50)
+    incident.cluster.put(b"/l/state", b"data", incident.cluster.session(15))
+    for _ in range(3):
+        incident.run("check /l/")
+        incident.cluster.clock.advance(50)
+
+    incident.run("check /l/ --treat")
+
+    assert incident.cluster.key_names == {b"/l/state"}
