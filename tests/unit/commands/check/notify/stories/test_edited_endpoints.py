@@ -31,7 +31,7 @@ def leases(incident):
     return {name: incident.lock(name) for name in ("/jobs/open", "/jobs/ends")}
 
 
-@pytest.mark.parametrize("edits", [["abd"], ["x"], ["abcd", "abc"], ["abd", "aed"]], ids=str)
+@pytest.mark.parametrize("edits", [["abx"], ["x"], ["abcx", "abc"], ["abx", "ayx"]], ids=str)
 def test_open_leak_is_not_new_and_one_that_ended_is_resolved(incident, leases, edits):
     assert mails(incident).count("(new)") == 2
     for hosts in edits[:-1]:
