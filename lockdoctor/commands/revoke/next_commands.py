@@ -104,8 +104,10 @@ class RevokeSuggestions(Struct, frozen=True):
         if not keys or max(map(len, keys)) > MAX_NAME_BYTES:
             flags = {**_NO_OTHER_TARGETS, **changes}
             return self._build_revoke(flags, [refusal.lease_id]) if refusal.lease_id else None
-        # Select by key: the lease may hold other locks, and the lock may have a new holder by the
-        # time the command is run.
+        # --force gets the key: the lock may have a healthy new holder when the command is run.
+        is_forced = self.flags.force or "--force" in changes
+        if (name := _find_name(refusal)) and not (is_forced or refusal.more_keys):
+            return self._build_revoke({**_NO_OTHER_TARGETS, **changes}, [name])
         return self._build_revoke({**_NO_OTHER_TARGETS, "--lock-key": keys, **changes}, count=1)
 
     def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
@@ -120,8 +122,20 @@ class RevokeSuggestions(Struct, frozen=True):
             )
         others = (lock for lock in suggested if not (lock.has_selector and is_status_safe))
         if named := [lock for lock in others if len(lock.key) <= MAX_NAME_BYTES][:MAX_NAMED_KEYS]:
-            flags = {"--lock-key": [lock.key for lock in named], **_PROMPT}
-            yield self._build_revoke({**flags, **self._keep_if_shared(named)}, count=len(named))
+            names = {lock.key: None if self.flags.force else _find_name(lock) for lock in named}
+            keys = [key for key, name in names.items() if name is None]
+            flags = {"--lock-key": keys, **_PROMPT, **self._keep_if_shared(named)}
+            yield self._build_revoke(flags, list(filter(None, names.values())), count=len(named))
+
+    def inspect_as_lock(self, refusal: Refusal) -> str | None:
+        """Return the `show` command that gives a verdict on a named key of unknown kind."""
+        is_named = self.flags.target or parse_lock_keys(self.flags)
+        is_only_unknown = all(type(reason) is reasons.KindUnknown for reason in refusal.reasons)
+        name = _find_name(refusal)
+        if not (name and is_named and is_only_unknown and refusal.may_be_a_lock):
+            return None
+        flags = {"--kind": "lock", **self._pick_flags(_HISTORY_FLAGS)}
+        return show_name_command(name, self.user_flags.without("--journal"), flags)
 
     def _keep_if_shared(self, targets: Sequence[LeftAlone | Refusal]) -> dict[str, FlagValue]:
         """Return the flag that keeps a suggestion from ending a shared session, if it would."""
@@ -230,6 +244,12 @@ def parse_lock_keys(flags: RevokeFlags) -> list[bytes]:
     """Return the keys named with --lock-key and --lock-key-hex, as bytes."""
     in_hex = (decode_hex_flag("--lock-key-hex", text) for text in flags.lock_key_hex)
     return [*map(os.fsencode, flags.lock_key), *in_hex]
+
+
+def _find_name(target: LeftAlone | Refusal) -> bytes | None:
+    """Return the lock's name, if that can be an argument and selects exactly the target's key."""
+    name = target.lock
+    return name if name is not None and target.is_sole_holder and is_nameable(name) else None
 
 
 def _format_flag_value(value: object) -> FlagValue:

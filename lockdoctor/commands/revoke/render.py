@@ -325,8 +325,12 @@ def _render_refusal(refusal: Refusal, commands: RevokeSuggestions) -> Parts:
     if refusal.lease_id:
         names.append(f"lease {hex_id(refusal.lease_id)}")
     yield Text.assemble((label, "bold yellow"), f": {', '.join(names)}")
-    yield indented(format_refusal_reasons(refusal.reasons))
-    if (line := commands.override_refusal(refusal)) is not None:
+    if line := commands.inspect_as_lock(refusal):
+        yield indented(f"{refusal.reasons[0].sentence()} If it is a lock:")
+    else:
+        yield indented(format_refusal_reasons(refusal.reasons))
+        line = commands.override_refusal(refusal)
+    if line:
         yield NoWrapText(f"    {line}")
 
 

@@ -408,7 +408,11 @@ def _confirm_and_execute(
 
 def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_prefixes: bool) -> str:
     """Return the message that says why a plan was not executed, and how to execute it."""
-    text = f"Dry run. {NOTHING_CHANGED}" if run.flags.dry_run else NOTHING_CHANGED
+    text = NOTHING_CHANGED
+    if run.flags.dry_run:
+        text = f"Dry run. {text}"
+        if _keeps_session_by_default(run.flags, plan):
+            text += " With --yes, the lease stays only if you add --how release."
     if plan.offered and all(target.expires_by for target in plan.offered):
         return f"{text} To be asked about a holder that is not kept alive, use a terminal."
     if plan.offered and build_selection(run.flags).is_named:
@@ -433,12 +437,17 @@ def _explain_how_to_confirm(flags: RevokeFlags, plan: RevokePlan) -> str:
 
 
 def _format_yes_flags(flags: RevokeFlags, plan: RevokePlan) -> str:
-    """Return the flags that skip the prompt. --yes alone would end the sessions the plan keeps."""
+    """Return the flags that execute this very plan without a prompt."""
+    return "--how release --yes" if _keeps_session_by_default(flags, plan) else "--yes"
+
+
+def _keeps_session_by_default(flags: RevokeFlags, plan: RevokePlan) -> bool:
+    """Return whether the plan keeps a shared session that --yes alone would end."""
     is_kept = any(
         target.is_session_shared and target.action is Action.RELEASE
         for target in (*plan.targets, *plan.offered)
     )
-    return "--how release --yes" if is_kept and not (flags.how or flags.from_plan) else "--yes"
+    return is_kept and not (flags.how or flags.from_plan)
 
 
 async def _execute_and_verify(

@@ -82,7 +82,7 @@ class Facts(Struct, frozen=True, kw_only=True):
     is_kind_likely: bool = False
     """Its kind is a guess, whether that is a lock, an election or a registration."""
     resembles_other_kind: bool = False
-    """It also looks like a leader, a registration, a waiter or data."""
+    """Its kind is uncertain, and it looks like a leader, a registration, a waiter or data."""
     is_product_key: bool = False
     """It is a known product's leader, registration or data. No --kind changes that."""
     has_lock_under_name: bool = False

@@ -57,7 +57,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             may_be_data=lock.may_be_data(key),
             is_guessed_lock=known.is_guessed_lock,
             is_kind_likely=known.basis.is_likely,
-            resembles_other_kind=known.is_guessed_lock
+            resembles_other_kind=not known.basis.is_certain
             and (may_be_waiter or _resembles_other_kind(key)),
             is_product_key=lock.has_fixed_kind and key in lock.contenders,
             is_waiter=not self.is_holder,

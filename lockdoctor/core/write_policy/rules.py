@@ -81,8 +81,8 @@ def decide(facts: Facts, request: Request) -> Decision:
             objections.append((outcome, reason))
     strictest = max((outcome for outcome, _ in objections), default=Outcome.ALLOW)
     found = [reason for outcome, reason in objections if outcome is strictest]
-    if strictest is Outcome.REFUSE and objections[0][1].hides_other_reasons:
-        found = [objections[0][1]]
+    if strictest > Outcome.ASK and (first := objections[0][1]).hides_other_reasons:
+        found = [first] if strictest is Outcome.REFUSE else [first, *found]
     needs_answer = any(outcome is Outcome.ASK for outcome, _ in objections)
     return Decision(strictest, tuple(dict.fromkeys(found)), needs_answer)
 

@@ -24,6 +24,12 @@ class Contender(Struct, frozen=True):
     verdict: Verdict | None
     facts: Facts
 
+    @property
+    def is_sole_holder(self) -> bool:
+        """Return whether the lock's name selects exactly this key."""
+        lock = self.queued.report.lock
+        return lock.owners == (self.queued.key,) and not lock.foreign_holder
+
 
 class Candidate(Struct, frozen=True, kw_only=True):
     """A chosen lease, or a chosen key without a lease, before it is read again."""
@@ -48,11 +54,16 @@ class Candidate(Struct, frozen=True, kw_only=True):
         return any(contender.queued.is_session_shared for contender in self.contenders)
 
     def build_refusal(self, *reasons: RefusalReason) -> Refusal:
-        first = self.contenders[0].queued if self.contenders else None
+        if not self.contenders:
+            return Refusal(lease_id=self.lease_id, lock=None, key=None, reasons=reasons)
+        first, facts = self.contenders[0], self.contenders[0].facts
+        is_unrecognized = facts.may_be_data and facts.key == facts.lock
         return Refusal(
             lease_id=self.lease_id,
-            lock=first.report.lock.name if first else None,
-            key=first.key.key if first else None,
+            lock=facts.lock,
+            key=facts.key,
+            is_sole_holder=first.is_sole_holder,
+            may_be_a_lock=is_unrecognized and not facts.resembles_other_kind,
             more_keys=tuple(contender.queued.key.key for contender in self.contenders[1:]),
             reasons=reasons,
             is_session_shared=self.is_session_shared,

@@ -24,6 +24,7 @@ def describe_left_alone(contender: Contender, reasons: tuple[RefusalReason, ...]
         has_selector=by_status is not Outcome.SKIP,
         may_be_suggested=verdict is not None and _may_be_suggested(contender),
         is_session_shared=queued.is_session_shared,
+        is_sole_holder=contender.is_sole_holder,
         is_presumed_leader=queued.report.is_presumed_leader,
     )
 

@@ -6,7 +6,8 @@ A line gives a command, who runs it, and the result:
     allow       It is planned. A prompt confirms all such targets with one answer.
     ask         A prompt asks about it alone. Here, the answer is always yes.
     refuse      It was selected and refused, above all for the reason that follows.
-    nothing     The command did not select anything.
+    leave       It has a finding, but is left alone, for the reason that follows.
+    nothing     The command did not select or list anything.
 """
 
 from __future__ import annotations
@@ -162,9 +163,12 @@ def describe_plan(plan):
     for word, targets in (("allow", plan.targets), ("ask", plan.offered)):
         if targets:
             yield " ".join([word, *map(name_target, targets)])
-    for refusal in plan_to_json(plan)["refused"]:
+    document = plan_to_json(plan)
+    for refusal in document["refused"]:
         yield f"refuse {refusal['key'] or refusal['lease']} ({refusal['reasons'][0]['kind']})"
-    if not (plan.targets or plan.offered or plan.refused):
+    for lock in document["left_alone"]:
+        yield f"leave {lock['key']} ({lock['reason']['kind']})"
+    if not (plan.targets or plan.offered or plan.refused or plan.left_alone):
         yield "nothing"
 
 

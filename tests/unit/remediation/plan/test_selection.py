@@ -82,6 +82,7 @@ def test_holds_under_min_held_are_counted_or_refused_if_named(
             lock=lock,
             key=lock + b"/%d" % lease,
             reasons=(TooYoung(age_s, min_held_s),),
+            is_sole_holder=True,
         )
         for lease, lock, age_s in ages
         if lease not in selected

@@ -141,13 +141,13 @@ def test_later_key_of_a_possible_queue_can_be_named(incident):
     assert keys_of(incident) == set(QUEUE[:2])
 
 
-@pytest.mark.parametrize("flags", ["--verdict suspect", "--whole-prefix"])
-def test_script_with_a_kind_can_still_select_every_lock_with_a_random_name(incident, flags):
+@pytest.mark.parametrize(("flags", "deleted"), [("--verdict suspect", 1), ("--whole-prefix", 3)])
+def test_script_takes_a_possible_waiter_only_with_an_override(incident, flags, deleted):
     put(incident, *QUEUE)
 
     incident.run(f"revoke --prefix /lock/ --kind lock {flags} --yes")
 
-    assert keys_of(incident) == set()
+    assert keys_of(incident) == set(QUEUE[deleted:])
 
 
 def test_other_key_is_charted_but_not_accused(incident):

@@ -65,6 +65,7 @@ def test_leaker_that_polls_a_running_job_is_freed_by_name_and_the_job_never(inci
     leaker, job = poll_a_job(incident)
 
     (step,) = revoke_steps(incident.run(f"{line} --max-hold 35s", typed="\n"))
+    assert step.startswith("lockdoctor revoke /l/orders ")
     assert f"/l/orders/{leaker:x}" in keys_of(incident)
 
     screen = incident.run(step, typed="/l/orders\n")

@@ -116,7 +116,7 @@ def test_script_is_told_how_to_free_a_leak_that_is_a_lock_only_by_name(incident)
         (JOB, "worker-1", "--prefix /my-lock/ --whole-prefix"),
         (JOB, "10.0.0.1:80", JOB),
         ("/my-lock/leader", "worker-1", "/my-lock/leader"),
-        ("/app/state", "worker-1", "/app/state"),
+        ("/app/state", "worker-1", "--prefix /app/ --whole-prefix"),
     ],
 )
 def test_refusal_suggests_no_kind_for_a_prefix_or_an_unlikely_lock(incident, key, value, selection):

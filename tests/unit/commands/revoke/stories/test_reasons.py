@@ -1,0 +1,73 @@
+"""A command that frees nothing says why, and what the user can do next."""
+
+import re
+import uuid
+from pathlib import Path
+
+import pytest
+
+from tests.support.commands.incident import keys_of, put, revoke_steps, unwrapped
+
+ACCEPT = """
+[[accept]]
+lock = "/locks/known"
+verdict = "leaked-lock"
+until = 2999-01-01
+reason = "x"
+"""
+
+
+def test_script_lists_each_finding_that_it_leaves_alone_with_the_real_reason(incident):
+    Path("lockdoctor.toml").write_text(ACCEPT)
+    cluster = incident.cluster
+    cluster.put(b"/locks/export", uuid.uuid1().bytes, cluster.grant(3600))
+    incident.lock("/locks/known")
+    put(incident, "/locks/hand-made")
+    line = "revoke -p /locks/ --max-hold 5s --yes"
+
+    left_alone = incident.json(line)["plan"]["left_alone"]
+    screen = unwrapped(incident.run(line))
+
+    assert {lock["lock"]: lock["reason"]["text"][:18] for lock in left_alone} == {
+        "/locks/export": "Too few keepalives",
+        "/locks/known": "Accepted in lockdo",
+        "/locks/hand-made": "/locks/hand-made i",
+    }
+    assert all(
+        f"{lock['lock']} (leaked): {lock['reason']['text'][:18]}" in screen for lock in left_alone
+    )
+    assert len(keys_of(incident)) == 3
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+@pytest.mark.parametrize("limit", ["", "--max-hold 5s"])
+def test_dry_run_says_if_yes_would_end_a_session_that_it_keeps(incident, is_shared, limit):
+    session = incident.cluster.session(15)
+    if is_shared:
+        incident.job("/l/other", session)
+    incident.lock("/l/job", session)
+
+    screen = unwrapped(incident.run(f"revoke /l/job {limit} --dry-run"))
+
+    assert ("lease stays" in screen, "--how release" in screen.partition("Dry run")[2]) == (
+        is_shared,
+        is_shared,
+    )
+
+
+def test_unrecognized_key_is_freed_by_the_printed_steps(incident):
+    put(incident, "/jobs/nightly")
+
+    (show,) = re.findall(r"lockdoctor show .*", incident.run("revoke /jobs/nightly", typed=""))
+    (revoke,) = revoke_steps(incident.run(show))
+    incident.run(revoke, typed="/jobs/nightly\n")
+
+    assert show == "lockdoctor show /jobs/nightly --kind lock"
+    assert keys_of(incident) == set()
+
+
+@pytest.mark.parametrize(("key", "has_lease"), [("/services/web-1", True), ("/app/config", False)])
+def test_key_that_looks_like_a_registration_or_data_gets_no_step(incident, key, has_lease):
+    incident.cluster.put(key.encode(), b"x", incident.cluster.session(15) if has_lease else 0)
+
+    assert "--kind" not in incident.run(f"revoke {key}", typed="")
