@@ -19,7 +19,6 @@ from lockdoctor.commands.revoke.options import RevokeFlags
 from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.model.history_rows import StoredScan
-from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.core.write_policy import reasons
 from lockdoctor.options.cluster import LimitFlags, decode_hex_flag, select_prefixes
@@ -75,8 +74,6 @@ _HISTORY_FLAGS = ("--history", "--no-history")
 _EXECUTION_FLAGS = ("--verify", "--pause", "--continue-on-error", *_HISTORY_FLAGS)
 _NO_OTHER_TARGETS: Flags = {"--lock-key": None, "--sessions": None, "--whole-prefix": None}
 """Flag changes that drop every other way of selecting targets; None removes a flag."""
-_PROMPT: Flags = {"--plan": None, "--verdict": None}
-"""Flag changes that let a command ask. Like --yes, these two flags rule out a question."""
 
 
 class RevokeSuggestions(Struct, frozen=True):
@@ -92,14 +89,14 @@ class RevokeSuggestions(Struct, frozen=True):
         if self.flags.whole_prefix:
             changes["--force"] = True
         for reason in refusal.reasons:
-            overrides = _find_overrides(reason)
+            overrides = reason.find_way_out().flags
             if overrides is None:
                 return None
             changes |= overrides
-        if isinstance(selectors := changes.get("--verdict"), list):
+        if isinstance(status := changes.get("--verdict"), str):
             # The lease's other holds may have needed the default, or the user's own --verdict.
             kept = (self.flags.verdict or ["leaked"]) if refusal.more_keys else []
-            changes["--verdict"] = list(dict.fromkeys(map(str, (*kept, *selectors))))
+            changes["--verdict"] = list(dict.fromkeys((*kept, status)))
         keys = [] if refusal.key is None else [refusal.key, *refusal.more_keys]
         if not keys or max(map(len, keys)) > MAX_NAME_BYTES:
             flags = {**_NO_OTHER_TARGETS, **changes}
@@ -124,7 +121,7 @@ class RevokeSuggestions(Struct, frozen=True):
         if named := [lock for lock in others if len(lock.key) <= MAX_NAME_BYTES][:MAX_NAMED_KEYS]:
             names = {lock.key: None if self.flags.force else _find_name(lock) for lock in named}
             keys = [key for key, name in names.items() if name is None]
-            flags = {"--lock-key": keys, **_PROMPT, **self._keep_if_shared(named)}
+            flags = {"--lock-key": keys, **reasons.PROMPT_FLAGS, **self._keep_if_shared(named)}
             yield self._build_revoke(flags, list(filter(None, names.values())), count=len(named))
 
     def inspect_as_lock(self, refusal: Refusal) -> str | None:
@@ -152,7 +149,7 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def offer_idle_sessions(self, total: int) -> str:
         """Return a command that asks about every kept-alive keyless lease, and about no lock."""
-        flags = {**_NO_OTHER_TARGETS, **_PROMPT, "--sessions": True}
+        flags = {**_NO_OTHER_TARGETS, **reasons.PROMPT_FLAGS, "--sessions": True}
         return self._build_revoke(flags, count=total)
 
     def select_prefix(self, prefix: bytes) -> str:
@@ -262,34 +259,3 @@ def _format_flag_value(value: object) -> FlagValue:
         case list():
             return [str(item) for item in value]
     return str(value)
-
-
-def _find_overrides(reason: reasons.RefusalReason) -> Flags | None:
-    """Return the flag changes that get past a refusal; None if there are none that are safe."""
-    match reason:
-        case (
-            reasons.NotKeptAlive()
-            | reasons.NoLimit()
-            | reasons.FewKeepalives()
-            | reasons.NotALeak()
-        ):
-            return _PROMPT
-        case reasons.NotJudged(verdict=VerdictKind.LEAKED_SESSION | VerdictKind.SESSION_PILE_UP):
-            return _PROMPT
-        case reasons.NotJudged(selector=str(selector)):
-            return {"--verdict": [selector]}
-        case reasons.NotJudged() | reasons.NotOverLimit():
-            return {"--force": True}
-        case (
-            reasons.TooManyKeys()
-            | reasons.OutsideKeys()
-            | reasons.UnjudgedKeys()
-            | reasons.KeysUnseen()
-            | reasons.QueuePositionLost()
-        ):
-            return {"--how": "release"}
-        case reasons.HolderIsWaiting(is_attempt=True, limit_s=float()):
-            return {}  # naming the lock is enough
-        case reasons.NothingToRelease():
-            return {"--how": None}
-    return None

@@ -39,8 +39,7 @@ from lockdoctor.core.locks.leases import try_parse_lease_id
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.write_policy.request import Caller
-from lockdoctor.core.write_policy.rules import SELECTABLE_VERDICTS
+from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller
 from lockdoctor.errors import ClusterError, ConfigError, NotFoundError, OutputError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.files.inputs import PLAN as PLAN_FILE

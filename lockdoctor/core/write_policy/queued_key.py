@@ -17,8 +17,8 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import Note
 from lockdoctor.core.rules.renewal_evidence import expires_slowly
 from lockdoctor.core.write_policy.facts import Facts
-from lockdoctor.core.write_policy.request import Caller, Request
-from lockdoctor.core.write_policy.rules import NAMED_VERDICTS, SELECTABLE_VERDICTS, Outcome, decide
+from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
+from lockdoctor.core.write_policy.rules import NAMED_VERDICTS, Outcome, decide
 
 # Scripts that pass `--verdict suspected-leak --yes` rely on these three kinds of hold being left
 # alone, so the thresholds must not follow changes to the verdict rules.

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 import enum
-from typing import ClassVar
+from collections.abc import Mapping
+from typing import ClassVar, NamedTuple
 
 from lockdoctor.core.evidence.coverage import reason_text
 from lockdoctor.core.evidence.fact import Fact
@@ -12,10 +13,22 @@ from lockdoctor.core.formatting import at_least, count, display_name, duration, 
 from lockdoctor.core.locks.alarms import NOSPACE
 from lockdoctor.core.locks.leases import NoSampleReason
 from lockdoctor.core.model.verdict import SESSION_LEAKS, VerdictKind
+from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS
 
-USE_RELEASE = "Use --how release to delete only the lock's key."
-USE_FORCE = "Use --force to revoke it anyway."
-USE_TERMINAL = "To be asked about it, run this on a terminal without --yes."
+
+class WayOut(NamedTuple):
+    """What the user can do about a refusal, in words and as a suggested command."""
+
+    advice: str = ""
+    flags: Mapping[str, str | bool | None] | None = None
+    """The flags to set, or with None to remove. None if no command is safe to suggest."""
+
+
+PROMPT_FLAGS = {"--plan": None, "--verdict": None}
+"""The flag changes that let a command ask. Like --yes, these two flags rule out a question."""
+USE_TERMINAL = WayOut("To be asked about it, run this on a terminal without --yes.", PROMPT_FLAGS)
+USE_RELEASE = WayOut("Use --how release to delete only the lock's key.", {"--how": "release"})
+USE_FORCE = WayOut("Use --force to revoke it anyway.", {"--force": True})
 REVOKES_WHEN_FULL = "--how revoke still works."
 
 
@@ -27,10 +40,11 @@ class RefusalReason(Fact, frozen=True):
     Whether a refusal gives no further reason. For a key that may be data, their advice would lead
     the user to delete it step by step.
     """
+    way_out: ClassVar[WayOut] = WayOut()
 
-    def advice(self) -> str:
-        """Return what the user can do about the refusal; empty if there is no specific advice."""
-        return ""
+    def find_way_out(self) -> WayOut:
+        """Return what the user can do about the refusal. Some reasons choose by their fields."""
+        return self.way_out
 
 
 class Drift(RefusalReason, frozen=True):
@@ -43,18 +57,6 @@ class NotJudged(RefusalReason, frozen=True, tag="not-judged"):
     verdict: VerdictKind | None
     status: str | None = None
     """The key's STATUS, as shown in tables; None for a keyless lease."""
-
-    @property
-    def selector(self) -> str | None:
-        """Return the value of --verdict that selects the target; None if it needs --force."""
-        is_selectable = self.verdict in {
-            VerdictKind.LEAKED_LOCK,
-            VerdictKind.SUSPECTED_LEAK,
-            VerdictKind.ETERNAL_LOCK,
-        }
-        if self.verdict is None or not is_selectable:
-            return None
-        return self.status or self.verdict.status
 
     def sentence(self) -> str:
         match self.verdict:
@@ -71,51 +73,47 @@ class NotJudged(RefusalReason, frozen=True, tag="not-judged"):
             case verdict:
                 return f"Its status is {self.status or verdict.status}, not a confirmed leak."
 
-    def advice(self) -> str:
-        if self.verdict in SESSION_LEAKS:
-            return USE_TERMINAL
-        return f"Use --verdict {self.selector} to include it." if self.selector else USE_FORCE
+    def find_way_out(self) -> WayOut:
+        if self.verdict in SELECTABLE_VERDICTS:
+            status = self.status or self.verdict.status
+            return WayOut(f"Use --verdict {status} to include it.", {"--verdict": status})
+        return USE_TERMINAL if self.verdict in SESSION_LEAKS else USE_FORCE
 
 
-class NotKeptAlive(NotJudged, frozen=True, tag="not-judged"):
+class Unconfirmed(NotJudged, frozen=True, tag="not-judged"):
+    """Base class of the findings that no --verdict selects, but that a prompt asks about."""
+
+    def find_way_out(self) -> WayOut:
+        return USE_TERMINAL
+
+
+class NotKeptAlive(Unconfirmed, frozen=True, tag="not-judged"):
     """The holder sends no keepalives, which does not prove that it has stopped working."""
 
     def sentence(self) -> str:
         return "Its lease is not kept alive, but that is not a confirmed leak."
 
-    def advice(self) -> str:
-        return USE_TERMINAL
 
-
-class NoLimit(NotJudged, frozen=True, tag="not-judged"):
+class NoLimit(Unconfirmed, frozen=True, tag="not-judged"):
     """The lock was sampled only once, because no further sample could confirm a leak."""
 
     def sentence(self) -> str:
         return "It has no max_hold, so it cannot be a confirmed leak."
 
-    def advice(self) -> str:
-        return USE_TERMINAL
 
-
-class FewKeepalives(NotJudged, frozen=True, tag="not-judged"):
+class FewKeepalives(Unconfirmed, frozen=True, tag="not-judged"):
     """Too few keepalives were seen for an orphaned lease, so the key may be meant to expire."""
 
     def sentence(self) -> str:
         return "Too few keepalives were seen to confirm a leak, and some keys are meant to expire."
 
-    def advice(self) -> str:
-        return USE_TERMINAL
 
-
-class NotALeak(NotJudged, frozen=True, tag="not-judged"):
+class NotALeak(Unconfirmed, frozen=True, tag="not-judged"):
     """The lock is deadlocked or stalled, which selects it only by name and only if proven."""
 
     def sentence(self) -> str:
         what = "stall" if self.verdict is VerdictKind.STALLED_HOLDER else "deadlock"
         return f"A script frees it only by name, and only if the {what} is proven."
-
-    def advice(self) -> str:
-        return USE_TERMINAL
 
 
 class IsWaiter(RefusalReason, frozen=True, tag="is-waiter"):
@@ -128,6 +126,8 @@ class IsWaiter(RefusalReason, frozen=True, tag="is-waiter"):
 class NotOverLimit(RefusalReason, frozen=True, tag="not-over-limit"):
     """The lock blocks others, but its hold is not proven to be over the configured limit."""
 
+    way_out = USE_FORCE
+
     limit_s: float
 
     def sentence(self) -> str:
@@ -136,28 +136,23 @@ class NotOverLimit(RefusalReason, frozen=True, tag="not-over-limit"):
             f" {duration(self.limit_s)}."
         )
 
-    def advice(self) -> str:
-        return USE_FORCE
-
 
 class MayBeWaiting(RefusalReason, frozen=True, tag="may-be-waiting"):
     """The key is behind another in a possible queue, so its limit does not make it a leak."""
 
+    way_out = WayOut("Free the oldest key first, or use --force.")
+
     def sentence(self) -> str:
         return "It may be waiting behind an older key in its directory, so its age proves no leak."
-
-    def advice(self) -> str:
-        return "Free the oldest key first, or use --force."
 
 
 class KeyChangedHands(RefusalReason, frozen=True, tag="key-changed-hands"):
     """A one-key lock has passed to another holder by a put, which does not restart its age."""
 
+    way_out = WayOut("If its current holder is stuck, name the lock and use --force.")
+
     def sentence(self) -> str:
         return "Its key got a new value and a new lease, so its age may include earlier holders."
-
-    def advice(self) -> str:
-        return "If its current holder is stuck, name the lock and use --force."
 
 
 class AcceptedFinding(RefusalReason, frozen=True, tag="accepted-as-is"):
@@ -173,6 +168,8 @@ class AcceptedFinding(RefusalReason, frozen=True, tag="accepted-as-is"):
 class NearlyDeclared(RefusalReason, frozen=True, tag="nearly-declared"):
     """A [[lock]] in lockdoctor.toml misses the lock narrowly, and may be meant to protect it."""
 
+    way_out = WayOut("Fix that table, or give this lock a [[lock]] of its own.")
+
     written: bytes
     """The table's name or pattern."""
 
@@ -182,12 +179,11 @@ class NearlyDeclared(RefusalReason, frozen=True, tag="nearly-declared"):
             " nearly matches it."
         )
 
-    def advice(self) -> str:
-        return "Fix that table, or give this lock a [[lock]] of its own."
-
 
 class DeclaredElsewhere(RefusalReason, frozen=True, tag="declared-elsewhere"):
     """The address may lead to a cluster whose [[lock]] tables protect the hold."""
+
+    way_out = WayOut("Use --cluster to say which cluster it is.")
 
     cluster: str
 
@@ -197,12 +193,11 @@ class DeclaredElsewhere(RefusalReason, frozen=True, tag="declared-elsewhere"):
             " allows this hold."
         )
 
-    def advice(self) -> str:
-        return "Use --cluster to say which cluster it is."
-
 
 class ForeignLimit(RefusalReason, frozen=True, tag="foreign-limit"):
     """The write rests on an auto-discovered config file, which may be for another cluster."""
+
+    way_out = WayOut("Only if that file is meant for this cluster too, name it with --config.")
 
     file: str
     is_address_reused: bool = False
@@ -214,9 +209,6 @@ class ForeignLimit(RefusalReason, frozen=True, tag="foreign-limit"):
             else "it names other addresses"
         )
         return f"This rests on {safe(self.file)}, which may be for another cluster: {why}."
-
-    def advice(self) -> str:
-        return "Only if that file is meant for this cluster too, name it with --config."
 
 
 class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
@@ -241,37 +233,36 @@ class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
             return f"{text}."
         return f"{text}, which is not known to be over its limit of {duration(self.limit_s)}."
 
-    def advice(self) -> str:
+    def find_way_out(self) -> WayOut:
         if self.limit_s is None:
-            return "Free that one first, or use --force."
-        return "If it is not waiting for that job, name it." if self.is_attempt else USE_FORCE
+            return WayOut("Free that one first, or use --force.")
+        if self.is_attempt:  # a suggested command names its target, which is enough
+            return WayOut("If it is not waiting for that job, name it.", {})
+        return WayOut(USE_FORCE.advice)
 
 
 class KindUnknown(RefusalReason, frozen=True, tag="kind-unknown"):
     """The key may be data: neither its recipe nor the configuration identifies it as a lock."""
 
-    hides_other_reasons: ClassVar[bool] = True
+    way_out = WayOut("For locks in an unknown format, see `lockdoctor revoke --help`.")
+    hides_other_reasons = True
 
     key: bytes
 
     def sentence(self) -> str:
         return f"{display_name(self.key)} is not known to be a lock, and may be data."
 
-    def advice(self) -> str:
-        return "For locks in an unknown format, see `lockdoctor revoke --help`."
-
 
 class KindUnconfirmed(KindUnknown, frozen=True, tag="kind-unknown"):
     """The named key is a lock only by its name or its turns, which is not enough for a script."""
 
-    def advice(self) -> str:
-        return "If it is a lock, select only this key with --lock-key, and add --kind lock."
+    way_out = WayOut("If it is a lock, select only this key with --lock-key, and add --kind lock.")
 
 
 class GuardedByQueue(RefusalReason, frozen=True, tag="guarded-by-queue"):
     """The key has a lock queue under its name, so it is probably what that lock protects."""
 
-    hides_other_reasons: ClassVar[bool] = True
+    hides_other_reasons = True
 
     key: bytes
 
@@ -285,7 +276,8 @@ class GuardedByQueue(RefusalReason, frozen=True, tag="guarded-by-queue"):
 class ProductKeys(RefusalReason, frozen=True, tag="product-keys"):
     """The selection includes a known product's leaders, registrations or data, by prefix only."""
 
-    hides_other_reasons: ClassVar[bool] = True
+    way_out = WayOut("To revoke a leader, name it and use --force.")
+    hides_other_reasons = True
 
     keys: int
     first: bytes
@@ -296,14 +288,11 @@ class ProductKeys(RefusalReason, frozen=True, tag="product-keys"):
             " registrations or data of a known product."
         )
 
-    def advice(self) -> str:
-        return "To revoke a leader, name it and use --force."
-
 
 class TooYoung(RefusalReason, frozen=True, tag="too-young"):
     """The hold is not proven to be as old as --min-held."""
 
-    hides_other_reasons: ClassVar[bool] = True
+    hides_other_reasons = True
 
     at_least_s: float
     asked_s: float
@@ -315,18 +304,19 @@ class TooYoung(RefusalReason, frozen=True, tag="too-young"):
 class KeysUnseen(Drift, frozen=True, tag="keys-unseen"):
     """The keys that a revocation would delete could not be read."""
 
+    way_out = USE_RELEASE
+
     reason: NoSampleReason | str | None
     """The error or failure; None if etcd responded but did not list the lease's keys."""
 
     def sentence(self) -> str:
         return f"Cannot list the keys on the lease: {explain_unlisted_keys(self).rstrip('.')}."
 
-    def advice(self) -> str:
-        return USE_RELEASE
-
 
 class TooManyKeys(RefusalReason, frozen=True, tag="too-many-keys"):
     """The lease has more keys than --max-keys allows."""
+
+    way_out = USE_RELEASE
 
     keys: int
     limit: int
@@ -334,12 +324,11 @@ class TooManyKeys(RefusalReason, frozen=True, tag="too-many-keys"):
     def sentence(self) -> str:
         return f"The lease has {count(self.keys, 'key')}, and --max-keys is {self.limit:,}."
 
-    def advice(self) -> str:
-        return USE_RELEASE
-
 
 class OutsideKeys(RefusalReason, frozen=True, tag="outside-keys"):
     """Revoking the lease would also delete keys outside the scanned prefixes."""
+
+    way_out = USE_RELEASE
 
     keys: int
     first: bytes
@@ -348,12 +337,11 @@ class OutsideKeys(RefusalReason, frozen=True, tag="outside-keys"):
         keys = _describe_keys(self.keys, self.first)
         return f"The lease also has {keys} outside the scanned prefixes."
 
-    def advice(self) -> str:
-        return USE_RELEASE
-
 
 class UnjudgedKeys(RefusalReason, frozen=True, tag="other-keys"):
     """Revoking the lease would also delete unselected keys under the scanned prefixes."""
+
+    way_out = USE_RELEASE
 
     keys: int
     first: bytes
@@ -361,30 +349,24 @@ class UnjudgedKeys(RefusalReason, frozen=True, tag="other-keys"):
     def sentence(self) -> str:
         return f"The lease also has {_describe_keys(self.keys, self.first)} not selected as leaked."
 
-    def advice(self) -> str:
-        return USE_RELEASE
-
 
 class NothingToRelease(RefusalReason, frozen=True, tag="nothing-to-release"):
     """The lease has no keys to release or quarantine; it can only be revoked."""
 
-    hides_other_reasons: ClassVar[bool] = True
+    way_out = WayOut("Use --how revoke.", {"--how": None})
+    hides_other_reasons = True
 
     def sentence(self) -> str:
         return "The lease has no key to release."
-
-    def advice(self) -> str:
-        return "Use --how revoke."
 
 
 class QueuePositionLost(RefusalReason, frozen=True, tag="loses-place"):
     """The lock's queue is ordered by mod revision, so a quarantined key would lose its place."""
 
+    way_out = WayOut("Use --how release.", USE_RELEASE.flags)
+
     def sentence(self) -> str:
         return "This lock orders its queue by last write, so a quarantine would release it at once."
-
-    def advice(self) -> str:
-        return "Use --how release."
 
 
 class AlarmForbids(RefusalReason, frozen=True, tag="alarm-forbids"):
@@ -395,14 +377,14 @@ class AlarmForbids(RefusalReason, frozen=True, tag="alarm-forbids"):
     def sentence(self) -> str:
         return f"etcd rejects this write while the {safe(self.alarm)} alarm is active."
 
-    def advice(self) -> str:
-        return REVOKES_WHEN_FULL if self.alarm == NOSPACE else ""
+    def find_way_out(self) -> WayOut:
+        return WayOut(REVOKES_WHEN_FULL if self.alarm == NOSPACE else "")
 
 
 class HolderChanged(Drift, frozen=True, tag="holder-changed"):
     """A planned holder no longer holds the lock, or a planned waiter has acquired it."""
 
-    hides_other_reasons: ClassVar[bool] = True
+    hides_other_reasons = True
 
     lock: bytes
     now: bytes | None

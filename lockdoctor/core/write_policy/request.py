@@ -8,7 +8,10 @@ from msgspec import Struct
 
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.model.verdict import LOCK_LEAKS, VerdictKind
+
+SELECTABLE_VERDICTS = LOCK_LEAKS | {VerdictKind.ETERNAL_LOCK}
+"""The verdicts that --verdict can select: leaked, suspect, blocking and no-lease."""
 
 
 class Caller(enum.Enum):

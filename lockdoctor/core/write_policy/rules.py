@@ -34,10 +34,7 @@ from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, LOCK_LEAKS, Verdict
 from lockdoctor.core.write_policy import reasons
 from lockdoctor.core.write_policy.facts import Facts, OtherKey, TreatFacts
 from lockdoctor.core.write_policy.reasons import NotTreated, RefusalReason, TreatSkip
-from lockdoctor.core.write_policy.request import Caller, Request
-
-SELECTABLE_VERDICTS = LOCK_LEAKS | {VerdictKind.ETERNAL_LOCK}
-"""The verdicts that --verdict can select: leaked, suspect, blocking and no-lease."""
+from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
 
 NAMED_VERDICTS = DEADLOCK_VERDICTS | {VerdictKind.STALLED_HOLDER}
 """The verdicts that select a lock only if it is named, and the verdict is proven."""

@@ -27,4 +27,5 @@ EVIDENCE_KINDS = _kinds(Evidence, *_SUBJECTS) - {Evidence}
 REASON_KINDS = _kinds(reasons.RefusalReason, reasons, refusals) - {
     reasons.RefusalReason,
     reasons.Drift,
+    reasons.Unconfirmed,
 }

@@ -15,7 +15,7 @@ from lockdoctor.core.locks.policy import TreatSettings
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
 from lockdoctor.core.write_policy import reasons, rules
 from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, TreatFacts
-from lockdoctor.core.write_policy.request import Caller, Request
+from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
 from lockdoctor.core.write_policy.rules import KEY_RULES, SESSION_RULES, Outcome, decide
 from tests.support.effort import examples
 
@@ -180,9 +180,7 @@ def rarely(value, default=None):
 @st.composite
 def any_facts(draw):
     flags = [field.name for field in fields(Facts) if field.type is bool]
-    stuck = [
-        kind for kind in VerdictKind if kind in rules.SELECTABLE_VERDICTS | rules.NAMED_VERDICTS
-    ]
+    stuck = [kind for kind in VerdictKind if kind in SELECTABLE_VERDICTS | rules.NAMED_VERDICTS]
     lease = LeaseFacts(
         action_revokes=draw(st.booleans()),
         key_count=draw(st.sampled_from([1, 1, 1, 1, 11, None])),
@@ -216,7 +214,7 @@ def all_requests():
     ]
     selections = [
         {},
-        {"verdicts": rules.SELECTABLE_VERDICTS},
+        {"verdicts": SELECTABLE_VERDICTS},
         {"statuses": frozenset({"suspect", "blocking"})},
     ]
     overrides = [{}, {"force": True}, {"outside_keys": True, "max_keys": 20}]

@@ -25,7 +25,8 @@ from lockdoctor.core.write_policy.reasons import (
     RefusalReason,
     UnjudgedKeys,
 )
-from lockdoctor.core.write_policy.rules import NAMED_VERDICTS, SELECTABLE_VERDICTS
+from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS
+from lockdoctor.core.write_policy.rules import NAMED_VERDICTS
 from lockdoctor.remediation.plan.drift import CurrentState, find_target_changes
 from lockdoctor.remediation.plan.model import (
     ApprovedHold,

@@ -23,7 +23,7 @@ from lockdoctor.core.model.run_record import RunRecord
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
 from lockdoctor.core.report.notes import HistoryNotPruned
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.write_policy.rules import SELECTABLE_VERDICTS
+from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS
 from lockdoctor.errors import WrongClusterError
 from lockdoctor.history.reader import open_reader
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history

@@ -8,7 +8,7 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import VerdictKind
-from lockdoctor.core.write_policy.rules import SELECTABLE_VERDICTS
+from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.keys.neighbors import read_neighbors
