@@ -113,7 +113,10 @@ class Facts(Struct, frozen=True, kw_only=True):
     is_proven: bool = False
     """The verdict is proven, and not only likely or possible. A deadlock of retries is likely."""
     has_few_keepalives: bool = False
-    """The leak verdict rests only on a limit, or on the short holds of similar keys."""
+    """
+    The lock has a leak verdict, although no keepalive was seen, or too few. For example, a lock
+    with a TTL of 1h that is never renewed has passed its limit.
+    """
     is_strong_suspect: bool = False
     """The suspect has waiters, is likely leaked or is 5m old, and is probably not a leader."""
     pending_limit_s: float | None = None

@@ -30,11 +30,14 @@ class Request(Struct, frozen=True, kw_only=True):
 
     caller: Caller = Caller.SCRIPT
     names: tuple[bytes, ...] = ()
-    """Lock names, each of which selects the lock's holders. Any other name is taken as a key."""
+    """
+    Lock names, each of which selects only that lock's holders, even if a key has the same name.
+    Any other name is taken as a key.
+    """
     keys: tuple[bytes, ...] = ()
     """Exact keys, from --lock-key."""
     leases: tuple[LeaseId, ...] = ()
-    """Lease IDs. Each selects the locks that the lease holds, or else its waiting keys."""
+    """Lease IDs. Each selects every key that the lease holds, or else its waiting keys."""
     whole_prefix: bool = False
     """--whole-prefix: select every holder, whatever its status."""
     verdicts: frozenset[VerdictKind] = frozenset()

@@ -16,7 +16,11 @@ it, the command reports that and exits with 1. Otherwise, if any rule asks, a pe
 this target by itself. Otherwise, it is allowed.
 
 --force turns off the rules that are marked FORCEABLE. Under a prefix, it only lifts their refusals,
-so it never selects another lock. The selected keys on one lease share the strictest decision.
+so it never selects another lock. The selected keys on one lease share the strictest decision, and
+different leases are independent.
+
+A write revokes the target's lease, unless --how says otherwise. But if the session is shared (its
+lease has or had another key), a prompt deletes only the lock's key: see `Request.choose_action`.
 
 docs/reference/revoke.md is generated from the tables, and from the first paragraph of each rule.
 """
@@ -350,7 +354,8 @@ def other_keys(facts: Facts, request: Request) -> Risk:
     """
     Revoking the lease would delete other scanned keys, such as a healthy lock of the same session.
 
-    The waiter keys with which a session takes part in a proven deadlock do not count.
+    The session's own key in another queue counts too, even in a deadlock of retries. Only in a
+    proven deadlock is that key left out of `other_keys`, since revoking is meant to delete it.
     """
     keys = [other.key for other in _list_lost_keys(facts, request) if not other.is_outside]
     return reasons.UnjudgedKeys(len(keys), keys[0]) if keys else None
