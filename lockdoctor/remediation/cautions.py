@@ -1,4 +1,4 @@
-"""What the user must know before a write. A plan ends with it, and a question begins with it."""
+"""The warnings that a user must see before a write, at the end of a plan or before a prompt."""
 
 from __future__ import annotations
 
@@ -41,7 +41,7 @@ def list_holders(targets: Sequence[Target]) -> Iterator[str]:
 
 
 def list_doubts(targets: Sequence[Target]) -> Iterator[str]:
-    """Yield the limits and the doubts of the scan, each with the locks that it applies to."""
+    """Yield one sentence for each doubt or exceeded limit, naming the locks that it applies to."""
     holds = [(hold, target) for target in targets for hold in target.approved_holds]
     by_text: dict[str, list[str]] = {}
     for hold, target in holds:
@@ -84,7 +84,7 @@ def _describe_limit(limit_s: float, source: LimitSource | None) -> str:
 
 
 def list_warnings(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
-    """Yield what the writes do to the clients, and to values that the journal cannot hold."""
+    """Yield warnings about the effect on clients, and about values too large to restore."""
     if any(target.action is Action.QUARANTINE for target in targets):
         yield (
             f"A quarantined key keeps its place in the queue for {duration(plan.quarantine_s)},"
@@ -94,7 +94,8 @@ def list_warnings(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
         names = join_names([display_name(key.key) for key in cut])
         values = "their values do" if cut[1:] else "its value does"
         yield f"Once deleted, {names} cannot be restored: {values} not fit in the journal."
-    # Even a process that has exited can leave a child at work, as `etcdctl lock` does.
+    # Warn even if the holder has exited: its child process may still be working, as with `etcdctl
+    # lock NAME COMMAND`.
     yield from dict.fromkeys(map(describe_client_impact, targets))
     if ended := list_ended_sessions(targets):
         yield describe_session_end(ended, is_named=len(targets) > 1)
@@ -122,17 +123,22 @@ def describe_client_impact(target: Target) -> str:
 
 
 def name_session(targets: Sequence[Target]) -> str:
-    """Return what the holders call their leases. The client of a one-key lock has no session."""
+    """Return "session" for a queue-based lock, and "lease" for a single-key lock."""
     holds = (hold for target in targets for hold in target.approved_holds)
     return "session" if any(hold.has_queue for hold in holds) else "lease"
 
 
 def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
-    """Say what revoking these holders' leases does to their sessions; `is_named` names locks."""
+    """
+    Describe how revoking the holders' leases affects their sessions.
+
+    With `is_named`, the sentence includes the lock names.
+    """
     shared = [format_target_name(target) for target in ended if target.is_session_shared]
     noun = name_session(ended)
     if not shared:
-        # After a release, a deadlocked session would go on as if it held both locks.
+        # Do not suggest --how release for a deadlock: the session would then continue as if it held
+        # both locks.
         if any(target.verdict in DEADLOCK_VERDICTS for target in ended):
             return "Its session ends. If the process reuses that session, every later Lock fails."
         return f"Its {noun} ends. If it needs that {noun} for other locks, use --how release."

@@ -38,7 +38,7 @@ IsApplied = Callable[[LockKey, LockKey | None], "bool | None"]
 """
 Tells whether a write was applied, given a key as planned and as it is now (None if deleted).
 
-Returns None if the key's client has changed it in the meantime, so that there is no telling.
+Returns None if the key's client has changed it in the meantime, which hides the answer.
 """
 
 
@@ -124,7 +124,7 @@ class GuardedWriter(Generic[_T]):
         write shows up or the timeout expires, and the result is then UNKNOWN.
 
         Args:
-            is_applied: Reads whether the write was applied; returns None if there is no telling.
+            is_applied: Reads whether the write was applied; returns None if that cannot be known.
 
         Returns:
             None if the write was applied, and otherwise the action's result.
@@ -209,7 +209,8 @@ class GuardedWriter(Generic[_T]):
             return self.build_result(self.partial_or(Result.REFUSED), failure=str(error))
         if not current and not self.written_keys and is_last:
             return self.build_result(Result.ALREADY_GONE)
-        # If no key changed, the guard held, and the write failed for lack of its lease.
+        # If no key changed, the guard passed, so the write must have failed because the lease is
+        # gone.
         changed = tuple(
             change for key in batch for change in find_key_changes(key, current.get(key.key))
         )

@@ -144,7 +144,7 @@ async def _read_again(
     lease: Sample | FailedSample | None,
     selection: Selection,
 ) -> FreshSamples:
-    """Read a candidate's lock keys, those that a revoke would delete, and what the scan lacks."""
+    """Re-read a candidate's keys, and look up the facts that a scan does not collect."""
     names = [contender.queued.key.key for contender in candidate.contenders]
     attached = list_attached_keys(lease)
     if choose_action(candidate, selection) is Action.REVOKE and len(attached) <= selection.max_keys:
@@ -155,7 +155,8 @@ async def _read_again(
         name, facts = contender.queued.key.key, contender.facts
         if contender.queued.may_be_guarded_data and await _has_lock_under_name(context, name):
             guarded.add(name)
-        # A single key is named like its lock. Only a limit makes the age of such a key matter.
+        # Check only single-key locks (the key is the lock's name) that are over a limit. If such a
+        # key was overwritten by a new holder, its age is not the age of the hold.
         is_dated = facts.is_confirmed_leak and name == facts.lock and name in keys
         if is_dated and await _has_changed_hands(context, keys[name]):
             overwritten.add(name)
@@ -176,8 +177,9 @@ async def _has_changed_hands(context: RemediationContext, key: LockKey) -> bool:
     """
     Return whether a single-key lock has passed to another holder by being overwritten.
 
-    A holder may rewrite its value, or move to a fresh lease. If both differ, it is another holder.
-    Values are never stored, so only etcd's old revisions can tell, until they are compacted.
+    A holder may rewrite its value, or move the key to a new lease. If both the value and the lease
+    have changed, the key has a new holder. lockdoctor never stores values, so this reads old
+    revisions from etcd, which works until they are compacted.
     """
     for revision in (key.mod_revision - 1, key.create_revision) if key.version > 1 else ():
         old = await context.key_writer.key(key.key, revision)

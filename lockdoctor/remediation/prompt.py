@@ -48,7 +48,7 @@ class Question(NamedTuple):
     prompt: str
     answer: str
     short_answers: Sequence[str] = ()
-    """The same name as the plan's table may show it, without the directory of all its rows."""
+    """Other accepted answers: the name as the plan's table shows it, without the common prefix."""
 
 
 def can_prompt() -> bool:
@@ -190,5 +190,6 @@ def _typable_name(raw: bytes) -> str:
     """Return a name as text if it is easy to type, or else an empty string."""
     text = printable(raw)
     is_easy = text.isascii() and "\\" not in text and len(text) <= MAX_ANSWER_LENGTH
-    # Answers are stripped, and "no" must never confirm a lock of that name.
+    # An answer is stripped before it is compared, so a name with outer spaces could never match.
+    # And if a lock is named "no", typing that must still decline.
     return text if is_easy and text == text.strip() and text.lower() not in _REFUSALS else ""

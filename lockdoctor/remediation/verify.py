@@ -152,8 +152,8 @@ def _classify_lock(
         if lock.samples:
             lease = build_trace(holder.lease_id, lock.samples, leadership)
             renewals = 0 if lease.is_gone else lease.renewals
-        # A short --verify may end before the first keepalive. Waiters that give up on a hold that
-        # spans half of it are then evidence enough.
+        # A short --verify may end before the first keepalive. In that case it is enough that
+        # waiters gave up and the hold lasted for half of the --verify period.
         if renewals or (lock.gave_up and lock.held_s >= duration_s / 2):
             return Reacquired(
                 lock=hold.lock.name,

@@ -1,4 +1,4 @@
-"""Say which cluster a write goes to, and find out what leaves that in doubt."""
+"""Show which cluster a write goes to, and check that the config file was written for it."""
 
 from __future__ import annotations
 
@@ -49,7 +49,7 @@ def render_plan_heading(name: str | None, settings: ConnectionSettings, file: Pa
 def warn_if_made_elsewhere(
     noun: str, made_on: Collection[str], settings: ConnectionSettings
 ) -> None:
-    """Say so if a plan or a journal entry was made through other endpoints than this run's."""
+    """Print a warning if a plan or a journal entry was made on different endpoints."""
     endpoints = list_endpoints(settings)
     if made_on and set(made_on).isdisjoint(endpoints):
         print_message(
@@ -59,7 +59,12 @@ def warn_if_made_elsewhere(
 
 
 def find_cluster_doubt(run: Run[SetupFlags], report: Report) -> ClusterDoubt:
-    """Return the doubt about a run's settings. The keys of its scan may settle it."""
+    """
+    Return the ways in which the run's config may belong to a different cluster.
+
+    The scanned keys are compared with the history, which can prove that two addresses reach the
+    same cluster.
+    """
     config, flags, limits = run.whole_config, run.flags, run.flags.limits()
     if config.file is None:
         return NO_DOUBT
@@ -95,7 +100,7 @@ def find_cluster_doubt(run: Run[SetupFlags], report: Report) -> ClusterDoubt:
 
 
 def _read_addresses(run: Run[SetupFlags], report: Report) -> tuple[set[str], set[str]]:
-    """Return the addresses that are proven to reach this cluster, and those that led to another."""
+    """Return the addresses known to reach this cluster, and those last seen reaching another."""
     cluster_id = report.cluster.cluster_id
     with contextlib.suppress(FileRefusedError, HistoryError):
         if run.history is not None:

@@ -1,8 +1,9 @@
 """
-Tell when `revoke LOCK --yes` will refuse, however long it samples.
+Detect when `revoke LOCK --yes` is certain to refuse, so that it need not keep sampling.
 
-Without --force or --verdict it acts only on a confirmed leak or a stalled holder, which both need a
-limit, and on a deadlock, which needs a second key on the holder's lease.
+Without --force or --verdict, the command frees only a confirmed leak, a stalled holder or a
+deadlocked one. The first two require a configured limit, and a deadlock requires a second key on
+the holder's lease. One sample shows whether either exists.
 """
 
 from __future__ import annotations
@@ -16,7 +17,7 @@ from lockdoctor.remediation.plan.model import Selection
 
 
 def may_refuse_early(flags: RevokeFlags, selection: Selection, policy: Policy) -> bool:
-    """Return whether the flags and the config leave it to one sample to rule out any write."""
+    """Return whether, given the flags and the config, one sample could rule out any write."""
     widens = flags.force or flags.verdict or flags.pid or flags.local
     if not flags.yes or widens or flags.window is not None or selection.leases:
         return False
@@ -24,8 +25,9 @@ def may_refuse_early(flags: RevokeFlags, selection: Selection, policy: Policy) -
 
 
 def is_refusal_certain(report: Report, policy: Policy) -> bool:
-    """Return whether no lock in a report can become a target through further samples."""
-    # Several locks can be deadlocked through sessions of one client, which only samples reveal.
+    """Return whether more samples could not turn any lock in the report into a target."""
+    # With several locks, keep sampling: they may be deadlocked through different sessions of one
+    # client, which one sample cannot show.
     locks = report.all_locks
     return not locks[1:] and all(_is_plain_hold(lock, policy) for lock in locks)
 

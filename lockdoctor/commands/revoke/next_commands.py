@@ -94,14 +94,16 @@ class RevokeSuggestions(Struct, frozen=True):
                 return None
             changes |= overrides
         if isinstance(status := changes.get("--verdict"), str):
-            # The lease's other holds may have needed the default, or the user's own --verdict.
+            # Keep the earlier --verdict values (or the default), because the other keys on the
+            # lease were selected by them.
             kept = (self.flags.verdict or ["leaked"]) if refusal.more_keys else []
             changes["--verdict"] = list(dict.fromkeys((*kept, status)))
         keys = [] if refusal.key is None else [refusal.key, *refusal.more_keys]
         if not keys or max(map(len, keys)) > MAX_NAME_BYTES:
             flags = {**_NO_OTHER_TARGETS, **changes}
             return self._build_revoke(flags, [refusal.lease_id]) if refusal.lease_id else None
-        # --force gets the key: the lock may have a healthy new holder when the command is run.
+        # With --force, name the exact key. The lock's name could select a healthy new holder by the
+        # time the user runs the command.
         is_forced = self.flags.force or "--force" in changes
         if (name := _find_name(refusal)) and not (is_forced or refusal.more_keys):
             return self._build_revoke({**_NO_OTHER_TARGETS, **changes}, [name])
@@ -110,7 +112,8 @@ class RevokeSuggestions(Struct, frozen=True):
     def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
         """Yield commands that select the locks that this run left alone, by status or by key."""
         suggested = [lock for lock in left_alone if lock.may_be_suggested]
-        # A status would also select the locks that must not be suggested, such as a leader.
+        # Suggest --verdict only if every lock that it would select is safe to suggest. It might
+        # otherwise select a leader too.
         is_status_safe = all(lock.may_be_suggested for lock in left_alone if lock.has_selector)
         if by_status := [lock for lock in suggested if lock.has_selector and is_status_safe]:
             flags: Flags = {"--verdict": sorted({lock.status for lock in by_status})}
@@ -135,7 +138,7 @@ class RevokeSuggestions(Struct, frozen=True):
         return show_name_command(name, self.user_flags.without("--journal"), flags)
 
     def _keep_if_shared(self, targets: Sequence[LeftAlone | Refusal]) -> dict[str, FlagValue]:
-        """Return the flag that keeps a suggestion from ending a shared session, if it would."""
+        """Return `--how release` if a suggested command would otherwise end a shared session."""
         is_shared = any(target.is_session_shared for target in targets)
         return {"--how": "release"} if is_shared and self.flags.how == _DEFAULTS.how else {}
 
@@ -148,7 +151,7 @@ class RevokeSuggestions(Struct, frozen=True):
         return None if self.flags.from_plan else self._repeat_with({"--how": "release"})
 
     def offer_idle_sessions(self, total: int) -> str:
-        """Return a command that asks about every kept-alive keyless lease, and about no lock."""
+        """Return a command that prompts for all kept-alive keyless leases, and selects no locks."""
         flags = {**_NO_OTHER_TARGETS, **reasons.PROMPT_FLAGS, "--sessions": True}
         return self._build_revoke(flags, count=total)
 
@@ -166,10 +169,11 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def check_result(self, plan: RevokePlan, last: StoredScan | None) -> list[str]:
         """
-        Return the commands that show what became of a plan's locks.
+        Return the commands that check the plan's locks after they were freed.
 
-        None of them narrows the scope: the OK of a smaller scan would read as an all-clear. And
-        this run's --kind and limits reach no key that they were not given for.
+        A suggested scan never covers fewer prefixes than the user's last one, because an OK from a
+        smaller scan would be mistaken for an all-clear. This run's --kind and limit flags are
+        repeated only if they would apply to the same keys.
         """
         user_flags, flags = self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
         is_named = self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags)

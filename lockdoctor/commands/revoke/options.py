@@ -72,7 +72,7 @@ class SelectionFlags:
 
 @dataclass(frozen=True, kw_only=True)
 class OverrideFlags:
-    """The flags that override safety checks."""
+    """The flags that override rules of the write policy."""
 
     heading: ClassVar[str] = "Safety overrides (not implied by --yes)"
     force: bool = option(

@@ -105,7 +105,7 @@ def render_revoke_plan(
     Render a plan: its table, the other keys it deletes, what it leaves out, and the risks.
 
     Args:
-        will_prompt: Leave out what each question will say about its own targets.
+        will_prompt: Omit the holders and warnings, because each prompt will show its own.
     """
     targets = (*plan.targets, *plan.offered)
     unasked = () if will_prompt else targets
@@ -143,7 +143,7 @@ def render_revoke_plan(
 
 
 def _render_give_ups(targets: Sequence[Target]) -> Parts:
-    """Count the waiters that gave up, for which the table has no room beside the lock's name."""
+    """Render the number of waiters that gave up. The table has no room for such a column."""
     holds = [hold for target in targets for hold in target.approved_holds if hold.gave_up]
     if holds:
         waiters = count(sum(hold.gave_up for hold in holds), "waiter")
@@ -257,7 +257,8 @@ def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
     """Yield one table row per hold of a target. Only the first shows the age and the deletions."""
     for index, hold in enumerate(target.approved_holds):
         held_s = None if index else target.held_at_least_s
-        # The waiters of a lock that is one key write none, and neither does Vitess's TryLock.
+        # Show "?" if waiters are invisible. Clients that wait for a single-key lock write no key,
+        # and neither does Vitess's TryLock.
         is_counted = hold.has_queue and (hold.waiters or not hold.has_keyless_callers)
         yield _Row(
             lock=display_name(hold.lock.name),
@@ -283,7 +284,7 @@ def _describe_deletions(target: Target, plan: RevokePlan) -> str:
 
 
 def _render_other_keys(target: Target) -> Parts:
-    """Render the keys that a target deletes, and that its table row would not suggest."""
+    """Render the keys that a target deletes, if they are not obvious from its table row."""
     others = target.others if target.action is Action.REVOKE else ()
     keys = [*(hold.hold for hold in target.approved_holds if _has_unexpected_key(hold)), *others]
     if not keys:
@@ -301,7 +302,7 @@ def _render_other_keys(target: Target) -> Parts:
 
 
 def _render_kept_keys(target: Target) -> Parts:
-    """Render the keys that a release leaves behind. One of them may go on blocking others."""
+    """Render the keys that a release leaves on the lease, since one may still block clients."""
     yield Text(f"For {format_target_name(target)}, it leaves on the lease:")
     yield from (indented(display_name(key)) for key in target.kept[:MAX_KEYS])
     if more := target.kept[MAX_KEYS:]:

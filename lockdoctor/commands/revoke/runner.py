@@ -166,12 +166,14 @@ def build_revoke_scan_request(
         named_locks=frozenset(selection.names),
         named_keys=frozenset((*selection.keys, *selection.names)),
     )
-    # What is written without a question, and each keyless lease, needs a keepalive of its own.
+    # A recent scan's keepalives may be reused only if a person confirms the plan. Scripts and
+    # --sessions must observe a keepalive in this run.
     may_follow_up = run.may_follow_up and not (flags.yes or flags.plan or flags.sessions)
     window_s = flags.window_s
     is_forced = selection.is_named and selection.force
     if is_forced and flags.window is None and not (selection.min_held_s or selection.sessions):
-        window_s, may_follow_up = 0.0, True  # it needs no proof, so it waits for none
+        # --force needs no evidence, so do not wait for a keepalive
+        window_s, may_follow_up = 0.0, True
     if selection.is_named and not (flags.selects_keys or selection.sessions):
         subjects = (
             *(
@@ -238,7 +240,7 @@ class _RevokeRun(Struct, frozen=True, kw_only=True):
 
     @property
     def commands(self) -> RevokeSuggestions:
-        """Return the builder of follow-up commands. It repeats --history where that applies."""
+        """Return the builder of follow-up commands, which repeats this run's flags."""
         repeated = build_user_flags(self.flags, self.setup.settings, os.environ, "journal")
         return RevokeSuggestions(
             self.flags, replace(repeated, limits=format_limit_flags(self.flags))
@@ -297,13 +299,14 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
     """
     setup = run.setup
     request = build_revoke_scan_request(setup, selection)
-    if isinstance(request, ScanRequest) and not request.prefixes:  # it reads no keys to store
+    # with only --sessions, there are no keys to store
+    if isinstance(request, ScanRequest) and not request.prefixes:
         flags = dataclasses.replace(setup.flags, history=None, no_history=True)
         setup = dataclasses.replace(setup, flags=flags)
     try:
         early = _scan_if_refusal_is_certain(setup, selection, request)
         report = early or _scan(setup, request)
-        doubt = find_cluster_doubt(run.setup, report)  # with the history, even if no key is stored
+        doubt = find_cluster_doubt(run.setup, report)  # uses the history even if this scan did not
         selection = replace(selection, is_unsampled=early is not None, doubt=doubt)
         plan = run.runner.run_read_only(lambda context: plan_revocation(context, report, selection))
     except NotFoundError as error:
@@ -319,7 +322,7 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
 def _scan_if_refusal_is_certain(
     run: Run[RevokeFlags], selection: Selection, request: ScanRequest | NamedRequest
 ) -> Report | None:
-    """Return the report of one sample, if no further sample could allow a write."""
+    """Take one sample, and return its report if more samples could not allow a write."""
     if isinstance(request, ScanRequest) or not may_refuse_early(
         run.flags, selection, request.policy
     ):
@@ -396,7 +399,7 @@ def _confirm_and_execute(
         print_message("The saved plan is empty.")
     elif plan.targets or plan.offered:
         print_message(_explain_not_executed(run, plan, has_implied_prefixes=has_implied_prefixes))
-    # A refusal is a failure only if the command was to write: a dry run has done its job.
+    # A refusal is a failure only if the command was meant to write. A dry run still exits with 0.
     is_refused = any(not refusal.is_gone for refusal in plan.refused)
     return (
         ExitStatus.FINDINGS
@@ -426,7 +429,7 @@ def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_pref
 
 
 def _explain_how_to_confirm(flags: RevokeFlags, plan: RevokePlan) -> str:
-    """Say how to free named locks that are only offered."""
+    """Explain how to free named locks that are not confirmed leaks, and so need confirmation."""
     text = "To confirm, run `revoke` on a terminal"
     holds = [hold for target in plan.offered for hold in target.approved_holds]
     if plan.targets or not all(target.has_selector for target in plan.offered):
@@ -436,7 +439,7 @@ def _explain_how_to_confirm(flags: RevokeFlags, plan: RevokePlan) -> str:
 
 
 def _format_yes_flags(flags: RevokeFlags, plan: RevokePlan) -> str:
-    """Return the flags that execute this very plan without a prompt."""
+    """Return the flags that execute exactly this plan without a prompt."""
     return "--how release --yes" if _keeps_session_by_default(flags, plan) else "--yes"
 
 

@@ -1,4 +1,4 @@
-"""What the write policy knows about one target. No fact depends on who is asking."""
+"""The facts about one target that the write policy uses. None of them depends on the request."""
 
 from __future__ import annotations
 
@@ -19,23 +19,25 @@ class OtherKey(NamedTuple):
     key: bytes
     is_outside: bool
     """
-    It is outside the scanned prefixes. A command that names a lock, without --prefix, scans only
-    that lock and those that its holder waits for. One that names a lease scans all of its keys.
+    Whether the key is outside the scanned prefixes.
+
+    Without --prefix, naming a lock scans only that lock and the locks that its holder waits for.
+    Naming a lease scans all of the lease's keys.
     """
     is_intent: bool = False
-    """It is the intent key of the selected go-etcd-lock writer, and so part of the same hold."""
+    """Whether it is the selected go-etcd-lock writer's intent key, and so part of the same hold."""
 
 
 class LeaseFacts(Struct, frozen=True, kw_only=True):
-    """The target's lease, read again after the scan. The defaults object to nothing."""
+    """The state of the target's lease, re-read after the scan. The defaults trigger no rule."""
 
     action_revokes: bool = False
     """The write would revoke the lease, rather than only delete or move the selected keys."""
     key_count: int | None = 0
-    """How many keys it has; None if this etcd user may not list them."""
+    """The number of keys on the lease; None if this etcd user may not list them."""
     other_keys: tuple[OtherKey, ...] = ()
     alarm: str | None = None
-    """The cluster's alarm that stops writes: CORRUPT, or else NOSPACE."""
+    """The active alarm that blocks writes, if any. CORRUPT takes precedence over NOSPACE."""
 
 
 class TreatFacts(Struct, frozen=True, kw_only=True):
@@ -46,14 +48,14 @@ class TreatFacts(Struct, frozen=True, kw_only=True):
     is_foreign_key: bool = False
     """The key blocks the lock only because it is stored under the lock's name."""
     limit_s: float = 0.0
-    """The longer of the limits from a flag and a [[lock]]; infinity for another kind."""
+    """The longer of the limits from --max-hold and a [[lock]]; infinite if it is not a lock."""
     is_kind_configured: bool = False
-    """--kind, a table or a [[recipe]] says that it is a lock. Its layout alone does not count."""
+    """--kind, a table or a [[recipe]] declares the key a lock. Its layout alone does not count."""
     healthy_holds: int = 0
-    """How many holds of its family were seen released, and were never reported."""
+    """How many holds of this lock or its family were released without ever being reported."""
     has_reported_releases: bool = False
     leaked_runs: int = 1
-    """How many consecutive checks found it leaked and kept alive, including this one."""
+    """How many consecutive checks found the lock leaked and kept alive, including this one."""
     actions_today: int = 0
     actions_this_run: int = 0
     has_seen_keepalive: bool = False
@@ -71,35 +73,39 @@ class Facts(Struct, frozen=True, kw_only=True):
     # What the key is
     may_be_data: bool = False
     """
-    No layout, name or setting gives it a kind. `--kind lock` gives one to leased keys, but to a key
-    with a value and no lease only if that exact key is named.
+    The key's kind is unknown: neither its layout, its name nor a setting identifies it.
+
+    `--kind lock` clears this for leased keys. For a key with a value and no lease, it does so only
+    if that exact key is named.
     """
     is_guessed_lock: bool = False
     """
-    Only its name, the short holds of similar keys, or zero-padded lease IDs make it a lock.
-    `--kind lock` or a configured kind ends the guess.
+    The key is only guessed to be a lock.
+
+    The guess comes from its name, from the short holds of similar keys, or from zero-padded lease
+    IDs in a queue. `--kind lock` or a configured kind clears this.
     """
     is_kind_likely: bool = False
-    """Its kind is a guess, whether that is a lock, an election or a registration."""
+    """The key's kind (lock, election or registration) is a guess."""
     resembles_other_kind: bool = False
-    """Its kind is uncertain, and it looks like a leader, a registration, a waiter or data."""
+    """The key's kind is uncertain, and it looks like a leader, a registration, a waiter or data."""
     is_product_key: bool = False
-    """It is a known product's leader, registration or data. No --kind changes that."""
+    """The key is a known product's leader, registration or data. --kind does not change that."""
     has_lock_under_name: bool = False
-    """It is a single key, and a lock queue is stored under its name."""
+    """The key stands alone, and a lock queue is stored under its name: `/a` and `/a/LEASE`."""
     is_quarantine_futile: bool = False
-    """Its queue is ordered by the last write, as RWMutex's and Vitess's are."""
+    """The queue is ordered by last write (RWMutex, Vitess), so a quarantine would reorder it."""
 
     # Its place in the queue
     is_waiter: bool = False
     may_be_waiter: bool = False
-    """It has a random name, and an older key beside it may be the holder of a hand-made queue."""
+    """The key has a random name and an older sibling, so it may be waiting in a hand-made queue."""
     is_new_holder: bool = False
-    """It acquired the lock after the command first read that lock."""
+    """The key acquired the lock after the command first read that lock."""
     waits_for: HolderWaits | None = None
     """The lock or reader for which the holder's session waits. Never set within a deadlock."""
     held_s: float = 0.0
-    """For how long lockdoctor has seen it held, at least."""
+    """A lower bound on the hold's age, from lockdoctor's own observations."""
 
     # Its finding
     verdict: VerdictKind | None = None
@@ -118,15 +124,15 @@ class Facts(Struct, frozen=True, kw_only=True):
     with a TTL of 1h that is never renewed has passed its limit.
     """
     is_strong_suspect: bool = False
-    """The suspect has waiters, is likely leaked or is 5m old, and is probably not a leader."""
+    """The suspect is not a probable leader, and has waiters, is likely leaked or is 5m old."""
     pending_limit_s: float | None = None
-    """The limit of a suspected leak, which the hold is not known to have passed."""
+    """The configured limit of a suspected leak, if the hold is not yet known to exceed it."""
     has_stopped: bool = False
     """The holder's keepalive is overdue."""
     may_never_renew: bool = False
-    """The lock has no limit and over 60s left, and no keepalive was seen or is due yet."""
+    """The lock has no limit, its lease has over 60s left, and no keepalive was seen or is due."""
     is_sampled_once: bool = False
-    """The scan ended after one sample, because the lock has no limit to pass."""
+    """The scan stopped after one sample, because a lock without a limit cannot be confirmed."""
     has_changed_hands: bool = False
     """The key was overwritten with another value and another lease."""
 
@@ -135,21 +141,21 @@ class Facts(Struct, frozen=True, kw_only=True):
     nearly_declared_by: bytes | None = None
     """The name or pattern of a [[lock]] that nearly matches the lock, but has no effect."""
     allowed_by_cluster: str | None = None
-    """A cluster to which this address may lead, and whose [[lock]] tables allow the hold."""
+    """The name of a configured cluster that this may be, and whose settings allow the hold."""
     foreign_limit: ForeignLimit | None = None
-    """Only an auto-discovered config for another address confirms the finding."""
+    """Set if the finding is confirmed only by an auto-discovered config for another address."""
     foreign_kind: ForeignLimit | None = None
-    """Only such a config says that the key is a lock."""
+    """Set if the key counts as a lock only because of such a config."""
 
     # A keyless lease
     has_session_leak: bool = False
     """The scan found a session leak somewhere in the cluster."""
     is_in_session_leak: bool = False
-    """This lease is one of that leak's. If the leak is seen as growth, only new leases are."""
+    """This lease is part of that leak. If the leak was detected by growth, only new leases are."""
     is_leak_likely: bool = False
-    """That leak is likely or proven. A few abandoned sessions, or many idle ones, are not."""
+    """The leak is likely or proven. A few abandoned sessions, or many idle ones, are not enough."""
     is_abandoned: bool = False
-    """It was seen to give up on a lock and stay open, or it is over max_idle_session."""
+    """The session gave up on a lock and stayed open, or has been idle for over max_idle_session."""
 
     lease: LeaseFacts = LeaseFacts()
     treat: TreatFacts | None = None

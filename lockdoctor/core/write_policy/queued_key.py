@@ -28,8 +28,9 @@ MAX_SUSPECT_S = 7 * DAY_S
 """A hold older than this is probably a leader."""
 LEADER_HISTORY_S = 3 * DAY_S
 """
-A lock with this much history is probably a restarting leader, if it was never released or was once
-held for a day or more.
+The minimum history for treating a lock as a leader that restarts now and then.
+
+The lock must also never have been released, or have been held for a day or more before.
 """
 
 
@@ -45,7 +46,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     """Whether it acquired the lock after the command first read it."""
 
     def gather_facts(self, verdict: Verdict | None, status: str | None = None) -> Facts:
-        """Return what the report says about this key, going by one of the key's verdicts."""
+        """Return what the report says about this key, based on the given verdict."""
         report, lock, key, known = self.report, self.report.lock, self.key, self.known_kind
         is_first_holder = key == lock.holder
         may_be_waiter = lock.seniority is Seniority.LATER
@@ -103,7 +104,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
 
     @property
     def is_session_shared(self) -> bool:
-        """Return whether the key holds its lock on a session that is known to serve more."""
+        """Return whether the key's session is known to be used for other keys too."""
         return is_session_shared(self.report, self.key)
 
     @property
@@ -140,9 +141,10 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
 
     def _may_never_renew(self) -> bool:
         """
-        Return whether nothing has cleared a hold that has no limit, and may last for a long TTL.
+        Return whether this may be a stuck hold on a long-TTL lease, with no keepalive seen yet.
 
-        A command from a notification lacks the history that showed such a hold to be stuck.
+        This applies only to locks without a limit. `check` may have reported such a hold from its
+        history, which a `revoke` copied from the notification may not have.
         """
         trace = self.report.holder_trace
         if self.known_kind.kind is not Kind.LOCK or self.report.max_hold_s is not None:
@@ -153,7 +155,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         return any(isinstance(fact, Unobservable | SlowByDesign) for fact in facts)
 
     def _is_strong_suspect(self, verdict: Verdict | None) -> bool:
-        """Return whether a suspect is neither a probable leader, nor a young and quiet hold."""
+        """Return False for a probable leader or a young hold without waiters; True otherwise."""
         report, record = self.report, self.report.record
         if verdict is None or report.held_s >= MAX_SUSPECT_S:
             return False
@@ -172,7 +174,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
 
 
 def is_refused_by_name(report: LockReport, key: LockKey, notes: Iterable[Note]) -> bool:
-    """Return whether a prompt would refuse this key by name, so that no report may suggest that."""
+    """Return whether `revoke NAME` would refuse this key, in which case no report suggests it."""
     name = report.lock.name
     queued = QueuedKey(report=report, key=key, missed_by=find_missed_locks(notes).get(name))
     request = Request(caller=Caller.PROMPT, names=(name,))

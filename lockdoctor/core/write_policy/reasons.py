@@ -25,7 +25,7 @@ class WayOut(NamedTuple):
 
 
 PROMPT_FLAGS = {"--plan": None, "--verdict": None}
-"""The flag changes that let a command ask. Like --yes, these two flags rule out a question."""
+"""The flags to remove from a suggested command so that it prompts. Both disable prompts."""
 USE_TERMINAL = WayOut("To be asked about it, run this on a terminal without --yes.", PROMPT_FLAGS)
 USE_RELEASE = WayOut("Use --how release to delete only the lock's key.", {"--how": "release"})
 USE_FORCE = WayOut("Use --force to revoke it anyway.", {"--force": True})
@@ -37,13 +37,15 @@ class RefusalReason(Fact, frozen=True):
 
     hides_other_reasons: ClassVar[bool] = False
     """
-    Whether a refusal gives no further reason. For a key that may be data, their advice would lead
-    the user to delete it step by step.
+    Whether this reason is shown alone, without any others that also apply.
+
+    If a key may be data, the advice of the other reasons would guide the user to delete it anyway,
+    one override at a time.
     """
     way_out: ClassVar[WayOut] = WayOut()
 
     def find_way_out(self) -> WayOut:
-        """Return what the user can do about the refusal. Some reasons choose by their fields."""
+        """Return what the user can do about the refusal. Subclasses may use their fields."""
         return self.way_out
 
 
@@ -117,7 +119,7 @@ class NotALeak(Unconfirmed, frozen=True, tag="not-judged"):
 
 
 class IsWaiter(RefusalReason, frozen=True, tag="is-waiter"):
-    """The key waits for a lock. Without its key, the client can enter beside the holder."""
+    """The key is a waiter. If it is deleted, its client may proceed while the lock is held."""
 
     def sentence(self) -> str:
         return "The key is waiting for the lock, so it is deleted only if you name it."
@@ -138,7 +140,7 @@ class NotOverLimit(RefusalReason, frozen=True, tag="not-over-limit"):
 
 
 class MayBeWaiting(RefusalReason, frozen=True, tag="may-be-waiting"):
-    """The key is behind another in a possible queue, so its limit does not make it a leak."""
+    """The key may be waiting behind an older one, so exceeding the limit does not prove a leak."""
 
     way_out = WayOut("Free the oldest key first, or use --force.")
 
@@ -147,7 +149,7 @@ class MayBeWaiting(RefusalReason, frozen=True, tag="may-be-waiting"):
 
 
 class KeyChangedHands(RefusalReason, frozen=True, tag="key-changed-hands"):
-    """A one-key lock has passed to another holder by a put, which does not restart its age."""
+    """A new holder overwrote a single-key lock. The key's age then includes earlier holds."""
 
     way_out = WayOut("If its current holder is stuck, name the lock and use --force.")
 
@@ -166,7 +168,7 @@ class AcceptedFinding(RefusalReason, frozen=True, tag="accepted-as-is"):
 
 
 class NearlyDeclared(RefusalReason, frozen=True, tag="nearly-declared"):
-    """A [[lock]] in lockdoctor.toml misses the lock narrowly, and may be meant to protect it."""
+    """A [[lock]] in lockdoctor.toml nearly matches the lock, and may be meant to protect it."""
 
     way_out = WayOut("Fix that table, or give this lock a [[lock]] of its own.")
 
@@ -195,7 +197,7 @@ class DeclaredElsewhere(RefusalReason, frozen=True, tag="declared-elsewhere"):
 
 
 class ForeignLimit(RefusalReason, frozen=True, tag="foreign-limit"):
-    """The write rests on an auto-discovered config file, which may be for another cluster."""
+    """The write depends on an auto-discovered config file, which may be for another cluster."""
 
     way_out = WayOut("Only if that file is meant for this cluster too, name it with --config.")
 
@@ -219,7 +221,7 @@ class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
     is_attempt: bool = False
     """The holder was seen in that queue, but may have left it."""
     limit_s: float | None = None
-    """That lock's limit, if its hold is not known to be over it."""
+    """The other lock's limit, if its hold is not known to exceed it."""
 
     @classmethod
     def of(cls, wait: HolderWaits) -> HolderIsWaiting:
@@ -236,7 +238,8 @@ class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
     def find_way_out(self) -> WayOut:
         if self.limit_s is None:
             return WayOut("Free that one first, or use --force.")
-        if self.is_attempt:  # a suggested command names its target, which is enough
+        # naming the target overrides this, and every suggested command names its target
+        if self.is_attempt:
             return WayOut("If it is not waiting for that job, name it.", {})
         return WayOut(USE_FORCE.advice)
 
@@ -254,7 +257,7 @@ class KindUnknown(RefusalReason, frozen=True, tag="kind-unknown"):
 
 
 class KindUnconfirmed(KindUnknown, frozen=True, tag="kind-unknown"):
-    """The named key is a lock only by its name or its turns, which is not enough for a script."""
+    """The named key is only guessed to be a lock, which is not enough for a script to delete it."""
 
     way_out = WayOut("If it is a lock, select only this key with --lock-key, and add --kind lock.")
 

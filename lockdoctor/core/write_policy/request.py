@@ -48,7 +48,11 @@ class Request(Struct, frozen=True, kw_only=True):
     action: Action = Action.REVOKE
     """--how: revoke the lease, or only release or quarantine the key."""
     keeps_shared_sessions: bool = False
-    """True at a prompt, unless --how or --include-outside-keys is given."""
+    """
+    Delete only the key if its session is shared.
+
+    This is true at a prompt, unless --how or --include-outside-keys is given.
+    """
     force: bool = False
     outside_keys: bool = False
     """--include-outside-keys: allow revoking a lease that has keys outside the scanned prefixes."""
@@ -67,9 +71,9 @@ class Request(Struct, frozen=True, kw_only=True):
 
     @property
     def may_ask(self) -> bool:
-        """Return whether a person can be asked about a target. With --verdict, nobody is."""
+        """Return whether the command may prompt for individual targets. --verdict disables that."""
         return self.caller is Caller.PROMPT and not self.has_verdict_flag
 
     def choose_action(self, *, is_session_shared: bool) -> Action:
-        """Return what to do with a target. A prompt keeps a session that serves other keys."""
+        """Return the action for a target. At a prompt, a shared session's lease is not revoked."""
         return Action.RELEASE if self.keeps_shared_sessions and is_session_shared else self.action

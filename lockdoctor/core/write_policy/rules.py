@@ -59,7 +59,7 @@ class Decision(NamedTuple):
     outcome: Outcome
     reasons: tuple[RefusalReason, ...] = ()
     needs_answer: bool = False
-    """A rule would ask about the target, even if another one refuses it."""
+    """Whether any rule would prompt for the target, even if another rule refuses it."""
 
 
 class Scope(enum.Enum):
@@ -362,7 +362,11 @@ def other_keys(facts: Facts, request: Request) -> Risk:
 
 
 def _list_lost_keys(facts: Facts, request: Request) -> list[OtherKey]:
-    """Return the unselected keys that the write would delete. A prompt shows an intent key."""
+    """
+    Return the unselected keys that the write would delete.
+
+    A writer's intent key is left out at a prompt, where the user sees it in the plan.
+    """
     others = facts.lease.other_keys if facts.lease.action_revokes else ()
     return [key for key in others if not (key.is_intent and request.caller is Caller.PROMPT)]
 
@@ -393,7 +397,7 @@ def session_not_abandoned(facts: Facts, request: Request) -> Risk:
 
 
 class Response(NamedTuple):
-    """What follows from a risk if a person can be asked, and if not."""
+    """The outcome for a risk at a prompt, and in a script."""
 
     at_prompt: Outcome
     in_script: Outcome
@@ -408,7 +412,7 @@ FORCEABLE = True
 
 
 class Rule(NamedTuple):
-    """A risk, and what follows from it in each scope."""
+    """A risk, and the response to it in each scope."""
 
     find_risk: Callable[[Facts, Request], Risk]
     by_name: Response
@@ -423,7 +427,8 @@ class Rule(NamedTuple):
             response = self.by_whole_prefix
         outcome = response.at_prompt if request.may_ask else response.in_script
         if request.force and self.is_forceable:
-            # --sessions --force takes every idle lease, since such leases have no names to give.
+            # Under a prefix, --force only lifts refusals. Keyless leases are the exception: they
+            # have no names to pass, so `--sessions --force` selects every idle lease.
             is_lifted = scope is Scope.NAME or is_keyless or outcome is Outcome.REFUSE
             return Outcome.ALLOW if is_lifted else outcome
         return outcome
@@ -474,10 +479,15 @@ SESSION_RULES = (
 
 
 def _find_treat_skip(facts: Facts, treat: TreatFacts) -> TreatSkip | None:
-    """Return the first further reason for `check --treat` to skip a lock. Nobody sees its plan."""
+    """
+    Return why `check --treat` skips a lock, or None.
+
+    These conditions are stricter than the rules above, because no person reviews the plan.
+    """
     settings = treat.settings
-    # A leader or a worker can keep a mutex for as long as it lives, and so looks leaked. Its holds
-    # end too, with a crash or a deploy, so one release proves nothing.
+    # A leader or a worker can hold a mutex for its whole life, and so looks leaked. A crash or a
+    # deploy ends such a hold too, so a single release does not prove that the lock is normally
+    # released.
     may_be_leader = not treat.is_kind_configured and treat.healthy_holds < MIN_HEALTHY_HOLDS
     is_kind_uncertain = facts.may_be_data or facts.is_kind_likely
     skips = {

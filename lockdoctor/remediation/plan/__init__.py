@@ -1,1 +1,1 @@
-"""Planning a remediation: select targets, run the safety checks, and explain each refusal."""
+"""Plan a remediation: select targets, apply the write policy, and explain each refusal."""

@@ -1,4 +1,4 @@
-"""The keys and leases that a command has chosen, with the facts that the write policy needs."""
+"""The keys and leases that a command selects, with the facts that the write policy needs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,7 @@ from lockdoctor.remediation.plan.model import WAITING_STATUS, Refusal, Selection
 
 
 class Contender(Struct, frozen=True):
-    """A holder's or waiter's key, the verdict on which a write would rest, and its facts."""
+    """A holder's or waiter's key, with the verdict that would justify deleting it."""
 
     queued: QueuedKey
     verdict: Verdict | None
@@ -41,7 +41,7 @@ class Candidate(Struct, frozen=True, kw_only=True):
     """The verdict on the lease, if it is keyless."""
     session_facts: Facts = Facts()
     needs_answer: bool = False
-    """Whether a prompt would ask about this candidate by itself."""
+    """Whether the user must confirm this candidate at its own prompt."""
 
     @property
     def was_seen(self) -> bool:
@@ -74,7 +74,10 @@ def describe_contender(
     queued: QueuedKey, selection: Selection, queue_names: Container[bytes] = ()
 ) -> Contender:
     """
-    Gather the facts about a key. If it is named, a proven deadlock or stall can select it.
+    Gather the facts about a key, based on the verdict that best justifies deleting it.
+
+    That is normally the key's own verdict. If the user named the key and that verdict is not
+    enough, a proven deadlock or stall is used instead.
 
     Args:
         queue_names: The names of the scanned locks that have a queue.

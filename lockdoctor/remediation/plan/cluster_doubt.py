@@ -1,4 +1,9 @@
-"""What protects a hold when the config file may not describe the cluster that is written to."""
+"""
+Protect locks when the config file may have been written for a different cluster.
+
+For example, a staging config with `max_hold = "1m"` must not justify freeing a production lock that
+is allowed an hour.
+"""
 
 from __future__ import annotations
 
@@ -22,14 +27,14 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
     """The ways in which a scan's settings may be those of another cluster."""
 
     candidates: Mapping[str, Policy] = {}
-    """The file's clusters that an address unknown to it may lead to, by name."""
+    """The policies of the configured clusters that an unlisted endpoint might belong to."""
     refusal: ForeignLimit | None = None
-    """Why no write may rest on the config file; None if the file describes this cluster."""
+    """The refusal for a write that depends on the config file; None if the file can be trusted."""
     trusted: tuple[Policy, ...] = ()
-    """The settings that count all the same: the flags, and tables for any unnamed cluster."""
+    """The settings that still apply: the flags, and config tables that name no cluster."""
 
     def add_to(self, facts: Facts, lock: LockReport, verdict: Verdict | None) -> Facts:
-        """Return the facts about a key, with those that follow from this doubt."""
+        """Return a key's facts, adding whether its verdict or kind depends on the config file."""
         if not (self.candidates or self.refusal):
             return facts
         return replace(
@@ -40,7 +45,7 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
         )
 
     def _find_protector(self, lock: LockReport, verdict: Verdict) -> str | None:
-        """Return a cluster in which a seeming leak would be a leader, or within its limit."""
+        """Return the name of a cluster whose settings would make this lock healthy, or None."""
         for name, policy in self.candidates.items() if verdict.kind in LOCK_LEAKS else ():
             limits = policy.thresholds_for(lock.lock.name)
             is_other_kind = limits.kind not in {None, Kind.LOCK, lock.lock.kind}
@@ -49,7 +54,7 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
         return None
 
     def _rests_on_foreign_limit(self, lock: LockReport, verdict: Verdict | None) -> bool:
-        """Return whether only the doubted file confirms a finding."""
+        """Return whether a finding is confirmed only by the config file that may not apply."""
         if self.refusal is None or verdict is None:
             return False
         is_confirmed = any(
@@ -59,7 +64,7 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
         return not is_confirmed or self._rests_on_foreign_kind(lock)
 
     def _rests_on_foreign_kind(self, lock: LockReport) -> bool:
-        """Return whether only the doubted file says that a key is a lock."""
+        """Return whether a key counts as a lock only because of the untrusted config file."""
         if self.refusal is None or lock.lock.basis not in {Basis.POLICY, Basis.OWN_RECIPE}:
             return False
         return all(policy.kind_of(lock.lock.name) is not lock.lock.kind for policy in self.trusted)
@@ -73,7 +78,7 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
 
 
 def _confirms(limits: Thresholds, verdict: Verdict, held_s: float = 0.0) -> bool:
-    """Return whether a verdict needs no limit, or also follows from these."""
+    """Return whether a verdict still holds under these limits. True if it depends on no limit."""
     if verdict.kind is VerdictKind.LEAKED_LOCK:
         return held_s >= (limits.configured_limit_s or math.inf)
     if stall := first_evidence([verdict], ProgressStopped):

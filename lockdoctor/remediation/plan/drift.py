@@ -1,4 +1,4 @@
-"""Find out whether a target has changed since the plan was made. This precedes each write."""
+"""Check, just before each write, whether a target has changed since the plan was made."""
 
 from __future__ import annotations
 
@@ -35,7 +35,7 @@ class CurrentState(Struct, frozen=True, kw_only=True):
     keys: Mapping[bytes, LockKey]
     """The target's keys that still exist, with their values, by key."""
     locks: Sequence[Lock]
-    """The locks found in the queues of the target's holds. An empty queue has no lock."""
+    """The locks that are currently in the target's queues. An empty queue has no entry."""
 
     def is_gone(self, target: Target) -> bool:
         """Return whether the target's keys are gone, along with any lease to revoke."""

@@ -88,7 +88,7 @@ class Intent(
     treated_under: bytes | None = None
     """The prefix of the [[prefix]] rule that let `check --treat` act; None if a user asked."""
     endpoints: tuple[str, ...] = ()
-    """Where it was written, since clusters can share an ID. Earlier releases left them out."""
+    """The endpoints that were written to, since clusters can share an ID. Empty in old entries."""
 
 
 class OutcomeLine(
@@ -174,7 +174,11 @@ def truncate_values(keys: Iterable[LockKey]) -> tuple[LockKey, ...]:
 
 
 def list_unrestorable(keys: Iterable[LockKey]) -> list[LockKey]:
-    """Return the keys that `truncate_values` would cut, by their sizes: a plan has no values."""
+    """
+    Return the keys whose values are too large for the journal.
+
+    This uses only the values' sizes, because a plan does not contain the values.
+    """
     remaining_bytes, cut = MAX_ENTRY_BYTES, []
     for key in keys:
         stored_bytes = min(key.value_size, MAX_VALUE_BYTES, remaining_bytes)

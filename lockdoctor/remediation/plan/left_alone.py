@@ -12,7 +12,7 @@ from lockdoctor.remediation.plan.model import LeftAlone
 
 
 def describe_left_alone(contender: Contender, reasons: tuple[RefusalReason, ...]) -> LeftAlone:
-    """Return the entry for a key that the policy skipped for these reasons."""
+    """Describe a key that the write policy skipped, given the reasons."""
     queued, verdict, facts = contender.queued, contender.verdict, contender.facts
     by_status = decide(facts, request_by_status(contender)).outcome
     return LeftAlone(
@@ -30,14 +30,14 @@ def describe_left_alone(contender: Contender, reasons: tuple[RefusalReason, ...]
 
 
 def request_by_status(contender: Contender) -> Request:
-    """Return the request of a script whose --verdict is this key's status."""
+    """Return the request that `revoke --yes --verdict STATUS` makes, with this key's status."""
     facts = contender.facts
     verdicts = frozenset([facts.verdict] if facts.verdict else ())
     return Request(verdicts=verdicts, statuses=frozenset([facts.status or ""]))
 
 
 def _may_be_suggested(contender: Contender) -> bool:
-    """Return whether a command that names the key would be accepted, and is good advice."""
+    """Return whether it is safe to suggest `revoke NAME` for this key, and it would be accepted."""
     queued, verdict, facts = contender.queued, contender.verdict, contender.facts
     if not has_finding(facts) or facts.may_be_waiter or facts.is_new_holder:
         return False
