@@ -1,5 +1,5 @@
 """
-Runs the tests of `make test` on supported Pythons that are found here, with the newest libraries.
+Runs the portable tests on the supported Pythons that are found here, with the newest libraries.
 
 The interpreters are those of PATH, of pyenv and of uv.
 """
@@ -15,7 +15,7 @@ from release.build_single_file import PYTHONS, ROOT
 
 PLACE = ROOT / "build" / "pythons"
 UV = Path(sys.executable).with_name("uv")
-PYTEST = ("python", "-m", "pytest", "-q", "--part", "quick")
+PYTEST = ("python", "-m", "pytest", "-q", "--part", "portable")
 PARALLEL = ("-n", "4", "--dist", "loadscope")
 
 

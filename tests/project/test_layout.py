@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.effort import QUICK
+from tests.support.effort import LATER_CASES, QUICK, read_costly_tests
 from tests.support.paths import ROOT, TESTS
 
 TEST_MODULE = re.compile(r"\btests(\.\w+)*(\.| import )test_\w+")
@@ -64,3 +64,14 @@ def test_no_module_imports_a_test_module():
 
 def test_every_path_of_make_test_exists():
     assert [path for path in QUICK if not (TESTS / path).exists()] == []
+
+
+def test_every_costly_test_exists():
+    entries = (line.removesuffix(LATER_CASES).split("::") for line in read_costly_tests())
+    missing = [
+        f"{path}::{name}"
+        for path, name in entries
+        if not (TESTS / path).exists() or f"def {name}(" not in (TESTS / path).read_text("utf-8")
+    ]
+
+    assert missing == [], "rename or remove them in tests/support/costly_tests.txt"

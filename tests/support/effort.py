@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Collection
+from collections.abc import Collection, Sequence
 from functools import cache
 from pathlib import Path
 from typing import Any
@@ -30,6 +30,12 @@ QUICK = (
 NOT_QUICK = {"benchmark", "go", "slow"}
 """Markers that leave a test to CI."""
 
+COSTLY = Path(__file__).with_name("costly_tests.txt")
+"""Lists the tests under QUICK that `make test` leaves to CI only because of their CPU time."""
+
+LATER_CASES = "[1:]"
+"""After a name in COSTLY, keeps the first case of a parametrized test in `make test`."""
+
 ALL_EXAMPLES = 100
 """Examples per property with `--hypothesis-profile thorough`."""
 
@@ -41,9 +47,32 @@ def may_be_quick(module: Path) -> bool:
     return any(module.is_relative_to(TESTS / path) for path in QUICK)
 
 
-def is_quick(test: pytest.Item) -> bool:
-    markers = {marker.name for marker in test.iter_markers()}
-    return may_be_quick(test.path) and markers.isdisjoint(NOT_QUICK)
+def read_costly_tests() -> list[str]:
+    lines = COSTLY.read_text(encoding="utf-8").splitlines()
+    return [line for line in lines if line and not line.startswith("#")]
+
+
+def select_part(tests: Sequence[pytest.Item], part: str) -> list[pytest.Item]:
+    """
+    Return the tests of one part.
+
+    `portable` is all that can run on any machine. `quick`, which `make test` runs, is that without
+    the costly tests, and `rest` is everything that `quick` leaves out.
+    """
+    portable = [
+        test
+        for test in tests
+        if may_be_quick(test.path) and NOT_QUICK.isdisjoint(m.name for m in test.iter_markers())
+    ]
+    if part == "portable":
+        return portable
+    costly, seen, quick = set(read_costly_tests()), set(), set()
+    for test in portable:
+        name = test.nodeid.partition("[")[0].removeprefix("tests/")
+        if name not in costly and not (name in seen and name + LATER_CASES in costly):
+            quick.add(test)
+        seen.add(name)
+    return [test for test in tests if (test in quick) == (part == "quick")]
 
 
 def examples(thorough: int) -> settings:

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import json
+from functools import cache
 from typing import Any
 
 from jsonschema import Draft202012Validator, FormatChecker
@@ -13,9 +14,13 @@ from lockdoctor.output.json.schemas import schema_text
 def validate(name: str, text: str) -> Any:
     """Validate JSON text against the named schema, and return it parsed."""
     document = json.loads(text)
-    validator = Draft202012Validator(json.loads(schema_text(name)), format_checker=FormatChecker())
-    validator.validate(document)
+    _load_validator(name).validate(document)
     return document
+
+
+@cache
+def _load_validator(name: str) -> Draft202012Validator:
+    return Draft202012Validator(json.loads(schema_text(name)), format_checker=FormatChecker())
 
 
 SCHEMA = json.loads(schema_text("report"))
