@@ -49,7 +49,9 @@ from lockdoctor.output.messages.findings import (
     underlying_leak,
 )
 from lockdoctor.output.messages.holder import (
+    HOLDER,
     NOT_READ,
+    describe_own_waiters,
     describe_source_gaps,
     find_holding_client,
     has_exited,
@@ -92,7 +94,8 @@ class Block(Struct, frozen=True, dict=True):
         """The same, for a screen with several locks."""
         lock = self.finding.lock
         if self.has_holder_column and lock and find_holding_client(lock, self.report):
-            return []
+            waiters = describe_own_waiters(lock, self.report)
+            return [HolderLine(HOLDER, waiters)] if waiters else []
         return holder_lines(self.finding, self.report, is_brief=True)
 
     @cached_property
@@ -127,7 +130,7 @@ class Block(Struct, frozen=True, dict=True):
             return False
         if self.is_one_session and self.alike:
             return False
-        holders = (holder_lines(other, self.report, is_brief=True) for other in self.alike)
+        holders = (replace(self, finding=other, alike=()).brief_holder for other in self.alike)
         if self.brief_holder and any(lines != self.brief_holder for lines in holders):
             return False
         return not (self._caveats or self._lesser_findings)

@@ -5,6 +5,7 @@ from __future__ import annotations
 import ipaddress
 import math
 from collections.abc import Collection, Iterable, Iterator, Sequence
+from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -69,12 +70,15 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
     if key is None or lock.is_released or verdict.kind is VerdictKind.LOST_LOCK:
         return []
     if clients := [client for client in merge_clients(report) if key.lease_id in client.leases]:
-        return [
+        first, *others = (
             _name_holder(
                 client, is_by_replies=client.only_receives([key.lease_id]) and not is_brief
             )
             for client in clients[:MAX_LISTED]
-        ]
+        )
+        if waiters := describe_own_waiters(lock, report):
+            first = first._replace(text=f"{first.text}; {waiters}")
+        return [first, *others]
     if has_exited(lock):
         # Only holders are stored with a name, and this one may have been a waiter then.
         seen = report.seen_holders.get(key.lease_id)
@@ -100,6 +104,21 @@ def find_holding_client(lock: LockReport, report: Report) -> Client | None:
     key = None if lock.is_released else lock.lock.holder
     clients = merge_clients(report) if key else ()
     return next((client for client in clients if key and key.lease_id in client.leases), None)
+
+
+def count_waiters_in_holder_process(lock: LockReport, report: Report) -> int:
+    """Count the waiters at the head of a lock's queue that are in its holder's process."""
+    client = find_holding_client(lock, report)
+    if client is None:
+        return 0
+    return len(list(takewhile(lambda key: key.lease_id in client.leases, lock.lock.waiters)))
+
+
+def describe_own_waiters(lock: LockReport, report: Report) -> str:
+    """Say that a revoke would only pass the lock on within its process; "" if it would not."""
+    waiter_count = count_waiters_in_holder_process(lock, report)
+    subject = f"{waiter_count:,} waiters are" if waiter_count > 1 else "waiter is"
+    return f"the next {subject} in the holder's process too." if waiter_count else ""
 
 
 def add_holders(rows: Iterable[LockRow], report: Report) -> list[LockRow]:

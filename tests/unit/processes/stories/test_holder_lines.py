@@ -16,7 +16,11 @@ from lockdoctor.core.evidence.processes import (
 )
 from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
-from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
+from lockdoctor.output.messages.holder import (
+    count_waiters_in_holder_process,
+    is_holder_known,
+    name_lease_holder,
+)
 from lockdoctor.processes.awaited_replies import find_awaited_replies
 from lockdoctor.processes.correlate import add_local_evidence, find_live_leases
 from lockdoctor.processes.source_types import ProcessData
@@ -176,6 +180,15 @@ def test_reply_is_awaited_for_a_key_of_unknown_kind_unless_it_is_a_registration(
     awaited = find_awaited_replies(report, ProcessData(local=(process(1),)))
 
     assert awaited.ttls.keys() - {HELD} == ({key.lease_id} if is_awaited else set())
+
+
+@pytest.mark.parametrize(("positions", "expected"), [((0, 1, 2), 3), ((0, 2), 1), ((1, 2, 3), 0)])
+def test_holder_line_counts_the_next_waiters_that_are_in_its_process(positions, expected):
+    waiting = (LOCK.lock.waiters[position].lease_id for position in positions)
+    report = with_local(process(1, HELD, *waiting))
+
+    assert count_waiters_in_holder_process(LOCK, report) == expected
+    assert ("the next" in lines(report)[0][1]) is (expected > 0)
 
 
 def test_no_connection_is_claimed_only_if_every_process_was_visible():
