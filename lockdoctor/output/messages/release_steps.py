@@ -72,7 +72,10 @@ def release_stopped_session(lock: LockReport, report: Report) -> GroupRelease | 
         if other.is_not_kept_alive and other.lock.kind in CONTENDED_KINDS
         if other.holder_trace == trace and other.lock.id != lock.lock.id
     )
-    releases = (prepare_release(held, report.user_flags) for held in chain([lock], others))
+    releases = (
+        prepare_release(held, report.user_flags, notes=report.notes)
+        for held in chain([lock], others)
+    )
     return _release_by_name(releases, report, DEFAULT_MAX_TARGETS)
 
 

@@ -77,7 +77,7 @@ def test_configured_kind_is_repeated_in_the_revoke_command() -> None:
     lock = a_lock(b"x", holder=a_key(b"x"), recipe=Recipe.SINGLE_KEY, basis=Basis.POLICY)
 
     assert _lines(a_finding(a_lock_report(lock, a_verdict(lock=lock))))[-1] == (
-        f"{REVOKE} --lock-key x --kind lock"
+        f"{REVOKE} x --kind lock"
     )
 
 

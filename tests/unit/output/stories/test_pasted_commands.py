@@ -25,6 +25,7 @@ from lockdoctor.output.messages.suggested_commands import (
     show_command,
 )
 from tests.golden.record.machine import machine
+from tests.support.commands.incident import put, revoke_steps
 from tests.support.effort import examples
 from tests.support.factories.reports import a_key, a_lock_report, a_verdict
 from tests.support.fakes.cluster import FakeClock, FakeCluster
@@ -129,3 +130,22 @@ def test_a_pasted_command_selects_only_its_lock(cluster, json_of, name):
     assert list(verdicts(json_of(*show))) == list(verdicts(json_of(*scan))) == [name]
     (target,) = json_of(revoke[0], "--dry-run", *revoke[1:])["plan"]["targets"]
     assert [base64.b64decode(held["key_base64"]) for held in target["holds"]] == [lock.holder.key]
+
+
+def test_single_key_is_freed_by_its_name(incident):
+    put(incident, "/jobs/a")
+
+    (command,) = revoke_steps(incident.run("scan /jobs/ --kind lock"))
+    incident.run(command, typed="/jobs/a\n")
+
+    assert command == "lockdoctor revoke /jobs/a --kind lock"
+    assert not incident.cluster.key_names
+
+
+def test_single_key_is_not_selected_by_a_name_that_a_mutex_has_too(incident):
+    put(incident, "/jobs/a")
+    incident.lock("/jobs/a")
+
+    commands = revoke_steps(incident.run("scan /jobs/ --kind lock --details"))
+
+    assert commands.count("lockdoctor revoke /jobs/a --kind lock") == 1  # for the mutex
