@@ -4,9 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 
+from lockdoctor.core.inference.holds import find_aging_since
 from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.rules.deadlock_rules import compute_min_stood_s
 from lockdoctor.core.rules.renewal_evidence import expires_slowly
 from lockdoctor.scan.collector import Collector
@@ -26,12 +28,18 @@ def renewals_can_decide(lock: Lock) -> bool:
     return not has_partial_queue and lock.kind is not Kind.UNKNOWN
 
 
-def find_hold_limits(collector: Collector) -> Iterator[tuple[Lock, float]]:
+def find_hold_limits(collector: Collector, policy: Policy) -> Iterator[tuple[Lock, float]]:
     """Yield each held lock whose hold limit is reached within the window, and when."""
-    window_ends_at = collector.sampler.window_ends_at
     for reader in collector.readers:
-        for lock, limit_at in reader.find_hold_limits(collector.prior_runs):
-            if lock.holder and renewals_can_decide(lock) and limit_at <= window_ends_at:
+        for lock in reader.locks:
+            if not (lock.kind is Kind.LOCK and lock.holder and renewals_can_decide(lock)):
+                continue
+            if (limit_s := policy.thresholds_for(lock.name).configured_limit_s) is None:
+                continue
+            # The hold counts from when a run first saw it, unless its TTL shows that it is older.
+            seen_at = find_aging_since(lock, collector.prior_runs, reader.first.answered_at)
+            limit_at = min(seen_at, collector.date_by_ttl(lock)) + limit_s
+            if limit_at <= collector.sampler.window_ends_at:
                 yield lock, limit_at
 
 
@@ -88,7 +96,7 @@ class OpenHolds:
         exited = self._collector.prior_runs.follow_up.exited
         return [
             (lock, at)
-            for lock, at in find_hold_limits(self._collector)
+            for lock, at in find_hold_limits(self._collector, self._policy)
             if (lease := lock.keys[0].lease_id) not in exited
             if lock.id in rewrites
             or (self._awaits_stuck_holds and any(map(expires_slowly, samples.get(lease, ())[-1:])))

@@ -19,6 +19,7 @@ from lockdoctor.core.locks.hand_made import may_be_unnamed_lock
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey
 from lockdoctor.core.model.hold_lengths import MAX_BRIEF_TURN_S, STANDS_OUT_AFTER_S
 from lockdoctor.core.rules.renewal_evidence import expires_slowly
+from lockdoctor.core.rules.stuck_holds import SUSPECT_AFTER_S
 from lockdoctor.scan.collector import Collector
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 from lockdoctor.scan.request import ScanRequest
@@ -78,12 +79,14 @@ class Standouts:
         """Wait for a hold to be old enough, and for signs of turns, as far as either can help."""
         prior_runs, first = self._collector.prior_runs, self._reader.first
         holder = lock.keys[0]
-        if holder.lease_id in prior_runs.follow_up.exited:
+        dated_at = self._collector.date_by_ttl(lock)
+        is_old = first.asked_at - dated_at > SUSPECT_AFTER_S  # which needs no comparison
+        if is_old or holder.lease_id in prior_runs.follow_up.exited:
             return
         record = prior_runs.records.get(lock.id)
         held_since = prior_runs.held_since(holder, first.answered_at)
         if lock.waiters or (record and record.has_brief_turn):
-            self._aging.append((held_since + STANDS_OUT_AFTER_S, lock))
+            self._aging.append((min(held_since, dated_at) + STANDS_OUT_AFTER_S, lock))
         # Nobody waits twice: a recent run that saw this hold has stored the turns beside it.
         was_watched = self._collector.history.is_follow_up and any(
             self._reader.prefix.startswith(run.prefixes) and held_since <= run.ended_at

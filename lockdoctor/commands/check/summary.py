@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import math
 from collections import Counter
 from collections.abc import Iterable, Iterator
 from typing import NamedTuple
@@ -331,8 +332,8 @@ def _find_suspects(report: Report) -> Iterator[_Suspect]:
         # A first check proves no keepalive, and so suspects nothing. But it does see the give-ups.
         is_undecided = lock.verdict.kind is VerdictKind.UNDETERMINED and lock.lock.kind is Kind.LOCK
         has_give_ups = has_excused_give_ups(lock) or (is_undecided and lock.gave_up_count)
-        if is_young_suspect(lock) or has_give_ups:
-            left_s = time_to_warning_s(lock)
+        left_s = time_to_warning_s(lock)
+        if is_young_suspect(lock) or has_give_ups or math.isfinite(left_s):
             yield _Suspect(lock.lock, lock.lock_count, lock.held_s, _format_queue(lock), left_s)
     for cached in report.cached:
         if cached.verdict is VerdictKind.SUSPECTED_LEAK:

@@ -19,7 +19,12 @@ from lockdoctor.core.evidence.queue import Ending, SimilarReleased
 from lockdoctor.core.evidence.turns import BriefTurns
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S, gone_since
 from lockdoctor.core.inference.earlier_waiters import EarlierWaiters, find_recent_revision
-from lockdoctor.core.inference.holds import HoldAge
+from lockdoctor.core.inference.holds import (
+    HoldAge,
+    add_age_from_ttl,
+    infer_held_since,
+    is_dated_by_ttl,
+)
 from lockdoctor.core.inference.queue_activity import QueueActivity, QueueActivityIndex
 from lockdoctor.core.inference.sample_schedule import needed_window_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
@@ -161,7 +166,7 @@ class LockContextBuilder:
             trace: The trace of the holder's lease.
             is_released: The lock was held during the run and has no keys now.
         """
-        age = None if is_released else self.hold_ages.compute_age(lock)
+        age = None if is_released else self._compute_age(lock, trace)
         lease_id = lock.holder.lease_id if lock.holder else NO_LEASE
         held_since = self.prefix.latest.asked_at - age.at_least_s if age else math.inf
         # While the watch has yet to confirm the keys, that time can precede the hold. A shared
@@ -186,6 +191,18 @@ class LockContextBuilder:
             dangling=None if is_released else self._find_dangling_key(lock),
             creator_ended=None if is_in_use else next(exited_creators, None),
         )
+
+    def _compute_age(self, lock: Lock, trace: RenewalTrace | None) -> HoldAge | None:
+        """Return the age of a hold as runs have seen it, or as its TTL shows if that is more."""
+        age = self.hold_ages.compute_age(lock)
+        # After a reset that was sampled, the TTL shows no more than the runs have seen. So no
+        # verdict on a lease that is kept alive, which a script may act on, rests on the TTL.
+        if not (age and trace and trace.last_refresh) or trace.renewals or trace.unconfirmed:
+            return age
+        if not is_dated_by_ttl(lock, self.data.policy.recipes):
+            return age
+        by_ttl_s = self.prefix.latest.asked_at - infer_held_since(trace.last_refresh)
+        return add_age_from_ttl(age, by_ttl_s)
 
     def _build_queue_context(self, lock: Lock, hold: HoldContext) -> QueueContext:
         """Gather what is known about a lock's waiters, and the holds that ended in the run."""

@@ -17,6 +17,7 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 
 from lockdoctor.core.analysis.context_builder import LockContextBuilder, count_needed_renewals
 from lockdoctor.core.inference.deadlines import is_expired_unrevoked
+from lockdoctor.core.inference.holds import is_dated_by_ttl
 from lockdoctor.core.inference.sample_schedule import is_overdue, needed_window_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseSample, Sample
@@ -135,6 +136,8 @@ class _SpecialCases:
             return True  # the key was rewritten, or became the holder during the run
         if lock.sharers or lock.renewal is not Renewal.USUAL:
             return True  # several holders, or clients that renew hours apart or never
+        if is_dated_by_ttl(lock, self._recipes):
+            return True  # its age depends on its own lease
         # Some recipes store a timestamp in the key, which gives each lock its own claimed age.
         return self._recipes.definition_of(lock.recipe).written_at(holder) is not None
 

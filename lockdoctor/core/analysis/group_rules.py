@@ -110,7 +110,7 @@ def _find_uncleared_locks(
         if not kinds:
             continue
         snapshot, at_most_s = snapshots[report.prefix], report.age.at_most_s
-        since_at = snapshot.asked_at - report.held_s
+        since_at = snapshot.asked_at - report.observed_held_s
         not_before = -math.inf if at_most_s is None else snapshot.answered_at - at_most_s
         for lock in expand_locks([report]):
             if lock.holder and not lock.foreign_holder:

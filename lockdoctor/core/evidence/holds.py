@@ -32,7 +32,7 @@ class KeptOut(Evidence, frozen=True, tag="kept-out"):
 
 
 class WarnsAfter(Evidence, frozen=True, tag="warns-after"):
-    """A suspect lock is not yet old enough for `check` and `serve` to warn about it."""
+    """A lock that may be leaked is not yet old enough for `check` and `serve` to warn about it."""
 
     after_s: float
     """The age of the hold at which they will warn."""

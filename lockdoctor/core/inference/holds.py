@@ -6,12 +6,18 @@ import math
 from typing import NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from lockdoctor.core.inference.deadlines import Interval
 from lockdoctor.core.locks.locks import Hold, Lock, Seniority
+from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 from lockdoctor.core.model.prior_runs import PriorRuns
 
 MIN_REVISIONS = 10
 """The minimum number of revisions written in the window for an estimate to mean anything."""
+
+MAX_GRANT_GAP_S = 3.0
+"""How long a client that grants a lease for each hold is assumed to take to write its key."""
 
 
 class HoldAge(Struct, frozen=True, kw_only=True):
@@ -19,8 +25,8 @@ class HoldAge(Struct, frozen=True, kw_only=True):
 
     at_least_s: float
     """Proven: the hold was seen at both ends of this time, or its lease's TTL shows it."""
-    from_ttl_s: float = 0.0
-    """How much of `at_least_s` only the TTL shows, and no run has seen."""
+    from_ttl_s: float | None = None
+    """How much of `at_least_s` only the TTL shows; None if the TTL cannot date this hold."""
     at_most_s: float | None = None
     """Proven: the hold did not exist earlier. None if there is no upper bound."""
     estimated_s: float | None = None
@@ -33,7 +39,7 @@ class HoldAge(Struct, frozen=True, kw_only=True):
     @property
     def observed_s(self) -> float:
         """The minimum age without the TTL's part. Only this age may justify a script's write."""
-        return self.at_least_s - self.from_ttl_s
+        return self.at_least_s - (self.from_ttl_s or 0.0)
 
 
 class HoldTimes(NamedTuple):
@@ -96,6 +102,32 @@ def hold_age_bounds(times: HoldTimes, prior_runs: PriorRuns) -> tuple[float, flo
     if not not_held_at:
         return at_least_s, None
     return at_least_s, max(at_least_s, times.last_answered_at - max(not_held_at))
+
+
+def is_dated_by_ttl(lock: Lock, recipes: RecipeRegistry) -> bool:
+    """Return whether a hold began right after its lease was granted, unlike that of a session."""
+    if lock.has_queue or lock.holder is None:
+        return False
+    return recipes.by_name(lock.layout).has_new_lease(lock.holder)
+
+
+def infer_held_since(refreshed: Interval) -> float:
+    """
+    Return a time by which such a hold had begun, given when its TTL was last full.
+
+    A lease of 1h that has 44m left was granted 16m ago, or earlier if a keepalive or a new etcd
+    leader has reset it.
+    """
+    return refreshed.latest + MAX_GRANT_GAP_S
+
+
+def add_age_from_ttl(age: HoldAge, by_ttl_s: float) -> HoldAge:
+    """Return an age whose lower bound is at least the age that the TTL shows."""
+    # The hold was seen to begin later, so this client keeps its lease for longer than the others.
+    if age.at_most_s is not None and by_ttl_s > age.at_most_s:
+        return age
+    from_ttl_s = max(0.0, by_ttl_s - age.at_least_s)
+    return replace(age, at_least_s=age.at_least_s + from_ttl_s, from_ttl_s=from_ttl_s)
 
 
 def min_key_age_s(times: HoldTimes, prior_runs: PriorRuns) -> float:

@@ -218,7 +218,7 @@ class UndeterminedReason(enum.Enum):
     BLOCKED_BY_OTHER_KIND = "blocked-by-other-kind"
     """The key that blocks the queue is kept alive, but is not known to be a lock."""
     LIMIT_NOT_PASSED = "limit-not-passed"
-    """The hold is kept alive, and not proven to be over or under its configured limit."""
+    """The hold will last, and is not proven to be over or under its configured limit."""
     NOT_OLD = "not-old"
     """In checks only: the hold is kept alive, not proven to be old, and has no configured limit."""
     FEW_RENEWALS = "few-renewals"

@@ -59,6 +59,7 @@ def diagnose(context: LockContext) -> tuple[Verdict, ...]:
     A lock that was lost, or whose holder is stalled, is not also reported as healthy.
     """
     state = next(verdict for rule in STATE_RULES if (verdict := rule(context)))
+    state = stuck_holds.note_limit_ahead(context, state)
     others = [verdict for rule in OTHER_RULES if (verdict := rule(context, state))]
     if state.severity is Severity.OK and any(
         verdict.severity and verdict.kind in SUPERSEDE_OK_STATE for verdict in others

@@ -36,6 +36,7 @@ from lockdoctor.core.rules.outlier_rules import (
     detect_history_outlier,
     detect_long_blocking,
     is_old_suspect,
+    outlasts_age,
 )
 
 MIN_RENEWALS_TO_SUSPECT = 2
@@ -117,7 +118,7 @@ def judge_suspect(context: LockContext) -> Verdict | None:
     if is_old_suspect(context) or not thresholds.is_alerting:
         return _build_leak_verdict(context, evidence, Severity.WARNING)
     # Too young for an alert: say at what age it will warn, unless that is never (infinity).
-    if math.isfinite(age_s := compute_warning_age_s(context)):
+    if math.isfinite(age_s := compute_warning_age_s(context)) and outlasts_age(context, age_s):
         evidence.append(WarnsAfter(age_s))
     return _build_leak_verdict(context, evidence, Severity.OK)
 

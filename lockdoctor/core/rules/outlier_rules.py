@@ -28,6 +28,7 @@ from lockdoctor.core.model.hold_lengths import MAX_BOUNDS_GAP_S, USUAL_MAX_FACTO
 from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.core.model.verdict import Verdict, VerdictKind
 from lockdoctor.core.rules.lock_context import SIMILAR_FACTOR, LockContext
+from lockdoctor.core.rules.renewal_evidence import SLOW_EXPIRY_S
 
 BLOCKING_WARNS_AFTER_S = 10 * MINUTE_S
 """How long one hold may block others before it is reported, unless `max_wait` is set."""
@@ -125,11 +126,19 @@ def compute_warning_age_s(context: LockContext) -> float:
     """Return the age that reports give for this hold's warning; infinity if it will never warn."""
     thresholds = context.thresholds
     age_s = compute_suspect_warning_age_s(thresholds, context.usual_max_s, with_slack=False)
+    if thresholds.configured_limit_s is None and context.hold.age:
+        age_s += context.hold.age.from_ttl_s or 0.0  # that warning goes by the observed age
     if not context.has_blocked:
         return age_s
     blocking_began_at_age_s = context.held_at_least_s - context.queue.blocking_for_s
     max_blocking_s = _compute_max_blocking_s(thresholds, with_slack=False)
     return min(age_s, blocking_began_at_age_s + max_blocking_s)
+
+
+def outlasts_age(context: LockContext, age_s: float) -> bool:
+    """Return whether a hold will get this old, with more left than is just waited out."""
+    expiry = context.slow_expiry
+    return expiry is None or age_s - context.held_at_least_s < expiry.remaining_s - SLOW_EXPIRY_S
 
 
 def select_reporting_policy(policy: Policy, held_s: float, usual_max_s: float) -> Policy:
@@ -182,7 +191,7 @@ def is_past_warning_age(
 def is_old_suspect(context: LockContext) -> bool:
     """Return whether a hold is old enough for `check` to warn even if it blocks nobody."""
     age_s = compute_suspect_warning_age_s(context.thresholds, context.usual_max_s)
-    return context.held_at_least_s >= age_s
+    return context.hold.age is not None and context.hold.age.observed_s >= age_s
 
 
 def match_released_holds(context: LockContext) -> ReleasedAfter | None:

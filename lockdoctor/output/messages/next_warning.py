@@ -24,10 +24,11 @@ def has_excused_give_ups(lock: LockReport) -> bool:
 
 
 def time_to_warning_s(lock: LockReport) -> float:
-    """Return how soon a young suspect warns, or a hold whose give-ups a limit excuses; else inf."""
+    """Return how soon a hold that may be leaked, or whose give-ups a limit excuses, warns."""
+    if warns := first_evidence(lock.verdicts, WarnsAfter):
+        return warns.after_s - lock.held_s
     if is_young_suspect(lock):
-        warns = first_evidence(lock.verdicts, WarnsAfter)
-        return warns.after_s - lock.held_s if warns else math.inf
+        return math.inf
     is_ending = lock.verdict.kind is VerdictKind.EXPIRING  # its lease may well run out first
     if lock.max_hold_s is None or is_ending or not has_excused_give_ups(lock):
         return math.inf

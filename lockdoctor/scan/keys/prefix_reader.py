@@ -5,7 +5,6 @@ from __future__ import annotations
 from collections.abc import Callable, Iterator
 
 from lockdoctor.core.analysis.scan_data import PrefixData
-from lockdoctor.core.inference.holds import find_aging_since
 from lockdoctor.core.inference.queue_activity import (
     QueueActivityIndex,
     find_give_up_times,
@@ -18,7 +17,6 @@ from lockdoctor.core.locks.grouping import group_into_locks, queue_of, queue_of_
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, KeySnapshot, Kind, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.core.rules.session_rules import find_replaced_leases
 from lockdoctor.errors import WrongClusterError
 from lockdoctor.scan.keys.key_watcher import KeyWatcher, is_after
@@ -269,15 +267,6 @@ class PrefixReader:
             isinstance(event, KeyPut) and event.key.key == key.key for event in self.events
         )
         return not deleted or (deleted == 1 and is_back)
-
-    def find_hold_limits(self, prior_runs: PriorRuns) -> Iterator[tuple[Lock, float]]:
-        """Yield each lock with a configured hold limit, and when its hold will exceed it."""
-        for lock in (lock for lock in self.locks if lock.kind is Kind.LOCK):
-            limit_s = self._policy.thresholds_for(lock.name).configured_limit_s
-            if limit_s is not None:
-                # The hold counts from when an earlier run first saw it, or else from the first
-                # read.
-                yield lock, limit_s + find_aging_since(lock, prior_runs, self.first.answered_at)
 
     def build_data(self, as_of: float | None = None) -> PrefixData:
         """

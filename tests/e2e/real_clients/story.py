@@ -6,6 +6,7 @@ What every client is promised is asserted here. What differs between clients bec
 
 from __future__ import annotations
 
+import re
 import time
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
@@ -23,6 +24,8 @@ RETRY_PAUSE_S = 3.0
 LIMIT_S = 10
 SHORT_TTL_S = 60
 """An unrenewed lock with at most this TTL is left to expire."""
+LATE_S = 70
+"""How long after the leak a person arrives who finds the lock alone."""
 LONG_TTL = "long-ttl"
 """A finding about a setting. It says nothing about the hold."""
 LEAKED = "leaked-lock"
@@ -62,7 +65,7 @@ class Story:
         }
         self._require_quiet(cron_jobs)
         holder_pid = self.holder.leak(VICTIM)
-        ttl_s = self.client.unrenewed_ttl_s
+        late_at, ttl_s = time.monotonic() + LATE_S, self.client.unrenewed_ttl_s
         if ttl_s and ttl_s <= SHORT_TTL_S:
             self._require_expiry(ttl_s)
             return Row("expires by itself", "expires by itself", "", "", "")
@@ -70,31 +73,35 @@ class Story:
         for job in cron_jobs.values():
             self._check(*job)
         over_limit_at = time.monotonic() + LIMIT_S + 1
-        alone = self._scan()
 
         home = self.user.new_home()  # the person arrives with no history
+        pids = [f"--pid={pid}" for pid in (holder_pid, self.contender.process.pid)]
+        with (
+            self.holder.traffic(OTHERS, pause_s=PAUSE_S),
+            self.contender.traffic([VICTIM], pause_s=RETRY_PAUSE_S) as refused,
+            ThreadPoolExecutor(1) as pool,
+        ):
+            bare_scan = pool.submit(self.user.run_on_terminal, home, "scan")
+            traced = self._scan(*pids, f"--source={self.client.source.parent}")
+            screen = bare_scan.result()
+            time.sleep(max(0, over_limit_at - time.monotonic()))
+            checks = {setting: self._check(*job) for setting, job in cron_jobs.items()}
+        assert set(refused) == {"busy"}, "the leak did not block the contender"
+        assert self._find_accusations(traced), "scan does not report the leak"
+        assert screen.code == 1, f"a bare scan exits with {screen.code}"
+        enough = [setting for setting, check in checks.items() if self._says_leaked(*check)]
+        assert enough, "check with a limit does not report the leak"
+
+        time.sleep(max(0, late_at - time.monotonic()))
+        alone = self._describe_alone(pids, holder_pid)
+
         with self.holder.traffic(OTHERS, pause_s=PAUSE_S) as served:
-            with (
-                self.contender.traffic([VICTIM], pause_s=RETRY_PAUSE_S) as refused,
-                ThreadPoolExecutor(1) as pool,
-            ):
-                bare_scan = pool.submit(self.user.run_on_terminal, home, "scan")
-                pids = (f"--pid={pid}" for pid in (holder_pid, self.contender.process.pid))
-                traced = self._scan(*pids, f"--source={self.client.source.parent}")
-                screen = bare_scan.result()
-                time.sleep(max(0, over_limit_at - time.monotonic()))
-                checks = {setting: self._check(*job) for setting, job in cron_jobs.items()}
-            assert set(refused) == {"busy"}, "the leak did not block the contender"
-            assert self._find_accusations(traced), "scan does not report the leak"
-            assert screen.code == 1, f"a bare scan exits with {screen.code}"
-            enough = [setting for setting, check in checks.items() if self._says_leaked(*check)]
-            assert enough, "check with a limit does not report the leak"
             self.user.follow_steps(home, screen, self.lock)
             assert self.contender.request(VICTIM) == "done", "the contender is still blocked"
         assert set(served) == {"done"}, "other tenants were disturbed"
         return Row(
             beside_busy_locks="found",
-            alone="found" if self._find_accusations(alone) else "not found",
+            alone=alone,
             check_needs=enough[0],
             process=self._describe_process(traced, holder_pid),
             line=self._describe_line(traced),
@@ -141,6 +148,13 @@ class Story:
     def _says_leaked(self, code: int, report: Document) -> bool:
         verdicts = {finding["verdict"] for finding in self._find_accusations(report)}
         return code in {1, 2} and LEAKED in verdicts
+
+    def _describe_alone(self, pids: list[str], holder_pid: int) -> str:
+        if self._find_accusations(self._scan()):
+            return "found"
+        screen = self.user.run_on_terminal(self.user.new_home(), "scan", *pids).stdout
+        has_row = re.search(rf"(?m)^{re.escape(self.lock)} +unknown ", screen)
+        return "a row, with its PID" if has_row and str(holder_pid) in screen else "not found"
 
     def _describe_process(self, report: Document, holder_pid: int) -> str:
         lease = self._find_accusations(report)[0]["lease"]

@@ -50,7 +50,7 @@ def _is_unexplained(lock: LockReport) -> bool:
     """Return whether a hold is old, and neither a limit nor a worse verdict accounts for it."""
     if any(verdict.severity and is_stuck(verdict.kind) for verdict in lock.verdicts):
         return False
-    return lock.held_s >= max(MIN_UNRENEWED_S, lock.max_hold_s or 0.0)
+    return lock.observed_held_s >= max(MIN_UNRENEWED_S, lock.max_hold_s or 0.0)
 
 
 def _note_setting(name: bytes, long_ttl: LongTtl) -> Notification:

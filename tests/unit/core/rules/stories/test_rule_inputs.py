@@ -42,8 +42,11 @@ SAFE_FUNCTIONS = {
 }
 """The functions and properties that any rule may call, whatever they read."""
 
-AGE = {"age", "at_least_s", "at_most_s"}
-"""In the grouping keys. A cached verdict expires only at the ages in `_list_change_times`."""
+AGE = {"age", "at_least_s", "at_most_s", "from_ttl_s"}
+"""
+In the grouping keys. A cached verdict expires only at the ages in `_list_change_times`. A hold that
+its TTL dates is neither grouped nor cached.
+"""
 
 SAMPLES = {"samples", "last_refresh", "renewals", "increases", "needed_window_s"}
 """`_make_trace_key` has only what the rules below conclude from them. A cached lock has no more."""
@@ -74,7 +77,7 @@ REVIEWED = {
     "clear_if_held_by_design": SAMPLES,
     "clear_if_within_limit": AGE,
     "clear_if_usual_length": AGE | HISTORY | IDENTITY,
-    "detect_suspected_leak": AGE | SAMPLES | HISTORY,
+    "detect_suspected_leak": AGE | SAMPLES | HISTORY | IDENTITY,
     "report_undetermined": AGE | SAMPLES | HISTORY | IDENTITY,  # the last two need a waiter
     "detect_lost_lock": SAMPLES | HISTORY | IDENTITY | {"has_client_exited"},  # needs an event
     "detect_duplicate_candidate": {"value", "value_size", "version"},  # needs a waiter
