@@ -172,7 +172,12 @@ def test_scan_waits_only_for_the_rest_of_the_limit(incident):
 
 @pytest.mark.parametrize(
     "flags",
-    ["--max-hold 2m", "--verdict suspect", "--verdict long-ttl --min-held 2m"],
+    [
+        "--max-hold 2m",
+        "--verdict suspect",
+        "--verdict long-ttl --min-held 2m",
+        "--force --min-held 2m",
+    ],
 )
 @pytest.mark.parametrize("target", ["-p /locks/", EXPORT])
 def test_no_script_writes_because_of_that_age(incident, target, flags):
