@@ -92,6 +92,8 @@ class Kind(enum.Enum):
     UNKNOWN = "unknown"
     """Neither a recipe nor the configuration gives a kind: no verdict, and no remediation."""
 
+    __hash__ = object.__hash__  # Enum's own is Python code, and runs for each lock of a report
+
 
 class Basis(enum.Enum):
     """How a key's kind was determined. This caps the confidence of its verdict."""

@@ -230,6 +230,8 @@ class UndeterminedReason(enum.Enum):
     NO_RENEWAL_SEEN = "no-renewal-seen"
     """The scan ended before a keepalive could be expected to show."""
 
+    __hash__ = object.__hash__  # Enum's own is Python code, and runs for each lock of a report
+
 
 class AlertStage(enum.IntEnum):
     """
@@ -388,6 +390,8 @@ class Confidence(enum.Enum):
     LIKELY = "likely"
     POSSIBLE = "possible"
     UNDETERMINED = "undetermined"
+
+    __hash__ = object.__hash__  # Enum's own is Python code, and runs for each lock of a report
 
     def cap_by_kind(self, known: KnownKind) -> Confidence:
         """

@@ -131,7 +131,10 @@ class LockReport(Struct, frozen=True, kw_only=True):
     @property
     def has_finding(self) -> bool:
         """Whether any of the verdicts is a finding."""
-        return bool(self.verdict.severity) and any(verdict.is_finding for verdict in self.verdicts)
+        worst = self.verdicts[0]
+        if not worst.accepted:  # the usual case, which a screen asks of each lock several times
+            return worst.is_finding
+        return any(verdict.is_finding for verdict in self.verdicts)
 
     @property
     def leak(self) -> Verdict | None:

@@ -167,8 +167,9 @@ def pick_key_to_declare(locks: Iterable[Lock]) -> Lock | None:
 
 
 def _is_unjudged(report: LockReport) -> bool:
-    is_leased = any(key.has_lease for key in report.lock.contenders)
-    return is_leased and is_unknown_kind(report) and not report.is_released
+    if not is_unknown_kind(report) or report.is_released:
+        return False
+    return any(key.has_lease for key in report.lock.contenders)
 
 
 def directory_of(key: bytes) -> bytes:
