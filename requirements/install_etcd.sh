@@ -30,9 +30,15 @@ from_apt() (
   rm -rf "$target/apt"
 )
 
-from_conda_forge() { # CLIENT
-  "$1" create --quiet --yes --prefix "$target/usr" --override-channels --channel conda-forge etcd
-}
+# These clients keep downloads and a list of environments in the home directory, so they get a temporary one.
+# They still read the user's settings, such as a proxy.
+from_conda_forge() ( # CLIENT
+  [ ! -f "${HOME:-}/.condarc" ] || export CONDARC="${CONDARC:-$HOME/.condarc}"
+  [ ! -f "${HOME:-}/.mambarc" ] || export MAMBARC="${MAMBARC:-$HOME/.mambarc}"
+  export HOME="$target/home" XDG_CACHE_HOME="$target/home" CONDA_PKGS_DIRS="$target/home/pkgs"
+  "$1" create --quiet --yes --prefix "$target/usr" --copy --override-channels --channel conda-forge etcd || return
+  rm -rf "$target/home"
+)
 
 try() { # CLIENT SOURCE FUNCTION: exit if that gives an etcd 3.4 or later that runs here
   command -v "$1" >/dev/null || return 0

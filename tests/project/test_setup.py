@@ -50,7 +50,8 @@ class Checkout:
             self.add_program("bin/apt-get", "exit 100" if apt == "offline" else "touch etcd.deb")
             self.add_program("bin/dpkg", f'cp -R "{self.root}/apt/usr" "$3"')
         if conda:
-            self.add_program("bin/conda", 'mkdir -p "$5" && cp -R conda/usr/bin "$5"')
+            install = 'mkdir -p "$5" "$HOME/.conda" && cp -R conda/usr/bin "$5"'
+            self.add_program("bin/conda", install)
         self.add_program(".venv/bin/python", "cp pypi/usr/bin/etcd .venv/bin")
         (self.root / ".venv/.base").touch()
 
@@ -115,6 +116,15 @@ def test_etcd_comes_once_from_the_most_trusted_source_that_works(checkout, apt, 
     assert checkout.run(".venv/bin/etcd").stdout.split()[-1] == chosen
     assert ("third party" in first.stdout) is (chosen == "3.5.1")
     assert (first.returncode, second.returncode, second.stdout) == (0, 0, "")
+
+
+def test_conda_leaves_nothing_in_the_home_directory(checkout, tmp_path):
+    checkout.add_sources(None, "3.6.5")
+
+    assert checkout.run("make", "etcd", HOME=str(tmp_path / "home")).returncode == 0
+
+    assert checkout.run(".venv/bin/etcd").stdout.split()[-1] == "3.6.5"
+    assert list(tmp_path.rglob(".conda")) == []
 
 
 def test_third_party_copy_from_an_earlier_setup_is_replaced(checkout):
