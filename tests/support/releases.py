@@ -7,7 +7,13 @@ from pathlib import Path
 
 from tests.support.paths import ROOT
 
-COMMITS = {"0.4.0": "b6ceaa25", "0.6.0": "e12c5a1c", "0.7.0": "087901f5", "0.8.0": "b4f33474"}
+COMMITS = {
+    "0.4.0": "b6ceaa25",
+    "0.6.0": "e12c5a1c",
+    "0.7.0": "087901f5",
+    "0.8.0": "b4f33474",
+    "0.9.0": "84783b13",
+}
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
 
