@@ -24,7 +24,7 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE, hex_id
 from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.model.verdict import VerdictKind
-from lockdoctor.core.write_policy.reasons import REVOKES_WHEN_FULL, NotJudged
+from lockdoctor.core.write_policy.reasons import REVOKES_WHEN_FULL, NotFlagged
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.output.messages.run_notes import empty_prefix_text
@@ -343,7 +343,7 @@ def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
     yield Text(f"Left alone: {count(len(locks), 'lock')}", style="bold")
     for lock in locks[:MAX_NAMED_KEYS]:
         # If the only reason is the status, the sentence would just repeat it.
-        why = "" if type(lock.reason) is NotJudged else f": {lock.reason.sentence()}"
+        why = "" if type(lock.reason) is NotFlagged else f": {lock.reason.sentence()}"
         if lock.is_presumed_leader:
             why = why or ": Its name suggests a leader."
         yield indented(f"{display_name(lock.lock)} ({lock.status}){why}")

@@ -53,7 +53,7 @@ class Drift(RefusalReason, frozen=True):
     """Base class of the differences between a plan and the current state of etcd."""
 
 
-class NotJudged(RefusalReason, frozen=True, tag="not-judged"):
+class NotFlagged(RefusalReason, frozen=True, tag="not-judged"):
     """The target has no verdict that justifies the action under the given flags."""
 
     verdict: VerdictKind | None
@@ -82,7 +82,7 @@ class NotJudged(RefusalReason, frozen=True, tag="not-judged"):
         return USE_TERMINAL if self.verdict in SESSION_LEAKS else USE_FORCE
 
 
-class Unconfirmed(NotJudged, frozen=True, tag="not-judged"):
+class Unconfirmed(NotFlagged, frozen=True, tag="not-judged"):
     """Base class of the findings that no --verdict selects, but that a prompt asks about."""
 
     def find_way_out(self) -> WayOut:
@@ -341,7 +341,7 @@ class OutsideKeys(RefusalReason, frozen=True, tag="outside-keys"):
         return f"The lease also has {keys} outside the scanned prefixes."
 
 
-class UnjudgedKeys(RefusalReason, frozen=True, tag="other-keys"):
+class UnselectedKeys(RefusalReason, frozen=True, tag="other-keys"):
     """Revoking the lease would also delete unselected keys under the scanned prefixes."""
 
     way_out = USE_RELEASE

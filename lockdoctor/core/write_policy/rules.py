@@ -222,7 +222,7 @@ def no_finding(facts: Facts, _: Request) -> Risk:
         return None
     if facts.is_sampled_once:
         return reasons.NoLimit(facts.verdict, facts.status)
-    return reasons.NotJudged(facts.verdict, facts.status)
+    return reasons.NotFlagged(facts.verdict, facts.status)
 
 
 def not_kept_alive(facts: Facts, _: Request) -> Risk:
@@ -260,7 +260,7 @@ def unselected_leak(facts: Facts, request: Request) -> Risk:
     """
     if not has_finding(facts) or facts.verdict not in LOCK_LEAKS or facts.has_few_keepalives:
         return None
-    return None if is_selected(facts, request) else reasons.NotJudged(facts.verdict, facts.status)
+    return None if is_selected(facts, request) else reasons.NotFlagged(facts.verdict, facts.status)
 
 
 def unselected_finding(facts: Facts, request: Request) -> Risk:
@@ -274,7 +274,7 @@ def unselected_finding(facts: Facts, request: Request) -> Risk:
         return None
     if facts.verdict in NAMED_VERDICTS:
         return reasons.NotALeak(facts.verdict, facts.status)
-    return reasons.NotJudged(facts.verdict, facts.status)
+    return reasons.NotFlagged(facts.verdict, facts.status)
 
 
 def allowed_elsewhere(facts: Facts, _: Request) -> Risk:
@@ -358,7 +358,7 @@ def other_keys(facts: Facts, request: Request) -> Risk:
     proven deadlock is that key left out of `other_keys`, since revoking is meant to delete it.
     """
     keys = [other.key for other in _list_lost_keys(facts, request) if not other.is_outside]
-    return reasons.UnjudgedKeys(len(keys), keys[0]) if keys else None
+    return reasons.UnselectedKeys(len(keys), keys[0]) if keys else None
 
 
 def _list_lost_keys(facts: Facts, request: Request) -> list[OtherKey]:
@@ -382,7 +382,7 @@ def session_without_leak(facts: Facts, request: Request) -> Risk:
     """
     is_named = find_scope(facts, request) is Scope.NAME
     is_suspected = facts.is_in_session_leak if is_named else facts.has_session_leak
-    return None if is_suspected else reasons.NotJudged(facts.verdict)
+    return None if is_suspected else reasons.NotFlagged(facts.verdict)
 
 
 def session_not_abandoned(facts: Facts, request: Request) -> Risk:
@@ -393,7 +393,7 @@ def session_not_abandoned(facts: Facts, request: Request) -> Risk:
     """
     is_sure = facts.is_leak_likely or find_scope(facts, request) is Scope.NAME
     is_leaked = facts.is_in_session_leak and facts.is_abandoned and is_sure
-    return None if is_leaked else reasons.NotJudged(facts.verdict)
+    return None if is_leaked else reasons.NotFlagged(facts.verdict)
 
 
 class Response(NamedTuple):

@@ -17,7 +17,7 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.core.model.verdict import Confidence, VerdictKind
-from lockdoctor.core.write_policy.reasons import NotJudged, OutsideKeys
+from lockdoctor.core.write_policy.reasons import NotFlagged, OutsideKeys
 from lockdoctor.remediation.plan.journal_entry import Entry, EntryId
 from lockdoctor.remediation.plan.model import (
     ActionResult,
@@ -102,7 +102,7 @@ def a_refusal(**fields: Any) -> Refusal:
         "lease_id": LeaseId(0xB0B),
         "lock": b"/my-lock/reports",
         "key": b"/my-lock/reports/b0b",
-        "reasons": (NotJudged(VerdictKind.SUSPECTED_LEAK), OutsideKeys(2, b"/services/a")),
+        "reasons": (NotFlagged(VerdictKind.SUSPECTED_LEAK), OutsideKeys(2, b"/services/a")),
     }
     return Refusal(**{**defaults, **fields})
 
@@ -114,7 +114,7 @@ def left_alone(name: bytes, status: str = "suspect") -> LeftAlone:
         key=name + b"/b1",
         verdict=verdict,
         status=status,
-        reason=NotJudged(verdict, status),
+        reason=NotFlagged(verdict, status),
         has_selector=True,
         may_be_suggested=True,
     )

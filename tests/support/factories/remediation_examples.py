@@ -24,8 +24,8 @@ from lockdoctor.core.write_policy.reasons import (
     NewHolder,
     NoLimit,
     NotALeak,
+    NotFlagged,
     NothingToRelease,
-    NotJudged,
     NotKeptAlive,
     NotOverLimit,
     NotTreated,
@@ -36,7 +36,7 @@ from lockdoctor.core.write_policy.reasons import (
     TooManyKeys,
     TooYoung,
     TreatSkip,
-    UnjudgedKeys,
+    UnselectedKeys,
 )
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.model import (
@@ -74,10 +74,10 @@ from tests.support.factories.reports import a_key, a_lock, a_lock_report, an_int
 KEY = b"/my-lock/\x1b[31m|"
 
 REASONS: tuple[RefusalReason, ...] = (
-    NotJudged(None),
-    NotJudged(VerdictKind.SUSPECTED_LEAK),
-    NotJudged(VerdictKind.ETERNAL_LOCK),
-    NotJudged(VerdictKind.HEALTHY),
+    NotFlagged(None),
+    NotFlagged(VerdictKind.SUSPECTED_LEAK),
+    NotFlagged(VerdictKind.ETERNAL_LOCK),
+    NotFlagged(VerdictKind.HEALTHY),
     AcceptedFinding("2026-12-31", "known"),
     HolderIsWaiting(KEY),
     NearlyDeclared(KEY),
@@ -97,8 +97,8 @@ REASONS: tuple[RefusalReason, ...] = (
     KindUnknown(KEY),
     KindUnconfirmed(KEY),
     GuardedByQueue(KEY),
-    NotJudged(VerdictKind.UNDETERMINED, "unknown"),
-    NotJudged(VerdictKind.LEAKED_LOCK, "leaked"),
+    NotFlagged(VerdictKind.UNDETERMINED, "unknown"),
+    NotFlagged(VerdictKind.LEAKED_LOCK, "leaked"),
     ProductKeys(3, KEY),
     NotFound(None),
     NotFound(1),
@@ -109,8 +109,8 @@ REASONS: tuple[RefusalReason, ...] = (
     TooManyKeys(3_000, 10),
     OutsideKeys(1, KEY),
     OutsideKeys(3, KEY),
-    UnjudgedKeys(1, KEY),
-    UnjudgedKeys(3, KEY),
+    UnselectedKeys(1, KEY),
+    UnselectedKeys(3, KEY),
     NothingToRelease(),
     QueuePositionLost(),
     AlarmForbids("NOSPACE"),

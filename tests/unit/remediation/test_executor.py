@@ -14,10 +14,10 @@ from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.write_policy.reasons import (
     KeysUnseen,
-    NotJudged,
+    NotFlagged,
     OutsideKeys,
     TooManyKeys,
-    UnjudgedKeys,
+    UnselectedKeys,
 )
 from lockdoctor.remediation.plan.model import Selection
 from lockdoctor.remediation.plan.refusals import KeyGone, LeaseGoneAlready, NotFound
@@ -147,7 +147,7 @@ def test_leaseless_key_is_released_when_its_verdict_is_selected() -> None:
         unnamed = await fixture.plan(keys=(key.key,))
         plan = await fixture.plan(verdicts=frozenset({VerdictKind.ETERNAL_LOCK}))
 
-        assert unnamed.refused[0].reasons == (NotJudged(VerdictKind.ETERNAL_LOCK, "no-lease"),)
+        assert unnamed.refused[0].reasons == (NotFlagged(VerdictKind.ETERNAL_LOCK, "no-lease"),)
         assert plan.targets[0].action is Action.RELEASE
         assert only_result(await fixture.treat(plan)).result is Result.DONE
         assert fixture.keys == {waiter.key}
@@ -225,7 +225,7 @@ REASONS: list[
     (
         {},
         lambda fixture, lease: fixture.lock(lease, b"/l/another"),
-        UnjudgedKeys,
+        UnselectedKeys,
         {"force": True},
     ),
     (
@@ -291,8 +291,8 @@ def test_named_lease_or_key_that_is_not_leaked_is_refused() -> None:
 
         assert plan.targets == ()
         reasons = {refusal.lease_id: refusal.reasons for refusal in plan.refused}
-        assert reasons[waiter] == (NotJudged(None, "waiting"),)
-        assert reasons[leader] == (NotJudged(VerdictKind.HEALTHY, "leader"),)
+        assert reasons[waiter] == (NotFlagged(None, "waiting"),)
+        assert reasons[leader] == (NotFlagged(VerdictKind.HEALTHY, "leader"),)
         assert reasons[stranger] == (NotFound(1),)
         assert reasons[NO_LEASE] == (NotFound(None),)
 
@@ -387,7 +387,7 @@ def test_idle_sessions_are_revoked_only_with_force() -> None:
         release = await fixture.plan(RELEASE, leases=(pooled[0],))
 
         assert (plan.targets, plan.refused) == ((), ())
-        assert named.refused[0].reasons == (NotJudged(VerdictKind.IDLE_SESSION),)
+        assert named.refused[0].reasons == (NotFlagged(VerdictKind.IDLE_SESSION),)
         assert [target.lease_id for target in forced.targets] == pooled
         assert (release.targets, len(release.refused)) == ((), 1)
 
@@ -411,6 +411,6 @@ def test_session_that_gave_up_and_is_used_again_is_not_planned_even_when_named()
         named = await fixture.plan(sessions=True, leases=(session,))
 
         assert plan.targets == ()
-        assert named.refused[0].reasons == (NotJudged(VerdictKind.IDLE_SESSION),)
+        assert named.refused[0].reasons == (NotFlagged(VerdictKind.IDLE_SESSION),)
 
     run_remediation_scenario(scenario)

@@ -20,10 +20,10 @@ from lockdoctor.core.write_policy.reasons import (
     HolderIsWaiting,
     KeysUnseen,
     KindUnknown,
-    NotJudged,
+    NotFlagged,
     QueuePositionLost,
     RefusalReason,
-    UnjudgedKeys,
+    UnselectedKeys,
 )
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS
 from lockdoctor.core.write_policy.rules import NAMED_VERDICTS
@@ -88,7 +88,7 @@ def test_other_verdicts_are_not_selected_and_need_force_when_named(kind: Verdict
     for named in (Selection(leases=(HOLDER,)), Selection(keys=(a_key().key,))):
         (candidate,) = select_candidates(report, named).candidates
         (reason,) = reasons(planned(candidate, named))
-        assert (type(reason), reason.verdict) == (NotJudged, kind)
+        assert (type(reason), reason.verdict) == (NotFlagged, kind)
         assert isinstance(planned(candidate, replace(named, force=True)), Target)
 
 
@@ -177,7 +177,7 @@ def test_unknown_key_on_named_lease_is_deleted_only_with_force() -> None:
     keys = (a_key(), data)
 
     assert [contender.queued.key for contender in candidate.contenders] == [a_key()]
-    assert reasons(planned(candidate, named, keys=keys)) == (UnjudgedKeys(1, data.key),)
+    assert reasons(planned(candidate, named, keys=keys)) == (UnselectedKeys(1, data.key),)
     target = planned(candidate, replace(named, force=True), keys=keys)
     assert isinstance(target, Target)
     assert target.others == (data,)

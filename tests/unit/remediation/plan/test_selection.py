@@ -18,14 +18,14 @@ from lockdoctor.core.model.verdict import Accepted, Confidence, VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.write_policy.reasons import (
     AlarmForbids,
+    NotFlagged,
     NothingToRelease,
-    NotJudged,
     OutsideKeys,
     ProductKeys,
     RefusalReason,
     TooManyKeys,
     TooYoung,
-    UnjudgedKeys,
+    UnselectedKeys,
 )
 from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.candidates import Candidate
@@ -178,7 +178,7 @@ def test_session_is_revoked_only_if_leaked_and_still_keyless() -> None:
 
     assert isinstance(approved(1), Target)
     assert reasons(approved(1, b"/x", b"/y")) == (NotFound(2),)
-    assert reasons(approved(5)) == (NotJudged(VerdictKind.IDLE_SESSION),)
+    assert reasons(approved(5)) == (NotFlagged(VerdictKind.IDLE_SESSION),)
     assert isinstance(approved(5, force=True), Target)
 
 
@@ -186,8 +186,8 @@ def test_session_is_revoked_only_if_leaked_and_still_keyless() -> None:
     ("others", "reason", "override"),
     [
         ([b"/x", b"/y"], OutsideKeys(2, b"/x"), Selection(outside_keys=True)),
-        ([b"/my-lock/x"], UnjudgedKeys(1, b"/my-lock/x"), Selection(force=True)),
-        ([b"/my-lock/x"], UnjudgedKeys(1, b"/my-lock/x"), Selection(whole_prefix=True)),
+        ([b"/my-lock/x"], UnselectedKeys(1, b"/my-lock/x"), Selection(force=True)),
+        ([b"/my-lock/x"], UnselectedKeys(1, b"/my-lock/x"), Selection(whole_prefix=True)),
         (
             [b"/x/%02d" % n for n in range(10)],
             TooManyKeys(11, 10),

@@ -7,7 +7,7 @@ from lockdoctor.commands.revoke.render import render_revoke_plan
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.model.verdict import Confidence, VerdictKind
-from lockdoctor.core.write_policy.reasons import GuardedByQueue, KindUnknown, NotJudged
+from lockdoctor.core.write_policy.reasons import GuardedByQueue, KindUnknown, NotFlagged
 from lockdoctor.core.write_policy.request import Caller
 from lockdoctor.remediation.plan.approval import FreshSamples, approve_candidate
 from lockdoctor.remediation.plan.model import Refusal, Selection
@@ -289,7 +289,7 @@ def test_session_pile_up_is_offered_but_not_planned_with_yes():
 
         assert (asking.targets, [target.lease_id for target in asking.offered]) == ((), leases)
         assert (unasked.targets, unasked.idle_sessions) == ((), 500)
-        assert named.refused[0].reasons == (NotJudged(VerdictKind.SESSION_PILE_UP),)
+        assert named.refused[0].reasons == (NotFlagged(VerdictKind.SESSION_PILE_UP),)
 
     run_remediation_scenario(scenario)
 
