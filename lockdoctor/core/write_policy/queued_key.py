@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable
+from collections.abc import Collection
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
@@ -14,7 +15,7 @@ from lockdoctor.core.locks.hand_made import has_leader_word, looks_like_registra
 from lockdoctor.core.locks.locks import Basis, Kind, KnownKind, LockKey, Seniority
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Confidence, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport
-from lockdoctor.core.report.notes import Note
+from lockdoctor.core.report.notes import Note, SharedName
 from lockdoctor.core.rules.renewal_evidence import expires_slowly
 from lockdoctor.core.write_policy.facts import Facts
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
@@ -173,12 +174,16 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         )
 
 
-def is_refused_by_name(report: LockReport, key: LockKey, notes: Iterable[Note]) -> bool:
-    """Return whether `revoke NAME` would refuse this key, in which case no report suggests it."""
+def is_refused_by_name(report: LockReport, key: LockKey, notes: Collection[Note]) -> bool:
+    """Return whether `revoke` would refuse this key by name, so that no report suggests that."""
     name = report.lock.name
     queued = QueuedKey(report=report, key=key, missed_by=find_missed_locks(notes).get(name))
-    request = Request(caller=Caller.PROMPT, names=(name,))
-    return decide(queued.gather_facts(queued.verdict), request).outcome is Outcome.REFUSE
+    facts = replace(
+        queued.gather_facts(queued.verdict),
+        has_lock_under_name=queued.may_be_guarded_data and SharedName(name) in notes,
+    )
+    request = Request(caller=Caller.PROMPT, keys=(key.key,))
+    return decide(facts, request).outcome is Outcome.REFUSE
 
 
 def _resembles_other_kind(key: LockKey) -> bool:

@@ -21,6 +21,7 @@ from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags, select_prefixes
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.next_steps import next_steps
+from lockdoctor.output.messages.suggested_commands import prepare_release
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
@@ -201,6 +202,23 @@ def test_commands_suggested_by_scan_plan_targets_and_delete_no_data(world, reque
             assert not data_in(report) & deleted(plan)
         if world in (queue, other_keys_on_the_lease, unseen_other_keys, without_a_lease, election):
             assert lines
+
+    run_remediation_scenario(scenario)
+
+
+def test_key_with_a_mutex_under_its_name_is_suggested_only_once_revoke_would_accept_it():
+    async def scenario(fixture):
+        fixture.cluster.put(b"/l/orders", lease_id=fixture.cluster.session(9))
+        lock(fixture)
+        for max_hold_s, is_suggested in ((None, False), (LIMIT_S, True)):
+            policy = Policy(overrides=Limits(kind=Kind.LOCK, max_hold_s=max_hold_s))
+            environment = ScanEnvironment(fixture.cluster, fixture.clock, stop=fixture.stop)
+            report = await scan(replace(REQUEST, policy=policy), environment)
+            (single,) = (lock for lock in report.all_locks if not lock.lock.has_queue)
+
+            release = prepare_release(single, UserFlags(), notes=report.notes)
+
+            assert (release is not None) is is_suggested
 
     run_remediation_scenario(scenario)
 
