@@ -32,12 +32,15 @@ _RISK_TEXTS = {
 
 
 def list_holders(targets: Sequence[Target]) -> Iterator[str]:
-    """Yield a line for each target whose process is known."""
+    """Name each target's process, if known, and warn if that process would get the lock again."""
     for target in targets:
         if target.process:
             is_clear = len(targets) == 1 and target.approved_holds
             label = "Holder" if is_clear else f"Holder of {format_target_name(target)}"
             yield f"{label}: {safe(target.process)}"
+        if target.own_waiters:
+            waiters = f"{target.own_waiters:,} waiters" if target.own_waiters > 1 else "waiter"
+            yield f"That process also has the next {waiters}, so it will get the lock again."
 
 
 def list_doubts(targets: Sequence[Target]) -> Iterator[str]:

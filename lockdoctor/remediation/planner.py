@@ -26,6 +26,7 @@ from lockdoctor.errors import AccessDeniedError
 from lockdoctor.etcd.versions import can_delete_when_full, parse_version
 from lockdoctor.output.messages.clients import shorten_name
 from lockdoctor.output.messages.holder import (
+    count_waiters_in_holder_process,
     describe_source_gaps,
     is_source_gap,
     name_lease_holder,
@@ -80,7 +81,11 @@ async def plan_revocation(
         if isinstance(planned, Refusal):
             refused.append(planned)
         else:
-            target = replace(planned, process=_name_holder(report, candidate))
+            target = replace(
+                planned,
+                process=_name_holder(report, candidate),
+                own_waiters=_count_own_waiters(report, candidate),
+            )
             (offered if candidate.needs_answer else targets).append(target)
     may_end_shared_session = any(
         target.action is Action.REVOKE and not target.is_session_shared
@@ -128,6 +133,11 @@ def _name_holder(report: Report, candidate: Candidate) -> str | None:
         if queued.key == lock.holder and (claimed := read_holder_name(lock)):
             return f"{shorten_name(claimed)} (from the key's value)"
     return None
+
+
+def _count_own_waiters(report: Report, candidate: Candidate) -> int:
+    held = (key.queued.report for key in candidate.contenders if key.queued.is_holder)
+    return sum(count_waiters_in_holder_process(lock, report) for lock in held)
 
 
 async def _read_leases(
