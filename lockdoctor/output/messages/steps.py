@@ -180,7 +180,8 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
     if is_untraceable or is_holder_known(finding, report):
         if answer or not (is_here or is_untraceable or name_lease_holder(report, lease_id)):
             return None
-        where = "in its Go module" if collect_evidence(finding, KeptAliveBy) else "in its source"
+        is_go = collect_evidence(finding, KeptAliveBy) and not for_all  # others may be in Java
+        where = "in its Go module" if is_go else "in its source"
         return Step("Find the code", build({"--source": "."}), "" if is_here else where)
     if report.local_processes is not None and (lock.is_not_kept_alive or lock.slow_expiry):
         return None  # every other way needs a keepalive too

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import io
 import re
+import uuid
 from xml.etree import ElementTree as ET
 
 import pytest
@@ -160,3 +161,11 @@ def test_unrenewed_hold_with_a_long_ttl_gets_its_expiry_and_its_ttl_once(inciden
 
     assert "expires within" in text
     assert text.count("max_ttl: 10m") == 1
+
+
+def test_age_from_the_ttl_is_not_called_first_seen(incident):
+    cluster = incident.cluster
+    cluster.put(b"/locks/export", uuid.uuid1(node=1).bytes, cluster.grant(600))
+    cluster.clock.advance(300)
+
+    assert re.search(r"Held: +4m5\ds\+  \(from its TTL;", incident.run("show /locks/export"))
