@@ -1,4 +1,4 @@
-"""How a kind that the operator configured overrides the kind from a recipe."""
+"""Apply a configured kind (from --kind or lockdoctor.toml) over the kind that a recipe gives."""
 
 from __future__ import annotations
 
@@ -20,7 +20,7 @@ class Neighbor(NamedTuple):
 
 
 class Surroundings(NamedTuple):
-    """What a scan has read outside its prefixes that matters for the keys inside."""
+    """Facts from keys outside a scan's prefixes that affect how the keys inside are classified."""
 
     neighbors: frozenset[Neighbor] = frozenset()
     """Keys outside the scanned range that reveal the kind of keys inside it."""
@@ -35,8 +35,8 @@ def with_configured_kind(lock: Lock, policy: Policy, *, is_data: bool = False) -
     """
     Return the lock with its configured kind.
 
-    --kind and [[lock]] override a user-defined recipe, which overrides a [[prefix]]. A known
-    product's data can only be ignored.
+    --kind and [[lock]] override a user-defined recipe, which overrides a [[prefix]]. If the key is
+    data (`is_data`), such as the state of a known product, the only kind that applies is `ignore`.
     """
     is_user_defined = lock.basis is Basis.OWN_RECIPE
     kind = policy.specific_kind_of(lock.name) if is_user_defined else policy.kind_of(lock.name)
@@ -57,7 +57,7 @@ def _keeps_kind(lock: Lock, kind: Kind, policy: Policy) -> bool:
     - A key with a value and no lease is probably data, unless it is configured by its full name.
     - --kind applies to every key, so it never overrides a recipe to make a key a lock.
 
-    Any other key may be configured as a registration, since no command acts on those.
+    Any other key may be configured as a registration, because no command deletes registrations.
     """
     if lock.has_fixed_kind:
         return True

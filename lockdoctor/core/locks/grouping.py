@@ -50,7 +50,7 @@ _Queues = dict[Recipe, dict[bytes, _Queue]]
 
 
 def queue_of_key(key: LockKey, registry: RecipeRegistry = BUILT_IN) -> QueueId:
-    """Return the queue that a key belongs to, judging by that key alone."""
+    """Return the queue that a key belongs to, without considering any other keys."""
     recipe, name = registry.match_key(key)
     return QueueId(name, recipe.recipe)
 
@@ -100,14 +100,15 @@ def group_into_locks(
         grouped = [
             with_configured_kind(lock, policy, is_data=lock.id in data_ids) for lock in grouped
         ]
-    # Foreign kinds come now, because a configured kind may have changed the foreign key's kind.
+    # Fill in the kinds of foreign holders only now, because the step above may have changed them.
     grouped = _with_foreign_kinds(grouped)
 
     def is_excluded(name: bytes) -> bool:
-        """Return whether a key is what a mutex guards, or is configured as something else."""
+        """Return whether a key is the data that a mutex guards, or has another configured kind."""
         return name in queues[Recipe.GO_MUTEX] or policy.kind_of(name) not in {None, Kind.LOCK}
 
-    # A name is only a guess, so it changes nothing about a mutex that its key blocks.
+    # Recognize locks by name last. A name is only a guess, so it must not change the `foreign_kind`
+    # of a mutex that the key blocks.
     grouped = recognize_hand_made(grouped, policy, is_excluded, outside.later_keys)
     return sorted(grouped, key=attrgetter("name"))
 
@@ -124,8 +125,9 @@ def _find_guarded_data(locks: Sequence[Lock], queues: _Queues, policy: Policy) -
 
 def find_neighbors(lock: Lock, registry: RecipeRegistry) -> Iterator[Neighbor]:
     """Yield the lock's holder as a `Neighbor`, if it reveals the kind of the keys next to it."""
-    # `layout` names the recipe that matched. Anchors are the recipes that others depend on:
-    # Patroni's leader key is recognized only next to a member or config key.
+    # `layout` is the name of the recipe that matched. An anchor is a recipe that other recipes
+    # depend on. For example, Patroni's leader key is recognized only next to a member or config
+    # key.
     if lock.layout in registry.anchor_names and lock.holder:
         yield Neighbor(
             lock.layout, registry.by_name(lock.layout).directory_of(lock.holder.key) or b""
@@ -134,7 +136,8 @@ def find_neighbors(lock: Lock, registry: RecipeRegistry) -> Iterator[Neighbor]:
 
 def build_released_lock(queue: QueueId, policy: Policy, key: LockKey | None = None) -> Lock:
     """Build a `Lock` without keys for a released queue. `key` is a former key, if one is known."""
-    # Several layouts can share one recipe yet differ in kind. Without a key, the name decides.
+    # Several layouts can share one recipe but differ in kind. If no key is known, choose the layout
+    # by the lock's name.
     if key is None:
         recipe = policy.recipes.recipe_for_released(queue.recipe, queue.name)
     else:
@@ -156,8 +159,9 @@ def queue_of(lock: Lock | LockId) -> QueueId:
     """
     Return the queue that a lock belongs to.
 
-    An election maps to the mutex queue of the same name. A lock that was recognized only through
-    its neighbors maps to the queue that its key would have on its own.
+    An election maps to the mutex queue of the same name. A lock that was recognized through its
+    neighbors, such as Patroni's /service/db/leader, maps to the same queue as `queue_of_key`
+    returns. That function sees only the one key, and the two results would otherwise not match.
     """
     if lock.recipe is Recipe.GO_ELECTION:
         return QueueId(lock.name, Recipe.GO_MUTEX)
@@ -170,14 +174,15 @@ _PROVEN_BY_NEIGHBORS = frozenset(recipe.recipe for recipe in BUILT_IN.neighbor_r
 
 
 def _preferred_recipe(one: LockRecipe, other: LockRecipe, registry: RecipeRegistry) -> LockRecipe:
-    """Pick the recipe for a queue that matches two: prefer a known kind, then the earlier one."""
+    """Choose between two recipes for one queue: prefer a known kind, then the earlier recipe."""
     order = registry.in_order.index
     return min(one, other, key=lambda recipe: (recipe.kind is Kind.UNKNOWN, order(recipe)))
 
 
 def _build_locks(queues: _Queues, prefix: bytes) -> Iterator[Lock]:
     """Yield a `Lock` for each queue."""
-    # Most queues have one key. Copying an equivalent lock is faster than building each anew.
+    # Most queues have one key. Copying an equivalent lock is faster than building each from
+    # scratch.
     templates: dict[object, Lock] = {}
     for name, queue in chain.from_iterable(by_name.items() for by_name in queues.values()):
         key = queue.keys[0]
@@ -185,8 +190,8 @@ def _build_locks(queues: _Queues, prefix: bytes) -> Iterator[Lock]:
         if len(queue.keys) > 1 or queue.foreign or len(name) < len(prefix):
             yield _build_lock(name, queue, prefix)
             continue
-        # All that a one-key lock's kind depends on: the recipe, and whether it has a lease and a
-        # value.
+        # The kind of a one-key lock depends only on its recipe, and on whether the key has a lease
+        # and a value.
         shape = queue.lock_recipe, not key.lease_id, not key.value_size
         template = templates.get(shape) or templates.setdefault(
             shape, _build_lock(name, queue, prefix)
@@ -202,7 +207,7 @@ def _build_lock(name: bytes, queue: _Queue, prefix: bytes) -> Lock:
     # Go's Mutex waits for every older key under its name, even one that is not a lock key.
     is_blocked = foreign is not None and foreign.create_revision < contenders[0].create_revision
     recipe, known = _classify_queue(lock_recipe, contenders)
-    # `queue_prefix` is where this lock's keys live. All were read if that is under `prefix`.
+    # The lock's keys are all under `queue_prefix`. If that is under `prefix`, they were all read.
     is_complete = not lock_recipe.has_queue or lock_recipe.queue_prefix(name).startswith(prefix)
     return Lock(
         name=name,
@@ -251,18 +256,19 @@ def _classify_by_neighbors(
     registry = policy.recipes
 
     def is_confirmed(recipe: LockRecipe, lock: Lock) -> bool:
-        """Return whether a recipe's neighbor exists, or the operator's word replaces it."""
+        """Return whether the required neighbor exists, or a configured kind replaces it."""
         directory = recipe.directory_of(lock.name) or b""
         names = recipe.beside.names if recipe.beside else ()
         if any(Neighbor(name, directory) in neighbors for name in names):
             return True
-        # Any other key gets its configured kind later, but a product's data does not.
+        # `with_configured_kind` applies a configured kind later, but it skips a product's data. So
+        # if this key looks like data, honor the configured kind here.
         return lock.kind is Kind.DATA and policy.kind_of(lock.name) is recipe.kind
 
     def classify(lock: Lock) -> Lock:
-        """Return the lock under the first such recipe that applies, or unchanged."""
+        """Reclassify the lock with the first neighbor recipe that applies, if there is one."""
         key = lock.holder
-        # Only a lone key qualifies.
+        # These recipes apply only to locks that consist of a single key.
         if key is None or lock.has_queue or not (neighbors or lock.kind is Kind.DATA):
             return lock
         for recipe in registry.neighbor_recipes_for(key, registry.by_name(lock.layout)):
@@ -285,7 +291,8 @@ def _with_foreign_kinds(grouped: list[Lock]) -> list[Lock]:
     Return the locks, with the kind and basis of each foreign holder filled in.
 
     A foreign holder is an older, unrelated key under a Go mutex's name, which blocks the mutex's
-    queue. That key is also grouped into a `Lock` of its own, and takes its kind from there.
+    queue. That key is also grouped into a `Lock` of its own, and the kind is copied from that
+    `Lock`.
     """
     foreign_keys = {lock.holder.key for lock in grouped if lock.foreign_holder and lock.holder}
     if not foreign_keys:

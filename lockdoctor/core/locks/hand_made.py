@@ -1,8 +1,9 @@
 """
 Recognize hand-made locks: one key on a lease, in no known layout.
 
-A registration looks the same, so only the name can tell. That is enough to report such a key, but
-never to delete it without a person.
+A service registration is also one key on a lease, so only the name distinguishes the two. A name
+such as /my-lock/job1 is enough to report the key as a lock, but deleting the key always requires a
+user's confirmation.
 """
 
 from __future__ import annotations
@@ -17,33 +18,45 @@ from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, LockKey, Senior
 from lockdoctor.core.locks.policy import Policy
 
 _OPEN_LAYOUTS = frozenset({"leased-key", "single-key-empty", "single-key-uuid", "go-zero-other"})
-"""The recipes of leased keys that locks and registrations have in common."""
+"""The layouts that both locks and registrations use, so that the layout does not prove a kind."""
 
 _LOCK_WORDS = frozenset(
     qualifier + word
     for qualifier in (b"", b"my", b"kv", b"db", b"job", b"task", b"dist", b"etcd", b"rw", b"global")
     for word in (b"lock", b"locks", b"mutex")
 )
-"""Only these qualifiers may be joined to the word, or clock and deadlock would be locks too."""
+"""
+The words that mark a key as a lock, such as "mutex" or "joblock". Only the listed qualifiers may
+precede "lock", because "clock" and "deadlock" would otherwise match too.
+"""
 
 _LEADER_WORDS = frozenset({b"leader", b"election", b"elections"})
-"""Vitess keeps its elections under the plural, and its recipe takes only names of one segment."""
+"""
+The words that mark a key as a leader. Vitess needs the plural: it keeps its keys under `elections`,
+and its recipe matches only election names that are one path segment long.
+"""
 
 _MASTER = b"master"
-"""A leader in /db/master, but only a topic or a branch in /locks/master-data-sync."""
+"""This word marks a leader in /db/master, but not in /locks/master-data-sync."""
 
 _REGISTRY_WORDS = frozenset(
     b"agent agents clients devices endpoint endpoints heartbeat heartbeats hosts instance instances"
     b" member members node nodes peer peers registry servers services sessions waiter waiters"
     b" worker workers".split()
 )
-"""A directory of this name lists processes or things, even under a lock's directory."""
+"""
+Names of directories that list processes or other entities rather than locks. This applies even
+inside a lock directory, as in /locks/workers/web-1.
+"""
 
 _REGISTRY_SEGMENTS = frozenset(
     b"alive backends brokers consumers discovery online pods presence registrations replicas"
     b" service svc upstreams".split()
 )
-"""Weaker signs of a registry: they count only as a whole segment, and yield to a lock's name."""
+"""
+Weaker signs of a service registry. They count only as a whole path segment, and they do not stop a
+key with a lock's name from being treated as a lock.
+"""
 
 _WORD = re.compile(rb"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 """A word in snake case, kebab case or camel case."""
@@ -65,19 +78,23 @@ _RANDOM = re.compile(
     rb"[0-9a-f]{8}(?:-[0-9a-f]{4}){3}-[0-9a-f]{12}|[0-9a-z]{12,}|(?=\d*[a-f])[0-9a-f]{8,}",
     re.IGNORECASE,
 )
-"""A UUID, a lease ID, a timestamp or a token. `_is_word` tells them from a long word."""
+"""A UUID, a lease ID, a timestamp or a token. Long words match too; `_is_word` filters them out."""
 
 _HEX_LETTERS = re.compile(rb"[a-f]{12,}|[A-F]{12,}")
-"""Shorter runs and mixed case occur in ordinary names, such as WebFacade and addFeedback."""
+"""
+A hex ID that happens to contain no digit. It must be long and in one case, because ordinary names
+such as WebFacade and addFeedback also contain runs of hex letters.
+"""
 
 
 def is_named_like_lock(name: bytes) -> bool:
-    """Return whether a key's name says that it is a lock, as /my-lock/job1 or lock:orders do."""
+    """Return whether a key is named like a lock, such as /my-lock/job1 or lock:orders."""
     lowered = name.lower()
-    if b"lock" not in lowered and b"mutex" not in lowered:  # spares most keys the rest
+    if b"lock" not in lowered and b"mutex" not in lowered:  # fast path for most keys
         return False
     segments = name.rstrip(b"/").split(b"/")
-    # In a registry, a name that only begins with the word is a process: /services/lock-service.
+    # A last segment that begins with "lock" usually names a lock. Inside a registry it names a
+    # process instead, as in /services/lock-service.
     may_begin = _REGISTRY_WORDS.isdisjoint(lowered.split(b"/"))
     for segment in reversed(segments):
         if segment.lower() in _REGISTRY_WORDS or _ADDRESS.fullmatch(segment):
@@ -90,30 +107,38 @@ def is_named_like_lock(name: bytes) -> bool:
 
 
 def is_named_like_leader(name: bytes) -> bool:
-    """Return whether a name says that its holder leads, as /lock/leader or MasterLock do."""
+    """Return whether a key is named like a leader, such as /lock/leader or MasterLock."""
     if not _LEADER_WORDS.isdisjoint(_split_words(name)):
         return True
     ends = [word.end() for word in _WORD.finditer(name) if word[0].lower() == _MASTER]
     if not ends:
         return False
-    # Only "lock" and an ID may follow: a number, a random token, or a process such as node-1.
+    # "master" means a leader only if it is followed by nothing but "lock" and an ID: a number, a
+    # random token, or a process name such as node-1.
     rest = _RANDOM.sub(lambda token: token[0] if _is_word(token[0]) else b"", name[ends[-1] :])
     return all(word in _LOCK_WORDS or word in _REGISTRY_WORDS for word in _split_words(rest))
 
 
 def has_leader_word(name: bytes, *, takes_turns: bool = False) -> bool:
     """
-    Return whether a name may be a leader's. That withholds a step, but hides no finding.
+    Return whether a name contains a word such as "leader", "election" or "master".
+
+    This test is looser than `is_named_like_leader`. Callers use it to be more cautious, for example
+    by not suggesting a revoke, but never to hide a finding.
 
     Args:
-        takes_turns: The lock has brief turns of its own, which outweigh the word "master".
+        takes_turns: The lock has short holds of its own. "master" is then ignored.
     """
     words = _split_words(name)
     return not _LEADER_WORDS.isdisjoint(words) or (_MASTER in words and not takes_turns)
 
 
 def looks_like_registration(key: LockKey) -> bool:
-    """Return whether a key has a registry's word in its path, or an address as name or value."""
+    """
+    Return whether a key looks like a service registration.
+
+    The signs are a word such as "services" in its path, or a network address in its name or value.
+    """
     return (
         not _REGISTRY_WORDS.isdisjoint(_split_words(key.key))
         or not _REGISTRY_SEGMENTS.isdisjoint(re.split(rb"[/:]", key.key.lower()))
@@ -131,19 +156,24 @@ def _split_words(name: bytes) -> list[bytes]:
 
 
 def is_lock_by_name(name: bytes, policy: Policy) -> bool:
-    """Return whether a name makes a key a lock. A leader's does so only if it has a hold limit."""
+    """
+    Return whether a key counts as a lock because of its name.
+
+    A name that also suggests a leader, such as /lock/leader, counts only if a hold limit is
+    configured for it.
+    """
     return is_named_like_lock(name) and (not is_named_like_leader(name) or policy.has_limit(name))
 
 
 def may_be_unnamed_lock(lock: Lock, key: LockKey) -> bool:
-    """Return whether brief turns could show that a key of unknown kind is a lock."""
+    """Return whether a key of unknown kind could be recognized as a lock by its short holds."""
     if lock.kind is not Kind.UNKNOWN or lock.layout not in _OPEN_LAYOUTS:
         return False
     return not (looks_like_registration(key) or is_named_like_leader(lock.name))
 
 
 def with_kind_from_name(lock: Lock, policy: Policy) -> Lock:
-    """Make a key a lock if its name says so, and neither its layout nor a setting has a say."""
+    """Classify a key as a lock by its name, unless its layout or the config determines its kind."""
     is_open = lock.layout in _OPEN_LAYOUTS and lock.basis is not Basis.POLICY
     if is_open and is_lock_by_name(lock.name, policy):
         return replace(lock, kind=Kind.LOCK, basis=Basis.NAME)
@@ -157,10 +187,14 @@ def recognize_hand_made(
     later_keys: frozenset[bytes],
 ) -> list[Lock]:
     """
-    Return the locks with kinds from their names, and with their seniority in a possible queue.
+    Classify keys as locks by their names, and set the `seniority` of those that may form a queue.
+
+    Keys such as /locks/a/<UUID 1> and /locks/a/<UUID 2> may be two locks, or the holder and a
+    waiter of one lock. The oldest of them is marked OLDEST, and the others LATER.
 
     Args:
-        is_excluded: Whether the key of this name is known not to be a lock.
+        is_excluded: Returns whether the key with a given name is known not to be a lock.
+        later_keys: The keys that may be waiting behind an older key outside the scanned range.
     """
     result = list(locks)
     queues: dict[bytes, list[tuple[int, int]]] = {}
@@ -173,7 +207,7 @@ def recognize_hand_made(
         result[index] = named
         if (queue := possible_queue_of(lock.name)) != lock.name:
             queues.setdefault(queue, []).append((named.holder.create_revision, index))
-    # The holder's key may lack a lease, and still blocks its queue.
+    # A key without a lease can also be the holder, so check for keys that are queued behind one.
     unleased = (lock for lock in locks if queues and not lock.keys[0].has_lease)
     later_keys |= find_keys_behind(unleased, result)
     for members in queues.values():
@@ -185,10 +219,11 @@ def recognize_hand_made(
 
 
 def find_keys_behind(others: Iterable[Lock], locks: Iterable[Lock]) -> set[bytes]:
-    """Return the names of the locks that may be waiting behind one of some keys of any layout."""
+    """Return the names of the `locks` that may be queued behind an older key in `others`."""
 
     def identify_queue(lock: Lock) -> tuple[bytes, bool]:
-        # /jobs/<ID>.lock guards /jobs/<ID>, and does not wait for it.
+        # Compare only keys that are both named like locks, or both not. /jobs/<ID>.lock guards the
+        # data in /jobs/<ID>; it is not waiting behind that key.
         return possible_queue_of(lock.name), is_named_like_lock(lock.name)
 
     oldest: dict[tuple[bytes, bool], int] = {}
@@ -204,29 +239,39 @@ def find_keys_behind(others: Iterable[Lock], locks: Iterable[Lock]) -> set[bytes
 
 
 def possible_queue_of(name: bytes) -> bytes:
-    """Return a name with * for its last segment, if any part of that is random."""
+    """
+    Return the name of the queue that a key may be in: /locks/a/* for /locks/a/<UUID>.
+
+    If the last segment contains no random ID, the name is returned unchanged.
+    """
     directory, slash, _ = name.rpartition(b"/")
     return name if _find_random_id(name) is None else directory + slash + b"*"
 
 
 def cuts_possible_queue(prefix: bytes, name: bytes) -> bool:
-    """Return whether a prefix of a name may hide a part of its queue, such as other hosts' keys."""
+    """
+    Return whether a scan of `prefix` may miss other keys in the possible queue of `name`.
+
+    For example, a scan of /locks/a/host1 finds /locks/a/host1-<UUID>, but misses an older key
+    /locks/a/host2-<UUID> that may be the real holder.
+    """
     start = _find_random_id(name)
     if start is None:
         return False
-    # All keys of /app/lock-<ID> begin alike, which spares a read of all that is under /app/.
+    # A prefix that ends in a lock word is safe: all keys in the queue of /app/lock-<ID> begin with
+    # /app/lock-. This avoids reading everything under /app/.
     part = prefix[name.rfind(b"/") + 1 :].rstrip(b"-_:.").lower()
     return len(prefix) > start or (bool(part) and not part.endswith(tuple(_LOCK_WORDS)))
 
 
 def _find_random_id(name: bytes) -> int | None:
-    """Return the index at which a random part of a name's last segment begins; None without one."""
+    """Return the index of the first random ID in a name's last segment, or None."""
     words = _RANDOM.finditer(name, name.rfind(b"/") + 1)
     return next((word.start() for word in words if not _is_word(word[0])), None)
 
 
 def _is_word(token: bytes) -> bool:
-    """Return whether a token has only letters, and is not a hex ID that lacks a digit."""
+    """Return whether a token is an ordinary word: only letters, and not a hex ID without digits."""
     return token.isalpha() and not _HEX_LETTERS.fullmatch(token)
 
 

@@ -30,7 +30,10 @@ typo. Source: etcd's pkg/idutil/id.go.
 
 
 _BEFORE_DIGITS = re.compile(r"^(?:0x|…|\.\.\.|~)")
-"""A narrow table puts an ellipsis before the last digits of an ID, or a tilde without Unicode."""
+"""
+The prefixes to strip from a pasted ID. Narrow tables show only an ID's last digits, after an
+ellipsis (or after a tilde, on terminals without Unicode).
+"""
 
 
 def _digits_of(word: str) -> str:
@@ -49,7 +52,8 @@ def is_complete_lease_id(word: str, *, are_listed: bool) -> bool:
     """
     Return whether a word is long enough to be a complete lease ID, rather than part of one.
 
-    If no lease has a complete ID, the lease has expired or was revoked.
+    If a complete ID matches no lease, the caller can conclude that the lease expired or was
+    revoked.
 
     Args:
         are_listed: Whether all live leases were listed and none resembles the word. A slightly
@@ -81,7 +85,12 @@ def find_similar_leases(word: str, live_leases: Collection[LeaseId]) -> tuple[Le
 
 
 def complete_lease_id(word: str, leases: Iterable[LeaseId]) -> str | None:
-    """Return the only ID among these that ends with a word's digits; None for none or several."""
+    """
+    Expand the last digits of a lease ID to the full ID.
+
+    Return None unless exactly one of `leases` ends in those digits, or if the word already is the
+    full ID.
+    """
     matches = [text for text in map(padded_hex_id, leases) if text.endswith(_digits_of(word))]
     return matches[0] if len(matches) == 1 and matches[0] != word else None
 

@@ -18,12 +18,13 @@ QUARANTINE_MARK = 0x10CD0C70
 """
 The upper half of the ID of every lease that lockdoctor grants for a quarantine.
 
-A moved key no longer names its own lease, so this is what still shows that it is a lock. etcd will
-not generate such an ID before 2041: bits 32 to 47 of its IDs are the top of a timestamp.
+A quarantined key's name no longer ends in the ID of its current lease, so recipes rely on this mark
+to recognize the key as a lock. etcd will not generate an ID with this mark before 2041, because
+bits 32 to 47 of its IDs are the high bits of a timestamp.
 """
 
 RESTORE_MARK = QUARANTINE_MARK + 1
-"""The same for the lease of restored keys."""
+"""The upper half of the ID of every lease that lockdoctor grants for restored keys."""
 
 MAX_LOOKUPS_PER_S = 5_000
 """The default limit on lease lookups per second: a tenth to a third of what a member can serve."""
@@ -94,9 +95,10 @@ Sample: TypeAlias = LeaseSample | LeaseNotFound
 
 def choose_lease_id(mark: int, original: LeaseId, at: float) -> LeaseId:
     """
-    Return an ID with a mark that differs for each original lease and time.
+    Return a lease ID whose upper half is `mark`, and whose lower half hashes `original` and `at`.
 
-    lockdoctor chooses the IDs of its leases, so that the journal names one before it is granted.
+    lockdoctor chooses the ID instead of letting etcd do so, so that it can write the ID to the
+    journal before it grants the lease.
     """
     return LeaseId(mark << 32 | zlib.crc32(b"%d %f" % (original, at)))
 
@@ -110,8 +112,8 @@ def hex_id(lease_id: LeaseId) -> str:
     """
     Format a lease ID for people: hexadecimal, without leading zeros.
 
-    That is how Go's clients write it into their keys, so grep finds it both there and in etcdctl's
-    padded output.
+    Go's clients write the ID into their keys in this form. A grep for it therefore matches both
+    those keys and etcdctl's zero-padded output.
     """
     return f"{lease_id:x}"
 

@@ -92,7 +92,8 @@ class Kind(enum.Enum):
     UNKNOWN = "unknown"
     """Neither a recipe nor the configuration gives a kind: no verdict, and no remediation."""
 
-    __hash__ = object.__hash__  # Enum's own is Python code, and runs for each lock of a report
+    # Enum's __hash__ is slow Python code, and a report hashes the kind of every lock.
+    __hash__ = object.__hash__
 
 
 class Basis(enum.Enum):
@@ -107,25 +108,25 @@ class Basis(enum.Enum):
     LIKELY = "likely"
     """The layout usually indicates this kind, but has other uses too."""
     NAME = "name"
-    """Only the name says that it is a lock. Nothing deletes it unless a person confirms that."""
+    """Only the key's name suggests a lock. Deleting the key requires a user's confirmation."""
     TURNS = "turns"
-    """Only brief turns, its own or its peers', say that it is a lock. It is treated like NAME."""
+    """Only short holds, of this key or of similar keys, suggest a lock. Treated like NAME."""
     UNKNOWN = "unknown"
     """The kind is unknown, so the key gets no verdict."""
 
     @property
     def is_likely(self) -> bool:
-        """Return whether the kind is a good guess, which JSON calls `likely`."""
+        """Return whether the kind is probable but not certain. JSON calls this `likely`."""
         return self is Basis.LIKELY or self.is_hint
 
     @property
     def is_hint(self) -> bool:
-        """Return whether only the key's name or behavior makes it a lock, so it may be data."""
+        """Return whether only the key's name or behavior suggests a lock, so it may be data."""
         return self is Basis.NAME or self is Basis.TURNS
 
     @property
     def json_name(self) -> str:
-        """Return the value of `kind_basis`."""
+        """Return the value of the JSON field `kind_basis`."""
         return Basis.LIKELY.value if self.is_likely else self.value
 
     @property
@@ -135,12 +136,19 @@ class Basis(enum.Enum):
 
 
 class Seniority(enum.Enum):
-    """A hand-made lock's place among keys that differ only in a random ID, and may be its queue."""
+    """
+    The position of a hand-made lock's key among keys that differ from it only by a random ID.
+
+    Those keys may be separate locks, or they may be the queue of a single lock.
+    """
 
     NONE = enum.auto()
     OLDEST = enum.auto()
     LATER = enum.auto()
-    """It may be a waiter. Deleting its key would let it enter beside the holder."""
+    """
+    An older key exists, so this one may be a waiter. If it is deleted, its client could enter the
+    critical section while the holder is still there.
+    """
 
 
 class Renewal(enum.Enum):
@@ -264,12 +272,12 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
     renewal: Renewal = Renewal.USUAL
     """How often this recipe's clients renew their leases."""
     layout: str = ""
-    """The unique name of the `LockRecipe` that matched. Several of those can share one `recipe`."""
+    """The unique name of the `LockRecipe` that matched. Several layouts can share one `recipe`."""
     has_queue: bool = True
     """
-    Whether its waiters write keys too, as its `LockRecipe` says. If not, it is a single key.
+    Whether waiters write keys too, according to the `LockRecipe`. If not, the lock is one key.
 
-    Where only the lock's name is left, as in a saved plan, `is_queue_key` gives the same answer.
+    Code that has only the key and the lock's name, such as a saved plan, uses `is_queue_key`.
     """
     queue_is_whole: bool = True
     """False if part of the queue may lie outside the scanned prefix, so the holder is uncertain."""
@@ -302,9 +310,10 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def hides_waiters(self) -> bool:
-        """Return whether it may have waiters that cannot be counted."""
-        # Vitess's TryLock lists the queue, and gives up without a key if that is not empty. Its
-        # named locks and elections have no TryLock. Source: go/vt/topo/etcd2topo/lock.go.
+        """Return whether clients may be waiting for the lock without writing a key to count."""
+        # Vitess's TryLock lists the queue and, if the queue is not empty, gives up without writing
+        # a key. Vitess's named locks and elections have no TryLock.
+        # Source: go/vt/topo/etcd2topo/lock.go.
         has_keyless_callers = self.layout == Recipe.VITESS.value
         return has_keyless_callers or (not self.has_queue and self.kind is not Kind.REGISTRATION)
 
@@ -343,7 +352,7 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
 
 def is_queue_key(key: bytes, lock_name: bytes) -> bool:
-    """Return whether a key's lock has a queue. A lock without one is named after its only key."""
+    """Return whether a key is part of a queue. A single-key lock has the same name as its key."""
     return key != lock_name
 
 

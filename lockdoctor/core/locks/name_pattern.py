@@ -7,17 +7,18 @@ from collections import Counter, defaultdict
 from collections.abc import Sequence
 
 WILDCARD = b"*"
-"""Stands for any characters except a slash, as in a shell."""
+"""Matches any run of characters except a slash, as in a shell."""
 
 MAX_PLAIN_PATTERNS = 50
-"""Trying this many patterns on a name costs about as much as looking it up in an index."""
+"""Up to this many patterns, trying each one on a name is about as fast as using the index."""
 
 
 def compile_name_pattern(pattern: bytes) -> re.Pattern[bytes]:
-    """Return the regular expression whose `fullmatch` accepts the names of a pattern."""
+    """Compile a pattern to a regular expression, for use with `fullmatch`."""
     first, *rest = map(re.escape, pattern.split(WILDCARD))
-    # Names are untrusted. The earliest match of each inner part is always the best one, so a
-    # lookahead and a backreference forbid backtracking (Python 3.10 has no atomic groups).
+    # Names are untrusted input, so avoid catastrophic backtracking. The earliest match of each
+    # inner part is always the best one, so each part can be matched atomically. Python 3.10 has no
+    # atomic groups; a lookahead plus a backreference has the same effect.
     inner = (
         b"(?=(?P<g%d>[^/]*?%b))(?P=g%d)" % (index, part, index)
         for index, part in enumerate(rest[:-1])
@@ -26,11 +27,11 @@ def compile_name_pattern(pattern: bytes) -> re.Pattern[bytes]:
 
 
 class PatternSet:
-    """Finds the patterns that match a name, without trying each of thousands."""
+    """An index that finds the patterns that match a name, without trying thousands of them."""
 
     def __init__(self, patterns: Sequence[bytes]) -> None:
         self._compiled = list(map(compile_name_pattern, patterns))
-        # A name can match a pattern only if it contains that pattern's rarest fixed part.
+        # Index each pattern by its rarest literal part. A name must contain that part to match.
         counts = Counter(part for pattern in patterns for part in pattern.split(WILDCARD))
         self._by_part: dict[bytes, list[int]] = defaultdict(list)
         for index, pattern in enumerate(patterns):

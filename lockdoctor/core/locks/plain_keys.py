@@ -17,14 +17,17 @@ from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 
 MAX_PLAIN_KEYS = 11
-"""How many plain keys to keep in any case. A report only counts any further ones as data."""
+"""How many plain keys are always kept. A report shows only a count for the rest."""
 
 
 EXAMPLES_PER_DIRECTORY, MAX_EXAMPLE_DIRECTORIES = 3, 100
-"""A few plain keys per top-level directory are also kept, to show whose data it holds."""
+"""A few plain keys per top-level directory are also kept, to identify which product owns it."""
 
 MAX_LOCK_NAMES = 1000
-"""How many keys with a lock's name to keep per top-level directory. So many are probably data."""
+"""
+How many plain keys that are named like locks to keep per top-level directory. If there are more
+than this, they are probably data.
+"""
 
 MayMatter = Callable[[bytes], bool]
 """Tests whether a key without a lease could be more than plain data, judging by its name."""
@@ -142,10 +145,10 @@ def _without_value(key: Any) -> LockKey:
 
 def find_product_data(locks: Sequence[Lock], registry: RecipeRegistry) -> AbstractSet[LockId]:
     """
-    Return the keys that are a known product's data, whatever kind their prefix is given.
+    Return the keys that are a known product's data, regardless of any configured kind.
 
-    This includes plain keys next to the other keys of a product instance. Patroni keeps its state
-    next to its leader and members, and Vitess keeps the guarded data next to the lock.
+    This includes plain keys in the directory of a product instance. Patroni keeps its state next to
+    its leader and member keys, and Vitess keeps the guarded data next to the lock.
     """
     data_ids = {lock.id for lock in locks if lock.kind is Kind.DATA}
     plain = [lock for lock in locks if lock.id not in data_ids and is_plain(lock)]

@@ -26,7 +26,10 @@ DEFAULT_SUSPECT_AFTER_S = 3600.0
 """How long a lock without waiters may stay held before `check` warns about it."""
 
 Syntax: TypeAlias = Literal["time", "time or 0", "time or off", "count", "kind", "prefix", "url"]
-"""A plain time excludes zero, which would flag everything although users mean "no limit" by it."""
+"""
+The kinds of value that a limit accepts. A plain "time" rejects zero: users would write it to mean
+"no limit", but it would flag every lock.
+"""
 
 
 class Limit(Struct, frozen=True):
@@ -35,30 +38,31 @@ class Limit(Struct, frozen=True):
     syntax: Syntax
     about: Literal["hold", "lock", "prefix", "sessions"]
     """
-    A [[prefix]] takes every limit. A [[lock]] takes those that decide when a hold is reported, and
-    the others about one lock. Those about keyless sessions belong at the top of the file.
+    What the limit applies to, which determines where it may be set. A [[prefix]] accepts every
+    limit. A [[lock]] accepts "hold" limits, which decide when a hold is reported, and "lock"
+    limits. Limits on keyless "sessions" belong at the top of the file.
     """
     flag_help: str = ""
-    """Empty for a limit without a flag."""
+    """The flag's help text; empty if the limit has no flag."""
     flag_syntax: Syntax | None = None
-    """What the flag accepts, if that differs from the file."""
+    """The values that the flag accepts, if they differ from those in the config file."""
     has_top_default: bool = False
-    """The top of the file can set it for every prefix."""
+    """Whether a default for all prefixes can be set at the top of the config file."""
 
 
 class Thresholds(Struct, frozen=True, kw_only=True):
     """
     The effective limits for the locks and sessions under one prefix.
 
-    This is the only declaration of a limit. Its config key, its flag and its name in the history
-    all come from the field's name, which must therefore never change.
+    Each limit is declared here and nowhere else. Its config key, its flag and its name in the
+    history are all derived from the field's name, so fields must never be renamed.
     """
 
     kind: Annotated[
         Kind | None,
         Limit("kind", "hold", "Treat unrecognized keys as lock, election or registration."),
     ] = None
-    """The configured kind of the keys. None leaves it to their recipe."""
+    """The configured kind of the keys. If None, their recipe determines the kind."""
     max_hold_s: Annotated[
         float | None, Limit("time", "hold", "Report locks held longer than this as leaked.")
     ] = None
@@ -70,7 +74,7 @@ class Thresholds(Struct, frozen=True, kw_only=True):
         Limit("time", "hold", "Make a leak this old CRITICAL without waiters.", "time or 0"),
     ] = None
     """
-    A hold this long is CRITICAL even without waiters. By default, age alone never is.
+    A hold this long is CRITICAL even without waiters. If unset, age alone is never CRITICAL.
 
     If `max_hold_s` is not set, this also serves as the configured limit.
     """
@@ -83,8 +87,8 @@ class Thresholds(Struct, frozen=True, kw_only=True):
     """
     The longest acceptable wait, and how long one hold may block others. Zero allows no waiting.
 
-    No default: healthy queues have long waits too, and a hold that blocks waiters for too long is
-    reported without it.
+    There is no default, because healthy queues can have long waits too. A single hold that blocks
+    waiters for too long is reported even if this limit is not set.
     """
     max_ttl_s: Annotated[
         float, Limit("time", "lock", "Report locks with a longer TTL (default 10m).")
@@ -171,9 +175,11 @@ class TreatSettings(Struct, frozen=True, kw_only=True):
     min_runs: int = 3
     """How many consecutive runs, including this one, must have found the lock leaked."""
     max_per_run: int = 1
-    """The most actions per run. What is right for one lock may be wrong for the next."""
+    """
+    The maximum number of actions per run. The right action for one lock may not suit the next.
+    """
     max_per_day: int = 5
-    """The most actions in 24 hours. A lock that leaks more often needs a human."""
+    """The maximum number of actions in 24 hours. A lock that leaks more often needs a human."""
 
 
 class Scope(enum.Enum):
@@ -188,14 +194,14 @@ class ConfigTable(Struct, frozen=True):
     """The limits that a [[prefix]] or [[lock]] table sets. The prefix b"" matches every key."""
 
     prefix: bytes
-    """For a [[lock]] table, its name or pattern, which adds nothing to the scan."""
+    """The prefix, or a [[lock]] table's name or pattern. A [[lock]] does not widen the scan."""
     limits: Limits
     remediation: TreatSettings | None = None
     scope: Scope = Scope.PREFIX
 
     @property
     def concerns_holds(self) -> bool:
-        """Whether it decides when a hold is reported or released, or what its keys are."""
+        """Whether the table sets a kind, a limit on holds, or unattended remediation."""
         return bool(self.remediation) or any(LIMITS[name].about == "hold" for name in self.limits)
 
 
@@ -204,31 +210,39 @@ class LockSettings(NamedTuple):
 
     thresholds: Thresholds
     limits: Limits
-    """Those of the thresholds that are configured rather than defaults."""
+    """The thresholds that are explicitly configured, without the defaults."""
     declared: Limits
-    """What its [[lock]] tables set. A flag or a [[prefix]] is meant for many locks."""
+    """
+    The limits that [[lock]] tables set. Flags and [[prefix]] tables, which apply to many locks, are
+    excluded.
+    """
     prefix_table: ConfigTable | None
     lock_tables: tuple[ConfigTable, ...]
     """The [[lock]] tables, least specific first."""
 
     @property
     def tables(self) -> tuple[ConfigTable, ...]:
-        """All of its tables, least specific first."""
+        """All tables that match the lock, least specific first."""
         return (self.prefix_table, *self.lock_tables) if self.prefix_table else self.lock_tables
 
     @property
     def declared_limit_s(self) -> float | None:
-        """The hold limit that its [[lock]] tables set, or None."""
+        """The hold limit that the lock's [[lock]] tables set, or None."""
         return Thresholds(**self.declared).configured_limit_s
 
     @property
     def is_declared_job(self) -> bool:
-        """Whether a [[lock]] gives it a `max_hold`, and so says that it is no leader."""
+        """Whether a [[lock]] table sets `max_hold`, which implies that the lock is not a leader."""
         return any("max_hold_s" in table.limits for table in self.lock_tables)
 
     @property
     def is_declared_lock(self) -> bool:
-        """Whether a [[lock]] calls it a lock. A pattern's limit does not: it may reach data."""
+        """
+        Whether a [[lock]] table declares the key to be a lock.
+
+        A table does so with kind = "lock", or with a `max_hold` for an exact name. A `max_hold` for
+        a pattern does not count, because the pattern may also match data keys.
+        """
         return any(
             table.limits.get("kind") is Kind.LOCK
             or (table.scope is Scope.NAME and "max_hold_s" in table.limits)
@@ -240,26 +254,29 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     """
     The configured tables and the flags, and which of them applies to a lock.
 
-    Of the [[prefix]] tables only the longest match applies. Flags override its individual limits,
-    and [[lock]] tables override both: one flag must not undo what is declared for a single lock.
+    Among the [[prefix]] tables, only the longest match applies. Flags override individual limits of
+    that table. [[lock]] tables override both, because a flag for the whole scan must not undo what
+    the operator declared for one specific lock.
     """
 
     tables: tuple[ConfigTable, ...] = ()
     overrides: Limits = field(default_factory=Limits)
-    """The limit flags."""
+    """The limits that were set with flags."""
     is_alerting: bool = False
     """
     True for `check` and `serve`, where a suspected leak warns only after `suspect_after`: a later
     run will have more evidence. Someone who runs `scan` needs to see the suspicion now.
     """
     longer_limit_wins: bool = False
-    """If both a flag and a [[lock]] limit a hold, use the longer limit instead of the table's."""
+    """If a flag and a [[lock]] table both limit a hold, use the longer limit, not the table's."""
     min_deadlock_s: float = 5.0
     """How long a cycle of waits must last to be a deadlock, however short the scan's window is."""
     recipes: RecipeRegistry = field(default_factory=load_built_in_recipes)
     """The recipes from lockdoctor.toml, followed by the built-in ones."""
     named_locks: frozenset[bytes] = frozenset()
-    """The locks that `show` or `revoke` names. For these, flags override [[lock]] tables too."""
+    """
+    The locks named as arguments of `show` or `revoke`. For these, flags override [[lock]] tables.
+    """
     named_keys: frozenset[bytes] = frozenset()
     """
     The keys named individually on the command line. --kind applies to them even if they look like
@@ -267,8 +284,8 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     """
     details_named_locks: bool = False
     """
-    For a named lock, find out whether its session is shared even if it has no finding, and keep
-    its own verdict beside that of a deadlock that is only likely.
+    Whether to analyze a named lock in more detail: check if its session is shared even if it has no
+    finding, and keep its own verdict in addition to that of a deadlock that is only likely.
     """
     warnings: tuple[str, ...] = ()
     """The parts of lockdoctor.toml that have no effect, one sentence each."""
@@ -278,7 +295,12 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         return self.settings_for(name).thresholds
 
     def name_for_key(self, key: LockKey) -> bytes:
-        """Return the name whose settings a foreign key gets: its declared lock's, or its own."""
+        """
+        Return the name under which to look up the settings of a foreign key.
+
+        That is the name of the key's own lock if a [[lock]] table matches it, and otherwise the key
+        itself.
+        """
         name = self.recipes.match_key(key)[1]
         return name if self.settings_for(name).lock_tables else key.key
 
@@ -318,7 +340,8 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
             if self.longer_limit_wins and is_flag_longer:
                 limits["max_hold_s"] = flags_limit_s
             if self.longer_limit_wins and self.flag_kind and limits["kind"] is Kind.LOCK:
-                limits["kind"] = self.flag_kind  # any other kind has no limit at all
+                # Other kinds have no hold limit, which counts as the longer limit.
+                limits["kind"] = self.flag_kind
         if from_file.get("kind") is Kind.ELECTION:
             limits["kind"] = Kind.ELECTION
         thresholds = Thresholds(is_alerting=self.is_alerting, **limits)
@@ -349,7 +372,7 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def _pattern_tables(self) -> list[ConfigTable]:
-        """The [[lock]] patterns. Those with more fixed characters are more specific, and last."""
+        """The [[lock]] tables with a pattern, least specific (fewest literal characters) first."""
         tables = [table for table in self.tables if table.scope is Scope.PATTERN]
         return sorted(tables, key=lambda table: len(table.prefix.replace(WILDCARD, b"")))
 
@@ -359,7 +382,11 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def for_check(self) -> Policy:
-        """The policy that `check` is assumed to have. A person's flags apply to one run only."""
+        """
+        The policy that `check` presumably runs with.
+
+        Limit flags of an interactive command are dropped, because they apply only to that one run.
+        """
         if self.is_alerting or not self.overrides:
             return self
         return replace(self, overrides=Limits())
@@ -402,7 +429,11 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         return self.thresholds_for(name).configured_limit_s is not None
 
     def has_own_limit(self, name: bytes) -> bool:
-        """Return whether a hold limit was set for this very lock: in a [[lock]], or by its name."""
+        """
+        Return whether a hold limit was set for this lock specifically.
+
+        The limit comes from a [[lock]] table, or from a flag of a command that names the lock.
+        """
         if name in self.named_locks and Thresholds(**self.overrides).configured_limit_s is not None:
             return True
         return self.settings_for(name).declared_limit_s is not None
@@ -415,7 +446,8 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         """Return whether a kind is configured for exactly this key, by its full name."""
         if self.flag_kind is not None and key in self.named_keys:
             return True
-        # A [[lock]] does not count: Terraform names its lock after the data key that it guards.
+        # A [[lock]] table does not count. Terraform's lock has the same name as the data key that
+        # it guards, so a table for the lock would also turn that data key into a lock.
         return key in self._prefix_tables and "kind" in self._prefix_tables[key].limits
 
     def is_configured_by_flag(self, name: bytes) -> bool:
@@ -428,12 +460,13 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
 def inherit_limits(
     prefix_table: ConfigTable | None, lock_tables: tuple[ConfigTable, ...]
 ) -> Limits:
-    """Merge the limits of a lock's tables. Each overrides those before it."""
+    """Merge the limits of a lock's tables. Later tables override earlier ones."""
     limits = prefix_table.limits.copy() if prefix_table else Limits()
     for table in lock_tables:
         limits |= table.limits
         if limits.get("critical_hold_s", math.inf) < limits.get("max_hold_s", 0.0):
-            # The table's own limit wins over an inherited one that contradicts it.
+            # `critical_hold` is now below `max_hold`. Keep the limit that this table sets, and drop
+            # the inherited one.
             if "max_hold_s" in table.limits:
                 del limits["critical_hold_s"]
             else:

@@ -30,12 +30,13 @@ def policy_digest(policy: Policy) -> str:
     The history stores it, and compares only runs with the same fingerprint.
     """
     # The hashed text is a stored format: if it changed, every user's findings would count as new.
-    # So it is spelled out here, independently of how the code names its classes:
+    # So it is built by hand, and does not depend on the names of classes in the code:
     #
     #     ([(b'/jobs/', [('kind', <Kind.LOCK: 'lock'>), ('max_hold_s', 300.0)])], [], True)
     #
-    # That is the tables, the flags' limits, and whether a mere suspicion is a finding. User-defined
-    # recipes follow. Never change a name in it; give a new limit or condition a new name.
+    # The three items are the tables, the limits from flags, and whether a suspected leak is a
+    # finding right away. User-defined recipes follow. Never change a name in this text; give a new
+    # limit or condition a new name.
     tables = ", ".join(
         f"({_SCOPE_MARKS[table.scope]}{table.prefix!r}, {_format_limits(table.limits)})"
         for table in policy.tables

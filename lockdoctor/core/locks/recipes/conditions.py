@@ -51,7 +51,8 @@ class OwnLease(Struct, frozen=True):
     form: str
 
     def is_met(self, key: LockKey, match: re.Match[bytes]) -> bool:
-        if is_quarantine_lease(key.lease_id):  # the key still names the lease that it came from
+        # A quarantined key's name still ends in the ID of its original lease.
+        if is_quarantine_lease(key.lease_id):
             return True
         if key.has_lease:
             return match[LEASE] == format_lease_in_key(key.lease_id, self.form)
@@ -73,7 +74,7 @@ class ValueIs(Struct, frozen=True):
     form: ValueForm
 
     def is_met(self, key: LockKey, _: re.Match[bytes]) -> bool:
-        """Return whether the key meets the condition. A truncated value is only ever NOT_EMPTY."""
+        """Return whether the key meets the condition. Truncated values match only NOT_EMPTY."""
         if self.form is ValueForm.NOT_EMPTY:
             return key.value_size > 0
         return key.value_size == len(key.value) and _FORM_CHECKS[self.form](key.value)
@@ -113,7 +114,7 @@ class JsonLease(Struct, frozen=True):
 
 
 class NotConfigured(Struct, frozen=True):
-    """Requires that the key is in no directory whose keys lockdoctor.toml names as locks."""
+    """Requires the key to be outside the directories whose keys lockdoctor.toml lists as locks."""
 
     directories: PatternSet
 

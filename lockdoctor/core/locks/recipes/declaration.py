@@ -106,13 +106,17 @@ def parse_built_in_recipe(table: Mapping[str, Any]) -> LockRecipe:
 
 
 def add_unleased_variants(tables: Iterable[Mapping[str, Any]]) -> Iterator[Mapping[str, Any]]:
-    """Yield the built-in tables, each `always_leased` one followed by one for its stale keys."""
+    """
+    Yield the built-in recipe tables, adding a variant after each `always_leased` table.
+
+    The variant matches the same keys without a lease, so that stale keys are recognized too.
+    """
     for table in tables:
         yield table
         if table.get("always_leased"):
             name = table["name"]
             variant = {**table, "name": f"{name}-unleased", "lease": False, "beside": name}
-            if "json_lease" in variant:  # the value still names the lease that the key had
+            if "json_lease" in variant:  # the value still contains the key's former lease ID
                 variant["json_fields"] = variant.pop("json_lease")
             yield variant
 
@@ -273,7 +277,7 @@ def _read_holder_rule(
 
 
 def _has_queue(pattern: KeyPattern) -> bool:
-    """Return whether the pattern allows several keys per lock, by continuing after its name."""
+    """Return whether the pattern continues after the lock's name, so a lock can have many keys."""
     names = pattern.names
     return LEASE in names or (LOCK in names and names[-1] != LOCK)
 

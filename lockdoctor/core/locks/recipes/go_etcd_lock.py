@@ -1,8 +1,8 @@
 """
-Relate the keys of Scalingo's read-write lock, which are in three unrelated directories.
+Match up the keys of Scalingo's read-write lock, which are in three separate directories.
 
-A writer puts an intent key that keeps new readers out, acquires a Go mutex on the same lease, and
-then waits until no reader has a key. So the holder of that mutex may still be waiting.
+A writer first puts an intent key, which blocks new readers. It then acquires a Go mutex on the same
+lease, and waits until all reader keys are gone. So the holder of that mutex may still be waiting.
 
 Source: Scalingo/go-etcd-lock, lock/rwlock.go.
 """
@@ -20,19 +20,20 @@ _INTENTS_PREFIX = b"/go-etcd-lock-rw/writer-intents/"
 
 
 def name_intent_key(writer: LockKey) -> bytes:
-    """Return the intent key that belongs to a mutex's key, if this library wrote it."""
+    """Return the name of the intent key that this library would write for a writer's mutex key."""
     return b"%s%s/%x" % (_INTENTS_PREFIX, _encode_lock_name(writer), writer.lease_id)
 
 
 def match_readers(writers: Iterable[LockKey], readers: Iterable[LockKey]) -> dict[Hold, bytes]:
-    """Return, for each writer that waits for readers, the key of the oldest."""
+    """Map the hold of each writer that is waiting for readers to the key of the oldest reader."""
     newest_first = sorted(readers, key=lambda key: -key.create_revision)
     oldest = {reader.key.rpartition(b"/")[0]: reader for reader in newest_first}
     return {
         writer.hold: reader.key
         for writer in writers
         if (reader := oldest.get(READERS_PREFIX + _encode_lock_name(writer)))
-        if reader.create_revision < writer.create_revision  # a later one withdraws its key
+        # A reader that arrives after the writer withdraws its key, so it does not block the writer.
+        if reader.create_revision < writer.create_revision
     }
 
 

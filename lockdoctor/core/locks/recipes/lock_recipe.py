@@ -52,11 +52,13 @@ class LockRecipe:
     beside: Beside | None = None
     renewal: Renewal = Renewal.USUAL
     has_several_uses: bool = False
-    """Other programs use this layout for another purpose, so a configured kind overrides it."""
+    """Whether other programs use this layout for other purposes, so its kind can be overridden."""
     is_always_leased: bool = False
-    """The product never writes such a key without a lease, so one that has none is stale."""
+    """
+    Whether the product always attaches these keys to a lease, so one without a lease is stale.
+    """
     records_leader: bool = False
-    """A data key that names a leader in its value, so a scan keeps it."""
+    """Whether this is a data key whose value names a leader. Scans keep it for the cluster map."""
     new_lease_under: bytes | None = None
     """Under this prefix, the client grants a new lease just before it creates each key."""
     source: str = ""
@@ -118,7 +120,8 @@ class LockRecipe:
     def directory_of(self, key: bytes) -> bytes | None:
         """Return the prefix that a key shares with its neighbors, or None if it does not match."""
         directory = self.match.directory_of(key)
-        # Siblings may differ in the very first placeholder, as in `masterleases/{address}`.
+        # If the first placeholder ends the key, as in `masterleases/{address}`, then `directory` is
+        # the whole key, which no neighbor shares. Use the parent directory instead.
         return key.rpartition(b"/")[0] if self.is_always_leased and directory == key else directory
 
     def queue_prefix(self, name: bytes) -> bytes:

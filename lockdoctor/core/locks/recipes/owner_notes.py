@@ -12,7 +12,9 @@ from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.recipes.values import parse_json_object, parse_uuid, uuid1_written_at
 
 _MULTICAST = 1 << 40
-"""Set in a uuid1 node that is random, not a MAC address. Source: RFC 9562, section 6.10."""
+"""
+The bit that marks a uuid1's node as random, not a MAC address. Source: RFC 9562, section 6.10.
+"""
 
 _OWNER_FIELDS = {
     "action": "action",

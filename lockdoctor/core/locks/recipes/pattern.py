@@ -11,7 +11,7 @@ from msgspec import Struct
 from lockdoctor.core.locks.leases import LeaseId
 
 LOCK = "lock"
-"""The placeholder with which the lock's name ends."""
+"""The placeholder that marks the end of the lock's name."""
 ROOT = "root"
 """The placeholder for the prefix under which a product is installed."""
 LEASE = "lease"
@@ -47,7 +47,10 @@ _LOST_LEASE_TYPES: Mapping[str, str] = {
     "padded": _LEASE_TYPES["padded"],
     "dec": r"[1-9][0-9]{0,18}",
 }
-"""What a lease ID looks like in a key that lost its lease. Stricter, as etcd's IDs are large."""
+"""
+The patterns for a lease ID in the name of a key that has no lease. There is no real ID to compare
+with, so these are stricter: they rely on etcd's IDs being large numbers.
+"""
 _LOST_LEASE = {form: re.compile(text.encode()) for form, text in _LOST_LEASE_TYPES.items()}
 _LEASE_FORMATS = {"hex": b"%x", "padded": b"%016x", "dec": b"%d"}
 
@@ -233,7 +236,8 @@ def _require_unambiguous(parts: tuple[str | Placeholder, ...]) -> None:
         raise PatternError(f"{both} can both match slashes. Only one placeholder may be a path")
     if REST in names and parts[-1] != Placeholder(REST, "path"):
         raise PatternError("{rest} must come last. Use {name:path} elsewhere")
-    # Two placeholders need a separator between them. Track the one since the last separator.
+    # Adjacent placeholders need a separator between them. `previous_name` is the placeholder that
+    # was seen since the last separator, if any.
     previous_name: str | None = None
     for part in parts:
         if isinstance(part, str):

@@ -9,7 +9,7 @@ from typing import Any
 from lockdoctor.core.locks.recipes.values import parse_json_object, parse_uuid
 
 MAX_NAME_BYTES = 200
-"""The longest process name, in bytes. Longer text describes more than a process."""
+"""The maximum length of a process name, in bytes. A longer value is not just a name."""
 
 _HOST = r"[A-Za-z0-9](?:[A-Za-z0-9_.-]*[A-Za-z0-9])?"
 
@@ -20,8 +20,8 @@ _PORT_OR_PID = r"[0-9]{3,10}"
 
 _PROCESS = re.compile(
     rf"(?:[a-z][a-z0-9+.-]*://)?(?:{_IP}:[0-9]+|{_HOST}:{_PORT_OR_PID})(?:/\S*)?"  # host:port
-    rf"|{_PORT_OR_PID}@{_HOST}|{_HOST}@{_PORT_OR_PID}"  # as Java names a process
-    rf"|{_HOST}:(?:[0-9a-f]{{8}}|(?:proc|thrd):[0-9]+)"  # as etcd3-py does
+    rf"|{_PORT_OR_PID}@{_HOST}|{_HOST}@{_PORT_OR_PID}"  # Java's process names
+    rf"|{_HOST}:(?:[0-9a-f]{{8}}|(?:proc|thrd):[0-9]+)"  # etcd3-py's process names
     r"|[a-z0-9][a-z0-9.-]*-[0-9a-f]{8,10}-[a-z0-9]{5}"  # a pod of a Deployment
 )
 """
@@ -44,8 +44,8 @@ def identifies_process(value: bytes) -> bool:
     """
     Return whether a value identifies exactly one process.
 
-    A UUID, an address with a port, or a host with a PID does. The name of a service, host or model
-    does not, because several clients could write it.
+    A UUID, an address with a port, and a host with a PID all qualify. The name of a service, host
+    or model does not, because several clients could write the same name.
     """
     if parse_uuid(value) is not None:
         return True

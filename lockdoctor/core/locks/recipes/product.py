@@ -23,13 +23,13 @@ class ProductKey(NamedTuple):
     product: str
     """The product's name, such as Patroni."""
     root: bytes
-    """The product's prefix, such as /service. The same name under two roots is two instances."""
+    """The product's prefix, such as /service. Instances under different roots are distinct."""
     instance: bytes
     """The name that users gave the instance, such as shop-db. Empty if a root has only one."""
     role: str
     """A countable noun, such as leader, member or API server."""
     owner: bytes
-    """Who wrote the key, such as pg2. Empty if neither its name nor its value says."""
+    """Who wrote the key, such as pg2. Empty if neither the key's name nor its value shows that."""
     leader: bytes = b""
     """For a candidate's key, the leader key of its election."""
     is_paused: bool = False
@@ -73,7 +73,7 @@ class ProductInfo(Struct, frozen=True):
     leader: Template
     paused: Template
     loss: str = ""
-    """One sentence on what it means if the key disappears. Empty if that matters little."""
+    """One sentence on the consequence of losing the key. Empty if the loss is harmless."""
     loss_if_paused: str = ""
     leader_command: str = ""
 

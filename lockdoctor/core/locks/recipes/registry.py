@@ -23,7 +23,7 @@ BUILT_IN_FILES = ("products.toml", "clients.toml")
 """The files of built-in recipes, in the order in which they are tried."""
 
 _OTHER_BYTE = b"?"
-"""Stands for the first byte of any value that is neither empty nor a JSON object."""
+"""A stand-in for the first byte of any value that is neither empty nor a JSON object."""
 
 _FIRST_BYTES = (b"", b"{", _OTHER_BYTE)
 
@@ -31,7 +31,7 @@ PADDED_MUTEX = "mutex-padded"
 """The recipe for mutex keys that end in a lease ID with leading zeros."""
 
 _PADDED_KEYS = re.compile(rb"(?P<directory>.*)/[0*][0-9a-f*]*", re.DOTALL)
-"""A name, prefix or pattern whose last segment may stand for a zero-padded lease ID."""
+"""Matches a name, prefix or pattern whose last segment could match a zero-padded lease ID."""
 
 
 class RecipeRegistry(Struct, frozen=True, dict=True):
@@ -109,10 +109,14 @@ class RecipeRegistry(Struct, frozen=True, dict=True):
 
     def with_configured_names(self, names: Iterable[bytes]) -> RecipeRegistry:
         """
-        Return a registry that joins no zero-padded mutex keys where these names or patterns apply.
+        Return a registry that skips the zero-padded mutex recipe where the config names the keys.
 
-        A table for /job/* is meant for the keys. It would not reach the mutex /job, and so would
-        not protect its holder.
+        That recipe groups keys such as /job/0694d7... into one mutex named /job. A table for /job/*
+        was written for the individual keys and does not match /job, so grouping them would remove
+        the holder's protection.
+
+        Args:
+            names: The names, prefixes and patterns of the config file's tables.
         """
         directories = [match["directory"] for match in map(_PADDED_KEYS.fullmatch, names) if match]
         if not directories:
@@ -134,10 +138,10 @@ class RecipeRegistry(Struct, frozen=True, dict=True):
         return tuple(recipe for recipe in self.in_order if recipe.beside)
 
     def neighbor_recipes_for(self, key: LockKey, matched: LockRecipe) -> tuple[LockRecipe, ...]:
-        """Return the recipes that could take a key from `matched`, given the right neighbor."""
+        """Return the recipes that could replace `matched`, if the right neighbor exists."""
         if matched.kind is Kind.UNKNOWN:
             return self.neighbor_recipes
-        # A registration that lost its lease can pass for its product's data.
+        # A registration that has lost its lease may have been matched as its product's data.
         is_unleased_data = matched.kind is Kind.DATA and not key.has_lease
         is_built_in = matched.basis is not Basis.OWN_RECIPE
         return self.unleased_variants if is_unleased_data and is_built_in else ()
