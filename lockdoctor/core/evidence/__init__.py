@@ -1,1 +1,1 @@
-"""The facts behind verdicts: each with its numbers, its name in JSON, and its sentence."""
+"""The facts behind verdicts. Each defines its data, its name in JSON, and a sentence for users."""

@@ -23,13 +23,16 @@ from lockdoctor.core.formatting import brief_name, count, format_time_range, saf
 from lockdoctor.core.locks.locks import Hold, LockKey
 
 REPORTED_FOR_S = 86_400.0
-"""How long a change stays in reports, so that a morning's scan shows the night."""
+"""How long a change stays in reports, so that a scan in the morning shows overnight changes."""
 
 SIMULTANEOUS_WITHIN_S = 20.0
-"""60s leases whose clients stop at the same moment expire within this time of each other."""
+"""
+Registrations that end within this time of each other count as one event. Even if their clients stop
+at the same moment, leases with a TTL of 60s can expire this far apart.
+"""
 
 AFTERMATH_S = 120.0
-"""Leases that are lost to a disruption expire within this time after it."""
+"""A change that happens within this time after a disruption may have been caused by it."""
 
 MAX_INSTANCES = 3
 """The maximum number of instances that one sentence names."""
@@ -48,13 +51,13 @@ class OwnershipPeriod(Struct, frozen=True, kw_only=True):
     owner: str
     first_at: float
     last_at: float
-    """When it was last seen."""
+    """When the key was last seen."""
     ended_at: float | None = None
-    """When it was first seen to be gone."""
+    """When the key was first found to be gone."""
 
     @property
     def hold(self) -> Hold:
-        """The key and create revision that identify it."""
+        """The key and create revision that identify this period."""
         return Hold(self.key, self.create_revision)
 
 
@@ -64,8 +67,8 @@ def merge_ownerships(*period_lists: Iterable[OwnershipPeriod]) -> dict[Hold, Own
     for period in chain(*period_lists):
         other = by_hold.get(period.hold, period)
         earlier, later = sorted((other, period), key=lambda candidate: candidate.first_at)
-        # A rebuilt cluster uses its revisions again, so a key can return with the same one. That
-        # is a new period, and replaces the old as in `apply_restore`.
+        # A rebuilt cluster reuses revisions, so a key can reappear with the same create revision.
+        # That is a new period, and it replaces the old one, as in `apply_restore`.
         if earlier.ended_at is not None and later.first_at > earlier.ended_at:
             by_hold[period.hold] = later
             continue
@@ -88,7 +91,7 @@ class ClusterChange(Fact, frozen=True, kw_only=True):
 
     @property
     def identity(self) -> bytes:
-        """An identifier that stays the same in later reports, even if they know more."""
+        """An identifier that stays the same in later reports, even if they add details."""
         return b"%d" % self.by_at
 
     @property
@@ -111,7 +114,7 @@ class Disruption(ClusterChange, frozen=True, kw_only=True, tag="etcd-break"):
     from_revision: int = 0
     to_revision: int = 0
     effects: int = 0
-    """How many changes it may explain. They follow it in the report's list."""
+    """The number of changes that this disruption may explain. The report lists them after it."""
 
     def sentence(self) -> str:
         text = f"etcd restarted or elected a new leader {self._when}."
@@ -148,13 +151,13 @@ class LeaderEnded(ClusterChange, frozen=True, kw_only=True, tag="leader-ended"):
 
 
 class RegistrationsEnded(ClusterChange, frozen=True, kw_only=True, tag="registrations-ended"):
-    """Registrations that ended at one time, or between the same two runs."""
+    """Registrations that ended at about the same time, or between the same two runs."""
 
     ended: tuple[OwnershipPeriod, ...]
     left: int
-    """How many registrations their instances have now."""
+    """How many registrations the affected services have now."""
     new: int
-    """How many of the current registrations appeared around then, or later."""
+    """How many of the current registrations appeared around the time of this change, or later."""
 
     @property
     def identity(self) -> bytes:
@@ -162,7 +165,7 @@ class RegistrationsEnded(ClusterChange, frozen=True, kw_only=True, tag="registra
 
     @property
     def is_routine(self) -> bool:
-        """Whether new registrations replaced them, or only one of several ended."""
+        """Whether the ended registrations were replaced, or only one of several ended."""
         return self.new >= len(self.ended) or (len(self.ended) == 1 and self.left > 0)
 
     def sentence(self) -> str:
@@ -244,7 +247,11 @@ def _is_effect(change: ClusterChange, cause: Disruption) -> bool:
 
 
 def _deduplicate(disruptions: Iterable[Disruption]) -> list[Disruption]:
-    """Return each disruption once: several runs see it, and a restore is also an outage."""
+    """
+    Return each disruption once.
+
+    Several runs can record the same disruption, and a restore is also recorded as an outage.
+    """
     distinct: list[Disruption] = []
     # Of overlapping disruptions, keep the one whose kind has precedence, then the narrowest.
     for disruption in sorted(
@@ -295,7 +302,8 @@ def _find_registration_changes(ownerships: Iterable[OwnershipPeriod]) -> Iterato
     for group in groups:
         ended = tuple(period for _, period in group)
         after_at = min(min(at, period.last_at) for at, period in group)
-        # A rolling deployment starts the new process before it stops the old one.
+        # Count registrations from shortly before the change as new too, because a rolling
+        # deployment starts the new process before it stops the old one.
         new_at = max(after_at - AFTERMATH_S, min(period.first_at for period in ended))
         current_start_times = [
             start_times_by_service[service] for service in set(map(_service, ended))

@@ -11,14 +11,14 @@ from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.formatting import count, safe
 
 MAX_CANDIDATES = 3
-"""The most calls that are listed when the source does not decide between them."""
+"""The maximum number of calls to list when it is unclear which one is responsible."""
 
 FormatPath = Callable[[str], str]
 """Turns the path of a source file into the text to print."""
 
 
 class CodePlace(Struct, frozen=True):
-    """A line in the source that --source names."""
+    """A line in the source code that was given with --source."""
 
     file: str
     line: int
@@ -30,7 +30,7 @@ class CodePlace(Struct, frozen=True):
 
 
 def list_places(places: Sequence[CodePlace], total: int, format_path: FormatPath) -> str:
-    """List the first of `total` places for a sentence, and count the others."""
+    """Format `places` for a sentence, adding "and N more" if `total` is larger."""
     text = ", ".join(place.describe(format_path) for place in places)
     return f"{text} and {total - len(places):,} more" if total > len(places) else text
 
@@ -41,7 +41,7 @@ class CreatorState(str, enum.Enum):
     RETURNED = "returned"
     INSIDE = "inside"
     PARKED = "parked"
-    """It is inside the function, and blocked forever."""
+    """The goroutine is still inside the function, and is blocked forever."""
     UNKNOWN = "unknown"
 
 
@@ -79,19 +79,25 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
     """The fix as a sentence."""
     creator: CreatorState = CreatorState.UNKNOWN
     other_sessions: int = 0
-    """For a lock: how many keyless sessions the same call has leaked in the same process."""
+    """
+    For a finding on a lock: how many keyless sessions this call has leaked in the same process.
+    """
     may_be_for_life: bool = False
-    """The function never releases its lock, and nothing shows that this is a mistake."""
+    """The function never releases its lock, but that may be deliberate, as in a singleton."""
     release: str = ""
-    """If the call is to a lock helper: what the function fails to call, such as `Release`."""
+    """
+    If the call is to a lock helper: the method that the function fails to call, e.g. `Release`.
+    """
     exits: tuple[CodePlace, ...] = ()
-    """The first of the places where it can return without that."""
+    """The first few places where the function can return without calling `release`."""
     is_in_literal: bool = False
-    """The call is in a function literal, such as a handler, that `function` only contains."""
+    """
+    The call is not in `function` itself but in a function literal inside it, such as a handler.
+    """
 
     @property
     def ends_doubt(self) -> bool:
-        """Whether this rules out both a job that is still working and a lock for life."""
+        """Whether this rules out both a running job and a lock deliberately held until exit."""
         return self.creator is CreatorState.RETURNED and not self.may_be_for_life
 
     @property
@@ -124,15 +130,15 @@ class StillRunning(Evidence, frozen=True, tag="still-running"):
 
     file: str
     line: int
-    """The line that the function is at."""
+    """The line that the function is currently executing."""
     function: str
     parked_in: str = ""
     """The statement that blocks its goroutine forever, such as `select {}`."""
     is_shared: bool = False
-    """Other code has the session or its lock too."""
+    """Whether other code also has access to the session or its lock."""
 
     def describe(self, format_path: FormatPath = safe) -> str:
-        """Say where the function is, and how little that proves."""
+        """Describe where the function is, and note that this does not prove a leak."""
         place = CodePlace(self.file, self.line, self.function).describe(format_path)
         if self.parked_in:
             return (
@@ -148,7 +154,7 @@ class StillRunning(Evidence, frozen=True, tag="still-running"):
 
 
 class CodeDoubt(str, enum.Enum):
-    """Why the source names no call."""
+    """Why no single call in the source could be identified as the leak."""
 
     OTHER_SOURCE = "other-source"
     NOT_COMPARED = "not-compared"
@@ -186,21 +192,23 @@ class CodeUndecided(Evidence, frozen=True, tag="code-undecided"):
 
     why: CodeDoubt
     handed_on: tuple[CodePlace, ...] = ()
-    """The first of the calls whose session other code may be using."""
+    """The first few calls that pass their session on to other code, which may still be using it."""
     candidates: tuple[CodePlace, ...] = ()
-    """The first of the calls that can leak such a session."""
+    """The first few calls that could have leaked this session."""
     candidate_count: int = 0
     handed_to: tuple[CodePlace, ...] = ()
-    """The first call outside that code on the stack that created the session, if it is known."""
+    """
+    The caller that received the session, taken from the stack that created it; empty if unknown.
+    """
 
     def describe_doubt(self, format_path: FormatPath = safe) -> str:
-        """Say what is known, without the candidates."""
+        """Explain why no call was identified, without listing the candidates."""
         handed_on = " or ".join(place.describe(format_path) for place in self.handed_on)
         handed_on += "".join(f" to {place.describe(format_path)}" for place in self.handed_to)
         return _DOUBTS[self.why].format(handed_on=handed_on)
 
     def describe(self, format_path: FormatPath = safe) -> str:
-        """Say what is known, and list the candidates."""
+        """Explain why no call was identified, and list the candidates."""
         text = self.describe_doubt(format_path)
         if not self.candidates:
             return text

@@ -18,7 +18,7 @@ class Part(enum.Enum):
 
     LEASE_LIST = enum.auto()
     KEYLESS_LEASES = enum.auto()
-    """A run needs to sample them in order to count sessions."""
+    """The leases without keys, which a run must sample in order to count sessions."""
     LEASES = enum.auto()
     KEYS = enum.auto()
     KEYS_WITHOUT_LEASE = enum.auto()
@@ -85,7 +85,7 @@ class CoverageGap(Struct, frozen=True, kw_only=True):
     why: CoverageGapReason | NoSampleReason | str
     """A string is an error message, which can quote a server."""
     is_failure: bool = False
-    """Whether something failed, so that a check cannot rule out findings there."""
+    """Whether the gap is due to a failure, in which case `check` cannot rule out findings there."""
 
 
 class Stage(enum.Enum):

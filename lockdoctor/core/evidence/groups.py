@@ -10,9 +10,9 @@ class LocksPileUp(Evidence, frozen=True, tag="locks-pile-up"):
     """Locks whose names differ only by an ID keep being acquired, and none is released."""
 
     pattern: bytes
-    """Their name, with `*` in place of each ID."""
+    """The locks' common name, with `*` in place of each ID."""
     before: int
-    """How many of them were held when the first was seen. The others came within `over_s`."""
+    """How many locks were held at first. The others were acquired within the last `over_s`."""
     count: int
     """How many are held now."""
     over_s: float

@@ -23,7 +23,7 @@ from lockdoctor.core.formatting import (
 
 
 class KeptOut(Evidence, frozen=True, tag="kept-out"):
-    """How long this hold has blocked others, who waited for the lock or gave up on it."""
+    """How long this hold has blocked other clients, whether they waited or gave up."""
 
     at_least_s: float
 
@@ -35,7 +35,7 @@ class WarnsAfter(Evidence, frozen=True, tag="warns-after"):
     """A lock that may be leaked is not yet old enough for `check` and `serve` to warn about it."""
 
     after_s: float
-    """The age of the hold at which they will warn."""
+    """The age of the hold at which `check` and `serve` will warn."""
 
     def sentence(self) -> str:
         return f"This becomes a warning once the lock has been held for {duration(self.after_s)}."
@@ -75,10 +75,10 @@ class UsualLength(Evidence, frozen=True, tag="usual-length"):
 
 
 class ReportedBefore(Evidence, frozen=True, tag="reported-before"):
-    """Earlier holds of this lock, or of its family, were reported and have ended."""
+    """Previous holds of this lock, or of its family, were reported as findings and have ended."""
 
     times: int
-    """How often that happened, including now. Holds that overlapped count once."""
+    """The number of reported holds, including the current one. Holds that overlapped count once."""
     within_s: float
     is_exact: bool
     """False if the history has dropped some of those holds."""
@@ -86,7 +86,7 @@ class ReportedBefore(Evidence, frozen=True, tag="reported-before"):
     """The proven length of the shortest earlier hold."""
     longest_s: float
     family: bytes = b""
-    """The family's pattern, if other locks of it are among them."""
+    """The family's name pattern if some of the holds were of other locks; otherwise empty."""
 
     def clause(self) -> str:
         nth = f"{humanize.ordinal(self.times)} time" if self.is_exact else f"{self.times}+ times"
@@ -111,7 +111,10 @@ class FreedBefore(Evidence, frozen=True, tag="freed-before"):
     freed_at: float
     """POSIX seconds."""
     is_same_session: bool = False
-    """The key that was force-released is back. Only Go's keys show that: they name their lease."""
+    """
+    Whether the key that was force-released has been recreated. This identifies the session only for
+    Go's keys, whose names contain the lease ID.
+    """
 
     def sentence(self) -> str:
         freed = f"lockdoctor force-released it at {format_datetime(self.freed_at)}"
@@ -126,7 +129,7 @@ class FarBeyondPast(Evidence, frozen=True, tag="far-beyond-past"):
     released: int
     """The number of previous holds."""
     longest_s: float
-    """An upper bound on the longest of them."""
+    """An upper bound on the longest of the previous holds."""
 
     def sentence(self) -> str:
         return f"The last {count(self.released, 'hold')} lasted {at_most(self.longest_s)} at most."
@@ -164,9 +167,9 @@ class EarlierHolds(Evidence, frozen=True, tag="earlier-holds"):
     met: int
     """The number of previous holds that were seen. There may have been more."""
     alike: int
-    """How many of the last five spanned at least as many revisions as the current hold."""
+    """How many of the last five holds spanned at least as many revisions as the current hold."""
     latest: tuple[HoldInRevisions, ...]
-    """The most recent ones that were seen, the latest first."""
+    """The most recent holds that were seen, newest first."""
     longest_at_most: int
     """An upper bound on every previous hold in the searched range, whether seen or not."""
     this_at_least: int
@@ -210,13 +213,16 @@ class PastUnread(Evidence, frozen=True, tag="past-unread"):
 
 
 MIN_COMPARABLE_HOLDS = 3
-"""How many of the last holds must span as many revisions before that is worth reporting."""
+"""How many recent holds must span as many revisions as the current one for a report to say so."""
 
 MIN_MEANINGFUL_REVISIONS = 20
 """Fewer revisions than this say nothing about elapsed time."""
 
 CLEAR_RATIO = 3
-"""Writes come in bursts, so lengths in revisions are compared only if they differ this much."""
+"""
+The minimum ratio at which a hold counts as longer than others when measured in revisions. Writes
+come in bursts, so a smaller difference says little about elapsed time.
+"""
 
 UNREAD_REASONS = {
     UnreadReason.COMPACTED: "etcd has been compacted",
@@ -297,7 +303,10 @@ class LimitSource(Evidence, frozen=True, tag="limit-source"):
     setting: str
     """`--max-hold`, `--critical-hold`, `[[lock]]` or `[[prefix]]`."""
     overridden: str | None = None
-    """The setting that lost: a flag and a table disagree, or another table allows more."""
+    """
+    The setting that was overridden, if any: either a flag and a table disagree, or a less specific
+    table has a longer limit.
+    """
     overridden_s: float | None = None
 
     def sentence(self) -> str:

@@ -26,7 +26,7 @@ class NoLease(Evidence, frozen=True, tag="no-lease"):
 
 
 class ForeignHolder(Evidence, frozen=True, tag="foreign-holder"):
-    """The key that blocks the queue is not a contender: it merely lies under the lock's name."""
+    """The queue is blocked by an unrelated key that happens to be under the lock's name."""
 
     key: bytes
 
@@ -56,7 +56,7 @@ class OtherKeys(Evidence, frozen=True, tag="other-keys"):
 
     count: int
     keys: tuple[bytes, ...]
-    """The first few of them."""
+    """The first few of those keys."""
 
     def sentence(self) -> str:
         shown = ", ".join(map(brief_name, self.keys))
@@ -93,7 +93,9 @@ class LeasesLeftBehind(Evidence, frozen=True, tag="leases-left-behind"):
     """Each write of the key uses a new lease, and the previous leases are left to expire."""
 
     times: int
-    """The number of new leases during the scan; 0 if the key got one since an earlier run."""
+    """
+    The number of new leases during the scan; 0 if the lease changed only since an earlier run.
+    """
     watched_s: float
     granted_s: int
     leases: int
@@ -152,14 +154,14 @@ class SessionsGrew(Evidence, frozen=True, tag="sessions-grew"):
     watched_s: float
     steps: int
     """
-    The number of runs, or parts of the window, in which more appeared than ended. Just one might be
-    a service starting up.
+    The number of runs, or phases of one run, in which more leases appeared than ended. Growth in a
+    single step might be a service starting up.
     """
     new: int
     """The number of leases that no earlier lease list contained, with or without keys."""
     ended: int
     over_runs: bool
-    """True if they appeared across several runs, False if during a single one."""
+    """True if the new leases appeared across several runs, False if during a single run."""
 
     def sentence(self) -> str:
         text = f"{self.clause()}. The new ones are kept alive"
@@ -181,12 +183,14 @@ class SessionsAlike(Evidence, frozen=True, tag="sessions-alike"):
     member: str | None
     """The member's ID in hex; None if it is not certain."""
     member_bits: str | None
-    """The member ID's bits in the lease IDs; None if no current member generates such IDs."""
+    """The bits of the member ID that appear in the lease IDs; None if no current member matches."""
     granted_ttl_s: int
     every_at_most_s: float | None
-    """An upper bound on the time between their renewals; None unless it is proven for all."""
+    """An upper bound on the time between renewals; None unless it is proven for every session."""
     granted_after_at: float | None
-    """They were granted at this time or later, in POSIX seconds by the member's clock."""
+    """
+    The earliest time at which the leases were granted, in POSIX seconds by the member's clock.
+    """
 
     def sentence(self) -> str:
         return f"{describe_similar_sessions(self)}."

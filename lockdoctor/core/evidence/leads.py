@@ -1,4 +1,4 @@
-"""Leads from source code alone: the calls that can acquire a lock, or the lines that name it."""
+"""Leads from source code alone: the calls that can acquire a lock, or the lines that mention it."""
 
 from __future__ import annotations
 
@@ -13,12 +13,14 @@ from lockdoctor.core.formatting import count, safe
 
 
 class Fit(str, enum.Enum):
-    """What ties a call to a finding."""
+    """How well a call in the source matches a finding."""
 
     NAME = "name"
-    """Constant text in its lock's name matches, and no other call matches with more."""
+    """The constant text in the call's lock name matches, and no other call has a longer match."""
     POSSIBLE_NAME = "possible-name"
-    """The name is not ruled out, or the call goes through an interface with other back ends."""
+    """
+    The name could match, or the call goes through an interface that has non-etcd backends too.
+    """
     SESSION = "session"
     """The finding is a session leak, and the call creates a session."""
 
@@ -31,7 +33,11 @@ _FITS = {
 
 
 class CodeLead(Evidence, frozen=True, kw_only=True, tag="code-lead"):
-    """A call that fits a finding, and in which lint finds a leak. Nothing shows that it has run."""
+    """
+    A call that matches a finding, and in which lint finds a leak.
+
+    This is based on the source alone, so there is no proof that the call was ever executed.
+    """
 
     file: str
     line: int
@@ -46,15 +52,15 @@ class CodeLead(Evidence, frozen=True, kw_only=True, tag="code-lead"):
     add: str | None = None
     fix: str
     may_be_for_life: bool = False
-    """The function never releases its lock, and nothing shows that this is a mistake."""
+    """The function never releases its lock, but that may be deliberate, as in a singleton."""
     releasing_count: int = 0
-    """How many other calls that fit release the lock on every path."""
+    """How many other matching calls release the lock on every path."""
     candidates: tuple[CodePlace, ...] = ()
-    """The first of the other calls that fit and can leak."""
+    """The first few other matching calls that can leak."""
     candidate_count: int = 0
 
     def describe(self, format_path: FormatPath = safe) -> str:
-        """Say where the call is, why it fits, and what is wrong with it, without the fix."""
+        """Describe where the call is, why it matches, and what is wrong, without the fix."""
         place = CodePlace(self.file, self.line, self.function).describe(format_path)
         culprit = "".join(f"{helper.describe(format_path)} " for helper in self.helper)
         sentences = [f"{place} {_FITS[self.fit]}, and {culprit}{safe(self.problem)}."]
@@ -76,17 +82,17 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
     """The calls that can acquire a lock of this name, when lint finds a leak in none of them."""
 
     callers: tuple[CodePlace, ...] = ()
-    """The first of them."""
+    """The first few of those calls."""
     caller_count: int = 0
     is_certain: bool = False
-    """Constant text in each call's name matches, and it has no other back end than etcd."""
+    """Whether each call's lock name matches by constant text, and etcd is its only backend."""
     handed_on: tuple[CodePlace, ...] = ()
-    """The first of those whose lock lint could not follow to its release."""
+    """The first few calls for which lint could not trace the lock to its release."""
     shares_session: bool = False
-    """One of them locks on a session that the program uses again."""
+    """Whether one of the calls locks on a session that the program reuses."""
 
     def describe(self, format_path: FormatPath = safe) -> str:
-        """List the calls, and say how little it means that lint finds no leak."""
+        """List the calls, and note that a clean lint result does not rule out a problem."""
         certain_verb = "acquires" if self.caller_count == 1 else "acquire"
         verb = certain_verb if self.is_certain else "may acquire"
         places = list_places(self.callers, self.caller_count, format_path)
@@ -94,7 +100,8 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
             function = safe(self.handed_on[0].function)
             doubt = f"lint could not follow it in {function}, so check where it is released."
         elif self.shares_session:
-            # The transaction can commit although Lock fails, and Lock does not delete that key.
+            # The transaction can commit even though Lock returns an error, and Lock does not delete
+            # the key in that case.
             doubt = (
                 "lint finds no leak there. The holder may be hung, or a Lock whose context ended"
                 " during its transaction may have left its key on the shared session."
@@ -113,9 +120,11 @@ class Mention(Struct, frozen=True):
     file: str
     line: int
     beginning: str = ""
-    """The part of the name that the line has, if the program appends the rest."""
+    """The start of the name, if the line contains only that and the program appends the rest."""
     ending: str = ""
-    """The end of the name, if the line has only that. A client's namespace may precede it."""
+    """
+    The end of the name, if the line contains only that. The start may be a client's namespace.
+    """
 
     def describe_part(self) -> str:
         if self.ending:
@@ -131,11 +140,11 @@ class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
     places: tuple[Mention, ...] = ()
     searched_files: int = 0
     skipped_files: int = 0
-    """How many were unreadable, binary or too large."""
+    """The number of files that were unreadable, binary or too large."""
     is_cut_short: bool = False
     """The search ran out of time."""
     missing_language: str = ""
-    """The holder's language, such as Java, if the source has no file in it."""
+    """The holder's language, such as Java, if the source contains no files in that language."""
 
     def describe(self, format_path: FormatPath = safe) -> str:
         """List the lines, or else say how much was searched."""
@@ -163,7 +172,7 @@ class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
 
 
 class SharedSession(Evidence, frozen=True, tag="shared-session"):
-    """The calls that can acquire a lock of this name do so on a session that they use again."""
+    """The calls that can acquire a lock of this name do so on a session that the program reuses."""
 
     file: str
     line: int

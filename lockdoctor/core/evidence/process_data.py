@@ -51,17 +51,19 @@ class Creator(NamedTuple):
     """A goroutine that created sessions."""
 
     sessions: int
-    """The number of its sessions that are still open."""
+    """The number of sessions that it created and that are still open."""
     has_ended: bool
     frames: tuple[Frame, ...]
     """
-    Its stack within the application's own code, the innermost call first. For one that has exited,
-    this is where it created the sessions, if GODEBUG=tracebackancestors=1 is set.
+    The goroutine's stack within the application's own code, innermost call first. If the goroutine
+    has exited, this is where it created the sessions (requires GODEBUG=tracebackancestors=1).
     """
     parked_in: str = ""
-    """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
+    """The statement that blocks the goroutine forever, such as `select {}`; empty if it can run."""
     stack: tuple[Frame, ...] | None = None
-    """All its calls in the application's own code now; None if it exited or some are missing."""
+    """
+    The complete current stack in the application's code; None if it exited or frames are missing.
+    """
 
 
 class SessionCreator(NamedTuple):
@@ -72,17 +74,19 @@ class SessionCreator(NamedTuple):
     """The goroutine's ID, which Go never reuses."""
     has_ended: bool
     frames: tuple[Frame, ...]
-    """Its stack in the last dump that showed it, innermost first; empty if none did."""
+    """The goroutine's stack in the last dump that showed it, innermost first; empty if none did."""
     parked_in: str = ""
-    """The statement that blocks it forever, such as `select {}`; empty if it can still run."""
+    """The statement that blocks the goroutine forever, such as `select {}`; empty if it can run."""
     stack: tuple[Frame, ...] | None = None
-    """All its calls in the application's own code now; None if it exited or some are missing."""
+    """
+    The complete current stack in the application's code; None if it exited or frames are missing.
+    """
     sessions: int = 1
-    """The number of its sessions that are still open."""
+    """The number of sessions that the goroutine created and that are still open."""
     later_sessions: int | None = None
-    """How many of those it created after this one; None if their order is unknown."""
+    """How many of those sessions were created after this one; None if their order is unknown."""
     origin: tuple[Frame, ...] = ()
-    """Its stack when it created this session. Needs GODEBUG=tracebackancestors=1."""
+    """The stack at the time the session was created. Requires GODEBUG=tracebackancestors=1."""
 
 
 class CreatorSite(Struct, frozen=True, kw_only=True):
@@ -105,8 +109,9 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     """Live sessions, each with a lease that this process renews."""
     keepalives: int
     """
-    The number of leases that it keeps alive, including those of sessions. From 3.4.28 and 3.5.10
-    on, clients hide keepalives whose context cannot be canceled.
+    The number of leases that the process keeps alive, including those of sessions. Since etcd
+    client 3.4.28 and 3.5.10, a keepalive whose context cannot be canceled does not appear in a
+    dump.
     """
     named_keepalives: int
     """
@@ -127,12 +132,13 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     argument_values: frozenset[LeaseId]
     """
     The argument values that the dump shows: the IDs of the leases kept alive, mixed with pointers.
-    A value that matches a lease in etcd is no coincidence.
+    A pointer is very unlikely to equal a lease ID, so a value that matches a lease in etcd
+    identifies that lease.
     """
     is_whole: bool
     """False if the dump is truncated, so that every count is a lower bound."""
     creators: Mapping[int, Creator] = {}
-    """By goroutine ID. This needs Go 1.21 or later, and a complete dump with debug=2."""
+    """The goroutines that created sessions, by ID. Needs Go 1.21+ and a complete debug=2 dump."""
     opened_by: Mapping[LeaseId, int] = {}
     """The ID of the goroutine that created each lease's session. This needs Go 1.22 or later."""
     origins: Mapping[LeaseId, tuple[Frame, ...]] = {}
@@ -178,7 +184,7 @@ class MemberCounters(LeaseCounters, frozen=True, kw_only=True):
     """The address that they were read from, without any password."""
     read_at: float
     started_at: float | None
-    """When the member's process started, and with it the counters."""
+    """When the member's process started, which is also when its counters were reset."""
     is_leader: bool | None
 
 
@@ -215,11 +221,13 @@ class ProcessReport(Struct, frozen=True, kw_only=True):
     """The time from its first dump to its last."""
     keyless_kept: int | None
     """
-    How many of etcd's keyless, renewed leases it keeps alive, matched by ID. None if the leases
-    could not be read, or the dump does not show every lease ID.
+    How many of etcd's keyless, renewed leases this process keeps alive, matched by ID. None if the
+    leases could not be read, or the dump does not show every lease ID.
     """
     locks_held: int | None
-    """The report's locks that it holds; None unless the dump shows every lease ID."""
+    """
+    How many of the report's locks the process holds; None unless the dump shows every lease ID.
+    """
     agreement: CountComparison | None
     """How its session count compares with etcd's keyless leases; None if those are unknown."""
     creators: tuple[CreatorSite, ...] = ()
@@ -231,29 +239,35 @@ class ProcessReport(Struct, frozen=True, kw_only=True):
 
 
 class ProcessId(NamedTuple):
-    """What tells one process from every other, although PIDs are reused. It is stored."""
+    """A unique identity for a process, even though PIDs are reused. The history stores it."""
 
     scope: str
     """The boot and the namespaces in which the other two fields are valid."""
     pid: int
     start_ticks: int
-    """When it started, in clock ticks since the boot."""
+    """When the process started, in clock ticks since boot."""
 
 
 class SeenReplies(Struct, frozen=True, kw_only=True):
-    """The leases for which a process's memory had one of etcd's keepalive replies."""
+    """The leases for which a keepalive reply from etcd was found in a process's memory."""
 
     new: frozenset[LeaseId] = frozenset()
-    """A reply arrived during the search. The process renews them, or is a proxy for who does."""
+    """
+    The leases for which a reply arrived during the search. The process either renews them itself,
+    or is a proxy for the client that does.
+    """
     unproven: frozenset[LeaseId] = frozenset()
-    """The reply may be old, as in a forked child, or meant for a client of the process."""
+    """
+    The leases whose reply proves nothing. It may be old, as in a forked child, or it may be meant
+    for a client of this process.
+    """
 
 
 class LocalProcess(Struct, frozen=True, kw_only=True):
     """A process on this host that --pid named or --local found."""
 
     pid: int
-    """In lockdoctor's own PID namespace."""
+    """The PID in lockdoctor's own PID namespace."""
     program: str
     """The name of the executable, without its directory or arguments."""
     script: str | None = None
@@ -269,19 +283,27 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     leases: frozenset[LeaseId] = frozenset()
     """The scanned leases that a Go client in this process keeps alive."""
     abandoned_leases: frozenset[LeaseId] = frozenset()
-    """Those of `leases` whose keepalive channel the client closed when etcd lost its leader."""
+    """The `leases` whose keepalive channel the client closed when etcd lost its leader."""
     is_proxy: bool = False
-    """It is a known proxy, and holds no lock. etcd's own keeps `leases` alive for its clients."""
+    """
+    Whether the process is a known proxy, which holds no locks itself. etcd's own proxy keeps
+    `leases` alive on behalf of its clients.
+    """
     is_candidate: bool = False
-    """It is connected to etcd but is not a Go program, and none of its leases is known."""
+    """Whether this is a non-Go process that is connected to etcd, and whose leases are unknown."""
     replies: SeenReplies | None = None
-    """None if the run did not watch it for keepalive replies. They only ever name a holder."""
+    """
+    The keepalive replies found in the process's memory; None if the run did not look for any. They
+    are used only to name a lock's holder.
+    """
     process_id: ProcessId | None = None
-    """None if a later run could not tell whether it has exited."""
+    """
+    The identity by which a later run can check whether the process has exited; None if unknown.
+    """
 
     @property
     def reply_leases(self) -> frozenset[LeaseId]:
-        """The leases whose keepalive replies it was seen to receive."""
+        """The leases whose keepalive replies the process was seen to receive."""
         return self.replies.new if self.replies else frozenset()
 
     @property

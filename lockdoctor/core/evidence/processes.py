@@ -26,11 +26,11 @@ class KeptAliveBy(Evidence, frozen=True, tag="kept-alive-by"):
     process: str
     kept: int
     of: int
-    """How many of the verdict's leases it keeps alive."""
+    """The number of leases that the verdict is about. The process keeps `kept` of them alive."""
     saved: bool
-    """The source is a saved dump, so this was true when the dump was taken."""
+    """Whether this comes from a saved dump, and so was true only as of that dump."""
     pid: int | None = None
-    """Set if the leases were found in the process's memory, None if in a goroutine dump."""
+    """The PID if the leases were found in the process's memory; None if in a goroutine dump."""
 
     @property
     def is_lower_bound(self) -> bool:
@@ -80,7 +80,7 @@ class WrittenFrom(Evidence, frozen=True, tag="written-from"):
 
     address: str
     kept: int
-    """The number of leases with such a key."""
+    """The number of leases for which this address wrote a key."""
     of: int
 
     def sentence(self) -> str:
@@ -101,7 +101,7 @@ class OpenerEnded(Evidence, frozen=True, tag="opener-ended"):
     """
     Sessions that outlived the goroutine that created them.
 
-    Only code that keeps such a session in a variable can still close it.
+    Such a session can still be closed only if some other code keeps a reference to it.
     """
 
     process: str
@@ -166,15 +166,17 @@ class ProcessSessions(Evidence, frozen=True, tag="live-sessions"):
     keyless_leases: int
     """The number of keyless, kept-alive leases in etcd."""
     kept: int | None
-    """How many of those this process keeps alive, matched by ID; None if its dump shows no IDs."""
+    """
+    How many keyless leases this process keeps alive, matched by ID; None if its dump has no IDs.
+    """
     agreement: CountComparison
-    """How its sessions, less the waiting ones, compare with those leases, within 5%."""
+    """How the number of sessions that are not waiting compares with `keyless_leases`, within 5%."""
     saved: bool
     """The counts come from a saved dump, and were true when it was taken."""
 
     @property
     def keeps_the_leak(self) -> bool:
-        """Whether it keeps nearly all of the leaked leases alive, matched by ID."""
+        """Whether this process keeps nearly all of the leaked leases alive, matched by ID."""
         leases = self.keyless_leases
         return leases > 0 and (self.kept or 0) >= leases * (1 - COUNT_TOLERANCE)
 

@@ -56,15 +56,15 @@ class Ending(str, enum.Enum):
     """How a hold ended. The history stores the value."""
 
     RELEASED = "released"
-    """By Unlock or Close. A graceful deploy and `etcdctl lease revoke` look the same."""
+    """Released by Unlock or Close. A graceful deploy and `etcdctl lease revoke` look the same."""
     EXPIRED = "expired"
     FORCE_RELEASED = "force-released"
-    """By lockdoctor."""
+    """Ended by lockdoctor."""
     UNKNOWN = "unknown"
 
 
 class EndingDetail(str, enum.Enum):
-    """An Ending, with the way in which the hold was released if that is known."""
+    """A more detailed `Ending`, which also says how the hold was released if that is known."""
 
     DELETED = "deleted"
     """A client deleted the key: its lease still existed afterwards."""
@@ -73,7 +73,7 @@ class EndingDetail(str, enum.Enum):
     REVOKED = "revoked"
     """The lease was gone before its TTL ran out."""
     RELEASED = "released"
-    """The key went while its lease cannot have expired."""
+    """The key was deleted before its lease could have expired."""
     EXPIRED = "expired"
     """The lease was gone when its TTL ran out, and its keepalive was overdue."""
     FORCE_RELEASED = "force-released"
@@ -134,10 +134,12 @@ class LossSeenBefore(Evidence, frozen=True, tag="loss-seen-before"):
 
 
 class LostRepeatedly(Evidence, frozen=True, tag="lost-repeatedly"):
-    """The lock was lost more often than restarts explain."""
+    """The lock was lost too often for restarts to be the explanation."""
 
     events: int
-    """The losses in the last hour. Those within ten minutes count as one."""
+    """
+    The number of losses in the last hour. Losses within ten minutes of each other count as one.
+    """
 
     def sentence(self) -> str:
         return f"Its holder's lease expired at least {self.events} times in the last hour."
@@ -162,7 +164,7 @@ class WaitersNotRenewed(Evidence, frozen=True, tag="waiters-not-renewed"):
     """Some waiters are overdue for a keepalive, and none was seen to be kept alive."""
 
     for_s: float
-    """A lower bound on the time since any of those was renewed."""
+    """A lower bound on the time since any of the overdue waiters was renewed."""
     waiters: int
 
     def sentence(self) -> str:
@@ -214,9 +216,9 @@ class GaveUpEarlier(Evidence, frozen=True, tag="gave-up-earlier"):
 
 class PossibleAbandonedKey(Evidence, frozen=True, tag="possible-phantom"):
     """
-    The holder might be an abandoned key.
+    The holder might be a key that a failed Lock call left behind.
 
-    Its Lock call gave up long ago, but the key reached etcd nevertheless.
+    The call timed out long ago, but its write still reached etcd.
     """
 
     unclosed: int
@@ -238,7 +240,7 @@ class Blocks(Evidence, frozen=True, tag="blocks"):
 
     waiters: int
     locks: int
-    """The number of locks that are blocked behind it because their holders are waiting."""
+    """The number of other locks that are blocked because their holders wait for this one."""
 
     def sentence(self) -> str:
         text = f"It blocks {count(self.waiters, 'waiter')} in total"
@@ -263,11 +265,14 @@ _ENDING_SENTENCES = {
 
 
 MIN_STOOD_S = 30.0
-"""How long a wait must be unchanged to count. Goroutines that take turns are much faster."""
+"""
+How long a wait must last to count toward a deadlock. Healthy goroutines that share a session can
+also appear to wait for each other, but only for much shorter times.
+"""
 
 
 class CycleEdge(Struct, frozen=True):
-    """One session in a deadlock cycle, and the next: the holder of the lock that it waits for."""
+    """One edge of a deadlock cycle: `waiter` waits for a lock that the session `behind` holds."""
 
     waiter: LeaseId
     waits_for: bytes
@@ -285,9 +290,9 @@ class WaitCycle(Evidence, frozen=True, tag="wait-circle"):
     sessions: int
     """The total number of deadlocked sessions, which can exceed those in `ring`."""
     stood_s: float
-    """How long it was seen unchanged."""
+    """How long the cycle was seen unchanged."""
     has_retries: bool = False
-    """A session waits by trying again and again, each time with a new key."""
+    """Whether one of the sessions waits by retrying, with a new key for each attempt."""
 
     def sentence(self) -> str:
         text = "The session waits behind its own key"
@@ -321,9 +326,9 @@ class CheapestBreak(Evidence, frozen=True, tag="least-harm"):
 
     lease: LeaseId
     keys: int
-    """The number of keys that would be deleted with it, among those that were read."""
+    """The number of keys that revoking the lease would delete, among those that were read."""
     waiters: int
-    """The number of waiters for the locks that it holds."""
+    """The number of waiters for the locks that the session holds."""
 
     def sentence(self) -> str:
         return (
@@ -344,13 +349,20 @@ class HolderWaits(Evidence, frozen=True, tag="holder-waits"):
 
     lock: bytes
     is_attempt: bool = False
-    """It was seen queued behind that lock's current hold, but may have left since."""
+    """
+    True if the session was seen queued behind that lock's current hold, but may have left since.
+    """
     limit_s: float | None = None
-    """That lock's limit, if it has one and its hold is not known to be over it."""
+    """The hold limit of the awaited lock; None if it has no limit, or is known to be over it."""
 
     @property
     def is_likely_cause(self) -> bool:
-        """Whether to look at that lock first. A mere attempt behind a running job is no reason."""
+        """
+        Whether the user should investigate the awaited lock first.
+
+        This is False if the holder only made an attempt on a lock that is within its limit, because
+        that lock is probably just running a job.
+        """
         return not self.is_attempt or self.limit_s is None
 
     def sentence(self) -> str:

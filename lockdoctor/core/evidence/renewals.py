@@ -32,7 +32,7 @@ class NotRenewed(Evidence, frozen=True, tag="not-renewed"):
     """An upper bound on the remaining TTL at the last sample."""
     granted_s: int
     ends_at: float
-    """The latest time at which it expires unless it is renewed, in POSIX seconds."""
+    """The latest time at which the lease expires unless it is renewed, in POSIX seconds."""
 
     def sentence(self) -> str:
         return (
@@ -54,7 +54,7 @@ class Expired(Evidence, frozen=True, tag="expired"):
 
     leases: int
     for_s: float
-    """A lower bound on how long the most overdue one had been expired at its last sample."""
+    """A lower bound on how long the most overdue lease had been expired at its last sample."""
 
     def sentence(self) -> str:
         if self.leases == 1:
@@ -71,7 +71,7 @@ class ListedNotFound(Evidence, frozen=True, tag="listed-but-gone"):
 
     leases: int
     for_s: float
-    """How long one was still listed after TimeToLive had failed to find it."""
+    """How long a lease was still listed after TimeToLive had failed to find it."""
 
     def sentence(self) -> str:
         return (
@@ -136,7 +136,7 @@ class SlowByDesign(Evidence, frozen=True, tag="slow-by-design"):
 
 
 class Quarantined(Evidence, frozen=True, tag="quarantined"):
-    """lockdoctor moved the holder's key to a lease of its own, which nobody keeps alive."""
+    """lockdoctor quarantined the holder's key, by moving it to a lease that is left to expire."""
 
     remaining_s: float
     """An upper bound on the time until that lease expires, as of the last sample."""
@@ -149,7 +149,7 @@ class Unobservable(Evidence, frozen=True, tag="unobservable"):
     """The scan ended before the lease's next renewal was due."""
 
     needed_s: float
-    """The length of a window that would be long enough."""
+    """The scan window that would have been long enough to see a renewal."""
     granted_s: int
     unrenewed_for_s: float
     """A lower bound on the time since the grant or the last renewal, as of the last sample."""
@@ -203,10 +203,10 @@ class ResetByLeaders(Evidence, frozen=True, tag="reset-by-leaders"):
 
 
 class LeaderChanged(Evidence, frozen=True, tag="leader-changed"):
-    """The raft term changed, so a TTL increase might be the work of a new leader."""
+    """The raft term changed, so a TTL increase might be due to a new leader, not a keepalive."""
 
     discarded: int
-    """The number of TTL increases that were not counted as renewals because of that."""
+    """The number of TTL increases that were therefore not counted as renewals."""
 
     def sentence(self) -> str:
         return (
@@ -219,7 +219,7 @@ class TermUnconfirmed(Evidence, frozen=True, tag="term-unconfirmed"):
     """No later response confirmed that etcd kept its leader while the TTL increased."""
 
     discarded: int
-    """The number of TTL increases that were not counted as renewals because of that."""
+    """The number of TTL increases that were therefore not counted as renewals."""
 
     def sentence(self) -> str:
         return f"{_not_counted(self.discarded)}: etcd's leader may have changed since."

@@ -7,7 +7,7 @@ from lockdoctor.core.formatting import brief_name, count, duration
 
 
 class SessionLeak(Evidence, frozen=True, tag="session-leak"):
-    """The size and growth of a session leak. Reports quote this count and no other."""
+    """The size and growth of a session leak. Reports take their session count only from here."""
 
     count: int
     """The keyless leases that exist now, kept alive or not."""
@@ -15,7 +15,7 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
     """How many there were `over_s` seconds ago; equal to `count` if there is no earlier count."""
     over_s: float
     rate_per_s: float
-    """Net growth per second; 0 if they grew by too few to tell."""
+    """The net growth per second; 0 if too few leases were added to measure a rate."""
     locks: tuple[bytes, ...] = ()
     """The locks on which some of these sessions gave up waiting, the most frequent first."""
 

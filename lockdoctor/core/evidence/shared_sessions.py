@@ -7,7 +7,7 @@ from lockdoctor.core.formatting import brief_name
 
 
 class LeaseReused(Evidence, frozen=True, tag="lease-reused"):
-    """The holder's lease had another key, or the same key in an earlier hold."""
+    """The holder's lease was also used for another key, or for an earlier hold of this key."""
 
     key: bytes
     is_same_key: bool

@@ -1,4 +1,4 @@
-"""Evidence that a hold is stuck, whatever its name is and whether or not it is kept alive."""
+"""Evidence that a hold is stuck, which relies neither on the key's name nor on keepalives."""
 
 from __future__ import annotations
 
@@ -7,12 +7,12 @@ from lockdoctor.core.formatting import at_most, duration
 
 
 class BriefTurns(Evidence, frozen=True, tag="brief-turns"):
-    """A watch timed holds of this lock, or of its peers, and each was released within seconds."""
+    """This lock, or similar keys, had short holds: a watch saw each one released within seconds."""
 
     holds: int
     median_s: float
     is_own: bool
-    """They are the holds of this lock or its family, rather than those of its peers."""
+    """True if the holds are of this lock or its family, False if they are of similar keys."""
 
     def sentence(self) -> str:
         subject = "It is usually" if self.is_own else "Similar locks are"
@@ -20,15 +20,15 @@ class BriefTurns(Evidence, frozen=True, tag="brief-turns"):
 
 
 class SlowExpiry(Evidence, frozen=True, tag="slow-expiry"):
-    """The lease is not seen kept alive, but its TTL alone keeps the lock held for long."""
+    """No keepalive was seen, but the lease's TTL is so long that the lock will not expire soon."""
 
     remaining_s: float
     """An upper bound on the remaining TTL at the last sample."""
     ends_at: float
-    """The latest time at which it expires unless it is renewed, in POSIX seconds."""
+    """The latest time at which the lease expires unless it is renewed, in POSIX seconds."""
 
     def clause(self) -> str:
-        # No keepalive may have been due yet, so this does not claim that none will come.
+        # Say "unless renewed", because the client's first keepalive may simply not be due yet.
         return f"expires in {at_most(self.remaining_s)} unless renewed"
 
     def sentence(self) -> str:
