@@ -47,7 +47,9 @@ from lockdoctor.core.rules.wait_graph import (
 )
 
 MAX_CYCLE_NOTES = 3
-"""How many excused cycles a report names."""
+"""
+The maximum number of notes on cycles that are not deadlocks because all holds are within limits.
+"""
 
 EXPLAINED_BY_DEADLOCK = frozenset(
     {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
@@ -55,11 +57,14 @@ EXPLAINED_BY_DEADLOCK = frozenset(
 """The verdicts that a deadlock explains, and so replaces."""
 
 QueuedSessions: TypeAlias = Mapping[LockId, Mapping[LeaseId, float]]
-"""Every session seen behind each lock's current hold, and how long it has been retrying, or 0."""
+"""
+For each lock, the sessions that were seen queued behind its current hold. Each session maps to the
+number of seconds for which it has been retrying, or to 0.
+"""
 
 
 class WaitAnalysis(NamedTuple):
-    """What the waits between locks add to a run's report."""
+    """The result of analyzing which locks wait for which: adjusted reports, tree rows and notes."""
 
     reports: list[LockReport]
     """The adjusted reports."""
@@ -85,9 +90,12 @@ def analyze_waits(
     """
     Find deadlocks, and locks that are stuck because their holders wait for other locks.
 
-    A deadlock has one verdict, which all its locks share and which explains their long holds. A
-    holder that is itself waiting is less likely to have leaked its lock. A holder that blocks other
-    locks is more urgent. A leader that may be waiting for itself is not proven healthy.
+    All locks in a deadlock share one verdict, which replaces the verdicts on their long holds.
+    Outside a deadlock, the reports are adjusted as follows:
+
+    - A holder that is itself waiting for another lock is less likely to have leaked its own.
+    - A holder that indirectly blocks other locks is more urgent.
+    - A leader that may be queued behind its own key is no longer proven healthy.
 
     Args:
         compared_s: The time between the run's first and last read of the keys.
@@ -98,25 +106,26 @@ def analyze_waits(
     analyzer = _WaitAnalyzer(held, queued, policy, min_stood_s)
     deadlocks, notes = analyzer.find_deadlocks(analyzer.contended, {})
     retried, excused = analyzer.find_retried_deadlocks(deadlocks)
-    notes = excused or notes  # the second search finds the first one's excused cycles again
+    notes = excused or notes  # the second search also finds the first search's notes
     if not (retried or excused):
         notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports))
-    # A run that was cut short, or has no window, has not seen whether its waits last. So it reports
-    # no deadlock, but it notes each wait that lasted as long as the run did. A check knows the age
-    # of a wait from earlier checks.
+    # A run that was interrupted, or that has no window, was too short to show whether the waits
+    # last. It reports no deadlock, but it still notes each wait that lasted for the whole run.
+    # `check` needs no such fallback, because it knows the age of a wait from earlier checks.
     recent = analyzer
     if compared_s < min_stood_s and analyzer.reports and (window_s or not policy.is_alerting):
         recent = _WaitAnalyzer(held, queued, policy, compared_s)
     tree = (recent if window_s else analyzer).tree
     rows = list(tree.list_rows())
     roots = {row.lock for row in rows if not row.level}  # the locks at the top of the tree
-    # A long wait in a queue that moves is stuck behind nothing, but it can explain a long hold.
+    # The tree omits waits in queues that keep moving, because no single hold blocks them. But such
+    # a wait can still explain why the waiting session has held another lock for so long.
     queued_for = map_awaited_locks(recent.contended, recent.has_stood)
 
     def adjust(report: LockReport) -> LockReport:
         """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
         if not report.lock.waiters or report.age is None:
-            return report  # it is not in the graph
+            return report  # the lock is not in the wait-for graph
         lock_id = report.lock.id
         if lock_id in deadlocks:
             return _add_deadlock(report, deadlocks[lock_id])
@@ -142,14 +151,20 @@ def _add_attempts(
     retried: Mapping[LockId, _Deadlock],
     policy: Policy,
 ) -> LockReport:
-    """Adjust a report to what its holder has tried, although no single key has stood."""
+    """
+    Adjust a report whose holder has tried to acquire another lock.
+
+    A client that calls Lock with a timeout writes a new key for each attempt, so no single key
+    waits long enough to appear in the wait-for graph.
+    """
     holder = report.lock.holder
     if holder is None or holder.lease_id not in tried or report.verdict.kind in DEADLOCK_VERDICTS:
         return report
     deadlock = retried.get(report.lock.id)
     if deadlock is None:
         return _note_wait(report, tried[holder.lease_id])
-    # This deadlock is only likely, so a script that names the lock needs the leak's own verdict.
+    # A deadlock of retrying clients is only likely, not proven. Keep the lock's own verdict too, so
+    # that a script that names the lock can still act on a confirmed leak.
     if policy.details_named_locks and policy.named_keys and not report.waits_for:
         return replace(report, verdicts=(deadlock.verdict, *report.verdicts))
     return _add_deadlock(report, deadlock)
@@ -161,7 +176,7 @@ def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:
 
 
 def _describe_blocked(tree: BlockingTree, locks: Collection[LockId]) -> list[Evidence]:
-    """Return the evidence of what some locks block in total; empty if it was not counted."""
+    """Return evidence of the total waiters and locks that `locks` block; empty if not counted."""
     blocked = tree.count_blocked(locks)
     return [Blocks(**blocked._asdict())] if blocked and blocked.waiters else []
 
@@ -198,18 +213,18 @@ class _WaitAnalyzer:
         }
 
     def has_stood(self, lock: Lock, key: LockKey) -> bool:
-        """Return whether a key has held a lock, or has waited for it, for long enough."""
+        """Return whether a key has held a lock, or waited for it, for at least `min_stood_s`."""
         stood_s = self.reports[lock.id].held_s if key is lock.holder else self.waited_s[key.key]
         return stood_s >= self.min_stood_s
 
     @cached_property
     def tree(self) -> BlockingTree:
-        """Which locks are stuck behind which, going by the holds and waits that have stood."""
+        """The tree of locks that block other locks, counting only long enough holds and waits."""
         stuck = [lock for lock in self.contended if self.has_stood(lock, lock.keys[0])]
         return BlockingTree(self.locks, map_awaited_locks(stuck, self.has_stood))
 
     def find_retried_deadlocks(self, known: Collection[LockId]) -> _Cycles:
-        """Return the further deadlocks that there are if a session's retries count as one wait."""
+        """Return the additional deadlocks that appear if a session's retries count as one wait."""
         locks = [lock for lock in self.locks if lock.id not in known]
         retrying = {}
         for lock in locks:
@@ -228,7 +243,12 @@ class _WaitAnalyzer:
         return HolderWaits(lock_id.name, is_attempt, None if is_leaked else report.max_hold_s)
 
     def map_tried_locks(self) -> dict[LeaseId, HolderWaits]:
-        """Map each session that has queued behind another's stuck hold, even once, to that wait."""
+        """
+        Map each session that has queued behind another session's stuck hold to that attempt.
+
+        A single attempt is enough. A hold counts as stuck if it is leaked or suspect, or if it has
+        lasted at least `min_stood_s`.
+        """
         tried: dict[LeaseId, HolderWaits] = {}
         for lock_id, sessions in self.queued.items():
             report = self.reports[lock_id]
@@ -241,13 +261,18 @@ class _WaitAnalyzer:
         return tried
 
     def find_deadlocks(self, among: list[Lock], retrying: dict[LockId, list[LeaseId]]) -> _Cycles:
-        """Return each deadlocked lock's deadlock, and a note for each cycle that limits excuse."""
+        """
+        Return the deadlock of each deadlocked lock, and notes on cycles that are not deadlocks.
+
+        A cycle gets only a note if each of its holds is within the limit of its own [[lock]] table,
+        because those jobs may still finish.
+        """
         # The graph uses key counts to choose the session that is cheapest to revoke.
         graph = WaitGraph(among, self.count_keys, self.has_stood, retrying)
         deadlocks, excused = {}, []
         for cycle in self._find_lasting_cycles(graph):
             locks = graph.find_involved_locks(cycle)
-            # No job ends while it waits for itself.
+            # Limits never excuse a cycle with one edge: a job that waits for itself cannot finish.
             if len(cycle.edges) > 1 and all(map(self._is_within_own_limit, locks)):
                 excused.append(CycleNote(_name_locks(cycle), is_excused=True))
                 continue
@@ -259,7 +284,11 @@ class _WaitAnalyzer:
         return deadlocks, excused[:MAX_CYCLE_NOTES]
 
     def find_unconfirmed_cycle(self, released_families: Collection[LockId]) -> list[CycleNote]:
-        """Return a note on the first cycle that has not stood yet, among locks never released."""
+        """
+        Return a note on the first cycle that is still too young to count as a deadlock.
+
+        Locks whose family has had a hold end, in this run or in the history, are skipped.
+        """
         locks = (
             report.lock
             for report in self.reports.values()
@@ -272,22 +301,23 @@ class _WaitAnalyzer:
         return []
 
     def _find_lasting_cycles(self, graph: WaitGraph) -> Iterator[Cycle]:
-        """Yield the cycles that will not resolve themselves by an expiry."""
+        """Yield the cycles that will not be broken by a lease expiring."""
         cycles = graph.find_cycles()
         return (cycle for cycle in cycles if not any(map(self._is_expiring, cycle.edges)))
 
     def _is_within_own_limit(self, lock: LockId) -> bool:
         """
-        Return whether a [[lock]] table limits a hold, and it is not proven to be over the limit.
+        Return whether a hold has a limit from a [[lock]] table, and is not proven to exceed it.
 
-        A flag or a [[prefix]] is set for many locks, and says nothing about how long these two run.
+        A limit from a flag or a [[prefix]] does not count. It applies to many locks, so it says
+        nothing about how long this particular job runs.
         """
         report = self.reports[lock]
         limits_s = (self.policy.settings_for(lock.name).declared_limit_s, report.max_hold_s)
         return all(limit_s is not None and report.held_s < limit_s for limit_s in limits_s)
 
     def count_keys(self, lease: LeaseId) -> int:
-        """Count a lease's keys: as etcd reported them, or among the scanned locks if more."""
+        """Return the number of keys on a lease: the larger of etcd's count and the scan's."""
         trace = self.traces.get(lease)
         return max(len(trace.attached_keys if trace else ()), self._key_counts[lease])
 
@@ -312,17 +342,17 @@ class _WaitAnalyzer:
         )
         kind, remedy = VerdictKind.DEADLOCK, Advice.END_NAMED_SESSION
         if len(edges) == 1:
-            # The session waits for itself: Go's Mutex waits for every older key under its name, so
-            # this happens when it locks a parent of a name that it holds. Two sessions of one
-            # client are not recognized as a self-deadlock: independent clients can renew in step
-            # too.
+            # The session waits for itself. Go's Mutex waits for every older key under its name, so
+            # this happens when a session holds /a/b and then locks /a. If one client uses two
+            # sessions for that, it is not recognized as a self-deadlock: renewing in step does not
+            # prove that two sessions belong to the same client.
             kind, remedy = VerdictKind.SELF_DEADLOCK, Advice.NEVER_LOCK_ABOVE
         elif cycle.breaker is None:  # no single session's revocation breaks every cycle
             remedy = Advice.END_SESSIONS_ONE_BY_ONE
         return Verdict(
             kind=kind,
             severity=Severity.CRITICAL,
-            # A client that retries may yet give up and release its own lock.
+            # A client that retries may still give up and release the lock that it holds.
             confidence=Confidence.LIKELY if has_retries else Confidence.PROVEN,
             lock=first.id,
             key=first.holder.key if first.holder else None,
@@ -350,7 +380,7 @@ class _WaitAnalyzer:
         return counts
 
     def _measure_cycle_age_s(self, cycle: Cycle, *, has_retries: bool = False) -> float:
-        """Return how long a cycle has stood, at least: as long as its youngest hold or wait."""
+        """Return a lower bound on a cycle's age: the age of its youngest hold or wait."""
         ages_s = []
         for waiter, lock, _ in cycle.edges:
             waits_s = [self.waited_s[key.key] for key in lock.waiters if key.lease_id == waiter]
@@ -373,13 +403,14 @@ def _add_deadlock(report: LockReport, deadlock: _Deadlock) -> LockReport:
     """
     Put the deadlock's verdict first in a report, and drop the verdicts that it explains.
 
-    A shared lease is explained only if all its keys are part of the deadlock.
+    A shared-lease verdict is dropped only if all keys on the lease are part of the deadlock.
     """
     explained = EXPLAINED_BY_DEADLOCK
     if report.holder_trace and deadlock.keys.issuperset(report.holder_trace.attached_keys):
         explained |= {VerdictKind.SHARED_LEASE}
     others = [verdict for verdict in report.verdicts if verdict.kind not in explained]
-    # Every holder in a deadlock waits. If that protected them, nothing could break it.
+    # Clear `waits_for`. It normally protects a waiting holder from being freed, but every holder in
+    # a deadlock is waiting, so the deadlock could never be broken.
     return replace(report, verdicts=(deadlock.verdict, *others), waits_for=None)
 
 
@@ -387,7 +418,8 @@ def _adjust_root(report: LockReport, blocked_evidence: Sequence[Evidence]) -> Lo
     """
     Adjust the finding on a lock that blocks other locks.
 
-    It gets the evidence of what is blocked, and becomes CRITICAL if it is proven or likely.
+    The finding gets evidence of what the lock blocks, and becomes CRITICAL if it is proven or
+    likely.
     """
     first, *others = report.verdicts
     if not first.is_finding:
@@ -398,7 +430,7 @@ def _adjust_root(report: LockReport, blocked_evidence: Sequence[Evidence]) -> Lo
 
 
 def _adjust_blocked(report: LockReport, wait: HolderWaits) -> LockReport:
-    """Note which lock the holder is waiting for. A suspected leak is then only possible."""
+    """Record which lock the holder is waiting for, and downgrade a suspected leak to possible."""
     first, *others = report.verdicts
     if first.kind is VerdictKind.SUSPECTED_LEAK:
         first = replace(first, confidence=Confidence.POSSIBLE, remedy=Advice.FREE_OTHER_LOCK_FIRST)
@@ -406,9 +438,10 @@ def _adjust_blocked(report: LockReport, wait: HolderWaits) -> LockReport:
 
 
 def _note_wait(report: LockReport, wait: HolderWaits) -> LockReport:
-    """Record what the holder may be stuck behind, and add that to the evidence of a leak."""
+    """Record the lock that the holder may be stuck behind, and add it to any leak's evidence."""
     if report.waits_for and not report.waits_for.is_attempt:
-        wait = report.waits_for  # a key that is still queued says more than an attempt
+        # A key that is still queued is stronger evidence than a past attempt.
+        wait = report.waits_for
 
     def add_wait(verdict: Verdict) -> Verdict:
         if verdict.kind not in LOCK_LEAKS or first_evidence([verdict], HolderWaits):
@@ -423,7 +456,12 @@ def _note_wait(report: LockReport, wait: HolderWaits) -> LockReport:
 def note_awaited_readers(
     reports: list[LockReport], readers: Mapping[Hold, bytes]
 ) -> list[LockReport]:
-    """Note which writers wait for a reader. If one is freed, it enters beside the next writer."""
+    """
+    Record which writers of a read-write lock are still waiting for a reader.
+
+    Such a writer is not safe to free: once the readers are gone, it would enter the critical
+    section at the same time as the next writer.
+    """
 
     def note(report: LockReport) -> LockReport:
         reader = readers.get(report.lock.holder.hold) if report.lock.holder else None

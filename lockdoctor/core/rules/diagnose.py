@@ -19,7 +19,7 @@ STATE_RULES: tuple[Rule, ...] = (
     stuck_holds.detect_unrenewed_hold,
     lease_rules.classify_slow_lease,
     lock_rules.detect_expiring,
-    # The four reasons for which a lock with ordinary keepalives is called healthy:
+    # The four rules that can classify a lock with ordinary keepalives as healthy:
     lock_rules.clear_if_released,
     lock_rules.clear_if_held_by_design,
     lock_rules.clear_if_within_limit,
@@ -28,7 +28,7 @@ STATE_RULES: tuple[Rule, ...] = (
     stuck_holds.detect_standout,
     lock_rules.report_undetermined,
 )
-"""The first rule that returns a verdict decides the lock's state. The last one always does."""
+"""The rules for a lock's state. The first verdict wins, and the last rule always returns one."""
 
 OTHER_RULES = (
     lease_rules.detect_lost_lock,
@@ -43,7 +43,7 @@ OTHER_RULES = (
     lease_rules.detect_leases_left_behind,
     lease_rules.detect_shared_lease,
 )
-"""Rules for additional problems. All of them run, and each gets the state's verdict."""
+"""Rules for additional problems. All of them run, and each is passed the lock's state verdict."""
 
 
 SUPERSEDE_OK_STATE = frozenset(
@@ -67,7 +67,7 @@ def diagnose(context: LockContext) -> tuple[Verdict, ...]:
         return tuple(sorted(others, key=lambda verdict: -verdict.severity))
     verdicts = [state, *others]
     if state.severity and state.confidence is Confidence.POSSIBLE:
-        # A lock that was lost matters more than a guess about its next holder. The sort below is
-        # stable, so this order decides between equal severities.
+        # List a lost lock before a merely possible finding on its next holder. The sort by severity
+        # below is stable, so it keeps this order for equal severities.
         verdicts.sort(key=lambda verdict: verdict.kind is not VerdictKind.LOST_LOCK)
     return tuple(sorted(verdicts, key=lambda verdict: -verdict.severity))

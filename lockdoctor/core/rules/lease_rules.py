@@ -48,10 +48,10 @@ from lockdoctor.core.rules.renewal_evidence import describe_renewals
 from lockdoctor.core.rules.session_rules import build_leases_verdict
 
 MIN_LEASES_LEFT_BEHIND = 100
-"""How many leases a client must leave behind for that to be a finding."""
+"""How many old leases a client must leave to expire before that becomes a finding."""
 
 LATE_REPORTED_FOR_S = 3600.0
-"""How long a late keepalive is reported after it happened. A lost lock is reported as long."""
+"""How long a late keepalive stays in reports. A lost lock stays in reports for the same time."""
 
 
 def analyze_expiry(
@@ -130,7 +130,7 @@ def detect_overdue_lease(context: LockContext) -> Verdict | None:
 
 
 def classify_quarantined(context: LockContext) -> Verdict | None:
-    """Classify a quarantined hold as expiring. Its move to a fresh lease is no keepalive."""
+    """Classify a quarantined hold as expiring. The move to a new lease is not a keepalive."""
     trace = context.lease.trace
     if trace is None or not is_quarantine_lease(trace.lease_id):
         return None
@@ -146,8 +146,9 @@ def classify_finished_task(context: LockContext) -> Verdict | None:
     """
     Classify a ShedLock key that its task has unlocked as expiring, however old it is.
 
-    To keep the lock for lockAtLeastFor, unlocking rewrites the key on a new lease. Nothing else in
-    ShedLock writes a key twice, whereas other clients do that to keep holding their lock.
+    When a task finishes before lockAtLeastFor, ShedLock rewrites the key on a new lease and lets it
+    expire. ShedLock never writes a key twice for any other reason. This rule is limited to
+    ShedLock, because other clients rewrite their key in order to keep holding the lock.
 
     Source: unlock in ShedLock's EtcdLockProvider.java.
     """
@@ -177,7 +178,8 @@ def detect_reset_by_elections(context: LockContext) -> Verdict | None:
         return None
     granted_s = trace.last.granted_ttl_s
     resets = _summarize_resets(trace, granted_s)
-    # over_s spans all the samples. Within one TTL, the lease would have survived without a reset.
+    # `over_s` is the time that the samples span. If that is within one TTL, the lease would have
+    # survived even without a reset.
     if resets.over_s <= granted_s or not resets.leader_changes:
         return None
     is_overdue = resets.unrenewed_for_s > overdue_after_s(granted_s)
@@ -200,7 +202,7 @@ def _summarize_resets(trace: RenewalTrace, granted_s: int) -> ResetByLeaders:
         leader_changes=len({sample.raft_term for sample in samples}) - 1,
         over_s=samples[-1].answered_at - samples[0].asked_at,
         unrenewed_for_s=max(
-            # The time since the TTL was last reset, at least, when this sample was taken.
+            # A lower bound on the time since the TTL was last reset, as of this sample.
             sample.asked_at - infer_last_refresh(sample).latest
             for sample in usable
         ),
@@ -212,10 +214,13 @@ def detect_lost_lock(context: LockContext, _: Verdict) -> Verdict | None:
     """
     Report a holder that lost the lock when its lease expired.
 
-    Nobody released the lock, so the old holder may still act as if it held it. A holder that was
-    never seen to renew may have wanted the lock only for one TTL, and counts only if it kept others
-    waiting. If a holder that was already flagged expires, its process was restarted: that is the
-    recovery, not a loss.
+    The lock was never released, so the old holder may still act as if it held it. There are two
+    exceptions:
+
+    - A holder that was never seen to renew may have wanted the lock for only one TTL. It is
+      reported only if it blocked waiters.
+    - If a hold that was already flagged expires, its process was restarted. That is a recovery, not
+      a loss.
     """
     if not context.queue.ended or context.lock.kind not in CONTENDED_KINDS:
         return None
@@ -223,7 +228,8 @@ def detect_lost_lock(context: LockContext, _: Verdict) -> Verdict | None:
         end.seen_at for end in context.queue.ended if end.key.hold in context.history.flagged
     )
     recovered_at = max(flagged_ends, default=-math.inf)
-    # A whole queue of such holders is one finding of its own.
+    # If the whole queue consists of holders that never renew, `detect_blocked_queue` reports that
+    # as one finding, so do not also report each holder as a loss.
     counts_unrenewed = context.lock.renewal is Renewal.USUAL and not (
         context.is_recovering or detect_expiry_driven_queue(context)
     )
@@ -232,7 +238,8 @@ def detect_lost_lock(context: LockContext, _: Verdict) -> Verdict | None:
         for end in context.queue.ended
         if end.how is EndingDetail.EXPIRED and end.trace and end.trace.last
         if end.key.hold not in context.history.flagged
-        # Without a keepalive since the recovery, it was a waiter of the same dead process.
+        # A holder with no keepalive since the recovery was just a waiter from the same stopped
+        # process.
         if end.trace.renewals_since(recovered_at) or (counts_unrenewed and end.blocked_s)
     ]
     if not lost:
@@ -250,7 +257,8 @@ def detect_lost_lock(context: LockContext, _: Verdict) -> Verdict | None:
     )
     return context.build_verdict(
         VerdictKind.LOST_LOCK,
-        # One loss is usually a restart. `repeated_losses` raises the alert.
+        # A single loss is usually a restart, so `check` and `serve` alert only on repeated losses
+        # (see `repeated_losses`).
         Severity.OK if context.thresholds.is_alerting else Severity.WARNING,
         [
             expired,
@@ -267,11 +275,13 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
     """
     Report a queue in which no waiter is seen kept alive, and at least one is overdue.
 
-    Such a waiter cannot take over. Go's client does not notice that its key is gone, and acts as
-    the holder once the older keys are. An alerting run warns only if the previous one saw it too.
+    Such a waiter cannot safely take over. Go's client does not notice that its key has expired, and
+    acts as the holder once the older keys are gone. `check` and `serve` warn only if the previous
+    run found the same problem.
     """
     lock, queue, runs = context.lock, context.queue, context.history.expiring_waiter_runs
-    # A finding on the holder already mentions the waiters. A dead holder suggests a restart.
+    # Skip this if the holder has a finding, which already mentions the waiters. Also skip it if the
+    # holder is expiring too, because the whole service was probably restarted.
     if state.is_finding or state.kind is VerdictKind.EXPIRING or context.is_recovering:
         return None
     is_alerting = context.thresholds.is_alerting
@@ -282,8 +292,8 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
         or not (lock.waiters or has_expired)
     ):
         return None
-    # Waiters that expire and queue again are at times all too young to be overdue. An alert must
-    # not come and go with that.
+    # If waiters keep expiring and queuing again, a run may find them all too young to be overdue.
+    # Keep an ongoing alert active in that case, so that it does not flap.
     is_ongoing = is_alerting and runs > 1
     if not (queue.unrenewed_waiters or has_expired or is_ongoing):
         return None
@@ -303,9 +313,9 @@ def classify_slow_lease(context: LockContext) -> Verdict | None:
     """
     Classify a hold whose lease is, by design, renewed only after hours or never.
 
-    If it is never renewed, it is expiring. Otherwise a registration or an uncontended election is
-    possibly healthy. A slow lease never clears a lock: its holder may be gone, and no scan could
-    tell.
+    A lease that is never renewed is expiring. One that is renewed rarely is possibly healthy, if it
+    belongs to a registration or an uncontended election. An ordinary lock is never called healthy
+    this way: its holder may be gone, and no scan is long enough to find out.
     """
     trace, lock = context.lease.trace, context.lock
     if (
@@ -376,7 +386,8 @@ def detect_long_ttl(context: LockContext, state: Verdict) -> Verdict | None:
     if context.lock.kind is not Kind.LOCK or granted_s is None or granted_s <= limit_s:
         return None
     evidence = [LongTtl(granted_s, limit_s), *filter(None, [find_countdown(state)])]
-    # With keepalives, a hold that its client never releases would not even expire.
+    # If the hold is stuck and has no keepalives, do not advise a short TTL with keepalives. A lock
+    # that the client forgets to release would then never expire at all.
     is_stuck = first_evidence([state], SlowExpiry) is not None
     remedy = Advice.FIT_TTL_TO_JOB if is_stuck else Advice.SHORTEN_TTL
     return context.build_verdict(VerdictKind.LONG_TTL, Severity.WARNING, evidence, remedy)

@@ -66,13 +66,16 @@ MAX_OTHER_KEYS = 20
 """How many of a lease's keys outside the lock are listed by name. The rest are only counted."""
 
 SIMILAR_FACTOR = 3
-"""Within one run, a hold is young up to this multiple of the longest that it saw released."""
+"""A hold counts as young up to this multiple of the longest hold that the run saw released."""
 
 MIN_YOUNG_S = 10.0
-"""A hold is young at least this long: among very brief holds, some take a few seconds."""
+"""
+The minimum age up to which a hold counts as young. Even a lock that is normally held for
+milliseconds is sometimes held for a few seconds.
+"""
 
 YOUNG_IF_UNTIMED_S = 60.0
-"""A hold is young at least this long if the release before it ended a hold of unknown length."""
+"""The minimum age up to which a hold counts as young, if the previous hold's length is unknown."""
 
 
 class DanglingKey(NamedTuple):
@@ -97,7 +100,9 @@ class HoldContext(NamedTuple):
     is_new: bool = False
     """The holder acquired the lock during this run, and recently."""
     unconfirmed_s: float = 0.0
-    """How long before the report the keys were last known to be current. `age` ends there."""
+    """
+    The time between the last confirmation of the keys and the report. `age` does not include it.
+    """
     is_released: bool = False
     """The lock was held during the run and has no keys now."""
     dangling: DanglingKey | None = None
@@ -111,7 +116,7 @@ class LeaseContext(NamedTuple):
     trace: RenewalTrace | None
     """None if it was not sampled."""
     unread: NoSampleReason | str | None = None
-    """Why it could not be sampled."""
+    """Why the lease could not be sampled."""
     was_cut_short: bool = False
     """The run was interrupted."""
     needed_window_s: float = 0.0
@@ -127,17 +132,17 @@ class QueueContext(NamedTuple):
     ended: tuple[WatchedEnd, ...] = ()
     """The holds that ended during the run: the last one of each lease, with its trace."""
     waited_s: tuple[float, ...] = ()
-    """How long each current waiter has waited, at least."""
+    """A lower bound on how long each current waiter has waited."""
     has_live_waiter: bool = False
     """Whether any waiter's lease is proven to be kept alive."""
     unrenewed_waiters: WaitersNotRenewed | None = None
-    """The waiters that are overdue for a keepalive; None if there are none, or one is alive."""
+    """The waiters that are overdue for a keepalive; None if none is, or if any waiter is alive."""
     blocking_for_s: float = 0.0
-    """How long ago this hold first blocked a waiter, at least; 0 if it never did."""
+    """A lower bound on the time since this hold first blocked a waiter; 0 if it never did."""
     gave_up_earlier: int = 0
-    """How many waiters gave up behind this holder before the run, at least."""
+    """A lower bound on the number of waiters that gave up behind this holder before the run."""
     gave_up_recently: bool = False
-    """One of those did so since the last run, or in the last ten minutes."""
+    """Whether one of those waiters gave up since the last run, or in the last ten minutes."""
     unclosed: int = 0
     """How many waiters gave up during the run and still keep their session alive."""
     gave_up_elsewhere: bool = False
@@ -154,11 +159,11 @@ class HistoryContext(NamedTuple):
     usual_max_s: float = 0.0
     """The age up to which this hold is usual for its family, if nobody waits for it."""
     span_s: float = 0.0
-    """How far back that record goes."""
+    """How far back `record` goes."""
     flagged: Container[Hold] = frozenset()
     """The holds that earlier runs reported as leaked, suspect or blocking."""
     expiring_waiter_runs: int = 0
-    """How many of the latest runs in a row found the lock's waiters not kept alive."""
+    """The number of consecutive recent runs in which the lock's waiters were not kept alive."""
     freed_before: FreedBefore | None = None
     """When lockdoctor force-released the lock, if that was before this hold began."""
     earlier: Evidence | None = None
@@ -171,7 +176,7 @@ class ProgressContext(NamedTuple):
     page: PageSample | None = None
     """The response of `progress_url`; None if none is set, or it could not be read."""
     stalled_s: float = 0.0
-    """How long the page or the progress keys have not changed, at least."""
+    """A lower bound on how long the progress page or the progress keys have been unchanged."""
 
 
 class LockContext(NamedTuple):
@@ -187,9 +192,9 @@ class LockContext(NamedTuple):
     limit_source: LimitSource | None = None
     """Where the hold limit comes from; None if there is none."""
     has_own_limit: bool = False
-    """That limit was set for this very lock, rather than for all under a prefix."""
+    """Whether the limit was set for this specific lock, rather than for a whole prefix."""
     turns: BriefTurns | None = None
-    """The brief turns of the lock, or of its peers; None without any."""
+    """The short holds of this lock or of similar keys; None if there are none."""
 
     @property
     def held_at_least_s(self) -> float:
@@ -209,7 +214,7 @@ class LockContext(NamedTuple):
 
     @property
     def is_changing_hands(self) -> bool:
-        """Whether the hold followed a release, and is still as young as those that the run saw."""
+        """Whether the hold began after a release, and is not much longer than those the run saw."""
         activity = self.queue.activity
         if not (self.hold.is_new and self.lock.queue_is_whole and activity.releases):
             return False
@@ -226,14 +231,15 @@ class LockContext(NamedTuple):
         if age is None or holder is None:
             return False
         if holder.hold not in self.queue.activity.began:
-            # The watch missed its start, or the key is another lock's, so the proven age stays 0.
+            # The watch missed the start of the hold, or the key belongs to another lock. The lower
+            # bound on the age then stays at 0, so use the upper bound.
             return age.at_most_s is not None and age.at_most_s < young_s
-        # The proven age also stands still until the watch confirms the keys.
+        # The proven age only advances when the watch confirms the keys, so add the time since then.
         return age.at_least_s + self.hold.unconfirmed_s < young_s
 
     @property
     def usual_max_s(self) -> float:
-        """The age up to which history excuses this hold; 0 once it has blocked anyone."""
+        """The age up to which this hold is usual for its family; 0 once it blocks a waiter."""
         return 0.0 if self.has_blocked else self.history.usual_max_s
 
     @property
@@ -243,7 +249,7 @@ class LockContext(NamedTuple):
 
     @property
     def is_within_limit(self) -> bool:
-        """Whether the hold is proven to be younger than the configured limit."""
+        """Whether the hold is proven to be within the configured limit, or else the default one."""
         at_most_s = self.hold.age.at_most_s if self.hold.age else None
         return at_most_s is not None and at_most_s <= self.thresholds.limit_s
 
@@ -260,7 +266,7 @@ class LockContext(NamedTuple):
 
     @property
     def may_be_waiting(self) -> bool:
-        """Whether the key is behind another in a possible queue, so that its age proves nothing."""
+        """Whether the key may be queued behind an older key, so that its age proves nothing."""
         return self.lock.seniority is Seniority.LATER
 
     @property
@@ -275,21 +281,27 @@ class LockContext(NamedTuple):
 
     @property
     def stands_out(self) -> bool:
-        """Whether the hold is far older than the brief turns beside it, and not a usual job."""
+        """
+        Whether the hold is much longer than the short holds of this lock or of similar keys.
+
+        This is False if the hold is still within the usual length for its family, or if the lock
+        has just changed hands.
+        """
         if self.turns is None or self.held_at_least_s <= STANDS_OUT_AFTER_S:
             return False
         return self.held_at_least_s >= self.usual_max_s and not self.is_changing_hands
 
     @property
     def slow_expiry(self) -> SlowExpiry | None:
-        """The evidence that the hold is not seen kept alive, but will take long to expire."""
+        """The evidence that no keepalive was seen, but the lease will not expire soon; or None."""
         trace, holder = self.lease.trace, self.lock.holder
         if not (trace and trace.last and trace.last_refresh and holder and self.hold.age):
             return None
         if trace.is_gone or trace.last.granted_ttl_s <= SLOW_EXPIRY_S or self.is_kept_alive:
             return None
-        # A finding lasts through the hold's last minute. But if keepalives have stopped, the holder
-        # was restarted, and the user needs to see that this has worked.
+        # Once a hold is flagged, keep reporting it even in the last minute of its TTL. The
+        # exception is a hold that used to have keepalives: its holder was restarted, and the user
+        # needs to see that the restart worked.
         is_open_finding = holder.hold in self.history.flagged and not trace.renewals
         if not (expires_slowly(trace.last) or is_open_finding):
             return None
@@ -340,7 +352,8 @@ class LockContext(NamedTuple):
             yield Held(at_least_s=self.hold.age.at_least_s, at_most_s=self.hold.age.at_most_s)
             if self.hold.age.claimed_s is not None:
                 yield ClaimedAge(claimed_s=self.hold.age.claimed_s)
-            # For an orphaned lease, the lock's usual length already tells of its own turns.
+            # For a hold that is kept alive, the report already shows the lock's usual length, so
+            # evidence of its own short holds would be redundant.
             is_orphan = self.is_kept_alive and self.lock.basis is not Basis.TURNS
             if self.turns and self.stands_out and not (is_orphan and self.turns.is_own):
                 yield self.turns
@@ -361,7 +374,7 @@ class LockContext(NamedTuple):
             yield Rewritten(self.hold.rewrites, self.held_at_least_s)
 
     def leader_change_evidence(self) -> Iterator[Evidence]:
-        """Yield why a TTL increase was not counted as a keepalive, if one was not."""
+        """Yield the reason why any TTL increases were not counted as keepalives."""
         change = explain_unconfirmed_increases(self.lease.trace) if self.lease.trace else None
         if change:
             yield change
@@ -400,7 +413,7 @@ class LockContext(NamedTuple):
         attached = self.lease.trace.attached_keys if self.lease.trace else ()
         if len(attached) <= 1 or self.lock.foreign_holder:
             return
-        if self.lock.recipe is Recipe.RW_MUTEX:  # each attempt has a key of its own
+        if self.lock.recipe is Recipe.RW_MUTEX:  # each attempt on this lock writes a separate key
             lock_prefix = self.lock.name + b"/"
             attached = tuple(key for key in attached if not key.startswith(lock_prefix))
         lock_keys = {key.key for key in self.lock.keys}

@@ -61,7 +61,7 @@ def detect_eternal_lock(context: LockContext) -> Verdict | None:
     if leaseless is None or context.hold.is_released:
         return None
     may_be_data = lock.may_be_data(leaseless)
-    # Some elections have no keys for their candidates, who are blocked all the same.
+    # In some elections, candidates write no keys, so assume that an election always blocks someone.
     is_blocking = leaseless is lock.holder and (lock.waiters or lock.kind is Kind.ELECTION)
     return context.build_verdict(
         VerdictKind.ETERNAL_LOCK,
@@ -151,7 +151,7 @@ def detect_stalled_holder(context: LockContext, _: Verdict) -> Verdict | None:
             *context.queue_evidence(),
         ],
         Advice.FIND_STALLED_WORK,
-        # A progress page is another program's data, which proves nothing.
+        # A progress page is data from another program, so it is not treated as proof.
         confidence=Confidence.LIKELY if page else Confidence.PROVEN,
     )
 
@@ -160,10 +160,11 @@ def detect_duplicate_candidate(context: LockContext, _: Verdict) -> Verdict | No
     """
     Report an election in which the leader has likely campaigned again, and waits for itself.
 
-    The sign is a waiter with the leader's value. That counts only if the value identifies a
-    process, because all workers of a service may write the same one. It does not count if three or
-    more candidates all share the value. Nor does it count if the leader is not kept alive: that key
-    may be from before a restart, and will expire.
+    The sign is a waiter with the same value as the leader. That is not reported in three cases:
+
+    - The value does not identify a process. All workers of a service may write the same value.
+    - There are three or more candidates, and they all share the value.
+    - The leader is not kept alive. Its key may be left over from a restart, and will expire.
     """
     duplicates = find_duplicates(context.lock)
     if not (duplicates and context.is_renewed) or is_value_shared_by_all(context.lock):
@@ -187,7 +188,8 @@ def detect_expiring(context: LockContext) -> Verdict | None:
     This does not apply to a client that rewrites its key on a fresh lease each time, although it
     renews none of those leases.
     """
-    # A lock that is free now goes by its last hold, which need not be the one in the snapshot.
+    # If the lock is free now, classify it by its last hold. That may be a later hold than the one
+    # in the snapshot.
     last_end = context.queue.ended[-1] if context.hold.is_released and context.queue.ended else None
     trace = last_end.trace if last_end else context.lease.trace
     if trace is None or trace.last is None or context.is_changing_hands:
@@ -241,7 +243,7 @@ def clear_if_released(context: LockContext) -> Verdict | None:
     """Return healthy if the lock is free now, or its holder acquired it after a recent release."""
     if not (context.hold.is_released or context.is_changing_hands):
         return None
-    # If the watch missed the end of the hold, the snapshots still show that there was one.
+    # The watch may have missed the end of the hold, but the snapshots still show that it ended.
     evidence = [*context.release_evidence()] or [HoldEnded(EndingDetail.UNKNOWN)]
     return _build_healthy_verdict(context, [*evidence, *context.leader_change_evidence()])
 
@@ -274,7 +276,7 @@ def clear_if_within_limit(context: LockContext) -> Verdict | None:
 
 
 def clear_if_usual_length(context: LockContext) -> Verdict | None:
-    """Return healthy if no limit is configured and similar holds were released, without harm."""
+    """Return healthy if no limit is configured, and similarly long holds were released before."""
     if context.thresholds.configured_limit_s is not None or not context.can_leak_by_age:
         return None
     # Compare with the released holds on record, or else with this run's releases in its family.
@@ -302,7 +304,7 @@ def _build_healthy_verdict(
 
 
 def report_undetermined(context: LockContext) -> Verdict:
-    """Return the fallback verdict, with the reason that no other rule applied and a remedy."""
+    """Return the fallback verdict, with the reason why no other rule applied, and a remedy."""
     reason, evidence, remedy = explain_undetermined(context)
     return context.build_verdict(
         VerdictKind.UNDETERMINED,
@@ -320,18 +322,20 @@ def report_undetermined(context: LockContext) -> Verdict:
 
 
 def find_countdown(state: Verdict) -> NotRenewed | None:
-    """Return the evidence that the current holder is not kept alive, if that is its state."""
+    """Return the evidence that the holder is not kept alive, if that is the reason for `state`."""
     return state.reason if isinstance(state.reason, NotRenewed) else None
 
 
 def _find_slow_expiry(context: LockContext, state: Verdict) -> Evidence | None:
-    """Return the evidence that a holder without keepalives keeps its waiters out for long."""
+    """Return the evidence that a holder without keepalives will block waiters for a long time."""
     if countdown := find_countdown(state):
-        # What ran down while the scan waited for a keepalive counts, so its start does not matter.
+        # Add back the TTL that elapsed while the scan waited for a keepalive, so that the result
+        # does not depend on how long the scan took.
         sampled_s = min(context.queue.activity.watched_s, countdown.unrenewed_for_s)
         left_s = min(countdown.remaining_s + sampled_s, countdown.granted_s)
         return countdown if left_s > SLOW_EXPIRY_S else None
-    # With a long TTL, no keepalive is due for minutes. The waiters are blocked either way.
+    # With a long TTL, the next keepalive may not be due for minutes. The waiters are blocked
+    # whether or not it comes, so report them without waiting for it.
     is_open = isinstance(state.remedy, WatchLonger) and context.can_leak_by_age
     return context.slow_expiry if is_open and context.held_at_least_s > STANDS_OUT_AFTER_S else None
 
@@ -353,7 +357,8 @@ def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None
     expiries = detect_expiry_driven_queue(context)
     causes = [cause for cause in (detect_long_blocking(context), expiries) if cause is not None]
     countdown = None if expiries else find_countdown(state)
-    # An alert waits for the usual 10 minutes, because a restart is not an incident.
+    # `check` and `serve` skip this test and warn after the usual 10 minutes. A restart also leaves
+    # a holder without keepalives, and must not trigger an alert.
     expiry = None if context.thresholds.is_alerting else _find_slow_expiry(context, state)
     if not (causes or is_waiting_long or expiry):
         return None

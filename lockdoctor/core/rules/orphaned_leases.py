@@ -53,10 +53,11 @@ def detect_leaked_lock(context: LockContext) -> Verdict | None:
 
 
 def build_leaked_verdict(context: LockContext) -> Verdict:
-    """Build the verdict on a hold that is over its limit: critical if others want the lock."""
+    """Build the verdict on a hold that is over its limit. It is critical if it blocks others."""
     critical_s = context.thresholds.critical_hold_s
     is_past_critical = critical_s is not None and context.held_at_least_s >= critical_s
-    # Callers with a timeout come and go between two checks, so the queue can be empty just now.
+    # Callers with a timeout can queue and give up between two checks, so an empty queue does not
+    # mean that nobody needs the lock.
     is_wanted = context.is_blocking or context.queue.gave_up_recently
     never_released = NoHandOver(context.held_at_least_s)
     return context.build_verdict(
@@ -92,18 +93,21 @@ def detect_likely_leak(context: LockContext) -> Verdict | None:
 
 def detect_suspected_leak(context: LockContext) -> Verdict | None:
     """
-    Report a possible leak: a lock that is kept alive, never released, and cleared by no rule.
+    Report a possible leak: a lock that is kept alive, never released, and not shown to be healthy.
 
-    The verdict is the same in every command; only its severity differs. A person who runs a scan
+    The verdict is the same in every command; only its severity differs. A user who runs `scan`
     wants to know now. `check` and `serve` wait until the hold is old, because most such holds are
-    jobs in progress. A hold that has a limit is left to that limit, unless it blocks others. One
-    that is over its limit gets here only if it may be a waiter, and may be a lock of its own too.
+    jobs in progress.
+
+    A hold that has not reached its limit is reported only if it blocks others. A hold that is over
+    its limit is normally handled by `detect_leaked_lock`. It reaches this rule only if its key
+    could be either a waiter or a separate lock (see `Seniority`).
     """
     return judge_suspect(context) if _is_never_released(context) else None
 
 
 def judge_suspect(context: LockContext) -> Verdict | None:
-    """Return the verdict on a hold that may be leaked; None if it is left to its limit."""
+    """Return the verdict on a suspected leak; None if it is under its limit and blocks nobody."""
     thresholds = context.thresholds
     awaits_limit = thresholds.configured_limit_s is not None and not is_over_limit(context)
     if awaits_limit and not context.has_blocked:
@@ -117,7 +121,8 @@ def judge_suspect(context: LockContext) -> Verdict | None:
         return _build_leak_verdict(context, [], Severity.OK)
     if is_old_suspect(context) or not thresholds.is_alerting:
         return _build_leak_verdict(context, evidence, Severity.WARNING)
-    # Too young for an alert: say at what age it will warn, unless that is never (infinity).
+    # The hold is too young for an alert. Report the age at which it will warn, unless warnings are
+    # turned off (infinity) or the lease will be about to expire by then.
     if math.isfinite(age_s := compute_warning_age_s(context)) and outlasts_age(context, age_s):
         evidence.append(WarnsAfter(age_s))
     return _build_leak_verdict(context, evidence, Severity.OK)
@@ -127,14 +132,14 @@ def _is_never_released(context: LockContext) -> bool:
     """Return whether the current hold is kept alive, and so has not been released."""
     if not (context.is_kept_alive and context.can_leak_by_age and context.hold.age):
         return False
-    # A check samples once per run, so the one keepalive that it proves spans a whole interval.
-    # With a limit, a scan waits for only one.
+    # One keepalive is enough in two cases. A check samples once per run, so a single keepalive
+    # spans the whole interval between runs. And a scan with a limit waits for only one.
     needs_one = context.thresholds.is_alerting or context.thresholds.configured_limit_s is not None
     return _count_keepalives(context) >= (1 if needs_one else MIN_RENEWALS_TO_SUSPECT)
 
 
 def _count_keepalives(context: LockContext) -> int:
-    """Count the proven keepalives of this hold. A rewrite on a fresh lease is one, too."""
+    """Count the proven keepalives of this hold, including rewrites of its key on a new lease."""
     return context.hold.renewals + context.hold.rewrites
 
 

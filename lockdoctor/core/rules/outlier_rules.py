@@ -1,9 +1,10 @@
 """
 Rules that compare a hold with the lock's history, and with the default warning times.
 
-From etcd alone, a leak, a long job and a leader look the same at first. Only a hold that was seen
-to be released before anyone reported it shows what is normal for a lock. Even so, history excuses
-only a hold that nobody waits for: a restart that ends a leak looks just like the end of a job.
+From etcd alone, a leak, a long job and a leader look the same at first. What is normal for a lock
+can be learned only from holds that were released before they were ever reported. Even then, history
+suppresses a warning only for a hold without waiters, because a restart that ends a leak looks just
+like the end of a job.
 
 The thresholds come from the simulation that docs/concepts/accuracy.md describes.
 """
@@ -35,20 +36,21 @@ BLOCKING_WARNS_AFTER_S = 10 * MINUTE_S
 
 SLACK_SHARE, MAX_SLACK_S = 0.05, 30.0
 """
-How much sooner than a warning time `check` may warn. A configured limit has no slack.
+How much earlier than a warning time `check` may warn. A configured limit has no slack.
 
-Warning times are multiples of cron's interval, and a proven age falls a little short of that.
-Without a slack, 10m would usually become 15m.
+Warning times are usually multiples of the cron interval, and a proven age is slightly below the
+real age. With a check every 5m, a hold of 10m may be proven to be only 9m59s old, so without slack
+the warning would come at 15m.
 """
 
 MIN_HISTORY_S = 3 * DAY_S
-"""With a shorter history, rare long jobs may not have been seen yet."""
+"""How much history is needed to call a hold an outlier. A shorter one may miss rare long jobs."""
 
 FIRST_SAMPLE_DELAY_S = 1.0
 """A new holder's lease is sampled within this time, which is too soon for a keepalive."""
 
 MIN_DEAD_HOLDERS = 2
-"""One holder that expires is a crash. This many in a row are a pattern."""
+"""How many holders in a row must expire to count as a pattern. A single one may be a crash."""
 
 
 class OutlierThreshold(Struct, frozen=True, kw_only=True):
@@ -64,7 +66,7 @@ class OutlierThreshold(Struct, frozen=True, kw_only=True):
         return max(self.min_age_s, self.times_longest * record.longest_s)
 
     def is_exceeded(self, record: HoldRecord, held_s: float) -> bool:
-        """Return whether a hold is an outlier, in a record with enough holds to tell."""
+        """Return whether a hold is an outlier. False if the record has too few holds to compare."""
         return (
             record.released >= self.min_samples
             and record.hours >= self.min_distinct_hours
@@ -75,11 +77,11 @@ class OutlierThreshold(Struct, frozen=True, kw_only=True):
 LEAK_BY_HISTORY = OutlierThreshold(
     min_samples=20, min_distinct_hours=5, min_age_s=12 * HOUR_S, times_longest=30
 )
-"""When the lock's history alone makes a leak likely."""
+"""The threshold at which the lock's history alone makes a leak likely."""
 LEAK_WITH_PROFILE = OutlierThreshold(
     min_samples=5, min_distinct_hours=3, min_age_s=6 * HOUR_S, times_longest=10
 )
-"""When a leak is likely if a profile also shows that the session's creator has exited."""
+"""The lower threshold that applies if a profile shows that the session's creator has exited."""
 
 
 def compute_usual_max_s(lock: Lock, age: HoldAge | None, prior_runs: PriorRuns) -> float:
@@ -87,14 +89,15 @@ def compute_usual_max_s(lock: Lock, age: HoldAge | None, prior_runs: PriorRuns) 
     record, holder = prior_runs.records.get(lock.id), lock.holder
     if record is None or holder is None or age is None or age.at_most_s is None:
         return 0.0
-    # The family can learn during this hold, which must not take back a warning.
+    # Other locks of the family can raise the usual length while this hold lasts. That must not
+    # withdraw a warning that was already given.
     if holder.hold in prior_runs.reported:
         return 0.0
     return record.usual_max_s if age.at_most_s - age.at_least_s <= MAX_BOUNDS_GAP_S else 0.0
 
 
 def subtract_slack(warning_s: float) -> float:
-    """Return the least proven age at which `check` takes a warning time as reached."""
+    """Return the lowest proven age at which `check` considers a warning time to be reached."""
     return warning_s - min(SLACK_SHARE * warning_s, MAX_SLACK_S)
 
 
@@ -109,7 +112,11 @@ def compute_suspect_warning_age_s(
 
 
 def _compute_max_blocking_s(thresholds: Thresholds, *, with_slack: bool) -> float:
-    """Return how long one hold may block others. Within a hold limit, waiting is expected."""
+    """
+    Return how long one hold may block others before it is reported.
+
+    With a hold limit but no `max_wait`, this is infinite: waiting is expected during such a hold.
+    """
     if thresholds.max_wait_s is not None:
         return thresholds.max_wait_s
     if thresholds.configured_limit_s is not None:
@@ -123,11 +130,13 @@ def _is_long_blocking(thresholds: Thresholds, blocking_s: float, *, with_slack: 
 
 
 def compute_warning_age_s(context: LockContext) -> float:
-    """Return the age that reports give for this hold's warning; infinity if it will never warn."""
+    """Return the age at which this hold will warn, as shown in reports; infinity if never."""
     thresholds = context.thresholds
     age_s = compute_suspect_warning_age_s(thresholds, context.usual_max_s, with_slack=False)
     if thresholds.configured_limit_s is None and context.hold.age:
-        age_s += context.hold.age.from_ttl_s or 0.0  # that warning goes by the observed age
+        # The warning counts only the time for which runs have seen the hold, so add the part of the
+        # age that is known only from the TTL.
+        age_s += context.hold.age.from_ttl_s or 0.0
     if not context.has_blocked:
         return age_s
     blocking_began_at_age_s = context.held_at_least_s - context.queue.blocking_for_s
@@ -136,7 +145,7 @@ def compute_warning_age_s(context: LockContext) -> float:
 
 
 def outlasts_age(context: LockContext, age_s: float) -> bool:
-    """Return whether a hold will get this old, with more left than is just waited out."""
+    """Return whether a hold will reach `age_s` with over SLOW_EXPIRY_S left before it expires."""
     expiry = context.slow_expiry
     return expiry is None or age_s - context.held_at_least_s < expiry.remaining_s - SLOW_EXPIRY_S
 
@@ -145,8 +154,10 @@ def select_reporting_policy(policy: Policy, held_s: float, usual_max_s: float) -
     """
     Return the policy that decides whether a hold is stored as reported.
 
-    Someone who tries `scan --max-hold 30s` on a job of usual length must not make `check` warn
-    about it. Any other hold that they saw as leaked may end by a restart, and is not healthy.
+    Suppose that a user tries `scan --max-hold 30s` while a job of usual length is running. Storing
+    that hold as reported would make `check` warn about a normal job, so the flags are ignored. For
+    any other hold the flags do count: the user saw it as leaked and may end it with a restart, so
+    it must not be recorded as healthy.
     """
     return policy.for_check if held_s < usual_max_s else policy
 
@@ -181,6 +192,10 @@ def is_past_warning_age(
     Args:
         kept_alive_s: The hold's length, at least; 0 if no keepalive is proven.
         blocking_s: How long before then it first blocked a waiter; 0 if it never did.
+
+    Args:
+        kept_alive_s: A lower bound on the hold's length; 0 if no keepalive is proven.
+        blocking_s: The time since the hold first blocked a waiter; 0 if it never did.
     """
     if _is_long_blocking(thresholds, blocking_s, with_slack=True):
         return True
@@ -198,7 +213,8 @@ def match_released_holds(context: LockContext) -> ReleasedAfter | None:
     """
     Return the evidence that the lock has been released after a hold of similar length.
 
-    This needs an upper bound on the age. A leak that no run has seen for a week is "held 41s+" too.
+    This requires an upper bound on the age. A lower bound such as "held 41s+" is not enough,
+    because a week-old leak that no earlier run has seen shows the same.
     """
     age, usual_max_s = context.hold.age, context.usual_max_s
     is_usual = age is not None and age.at_most_s is not None and age.at_most_s < usual_max_s
@@ -258,7 +274,8 @@ def list_verdict_change_ages_s(
 def detect_long_blocking(context: LockContext) -> KeptOut | None:
     """Return the evidence that one hold has blocked others for too long, whatever the cause."""
     thresholds, blocking_s = context.thresholds, context.queue.blocking_for_s
-    # Only alerts have the slack: `revoke --verdict blocked-queue` must not select a lock early.
+    # Only `check` and `serve` use the slack, so that `revoke --verdict blocked-queue` never selects
+    # a lock early.
     is_long = _is_long_blocking(thresholds, blocking_s, with_slack=thresholds.is_alerting)
     return KeptOut(blocking_s) if is_long else None
 
@@ -268,9 +285,11 @@ def detect_expiry_driven_queue(context: LockContext) -> MovesByExpiry | None:
     Return the evidence that the queue advances only because leases expire.
 
     This happens when waiters give up but leave their keys on leases that nobody keeps alive. A
-    restarted leader leaves such a lease too, but that one had been kept alive before.
+    restarted leader also leaves a lease to expire, but that lease had keepalives earlier, so it
+    does not count.
     """
-    # After a leaking service is restarted, its waiters expire one by one. That is the recovery.
+    # After a leaking service is restarted, its waiters expire one by one. That is part of the
+    # recovery, not a new problem.
     if not context.lock.waiters or context.is_recovering:
         return None
     ends = sorted(context.queue.ended, key=lambda end: end.seen_at)
@@ -284,7 +303,8 @@ def detect_expiry_driven_queue(context: LockContext) -> MovesByExpiry | None:
         else:
             others.append(end)
     if len(dead) < MIN_DEAD_HOLDERS:
-        # With long TTLs, a scan sees only one or two expire. The next holder shows the pattern too.
+        # With long TTLs, a scan sees only one or two holders expire. That is enough if the current
+        # holder is about to expire in the same way.
         dead = [end for end in ends if end.how.ending is Ending.EXPIRED]
         if not (dead and _is_next_to_expire(context)):
             return None
@@ -298,14 +318,15 @@ def detect_expiry_driven_queue(context: LockContext) -> MovesByExpiry | None:
 def _is_next_to_expire(context: LockContext) -> bool:
     """Return whether a scan found the holder overdue, and no key of its queue kept alive."""
     trace = context.lease.trace
-    # An alert needs the whole pattern: after a restart, a queue looks the same for a moment.
+    # `check` and `serve` do not use this shortcut, because a queue briefly looks the same after any
+    # restart.
     if trace is None or context.thresholds.is_alerting or context.queue.has_live_waiter:
         return False
     return not trace.renewals and is_overdue(trace)
 
 
 def _was_dead_holder(previous: WatchedEnd, end: WatchedEnd) -> bool:
-    """Return whether the next hold after `previous` is proven to have expired unrenewed."""
+    """Return whether the hold `end`, which followed `previous`, provably expired unrenewed."""
     trace = end.trace
     if trace is None or trace.renewals or end.how.ending is not Ending.EXPIRED:
         return False

@@ -1,7 +1,8 @@
 """
-Add to each possible leak the facts that only the whole run knows: its family's, and its sessions'.
+Add facts from the rest of the run to each possible leak: family releases and leaked sessions.
 
-Each is about the lock's own program, so that another program in the cluster changes nothing.
+Each fact concerns only the program that uses the lock, so that unrelated programs in the same
+cluster cannot affect how the lock is reported.
 """
 
 from __future__ import annotations
@@ -24,7 +25,7 @@ from lockdoctor.core.rules.session_context import SessionContext
 def add_program_facts(
     reports: Sequence[LockReport], session_leaks: Collection[bytes], policy: Policy
 ) -> Iterator[LockReport]:
-    """Yield the reports, with the fields that `may_be_leader` reads set on those of leaks."""
+    """Yield the reports. For leaks, set the fields that `LockReport.may_be_leader` depends on."""
     releases: Counter[tuple[bytes, LockId]] = Counter()
     for report in reports:
         if report.activity.releases and report.verdict.kind is VerdictKind.HEALTHY:
@@ -46,10 +47,11 @@ def find_locks_that_leak_sessions(
     sessions: Iterable[SessionContext], prior_runs: PriorRuns
 ) -> tuple[bytes, ...]:
     """
-    Return the locks on which several new sessions gave up that are still kept alive, most first.
+    Return the locks whose waiters leak sessions, starting with the lock that leaks the most.
 
-    This alone decides whether a session leak belongs to a lock. Old sessions do not count: a
-    standby keeps one open, and tries again with it.
+    A lock qualifies if several new sessions gave up on it and are still kept alive. This is the
+    only test that attributes a session leak to a lock. Old sessions do not count, because a healthy
+    standby keeps one session open and retries with it.
     """
     new = {lease for listing in prior_runs.listings for lease in listing.new}
     left_open = Counter(

@@ -28,11 +28,14 @@ from lockdoctor.core.locks.locks import Lock, Renewal
 from lockdoctor.core.model.verdict import Advice, Remedy, UndeterminedReason, WatchLonger
 
 SLOW_EXPIRY_S = 60.0
-"""A lease that expires within Go's default TTL is just waited for, as after any restart."""
+"""
+A lease with more than this much time left counts as slow to expire. This is Go's default TTL, so a
+shorter wait is normal after any restart, and is not reported.
+"""
 
 
 class UndeterminedCause(NamedTuple):
-    """Why a verdict is undetermined: the reason, the evidence for it, and what would settle it."""
+    """Why a verdict is undetermined: the reason, the evidence for it, and how to get an answer."""
 
     reason: UndeterminedReason
     evidence: tuple[Evidence, ...]
@@ -75,16 +78,16 @@ def explain_unconfirmed_increases(trace: RenewalTrace) -> LeaderChanged | TermUn
 
 def is_renewed(trace: RenewalTrace) -> bool:
     """Return whether a lease has a proven keepalive, and is not gone, expired or overdue."""
-    # An expired lease stays for as long as etcd fails to revoke it.
+    # An expired lease remains until etcd manages to revoke it.
     has_expired = trace.last is not None and trace.last.remaining_ttl_s < 0
     return trace.renewals > 0 and not (trace.is_gone or has_expired or is_overdue(trace))
 
 
 def expires_slowly(sample: Sample) -> bool:
-    """Return whether a sample found a lease with too much time left to just wait for its expiry."""
+    """Return whether a sampled lease has more than SLOW_EXPIRY_S left before it expires."""
     if not isinstance(sample, LeaseSample):
         return False
-    # A new etcd leader adds its election timeout, so more than the granted TTL can remain.
+    # Cap at the granted TTL, because a new etcd leader adds its election timeout to every lease.
     return min(sample.remaining_ttl_s, sample.granted_ttl_s) > SLOW_EXPIRY_S
 
 
@@ -93,7 +96,7 @@ class WaiterKeepalives(NamedTuple):
 
     is_any_alive: bool = False
     unrenewed: WaitersNotRenewed | None = None
-    """The waiters that are overdue for a keepalive; None if there are none, or one is alive."""
+    """The waiters that are overdue for a keepalive; None if none is, or if any waiter is alive."""
 
 
 def assess_waiters(
@@ -103,11 +106,13 @@ def assess_waiters(
     Find out whether a lock's waiters are kept alive.
 
     Args:
-        is_alerting: Leave out waiters that were kept alive before: they were most likely restarted.
+        is_alerting: Ignore overdue waiters that had keepalives earlier, because their process was
+            most likely restarted.
     """
     if not lock.waiters or lock.renewal is not Renewal.USUAL:
         return WaiterKeepalives()
-    # Waiters usually run the holder's code, so they may renew as late as it was seen to.
+    # Waiters usually run the same code as the holder. If the holder was seen to renew late in its
+    # TTL, allow the waiters the same delay.
     holder = traces.get(lock.holder.lease_id) if lock.holder else None
     lowest_ttl_s = holder.lowest_ttl_before_renewal_s() if holder else None
     holder_ttl_s = holder.granted_ttl_s if holder else None

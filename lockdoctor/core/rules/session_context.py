@@ -18,7 +18,7 @@ The scan is divided into this many phases. Growth in only one of them may be a s
 
 
 class ScanWindow(NamedTuple):
-    """When a run began, and how long it sampled, and when it counted the keyless leases."""
+    """When a run began, how long it sampled, and when it counted the keyless leases."""
 
     started_at: float
     watched_s: float
@@ -42,18 +42,19 @@ class SessionContext(Struct, frozen=True, kw_only=True):
     was_keyless: bool
     """Neither a sample nor the watch saw a key on it in this run."""
     keyless_s: float
-    """For how long no key was seen on the lease, at least."""
+    """A lower bound on how long the lease has been seen without keys."""
     is_kept: bool
     """
-    The lease was renewed after it was found keyless. Until then, its client may be about to close
-    it.
+    Whether the lease was renewed after it was found keyless. Without such a renewal, its client may
+    just be about to close it.
     """
     gave_up: bool
     """The session left a lock's queue during the run without acquiring the lock."""
     is_left_open: bool = False
     """
-    This run or a recent one saw the lease granted, and then renewed after its only attempt gave up,
-    or after its key was moved to another lease.
+    Whether the client left the session open after it was no longer needed. This run or a recent one
+    saw the lease granted, and later saw it renewed after its only lock attempt gave up, or after
+    its key was moved to another lease.
     """
     gave_up_on: bytes | None = None
     """The lock on which this session gave up waiting, during the run or before it."""
@@ -67,7 +68,7 @@ class SessionContext(Struct, frozen=True, kw_only=True):
 
     @property
     def is_unused(self) -> bool:
-        """Whether it is new, or had no key in this run. An older one that had a key is in use."""
+        """Whether the lease is new or had no key in this run. Any other lease was in use."""
         return self.is_new or self.was_keyless
 
     @property

@@ -1,4 +1,4 @@
-"""Measure the growth in keyless sessions: during a run, since a recent one, or over many."""
+"""Measure the growth in keyless sessions: during a run, since a recent run, or over many runs."""
 
 from __future__ import annotations
 
@@ -18,7 +18,8 @@ def measure_growth(
     contexts: Sequence[SessionContext], window: ScanWindow, prior_runs: PriorRuns
 ) -> Growth | None:
     """Return the largest growth that looks like a leak; None if there is none."""
-    # A continuous scan's window includes its previous interval, which must not count twice.
+    # Skip runs that overlap this window. A continuous scan's window includes its previous interval,
+    # which would otherwise be counted twice.
     recent = (run for run in prior_runs.recent if run.ended_at <= window.started_at)
     growths = [
         _measure_growth_over_runs(contexts, prior_runs) or _measure_growth_in_run(contexts, window),
@@ -30,7 +31,7 @@ def measure_growth(
 def count_unproven(
     growth: Growth, contexts: Iterable[SessionContext], prior_runs: PriorRuns
 ) -> int:
-    """Count the live sessions that appeared during a growth, but have shown no keepalive yet."""
+    """Count the live sessions that appeared during the growth, but have no proven keepalive yet."""
     later = (listing.new for listing in prior_runs.listings if listing.at > growth.since_at)
     new = set(chain.from_iterable(later))
     return sum(
@@ -61,7 +62,7 @@ def _measure_growth_over_runs(
 
 
 def _measure_growth_in_run(contexts: Sequence[SessionContext], window: ScanWindow) -> Growth | None:
-    """Return the growth in keyless sessions during this run; None if it is no sign of a leak."""
+    """Return the growth in keyless sessions during this run; None if it does not suggest a leak."""
     phases = {
         context.trace.lease_id: window.phase_of(context.first_listed_at)
         for context in contexts
@@ -88,7 +89,8 @@ def _judge_arrivals(
     leases = frozenset(context.trace.lease_id for context in arrived)
     steps = len({phases[lease] for lease in leases})
     growth = Growth(leases=leases, ended=closed, since_at=since_at, steps=steps)
-    # Growth in one phase may be a service starting, unless the new sessions were left open.
+    # Growth in a single phase may just be a service starting. It counts only if enough of the new
+    # sessions were left open after use (see `is_left_open`).
     is_lasting = steps > 1 or sum(context.is_left_open for context in arrived) >= MIN_NEW_SESSIONS
     return growth if is_lasting and growth.net >= MIN_NEW_SESSIONS else None
 
@@ -97,10 +99,11 @@ def _measure_growth_since(
     run: RecentRun, contexts: Sequence[SessionContext], prior_runs: PriorRuns
 ) -> Growth | None:
     """
-    Return the growth since a recent run began, if that run saw some and its sessions still live.
+    Return the growth since a recent run began, if that run saw growth that still exists.
 
-    A later scan ends sooner, often before its own new sessions can show a keepalive. What the
-    earlier one saw must not be lost to that, whichever prefixes it scanned.
+    A follow-up scan is shorter, and often ends before its own new sessions send a keepalive.
+    Without the earlier run's data it would miss the leak. That data applies regardless of which
+    prefixes the earlier run scanned.
     """
     facts = run.facts.sessions
     seen = facts and _judge_arrivals(contexts, facts.appeared, facts.closed, run.started_at)
@@ -108,12 +111,14 @@ def _measure_growth_since(
         return None
     idle = {context.trace.lease_id for context in contexts if context.is_idle and context.is_unused}
     later = [listing for listing in prior_runs.listings if listing.at > run.started_at]
-    # What each later run added. A lease that the recent run saw appear is new to the next list too.
+    # The sessions that each later run added. Subtract those that the recent run saw appear, because
+    # the next lease list counts them as new again.
     added = [(listing.new & idle) - seen.leases for listing in later]
     new_in_run = idle.intersection(context.trace.lease_id for context in contexts if context.is_new)
     growth = Growth(
         leases=seen.leases.union(*added, new_in_run),
-        # The next list also counts the sessions that ended during the recent run, if it knew them.
+        # Take the maximum rather than the sum, because the next lease list may count the sessions
+        # that ended during the recent run a second time.
         ended=max(seen.ended, sum(listing.ended for listing in later)) + count_closed(contexts),
         since_at=run.started_at,
         steps=1 + sum(map(bool, added[:-1])) + bool(new_in_run or any(added[-1:])),

@@ -85,7 +85,7 @@ def summarize_exited_creators(
         if (creator := creators.get(lease)) and creator.has_ended:
             by_process[creator.process].append(creator)
     for process, ended in sorted(by_process.items()):
-        # A place is the code location that created a session.
+        # Group the sessions by where their creating goroutine was last seen.
         places = Counter(creator.frames[0] for creator in ended if creator.frames)
         yield OpenerEnded(
             process=process,
@@ -98,7 +98,7 @@ def summarize_exited_creators(
 
 
 def report_session(context: SessionContext, origin: LeaseOrigin | None = None) -> SessionReport:
-    """Classify one keyless lease on its own. That is never a finding: it may be in a pool."""
+    """Classify a single keyless lease. This is never a finding, because it may be in a pool."""
     return SessionReport(
         trace=context.trace,
         verdict=_classify_session(context),
@@ -126,7 +126,7 @@ def analyze_sessions(
     """
     growth_verdicts = list(_detect_growth(contexts, thresholds.pile_up, window, prior_runs))
     verdicts = list(_add_orphaned_sessions(growth_verdicts, contexts, creators))
-    if thresholds.max_idle_session_s is not None:  # that limit decides, however many there are
+    if thresholds.max_idle_session_s is not None:  # an explicit limit replaces the pile-up rule
         verdicts += _detect_idle_past_limit(contexts, thresholds.max_idle_session_s)
     elif not verdicts or verdicts[0].confidence is Confidence.POSSIBLE:
         # A pile-up replaces a leak that is only possible.
@@ -142,7 +142,7 @@ def _detect_pile_up(contexts: Iterable[SessionContext], min_sessions: int) -> It
     """
     Report many idle sessions, even without growth: a leak that stopped, or a large pool.
 
-    A session is idle if its lease was renewed while keyless, and is still kept alive. Those that
+    A session is idle if its lease was renewed while keyless, and is still kept alive. Sessions that
     the run saw in use do not count.
     """
     unused = (context for context in contexts if context.is_unused)
@@ -197,8 +197,9 @@ def _detect_growth(
     """
     Report a session leak if keyless sessions grew across runs or during this one.
 
-    A new session also counts if it is kept alive after it gave up on a lock or after its key was
-    moved to another lease. A service that starts does that too, so a few are only a possible leak.
+    A new session also counts if it is kept alive after it gave up on a lock, or after its key was
+    moved to another lease. That also happens while a service starts, so a few such sessions are
+    only a possible leak.
     """
     growth = measure_growth(contexts, window, prior_runs)
     left_open = {
@@ -208,8 +209,8 @@ def _detect_growth(
     }
     left_open_evidence = tuple(_explain_left_open(contexts, left_open))
     if growth:
-        # A follow-up does not wait for the keepalives of the newest sessions. A full scan would,
-        # and the severity must not depend on that.
+        # Unlike a full scan, a follow-up scan does not wait for the keepalives of the newest
+        # sessions. Count those sessions too, so that both scans report the same severity.
         is_follow_up = prior_runs.follow_up.settles_sessions
         unproven = count_unproven(growth, contexts, prior_runs) if is_follow_up else 0
         is_pile_up = len(growth.leases) + unproven >= min_pile_up
@@ -264,9 +265,9 @@ def _add_orphaned_sessions(
     """
     Yield the growth verdicts, extended by the sessions whose creating goroutine has exited.
 
-    Sessions from several exited goroutines are a likely leak even without growth. Those from one
-    are not, because programs often create their sessions once at startup and keep them. An older
-    session that had a key in this run is in use.
+    Sessions from several exited goroutines are a likely leak even without growth. Sessions from a
+    single goroutine are not, because programs often create their sessions once at startup and keep
+    them. An older session that had a key in this run is in use, and does not count.
     """
     idle = (context for context in contexts if context.is_unused)
     kept_alive = [context.trace.lease_id for context in idle if is_renewed(context.trace)]
@@ -352,7 +353,7 @@ def find_replaced_leases(
     """
     Find the leases whose last key was rewritten with another lease, and when that happened.
 
-    Their clients may still keep them alive for nothing.
+    Their clients may still be keeping these leases alive, although nothing uses them.
 
     Args:
         keys: The keys in a snapshot.
@@ -372,7 +373,7 @@ def find_replaced_leases(
             lease_by_key[event.key.key] = new_lease
             key_counts[new_lease] += 1
             key_counts[old_lease] -= 1
-            replaced.pop(new_lease, None)  # it has a key again
+            replaced.pop(new_lease, None)  # that lease has a key again
             if (
                 NO_LEASE not in {old_lease, new_lease}
                 and old_lease != new_lease

@@ -1,12 +1,14 @@
 """
-Decide whether a hold is stuck although its keepalives do not show that.
+Detect stuck holds without relying on a series of keepalives.
 
-Many clients send none, and take a TTL that covers their longest job. If they forget to unlock, the
-lock blocks others until it expires. Such a hold is leaked if it is over its limit, and suspect if
-its TTL shows that it is old, or it stands out from brief turns (`core/analysis/brief_turns.py`).
+Many clients send no keepalives, and instead choose a TTL that covers their longest job. If such a
+client forgets to unlock, the lock blocks others until it expires. The hold is leaked if it is over
+its limit. It is suspect if its TTL shows that it is old, or if it is much longer than the short
+holds of this lock or of similar keys (see `core/analysis/brief_turns.py`).
 
-Some keys are meant to expire, such as those that suppress duplicates. So these verdicts say that
-keepalives are missing, and the write policy does not let a script act on them.
+Some keys are meant to stay until they expire, such as a key that suppresses duplicate emails. So
+these verdicts are marked with `has_few_keepalives`, and the write policy does not let scripts act
+on them.
 """
 
 from __future__ import annotations
@@ -27,16 +29,25 @@ from lockdoctor.core.rules.outlier_rules import outlasts_age
 from lockdoctor.core.rules.renewal_evidence import describe_missing_renewal
 
 SUSPECT_AFTER_S = 60.0
-"""A scan suspects a hold that its TTL dates once it is older than this, and than usual."""
+"""
+The age at which a scan suspects a hold whose age is known from its TTL. The hold must also be
+longer than usual for its family.
+"""
 
 
 def detect_unrenewed_hold(context: LockContext) -> Verdict | None:
-    """Report a hold that will take long to expire, if it is over its limit, old or stands out."""
+    """
+    Report a stuck hold that has no proven keepalives and will not expire soon.
+
+    The hold is stuck if it is over its limit, if its TTL shows that it is old, or if it is much
+    longer than the short holds of this lock or of similar keys.
+    """
     if not context.can_leak_by_age or context.may_be_waiting:
         return None
     if context.thresholds.configured_limit_s is not None and context.is_within_limit:
         return None
-    # A limit for a whole prefix also reaches keys that only have a lock's name.
+    # A limit for a whole prefix also covers keys that are only named like locks, and that may be
+    # meant to expire. Apply it to those keys only if short holds confirm that they are locks.
     has_limit = context.has_own_limit or context.turns or not context.lock.basis.is_hint
     is_leaked = has_limit and is_over_limit(context)
     expiry = context.slow_expiry if is_leaked or context.stands_out or _is_old(context) else None
@@ -53,16 +64,26 @@ def detect_unrenewed_hold(context: LockContext) -> Verdict | None:
 
 
 def _is_old(context: LockContext) -> bool:
-    """Return whether a person should hear of a hold that its TTL dates. An alert waits longer."""
+    """
+    Return whether the TTL shows that a hold is old enough for a scan to report it.
+
+    This is always False in `check` and `serve`, which wait longer before they warn.
+    """
     age, record = context.hold.age, context.history.record
     if age is None or age.from_ttl_s is None or context.thresholds.is_alerting:
         return False
-    # The TTL gives no upper bound, so a hold within the usual length is not called healthy either.
+    # A hold within the usual length is not reported. It is not called healthy either, because the
+    # TTL gives only a lower bound on its age.
     return age.at_least_s > max(SUSPECT_AFTER_S, record.usual_max_s if record else 0.0)
 
 
 def note_limit_ahead(context: LockContext, state: Verdict) -> Verdict:
-    """Say when a hold reaches its limit, if a scan would suspect it by its TTL without one."""
+    """
+    Add the age at which a hold without keepalives will exceed its limit to its verdict.
+
+    This applies to holds that a scan would report as suspect, based on their TTL, if they had no
+    limit.
+    """
     age, limit_s = context.hold.age, context.thresholds.configured_limit_s
     if limit_s is None or age is None or age.from_ttl_s is None or not context.can_leak_by_age:
         return state
@@ -73,14 +94,19 @@ def note_limit_ahead(context: LockContext, state: Verdict) -> Verdict:
         return state
     if not (SUSPECT_AFTER_S < age.at_least_s < limit_s and outlasts_age(context, limit_s)):
         return state
-    if state.undetermined_reason is UndeterminedReason.NO_RENEWAL_SEEN:  # it needs no keepalive
+    # Do not advise waiting for a keepalive: the limit applies to this hold even without one.
+    if state.undetermined_reason is UndeterminedReason.NO_RENEWAL_SEEN:
         reason, remedy = UndeterminedReason.LIMIT_NOT_PASSED, Advice.SCAN_AGAIN_PAST_LIMIT
         state = replace(state, reason=reason, remedy=remedy)
     return state.with_evidence(WarnsAfter(limit_s))
 
 
 def detect_standout(context: LockContext) -> Verdict | None:
-    """Suspect a hold that stands out and is kept alive, without waiting for more keepalives."""
+    """
+    Suspect a kept-alive hold that is much longer than the short holds it is compared with.
+
+    Unlike `detect_suspected_leak`, this rule does not wait for a second keepalive.
+    """
     if not (context.stands_out and context.is_kept_alive and context.can_leak_by_age):
         return None
     verdict = None if is_over_limit(context) else judge_suspect(context)

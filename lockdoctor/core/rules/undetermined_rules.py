@@ -1,4 +1,4 @@
-"""Explain why a lock is undetermined, and what would settle it."""
+"""Explain why a lock is undetermined, and what the user can do to get a verdict."""
 
 from __future__ import annotations
 
@@ -42,7 +42,8 @@ def explain_undetermined(context: LockContext) -> UndeterminedCause:
     explanation = _explain_kept_alive(context) or explain_unproven_renewals(
         context.lease.trace, context.lease.needed_window_s
     )
-    # A leader with a long TTL may have died minutes before its keepalive is due.
+    # With a long TTL, a leader may have died minutes before its next keepalive is due. Show how
+    # long its waiters could then be blocked.
     if lock.kind is Kind.ELECTION and lock.waiters and (expiry := context.slow_expiry):
         explanation = explanation._replace(evidence=(*explanation.evidence, expiry))
     if context.lock.renewal is Renewal.USUAL or not isinstance(explanation.remedy, WatchLonger):
@@ -58,7 +59,7 @@ def _explain_unsampled(context: LockContext) -> UndeterminedCause:
         failed = UndeterminedReason.READ_FAILED, Advice.SCAN_AGAIN
         reason, remedy = _READ_FAILURES.get(context.lease.unread, failed)
         return UndeterminedCause(reason, (ReadFailed(context.lease.unread),), remedy)
-    # A key that is rewritten on fresh leases is kept alive by that, even without any samples.
+    # Rewriting a key on new leases keeps it alive, and that is visible even without samples.
     if context.hold.rewrites:
         return _explain_kept_alive(context) or UndeterminedCause(
             UndeterminedReason.NOT_FOLLOWED, (), Advice.SCAN_AGAIN
@@ -78,7 +79,7 @@ def _explain_kept_alive(context: LockContext) -> UndeterminedCause | None:
     """
     Explain why a lock is undetermined although it is kept alive.
 
-    Returns None if it is not kept alive, or if only more keepalives would settle it.
+    Returns None if the lock is not kept alive, or if more keepalives are all that a verdict needs.
     """
     if not context.is_kept_alive:
         return None
@@ -86,8 +87,8 @@ def _explain_kept_alive(context: LockContext) -> UndeterminedCause | None:
     if not context.can_leak_by_age:
         remedy = Advice.FIND_PURPOSE_OF_BLOCKING_KEY
         return UndeterminedCause(UndeterminedReason.BLOCKED_BY_OTHER_KIND, (), remedy)
-    # The hold is old enough already (the configured limit, or the default): only keepalives are
-    # missing.
+    # The hold is already past its limit (configured or default), so the only thing missing is more
+    # keepalives.
     if context.hold.age and context.hold.age.at_least_s >= context.thresholds.limit_s:
         return None
     if context.thresholds.configured_limit_s is not None:

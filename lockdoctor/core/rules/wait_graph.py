@@ -1,13 +1,15 @@
 """
 The wait-for graph of sessions: find deadlock cycles, and locks blocked behind other locks.
 
-The nodes are sessions (leases), and a session is not a thread: one often serves a whole process. At
-any moment, healthy replicas then wait for each other. So a graph contains only the waits that have
-*stood*: the hold ahead was unchanged for long enough, and the waiter kept its key or kept retrying.
+The nodes are sessions (leases). A session is not a thread: a whole process often shares one. So at
+any moment, healthy replicas can appear to wait for each other. The graph therefore contains only
+waits that have lasted: the hold ahead was unchanged for long enough, and the waiter kept its key or
+kept retrying.
 
-A cycle consists of waits for holders. In Go's recipe a waiter also waits for the waiters ahead of
-it, but a cycle through one of those needs a session that waits in two queues at once, which no
-thread does. The standbys of two leaders look like that.
+A cycle consists only of waits for holders. In Go's recipe, a waiter also waits for the waiters
+ahead of it. But a cycle through such a wait requires a session that waits in two queues at once,
+which a single thread cannot do. Counting those cycles would report healthy standbys that queue for
+two leader locks.
 
 Time and memory are proportional to the number of keys. A queue of n keys has n(n-1)/2 waits, but
 one edge from each key to its predecessor represents them all.
@@ -73,26 +75,27 @@ def _list_waits(edges: Sequence[WaitEdge]) -> list[tuple[bytes, LeaseId]]:
 
 
 MAX_SEARCH_STARTS = 16
-"""From how many sessions, at most, the search for a short cycle is started."""
+"""The maximum number of sessions from which to start the search for a short cycle."""
 
 FIFO_RECIPES = frozenset({Recipe.GO_MUTEX, Recipe.VITESS})
 """The recipes in which each waiter waits for every key ahead of it."""
 
 KeyCounter = Callable[[LeaseId], int]
-"""Returns the number of keys attached to a lease, as far as they were read."""
+"""A function that returns the number of keys attached to a lease, among those that were read."""
 
 HasStood = Callable[[Lock, LockKey], bool]
-"""Returns whether a key has been a lock's holder, or one of its waiters, for long enough."""
+"""A function that returns whether a key has held a lock, or waited for it, for long enough."""
 
 
 def can_deadlock(lock: Lock) -> bool:
     """
     Return whether the waits for a lock can be part of a deadlock.
 
-    Elections are excluded: candidates wait for as long as they live, by design, and often work
-    meanwhile. So are locks with several holders at once, where a waiter does not wait for every key
-    ahead of it, and queues that may extend beyond the scanned prefix (not `queue_is_whole`), whose
-    real holder may not have been read.
+    Three kinds of lock are excluded:
+
+    - Elections. Candidates wait indefinitely by design, and often do other work meanwhile.
+    - Locks with several holders at once, where a waiter does not wait for every key ahead of it.
+    - Queues that may extend beyond the scanned prefix, whose real holder may not have been read.
     """
     is_held = lock.holder is not None and lock.kind is Kind.LOCK
     return is_held and lock.queue_is_whole and lock.recipe in FIFO_RECIPES
@@ -112,19 +115,20 @@ def list_waits_in_cycles(waits: Iterable[WaitEdge]) -> list[list[WaitEdge]]:
 
 class Link(NamedTuple):
     """
-    A session that others wait for, and that waits itself. Cycles and trees consist of links.
+    A session that holds a contended lock and also waits for a lock.
 
-    It lasts while one of its holds and one of its waits do.
+    Deadlock cycles and blocking trees are chains of such links. A link exists for as long as at
+    least one of its holds and one of its waits do.
     """
 
     holds: list[LockKey]
     """The session's holds that have waiters."""
     waits: list[tuple[LockKey, LockKey]]
-    """Each key with which it waits, and the holder ahead of that key."""
+    """For each lock that the session waits for: its own key, and the holder's key."""
 
 
 def list_links(locks: Iterable[Lock]) -> list[Link]:
-    """Return the links among some locks, however young they are."""
+    """Return the links among the given locks, regardless of how long they have existed."""
     queues = [lock.keys for lock in locks if lock.waiters and can_deadlock(lock)]
     links: dict[LeaseId, Link] = {}
     for queue in queues:
@@ -155,7 +159,7 @@ def map_awaited_locks(locks: Sequence[Lock], has_stood: HasStood) -> dict[LockId
 
 class WaitGraph:
     """
-    Which session waits for which.
+    The graph of which session waits for which.
 
     Internally a lock is identified by its index in `_locks`. Position 0 in its queue is the holder.
     """
@@ -173,14 +177,17 @@ class WaitGraph:
         Args:
             keys_on: Counts the keys that revoking a lease would delete. By default, only the
                 lease's keys in these queues are counted.
-            has_stood: Selects the holders and waiters that count. Other waits are dropped before
-                any search, or a cycle of busy locks would hide a real one on the same sessions.
-            retrying: Further sessions that wait for each lock. Each attempt joins the queue's end.
+            has_stood: Selects the holders and waiters that have lasted long enough to count. The
+                others are dropped before the search, because a short-lived cycle of busy locks
+                could otherwise hide a real deadlock between the same sessions.
+            retrying: For each lock, additional sessions that wait for it by retrying. They are
+                placed at the end of the queue, as each new attempt is.
         """
         held = (lock for lock in locks if can_deadlock(lock) and has_stood(lock, lock.keys[0]))
         contended = (lock for lock in held if lock.waiters or lock.id in retrying)
         self._locks = sorted(contended, key=lambda lock: lock.name)
-        # A key without a lease is a node of its own. Real lease IDs have only 64 bits.
+        # Give each key without a lease its own node. Real lease IDs have 64 bits, so these fake IDs
+        # cannot collide with them.
         fake_ids = count(2**64)
         # Each lock's queue as lease IDs, holder first, in the same order as `_locks`.
         self._queues = [
@@ -204,9 +211,9 @@ class WaitGraph:
         # Every cycle needs a session that has more than one queue position.
         if not any(map(self._is_in_several_queues, self._positions)):
             return []
-        # A revocation moves the queues up, which can close another cycle. So the breaker is chosen
-        # in a second graph, where a waiter waits for every key ahead of it. Each component there
-        # contains whole cycles of the first.
+        # Revoking a session promotes the waiters behind it, which can create a new cycle. So the
+        # breaker is chosen in a second graph, in which a waiter waits for every key ahead of it.
+        # Each cycle of the first graph lies entirely within one component of the second.
         components = map(frozenset, find_strong_components(_link_to_predecessors(self._queues)))
         component_of = {session: component for component in components for session in component}
         cycles = []
@@ -218,9 +225,9 @@ class WaitGraph:
 
     def find_involved_locks(self, cycle: Cycle) -> frozenset[LockId]:
         """
-        Return the locks that one of a deadlock's sessions holds, and that one of them waits for.
+        Return the locks that are both held by, and waited for by, sessions of the deadlock.
 
-        If several cycles overlap, these are more than its edges show.
+        If several cycles overlap, this includes locks that are not in `cycle.edges`.
         """
         held = {index for session in cycle.sessions for index in self._find_held_locks(session)}
         return frozenset(
@@ -276,8 +283,9 @@ class WaitGraph:
         """
         Return the session whose revocation breaks every cycle in a component; None if none does.
 
-        Sessions are tried in order of least damage. The answer must be on every cycle, so it is on
-        `edges`, and the cycles that survive a failed try narrow the candidates further.
+        Sessions are tried in order of least damage. The breaker must be on every cycle, so only the
+        sessions in `edges` are candidates. After a failed try, the candidates are narrowed to the
+        sessions on the cycles that remain.
         """
         queues = self._restrict_queues(component)  # without the sessions outside the component
         candidates = {edge.waits_for for edge in edges}
@@ -306,15 +314,15 @@ class WaitGraph:
         """
         Return a sort key for the damage of revoking a lease: keys deleted, then waiters affected.
 
-        Those waiters would acquire their locks while the old holder still believes that it has
-        them.
+        Waiters count as damage because they would acquire their locks while the old holder still
+        believes that it holds them.
         """
         waiters = sum(len(self._queues[index]) - 1 for index in self._find_held_locks(lease))
         return self._keys_on(lease), waiters, lease
 
 
 def _link_to_predecessors(queues: Iterable[Sequence[LeaseId]]) -> dict[LeaseId, list[LeaseId]]:
-    """Return an edge from each waiter to the key directly ahead of it. These imply all others."""
+    """Return an edge from each waiter to the key directly ahead; all other waits are transitive."""
     edges: dict[LeaseId, list[LeaseId]] = {}
     for queue in queues:
         for ahead, waiter in pairwise(queue):
