@@ -22,7 +22,7 @@ class BlockedLock(Struct, frozen=True, kw_only=True):
     level: int
     """The depth in the tree. 0 is a root, whose holder waits for no lock or is in a deadlock."""
     behind: LockId | None
-    """The lock that its holder waits for; None for a root."""
+    """The lock that this lock's holder waits for; None for a root."""
     session: LeaseId | None
     """The holder's lease."""
     waiters: int
@@ -66,7 +66,7 @@ class BlockingTree:
         """
         Yield the rows depth first, starting with the root that blocks the most waiters.
 
-        Each lock appears once. One that neither blocks another lock nor is blocked is omitted.
+        Each lock appears once. A lock that neither blocks another lock nor is blocked is omitted.
         """
         # A root blocks the holders of other locks, while its own holder waits for none.
         roots = [lock_id for lock_id in self.children if lock_id not in self.waits]
@@ -75,8 +75,8 @@ class BlockingTree:
             roots, key=lambda lock_id: (-(waiter_counts[lock_id] or 0), lock_id.name)
         ):
             yield from self._walk(lock_id, waiter_counts[lock_id])
-        # The remaining locks are in or behind a deadlock, which has no natural root. Components
-        # come sinks first, so reversing starts with the cycles that block the others.
+        # The remaining locks are in or behind a deadlock, which has no natural root. The components
+        # are sorted sinks first, so reverse them to start with the cycles that block the others.
         for cycle in reversed(find_strong_components(self.children)):
             if self.shown.isdisjoint(cycle):
                 first = min(cycle, key=lambda lock_id: lock_id.name)
@@ -127,7 +127,7 @@ class BlockingTree:
                     reached.add(child)
                     pending.append(child)
         waiters = sum(len(self.locks[lock_id].waiters) for lock_id in reached)
-        return BlockedCount(waiters, locks=len(reached) - len(lock_ids))  # only the further ones
+        return BlockedCount(waiters, locks=len(reached) - len(lock_ids))  # exclude `lock_ids`
 
     def _count_waiters(self, lock_id: LockId) -> int | None:
         blocked = self.count_blocked([lock_id])

@@ -56,7 +56,7 @@ class Leader(Struct, frozen=True, kw_only=True):
     previous_owner: str | None = None
     """The previous leader, if old revisions show a different one."""
     command: str = ""
-    """The product's own command for finding the leader, for when `owner` is only a lease ID."""
+    """The product's own command for finding the leader, shown if `owner` is only a lease ID."""
     expires_at: float | None = None
     """When a Kubernetes Lease object expires, by its holder's clock. etcd never deletes it."""
 
@@ -86,7 +86,7 @@ class Instance(Struct, kw_only=True):
 
     @property
     def is_active(self) -> bool:
-        """Whether it has leaders, registrations or held locks, as opposed to only data."""
+        """Whether the instance has leaders, registrations or held locks, rather than only data."""
         return bool(self.leaders or self.registrations or self.held or self.lacks_leader)
 
 
@@ -207,7 +207,7 @@ class _MapBuilder:
     def add_data(self, lock: Lock) -> None:
         """Count a data key, and list it as a leader if it is a Kubernetes Lease object."""
         instance, entry = self.find_instance(lock)
-        # Neither a product's key nor known data, so it counts as unknown in its top-level
+        # A key that belongs to no product and is not known data counts as unknown in its top-level
         # directory.
         if entry is None and lock.kind is Kind.UNKNOWN:
             self._plain_key_counts[instance.root] += len(lock.contenders)
@@ -221,20 +221,22 @@ class _MapBuilder:
 
     def build(self) -> tuple[Instance, ...]:
         """Finish the instances, and return those worth showing, in display order."""
-        # Unrecognized keys get an entry per directory, except in a product's: those are mostly its
-        # data.
+        # Unrecognized keys get one entry per directory. Skip the directories of products, where
+        # such keys are mostly the product's data.
         for directory in self._plain_key_counts.keys() - self._product_directories:
             self._get_or_create("", b"", directory).unknown += self._plain_key_counts[directory]
         for instance in self._instances.values():
-            # `add` set the flag for every instance with a candidate, without looking for its
-            # leader.
+            # `add` set `lacks_leader` for every instance with a candidate. Clear it where a leader
+            # was found.
             instance.lacks_leader &= not instance.leaders
             instance.leaders.sort(key=lambda leader: leader.lock_name)
-        # "" is the product of a mere directory, so a directory that has only data is hidden too.
+        # Entries for plain directories have the product "". Include it, so that a directory with
+        # only data is hidden too.
         active_products = {
             instance.product for instance in self._instances.values() if instance.is_active
         } | {""}
-        # Hide only a product's unnamed, data-only entry, if the product is active elsewhere.
+        # Hide an entry only if it is unnamed, contains only data, and its product has an active
+        # entry.
         shown = (
             instance
             for instance in self._instances.values()

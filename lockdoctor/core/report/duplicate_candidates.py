@@ -2,8 +2,8 @@
 Elections in which a waiter has the leader's value, so that the leader may wait for itself.
 
 A process that campaigns again without resigning queues behind its own key. But all workers of a
-service may also write the same value, so a finding needs more: a value in the form of a process
-name, or one process that keeps both leases alive.
+service may also write the same value, so equal values alone are not a finding. Either the value
+must look like the name of a process, or one process must be seen to keep both leases alive.
 """
 
 from __future__ import annotations
@@ -25,7 +25,7 @@ from lockdoctor.core.report.findings import LockReport
 MAX_NOTES = 3
 
 _SHOWN_VALUE = re.compile(rb"[\w.:-]{1,24}")
-"""A value may be a secret, so only one that is as short and plain as a name is shown."""
+"""The values that are safe to show: short, plain names. Anything else may be a secret."""
 
 
 class RepeatedValue(Struct, frozen=True):
@@ -33,7 +33,7 @@ class RepeatedValue(Struct, frozen=True):
 
     name: bytes
     value: str
-    """Empty if it is not safe to show."""
+    """The shared value; empty if it is not safe to show."""
 
 
 def find_duplicates(lock: Lock) -> list[LockKey]:
@@ -49,12 +49,16 @@ def find_duplicates(lock: Lock) -> list[LockKey]:
 
 
 def is_value_shared_by_all(lock: Lock) -> bool:
-    """Return whether three or more candidates all have one value, which then names none of them."""
+    """
+    Return whether an election has three or more candidates, all with the same value.
+
+    Such a value probably names the service, and not an individual candidate.
+    """
     return 1 < len(find_duplicates(lock)) == len(lock.waiters)
 
 
 def doubt_repeated_value(report: LockReport) -> LockReport:
-    """Make a healthy election at most likely so, if a waiter has the leader's value."""
+    """Lower a healthy election's confidence to likely, if a waiter has the leader's value."""
     first, *others = report.verdicts
     if first.kind is not VerdictKind.HEALTHY or not find_duplicates(report.lock):
         return report
@@ -82,10 +86,10 @@ def _decode_if_safe(value: bytes) -> str:
 
 def confirm_duplicate(report: LockReport, pids: Mapping[LeaseId, int]) -> LockReport:
     """
-    Judge an election with a repeated value by the processes that keep its leases alive.
+    Reclassify an election with a repeated value, using the processes that keep its leases alive.
 
-    It is a self-deadlock if one process has both keys. If they are in different processes, the
-    doubt about a healthy election ends.
+    If one process keeps both leases alive, the election is a self-deadlock. If they belong to
+    different processes, the remark about the repeated value is removed from a healthy verdict.
     """
     first, *others = report.verdicts
     leader, duplicates = report.lock.holder, find_duplicates(report.lock)
@@ -103,7 +107,8 @@ def confirm_duplicate(report: LockReport, pids: Mapping[LeaseId, int]) -> LockRe
             first,
             kind=VerdictKind.SELF_DEADLOCK,
             severity=Severity.WARNING,
-            confidence=Confidence.LIKELY,  # a process's memory is another program's data
+            # Not proven, because the evidence comes from another program's memory.
+            confidence=Confidence.LIKELY,
             key=own.key,
             leases=(own.lease_id,),
             reason=same,

@@ -39,7 +39,10 @@ if TYPE_CHECKING:
     from lockdoctor.core.model.hold_lengths import HoldBounds, HoldRecord
 
 MIN_REGULAR_RELEASES = 5
-"""How many releases in one run show that a family guards jobs. A deploy causes a few, too."""
+"""
+How many releases one run must see to conclude that a family's locks guard jobs, and are not leader
+locks. A deploy makes leaders release their locks too, but only a few times.
+"""
 
 
 class LockReport(Struct, frozen=True, kw_only=True):
@@ -54,25 +57,25 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """The age of the hold; None if the lock has no holder."""
     activity: QueueActivity
     waited_s: tuple[float, ...] = ()
-    """How long each waiter has waited, at least."""
+    """A lower bound on how long each waiter has waited."""
     traces: Mapping[LeaseId, RenewalTrace]
     """The traces of all leases in the run. Every report shares this one mapping."""
     record: HoldRecord | None = None
     """The previous holds of the lock's family; None if the history has none."""
     turns: BriefTurns | None = None
-    """The brief turns of the lock, or of its peers; None without any."""
+    """The short holds of this lock or of similar keys; None if there are none."""
     stands_out: bool = False
-    """The hold is far older than those turns."""
+    """Whether the current hold is much longer than those short holds."""
     is_stored: bool = True
-    """The run has a history, so the next command will know what this one saw."""
+    """Whether the run is saved to a history, so that the next command can use its evidence."""
     usual_max_s: float = 0.0
-    """The age up to which this hold is usual for its family; 0 if no age is."""
+    """The age up to which this hold is usual for its family; 0 if no usual length applies."""
     is_reported: bool = False
-    """The hold has reached the point at which `check` warns, whichever command this is."""
+    """Whether the hold has reached the point at which `check` warns. Every command sets this."""
     blocking_for_s: float = 0.0
-    """How long ago this hold first blocked a waiter, at least; 0 if it never did."""
+    """A lower bound on the time since this hold first blocked a waiter; 0 if it never did."""
     gave_up_earlier: int = 0
-    """How many waiters gave up behind this holder before the run, at least."""
+    """A lower bound on the number of waiters that gave up behind this holder before the run."""
     waits_for: HolderWaits | None = None
     """The lock or reader for which the holder's own session is waiting, whatever the verdict."""
     max_hold_s: float | None = None
@@ -82,9 +85,11 @@ class LockReport(Struct, frozen=True, kw_only=True):
     family_releases: int = 0
     """How often the other locks of its family were released during the run; set for leaks only."""
     leaks_sessions: bool = False
-    """Its waiters give up and leave new sessions open, one after another; set for leaks only."""
+    """
+    Whether the lock's waiters repeatedly give up and leave new sessions open. Set for leaks only.
+    """
     is_declared_job: bool = False
-    """A [[lock]] table limits its holds, so the operator knows what it is; set for leaks only."""
+    """Whether a [[lock]] table sets its `max_hold`, which marks it as a job. Set for leaks only."""
     equivalents: Sequence[Lock] = ()
     """Further locks that this report also covers. They sort after `lock` and were not analyzed."""
     write_rate: WriteRate | None = None
@@ -109,7 +114,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     def for_lock(self, lock: Lock) -> LockReport:
         """Return a report for just one of the locks that this report covers."""
         key, age = lock.holder, self.age
-        # Only the report of a group has a write rate. Any other already covers a single lock.
+        # Only a report that covers a group of locks has a write rate. Any other report is already
+        # about a single lock.
         if not (self.write_rate and key and age):
             return self
         if age.estimated_s is not None:
@@ -132,7 +138,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
     def has_finding(self) -> bool:
         """Whether any of the verdicts is a finding."""
         worst = self.verdicts[0]
-        if not worst.accepted:  # the usual case, which a screen asks of each lock several times
+        if not worst.accepted:  # fast path: rendering calls this several times per lock
             return worst.is_finding
         return any(verdict.is_finding for verdict in self.verdicts)
 
@@ -149,8 +155,9 @@ class LockReport(Struct, frozen=True, kw_only=True):
         """
         Whether a lock that looks leaked may be a leader that was elected with a mutex.
 
-        Its waiters say nothing: standbys may wait, or try and give up. Only regular releases in its
-        family, a session leak of its own, or the operator's word rule a leader out.
+        Waiters prove nothing, because standbys also wait, or try and give up. A leader is ruled out
+        only if the lock or its family is regularly released, its client never renews leases, its
+        waiters leak sessions, or the operator has declared what it is.
         """
         is_declared = self.is_declared_job or self.lock.kind_is_configured
         if self.leak is None or self.leaks_sessions or is_declared:
@@ -164,7 +171,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
 
     @property
     def is_presumed_leader(self) -> bool:
-        """Whether it is only suspected, has a leader's name, and nobody has said what it is."""
+        """Whether the lock is only suspect, is named like a leader, and is undeclared."""
         leak = self.leak
         if leak is None or leak.kind is not VerdictKind.SUSPECTED_LEAK or self.is_declared_job:
             return False
@@ -174,7 +181,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
 
     @property
     def has_own_proof(self) -> bool:
-        """Whether the lock's own sessions or code show that it leaked, which ends the doubt."""
+        """Whether the lock's own sessions or source code show a leak, and not a job or a leader."""
         facts = (fact for verdict in self.verdicts for fact in verdict.evidence)
         code = (fact for fact in facts if isinstance(fact, LeakingCode))
         return self.leaks_sessions or any(fact.ends_doubt for fact in code)
@@ -201,7 +208,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
 
     @property
     def observed_held_s(self) -> float:
-        """The part of `held_s` that runs have seen, without what only the lease's TTL shows."""
+        """The part of `held_s` that runs have observed, excluding the age inferred from the TTL."""
         return self.age.observed_s if self.age else 0.0
 
     @property
@@ -218,12 +225,12 @@ class LockReport(Struct, frozen=True, kw_only=True):
 
     @property
     def slow_expiry(self) -> SlowExpiry | None:
-        """The evidence that a stuck hold is not seen kept alive, and so is no orphaned lease."""
+        """The evidence that a stuck hold has no proven keepalives, unlike an orphaned lease."""
         return first_evidence(self.verdicts, SlowExpiry)
 
     @property
     def is_not_kept_alive(self) -> bool:
-        """Whether the holder's keepalive is overdue, or cannot come."""
+        """Whether the holder's keepalive is overdue, or will never be sent."""
         return self.missing_keepalive is not None
 
     @property
@@ -243,9 +250,11 @@ class SessionReport(Struct, frozen=True, kw_only=True):
     gave_up: bool
     """The session gave up waiting for a lock during the run."""
     gave_up_on: bytes | None = None
-    """The lock on which it gave up, also according to old revisions or a recent run."""
+    """The lock on which the session gave up, as seen by this run, a recent run or old revisions."""
     is_abandoned: bool = False
-    """It was seen to stay open after its only attempt gave up, or after its key was moved."""
+    """
+    Whether the session stayed open after its only attempt gave up, or after its key was moved.
+    """
     origin: LeaseOrigin | None = None
     """The member that granted the lease, and when, as decoded from its ID; None if none fits."""
 
@@ -314,17 +323,19 @@ SORT_POSITIONS = {
 
 def rank_finding(finding: Finding) -> tuple[int, ...]:
     """
-    Return a finding's sort key, by harm: severity, then give-ups, then waiters.
+    Return a finding's sort key, by harm: severity, then waiters that gave up, then current waiters.
 
-    Every list of findings or locks, in every format, has this order. Of equal harm, the oldest key
-    comes first: etcd stores no times, but a leak from hours ago has a lower revision than a job.
-    A leader is old by design, so a lock that is named like one loses those ties.
+    Every list of findings or locks, in every format, uses this order. Ties go to the key with the
+    lowest create revision: etcd stores no times, but a leak from hours ago has a lower revision
+    than a running job. A leader is old by design, so a lock that is named like one comes last in a
+    tie.
     """
     verdict, lock = finding
     waiters = finding.total_blocked_waiters
     # A late renewal or a long TTL is not the reason why others wait or give up.
     is_cause = lock is not None and verdict.kind not in _DELAYING_VERDICTS
-    # Suspects that are no findings yet may share one report, so they go by name.
+    # Suspects that are not yet findings may be grouped into one report, so sort them by name
+    # instead of by revision.
     holder = lock.lock.holder if lock and verdict.severity else None
     return (
         -verdict.severity,
@@ -341,7 +352,7 @@ def rank_finding(finding: Finding) -> tuple[int, ...]:
 
 
 def sort_findings(findings: Iterable[Finding]) -> list[Finding]:
-    """Sort findings by harm. A session leak follows the lock whose waiters leave the sessions."""
+    """Sort findings by harm, but put a session leak right after the lock whose waiters cause it."""
     ranked = sorted(findings, key=rank_finding)
     for index, (verdict, _) in enumerate(ranked):
         if verdict.lock is not None:
@@ -359,7 +370,8 @@ def rank_lock(report: LockReport) -> tuple[tuple[int, ...], bytes]:
     verdict = report.verdict
     if verdict.severity or verdict.kind is VerdictKind.SUSPECTED_LEAK:
         return rank_finding(Finding(verdict, report)), report.lock.name
-    # Other locks do no harm, and their rows should not move whenever a waiter comes or goes.
+    # The remaining locks are harmless. Ignore their waiters, so that rows do not move whenever a
+    # waiter comes or goes.
     return (1, SORT_POSITIONS[verdict.kind]), report.lock.name
 
 

@@ -32,11 +32,14 @@ class AcceptanceWithoutEffect(Struct, frozen=True):
 
 
 class CycleNote(Struct, frozen=True):
-    """The holders of some locks wait for each other, but that is no deadlock, or not yet."""
+    """The holders of some locks wait for each other, but this does not count as a deadlock."""
 
     locks: tuple[bytes, ...]
     is_excused: bool
-    """Each hold is within the limit of its own [[lock]]. Otherwise the cycle has not stood yet."""
+    """
+    True if each hold is within the limit of its own [[lock]] table. False if the cycle has not yet
+    lasted long enough.
+    """
 
 
 class UnmatchedTable(Struct, frozen=True):
@@ -46,7 +49,7 @@ class UnmatchedTable(Struct, frozen=True):
     written: bytes
     """The table's name or pattern."""
     missed: tuple[bytes, ...]
-    """The locks that it nearly matches, sorted. Only --force revokes them."""
+    """The locks that the table nearly matches, sorted. Revoking them requires --force."""
 
 
 class HistoryNotPruned(Struct, frozen=True):
@@ -75,19 +78,24 @@ class EarlierKey(Struct, frozen=True):
 
 
 class SamplesReused(Struct, frozen=True, kw_only=True):
-    """The report repeats what earlier runs sampled, instead of waiting for it again."""
+    """The report reuses samples from recent runs, instead of waiting for new keepalives."""
 
     since_at: float
     until_at: float
-    """When the oldest of those runs began and ended."""
+    """When the oldest of the reused runs ended. `since_at` is when it began."""
     holds: tuple[Hold, ...]
-    """The holds that were not watched for a new keepalive."""
+    """The holds for which this run did not wait for a new keepalive."""
     keepalive_ago_s: float | None
-    """Each of them had a keepalive within this time before the run ended; None without any."""
+    """
+    An upper bound on the time since the last keepalive of each of `holds`, as of the end of this
+    run; None if there are no such holds.
+    """
     leak: SessionLeak | None = None
-    """The session leak of those locks that was reported then, if this run listed no leases."""
+    """The session leak that a recent run reported for these locks, if this run listed no leases."""
     free_locks: tuple[tuple[bytes, bool], ...] = ()
-    """The locks that recent scans saw but that are free now, each with whether its TTL was long."""
+    """
+    The locks that recent scans saw but that are free now, as (name, whether its TTL was long).
+    """
 
 
 class SimilarPrefix(Struct, frozen=True, kw_only=True):
@@ -136,14 +144,14 @@ class KeyIsData(Struct, frozen=True):
 
 
 class UnleasedLockNames(Struct, frozen=True):
-    """Keys have a lock's name but no lease. Nothing else says that they are locks."""
+    """Some keys are named like locks but have no lease, and there is no other sign of a lock."""
 
     first: Lock
     key_count: int
 
 
 class SharedName(Struct, frozen=True):
-    """One client holds a name as a single key, and another as a queue of keys under it."""
+    """Two clients hold the same lock name: one as a single key, the other as a queue under it."""
 
     name: bytes
 
@@ -202,7 +210,8 @@ Note: TypeAlias = (
 
 def find_shared_names(reports: Sequence[LockReport]) -> list[SharedName]:
     """Find the first few names that two clients hold at once, because their layouts differ."""
-    # The locks of a report have one layout, so most runs have no single keys to look through.
+    # All locks in one report share a layout, so whole reports can be filtered out. Most runs are
+    # left with no single-key locks.
     single_keys = {
         lock.name: lock.holder.lease_id
         for lock in expand_locks(filter(_is_single_key, reports))
@@ -213,7 +222,7 @@ def find_shared_names(reports: Sequence[LockReport]) -> list[SharedName]:
     names = (
         lock.name
         for lock in expand_locks(queues if single_keys else ())
-        # A holder may also attach the data that it guards to its own lease.
+        # If both keys are on one lease, the single key is just the data that the holder guards.
         if lock.name in single_keys
         and lock.holder
         and lock.holder.lease_id != single_keys[lock.name]

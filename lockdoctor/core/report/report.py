@@ -114,7 +114,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     cached: tuple[CachedLocks, ...] = ()
     """The locks that were skipped because their verdicts cannot have changed."""
     instances: tuple[Instance, ...] = ()
-    """The cluster map; empty unless the whole cluster was scanned, and always for a check."""
+    """The cluster map; empty unless the whole cluster was scanned, and always empty for `check`."""
     ownerships: tuple[OwnershipPeriod, ...] = ()
     changes: tuple[ClusterChange, ...] = ()
     """The leader changes, ended registrations and disruptions of the last day, oldest first."""
@@ -123,11 +123,11 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     is_address_reused: bool = False
     """Whether an earlier run reached another cluster ID at this address."""
     resolved: tuple[ResolvedFinding, ...] = ()
-    """The earlier findings that this run is the first to see ended, or fixed."""
+    """The findings of earlier runs that this run is the first to see as ended or fixed."""
     unknown_turns: tuple[PastHold, ...] = ()
-    """The latest brief turns of some keys of unknown kind, for the history."""
+    """The latest short holds of some keys of unknown kind, to be stored in the history."""
     ended_holds: Mapping[Hold, PastHold] = {}
-    """The holds that this run found ended, and the reported ones that the history has kept."""
+    """The holds that this run found to have ended, plus the reported holds from the history."""
     keys: tuple[LockKey, ...] = ()
     """Every key in the last snapshots, including those of cached and ignored locks."""
     first_holds: frozenset[Hold] | None = None
@@ -143,7 +143,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process that an earlier run found behind each holder's lease."""
     session_facts: SessionFacts | None = None
-    """What the run itself saw of the keyless leases, for the runs that follow it."""
+    """What this run observed about the keyless leases, stored for follow-up runs."""
     previous_keyless_count: KeylessCount | None = None
     """An earlier count to compare the number of `sessions` with."""
     lease_count: int | None = None
@@ -167,7 +167,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def possible_locks(self) -> tuple[LockReport, ...]:
-        """The leased keys of unknown kind, if the run found no lock: they may be what was meant."""
+        """The leased keys of unknown kind, if no lock was found. The user may have meant these."""
         if self.lock_count or self.instances:
             return ()
         held = (lock for lock in self.lock_groups if not lock.is_released)
@@ -175,7 +175,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def unknown_rows(self) -> tuple[LockReport, ...]:
-        """The few keys of unknown kind that may be locks, unless `possible_locks` has them all."""
+        """A few keys of unknown kind that may be locks; empty if `possible_locks` is shown."""
         return () if self.possible_locks else select_unknown_rows(self.lock_groups)
 
     @property
@@ -185,7 +185,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def flagged_locks(self) -> tuple[LockReport, ...]:
-        """The locks that have a finding, worst first. None has equivalents."""
+        """The locks that have a finding, worst first. Each report covers just one lock."""
         return tuple(lock for lock in self.lock_groups if lock.has_finding)
 
     @property
@@ -204,7 +204,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def key_findings(self) -> tuple[Finding, ...]:
-        """The findings on the scanned keys. Those on keyless leases are about the whole cluster."""
+        """The findings on the scanned keys, excluding cluster-wide ones on keyless leases."""
         return tuple(
             finding for finding in self.located_findings if finding.lock or finding.verdict.key
         )
@@ -233,8 +233,9 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         """The verdicts that may be findings, accepted or not, most urgent first."""
         # This skips the many OK locks before their verdicts are wrapped and sorted.
         flagged = [lock for lock in self.lock_groups if lock.verdict.severity]
-        # A deadlock's verdict is on each of its locks, but names only the first. List it once:
-        # there, or on another if the report lacks that lock, as the report of `show` may.
+        # Every lock in a deadlock carries the same verdict, which names only the first lock. List
+        # the verdict once, under that lock. If the report does not include that lock, as can happen
+        # with `show`, list it under another lock of the deadlock.
         listed_on = {lock.lock.id: lock.lock.id for lock in flagged}
         candidates = [
             Finding(verdict, lock)
@@ -256,12 +257,12 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def reused(self) -> SamplesReused | None:
-        """What the report repeats from earlier runs; None if it sampled everything itself."""
+        """The note on samples reused from earlier runs; None if no samples were reused."""
         return next((note for note in self.notes if isinstance(note, SamplesReused)), None)
 
     @property
     def sampled_since(self) -> float:
-        """When the TTL histories begin: with this run, or with the one that it repeats."""
+        """When the TTL histories begin: at the start of this run, or of the run that it reuses."""
         return self.reused.since_at if self.reused else self.started_at
 
     @property
@@ -271,7 +272,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def unleased_names(self) -> UnleasedLockNames | None:
-        """The note on keys with a lock's name but no lease. No OK covers them."""
+        """The note on unleased keys that are named like locks. An OK does not cover them."""
         return next((note for note in self.notes if isinstance(note, UnleasedLockNames)), None)
 
     @property
@@ -284,8 +285,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         """
         Whether there are locks, and none of them could be classified.
 
-        False if one is undetermined only because it has not reached its limit yet: nothing failed
-        there.
+        False if any lock is undetermined only because it has not reached its limit yet, since that
+        is not a failure of the scan.
         """
         if not 0 < self.lock_count == self.undetermined_count:
             return False
@@ -319,12 +320,16 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def unjudged(self) -> Counter[bytes]:
-        """The number of leased keys of unknown kind in each directory. No OK covers them."""
+        """The number of unclassified leased keys per directory. An OK does not cover them."""
         return count_leased_keys(self.lock_groups)
 
     @cached_property
     def unjudged_keys(self) -> list[list[UnjudgedKey]]:
-        """Those keys by directory, the likeliest locks first; none if the table shows them."""
+        """
+        The unclassified leased keys by directory, with the likeliest locks first.
+
+        This is empty if the table already shows these keys as `possible_locks`.
+        """
         return [] if self.possible_locks else rank_leased_keys(self.lock_groups)
 
     @cached_property
@@ -369,8 +374,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
             for key in report.lock.keys
             if (trace := report.traces.get(key.lease_id)) and trace.renewals
         }
-        # Equivalent locks have no traces of their own, so each counts as many keepalives as the
-        # holder of the lock that stands for it.
+        # Equivalent locks have no traces of their own. Assume that each had as many keepalives as
+        # the holder of the lock that represents the group.
         for report in self.lock_groups:
             if report.equivalents and (trace := report.holder_trace) and trace.renewals:
                 by_lease |= {

@@ -18,13 +18,16 @@ from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.report.findings import LockReport, expand_in_order, expand_locks
 
 MAX_UNKNOWN_ROWS = 3
-"""How many keys of unknown kind get a row beside the recognized locks."""
+"""How many keys of unknown kind get a table row, in addition to the recognized locks."""
 
 MAX_KEYS_PER_DIRECTORY = 12
-"""A directory with more keys of unknown kind is a cache or a registry, and gets no rows."""
+"""
+A directory with more keys of unknown kind than this is probably a cache or a registry, so its keys
+get no rows.
+"""
 
 MAX_RANKED_KEYS = 1000
-"""How many keys are tested for the signs of a registration, which takes several regexes."""
+"""The maximum number of keys to test for signs of a registration. The test runs several regexes."""
 
 _NPM_LAYOUT = "single-key-empty"
 
@@ -32,7 +35,7 @@ _SLASH = re.compile(rb"/")
 
 
 class UnjudgedKey(NamedTuple):
-    """A leased key of unknown kind, with its age, at least."""
+    """A leased key of unknown kind, with a lower bound on its age."""
 
     lock: Lock
     age_s: float
@@ -87,8 +90,9 @@ def rank_leased_keys(locks: Iterable[LockReport]) -> list[list[UnjudgedKey]]:
     """
     Return the leased keys of unknown kind by directory, oldest first in each.
 
-    The directories whose keys have the fewest neighbors come first, because registrations come in
-    crowds. A neighbor counts once for each directory that it shares, so near ones count more.
+    The directories whose keys have the fewest neighbors come first, because registrations usually
+    come in large groups. A neighbor is counted once for each ancestor directory that it shares with
+    the key, so close neighbors weigh more.
     """
     by_directory: dict[bytes, list[UnjudgedKey]] = defaultdict(list)
     for report in filter(_is_unjudged, locks):
@@ -111,8 +115,8 @@ def rank_likely_locks(locks: Iterable[Lock]) -> Iterator[Lock]:
     """
     Yield the leased keys of unknown kind that do not look like registrations, likeliest lock first.
 
-    Keys with the empty value of npm's etcd3 come first, then those with few neighbors, then the
-    oldest.
+    Keys with an empty value, as npm's etcd3 writes for its locks, come first. Ties go to the keys
+    with the fewest neighbors, and then to the oldest.
     """
     by_directory: dict[bytes, list[Lock]] = defaultdict(list)
     for lock in locks:
@@ -129,7 +133,7 @@ def rank_likely_locks(locks: Iterable[Lock]) -> Iterator[Lock]:
 
 
 def select_unknown_rows(reports: Iterable[LockReport]) -> tuple[LockReport, ...]:
-    """Return a report for each of the likeliest locks of unknown kind that stayed all the run."""
+    """Return reports for the likeliest locks among the unknown keys that lasted the whole run."""
     steady = [
         report
         for report in filter(_is_unjudged, reports)
@@ -144,7 +148,7 @@ def select_unknown_rows(reports: Iterable[LockReport]) -> tuple[LockReport, ...]
 def select_traced_keys(
     unknown_rows: Sequence[LockReport], possible_locks: Sequence[LockReport]
 ) -> Sequence[LockReport]:
-    """Return the keys of unknown kind whose process and code --local and --source look for."""
+    """Return the keys of unknown kind for which --local and --source look up process and code."""
     first = (report.for_lock(lock) for lock, report in expand_in_order(possible_locks))
     return (
         unknown_rows or select_unknown_rows(possible_locks) or list(islice(first, MAX_UNKNOWN_ROWS))
@@ -153,9 +157,10 @@ def select_traced_keys(
 
 def pick_key_to_declare(locks: Iterable[Lock]) -> Lock | None:
     """
-    Return the first key of unknown kind that may be a lock, or else the first possible leader.
+    Choose a key of unknown kind to suggest declaring: a possible lock, or else a possible leader.
 
-    A key that looks like a registration is never proposed: as a lock, it would be revoked next.
+    A key that looks like a registration is never suggested. Declared as a lock, it would look
+    leaked, and the user's next step would be to revoke it.
     """
     leader = None
     for lock in locks:
@@ -178,5 +183,9 @@ def directory_of(key: bytes) -> bytes:
 
 
 def list_ancestors(directory: bytes) -> list[bytes]:
-    """Return /a/ and /a/b/ for /a/b/. The root is listed only for itself."""
+    """
+    Return a directory and its ancestors, except the root: /a/ and /a/b/ for /a/b/.
+
+    For the root directory itself, return just the root.
+    """
     return [directory[: slash.end()] for slash in _SLASH.finditer(directory, 1)] or [directory]

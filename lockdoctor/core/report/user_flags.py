@@ -19,8 +19,8 @@ def repeat_value(value: object) -> str:
     """
     Return a flag's value for a later command, or FILE if only this process can read it.
 
-    The flag stays, because without its config the command could reach another cluster, or ignore
-    what the file protects.
+    The flag is kept with a placeholder rather than dropped. Without its config file, the command
+    could connect to another cluster, or ignore the protections that the file sets.
     """
     return "FILE" if is_descriptor_path(str(value)) else str(value)
 
@@ -33,17 +33,17 @@ class UserFlags(Struct, frozen=True):
     limits: tuple[str, ...] = ()
     """The limit flags from the command line, with their values."""
     policy: Policy | None = None
-    """Decides which of those flags apply to a lock; None if all do."""
+    """The policy that determines which limit flags apply to a lock; None if they all do."""
     prefixes: tuple[str, ...] = ()
     """The prefixes from the command line, shell-quoted; empty if they came from a file."""
     portable: tuple[str, ...] = ()
-    """Flags for both programs that reach the cluster without this environment or config file."""
+    """Connection flags for lockdoctor and etcdctl that work without this environment or config."""
     configured: tuple[str, ...] = ()
-    """Flags that reach the cluster through the config file, from any directory; may be empty."""
+    """Connection flags that use the config file and work from any directory; may be empty."""
     is_portable: bool = False
-    """The commands are for another account or host, without our history and secrets."""
+    """Whether the commands are for another account or host, which lacks our history and secrets."""
     credentials: str = ""
-    """What such an account needs in order to log in, as a noun phrase; empty if nothing."""
+    """What that account needs in order to log in, as a noun phrase; empty if it needs nothing."""
     config: str | None = None
     """The absolute path of the config file in use, if there is one; FILE for a pipe."""
     is_in_project: bool = False
@@ -60,9 +60,10 @@ class UserFlags(Struct, frozen=True):
 
     def for_page(self) -> UserFlags:
         """
-        Like `for_other_machine`, but with the config file, and as short as that allows.
+        Like `for_other_machine`, but connect through the config file if possible.
 
-        Without the file's limits and kinds, a command would judge a lock unlike the page does.
+        That makes the command shorter. It also applies the file's limits and kinds, without which
+        the command could classify a lock differently than the page does.
         """
         return replace(self.for_other_machine(), lockdoctor=self.configured or self.portable)
 
@@ -70,8 +71,9 @@ class UserFlags(Struct, frozen=True):
         """
         Return the flags for a command that names a lock.
 
-        There a flag wins over the lock's [[lock]] table. So the flags that lost to it in this run
-        are left out, or the command could call a declared job leaked.
+        In such a command, a flag overrides the lock's [[lock]] table. So drop the flags that the
+        table overrode in this run. Otherwise the suggested command could report a declared job as
+        leaked.
         """
         if self.policy is None:
             return self
@@ -88,14 +90,15 @@ class UserFlags(Struct, frozen=True):
 
     def for_other_keys(self) -> UserFlags:
         """
-        Return the flags for a command that reaches keys that this run was not asked about.
+        Return the flags for a command that covers keys outside the scope of this run.
 
-        A --kind or a limit that fits one lock would make leaks of registrations and leaders.
+        --kind and the limits are dropped. They were chosen for certain locks, and could make
+        registrations and leaders elsewhere look leaked.
         """
         return replace(self, limits=())
 
     def for_several_locks(self) -> UserFlags:
-        """Return the flags for a prefix or a cycle: no limits, if those were given for one lock."""
+        """Return the flags for a command on several locks, without limits meant for one lock."""
         return self.for_other_keys() if self.policy and self.policy.named_locks else self
 
     def without(self, flag: str) -> UserFlags:
