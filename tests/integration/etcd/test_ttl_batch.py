@@ -449,7 +449,7 @@ def test_exhausted_stream_ids_open_a_new_connection() -> None:
             settings = ConnectionSettings(endpoints=(address,))
             cluster = await connect(settings, SystemClock(), math.inf)
             first = [a async for a in cluster.read_leases([LeaseId(IDS[0])], with_keys=False)]
-            (pipe,) = cluster._leases._dependencies.pool._connections
+            (pipe,) = cluster._leases.pool._connections
             pipe._calls._writer.next_stream = h2.MAX_INT31 - 8
             rest = [a async for a in cluster.read_leases(map(LeaseId, IDS[1:]), with_keys=False)]
             await cluster.close()
