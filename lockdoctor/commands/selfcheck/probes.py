@@ -182,9 +182,7 @@ async def _find_any_lease(connection: Connection, prefix: bytes) -> LeaseId:
     start, end = prefix_range(prefix)
     request = rpc.RangeRequest(key=start, range_end=end, limit=MAX_KEYS_SEARCHED, revision=LATEST)
     action = f"read the keys under {quote_key(prefix)}"
-    response = await connection.call(
-        lambda member: member.kv.Range, request, action, KeyRange(prefix)
-    )
+    response = await connection.read_range(request, action, KeyRange(prefix))
     return LeaseId(next((key.lease for key in response.message.kvs if key.lease), NO_LEASE))
 
 

@@ -49,7 +49,7 @@ def connection_to(cluster: FakeCluster, clock: FakeClock) -> type:
                 for endpoint in self.endpoints
             ]
 
-        async def call(self, _method: object, request: Any, *_: object) -> Any:
+        async def read_range(self, request: Any, *_: object) -> Any:
             """Answer the one Range of `selfcheck`."""
             keys = (await cluster.keys(request.key)).keys
             kvs = [SimpleNamespace(lease=key.lease_id) for key in keys]

@@ -9,7 +9,7 @@ import pytest
 from lockdoctor.core.locks.plain_keys import MAX_PLAIN_KEYS
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.errors import ClusterError
-from lockdoctor.etcd.connection.connection import Connection, KeyRange, Method, Response
+from lockdoctor.etcd.connection.connection import Connection, KeyRange, Response
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.protos import LATEST
 from lockdoctor.etcd.range_reader import (
@@ -38,11 +38,9 @@ class CompactingConnection(Connection):
         self._writer = writer
         self._key = key
 
-    async def call(
-        self, method: Method, request: Any, what: str, keys: KeyRange | None = None
-    ) -> Response:
+    async def read_range(self, request: Any, what: str, keys: KeyRange) -> Response:
         """Read a page, then compact if it was the first page of a read."""
-        answer = await super().call(method, request, what, keys)
+        answer = await super().read_range(request, what, keys)
         if what.startswith("read the keys"):
             self.pages.append(len(answer.message.kvs))
         if getattr(request, "revision", None) == LATEST and self._left:

@@ -14,7 +14,7 @@ from lockdoctor.errors import (
     ClusterTimeoutError,
     ClusterUnreachableError,
 )
-from lockdoctor.etcd.connection.connection import Connection, KeyRange, Method, Response
+from lockdoctor.etcd.connection.connection import Connection, Method, Response
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.etcd.throttle import RateLimiter
 from lockdoctor.etcd.ttl_batch import LeaseReader
@@ -37,11 +37,9 @@ class ScriptedConnection(Connection):
         self._fake_clock = clock
         self._errors = errors
 
-    async def call(
-        self, method: Method, request: Any, what: str, keys: KeyRange | None = None
-    ) -> Response:
+    async def call(self, method: Method, request: Any, what: str) -> Response:
         """Respond after a delay."""
-        del method, keys
+        del method
         asked_at = self._fake_clock.now()
         self._outstanding += 1
         self.most_outstanding = max(self.most_outstanding, self._outstanding)
