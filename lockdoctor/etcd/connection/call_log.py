@@ -139,6 +139,6 @@ def _log_call(method: str, endpoint: Endpoint, outcome: str, started_at: float) 
     message, which may repeat it.
     """
     # Log only host and port: the endpoint as the user wrote it could contain a secret.
-    address = one_line(endpoint.target.removeprefix("dns:///"))
+    address = one_line(endpoint.address)
     took_ms = (_now() - started_at) * 1000
     LOG.info("%s at %s: %s after %.1f ms", method, address, outcome, took_ms)

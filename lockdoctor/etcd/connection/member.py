@@ -81,7 +81,7 @@ class Member:
 
 def _channel(endpoint: Endpoint, tls: TlsSettings, options: Options, relay: TlsRelay | None) -> Any:
     if relay is not None:
-        authority = ("grpc.default_authority", endpoint.target.removeprefix("dns:///"))
+        authority = ("grpc.default_authority", endpoint.address)
         return grpc.aio.insecure_channel(relay.target, options=[*options, authority])
     if not endpoint.uses_tls:
         return grpc.aio.insecure_channel(endpoint.target, options=options)
