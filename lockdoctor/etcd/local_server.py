@@ -224,10 +224,9 @@ def _spawn(command: list[str], log: IO[bytes]) -> subprocess.Popen[bytes]:
     """Start etcd in its own session, where a terminal's Ctrl-C does not reach it."""
     # etcd also reads its flags from ETCD_* variables, and the user's must not apply here.
     environment = {
-        name: value for name, value in os.environ.items() if not name.startswith("ETCD_")
-    }
-    environment |= {
-        name: value for name, value in os.environ.items() if name == "ETCD_UNSUPPORTED_ARCH"
+        name: value
+        for name, value in os.environ.items()
+        if not name.startswith("ETCD_") or name == "ETCD_UNSUPPORTED_ARCH"
     }
     try:
         return subprocess.Popen(
