@@ -9,7 +9,8 @@ import re
 import stat
 import sys
 import tempfile
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Mapping
+from itertools import takewhile
 from pathlib import Path
 from typing import TextIO
 
@@ -77,7 +78,8 @@ def make_state_directory(path: Path) -> tuple[Path, ...]:
     parent = resolve_links(path).parent
     if parent != resolve_links(state_directory(os.environ)):
         return ()
-    created = tuple(reversed(list(_missing_directories(parent))))
+    missing = takewhile(lambda directory: not directory.exists(), (parent, *parent.parents))
+    created = tuple(reversed(list(missing)))
     for directory in created:
         directory.mkdir(mode=0o700, exist_ok=True)
     return created
@@ -102,13 +104,6 @@ def create_for_directory_owner(path: Path) -> None:
             file = os.open(path.name, os.O_WRONLY | os.O_CREAT | os.O_EXCL, 0o600, dir_fd=directory)
             stack.callback(os.close, file)
             os.fchown(file, owner.st_uid, owner.st_gid)
-
-
-def _missing_directories(directory: Path) -> Iterator[Path]:
-    """Yield a directory and its ancestors, innermost first, until one of them exists."""
-    while not directory.exists():
-        yield directory
-        directory = directory.parent
 
 
 _FILE_TYPE_NAMES = {
