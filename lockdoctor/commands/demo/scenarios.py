@@ -23,9 +23,8 @@ The Go client's default is 60s.
 """
 
 JOB_S = 0.05
-IDLE_S = 1.0
 LONG_JOB_S = 0.8
-SHORT_IDLE_S = 0.2
+IDLE_S = 0.2
 REQUEST_INTERVAL_S = 0.5
 REQUEST_TIMEOUT_S = 2.5
 
@@ -90,11 +89,9 @@ def _fixed_handler(client: LockClient, name: bytes) -> None:
     session.close()
 
 
-def start_worker(
-    client: LockClient, name: bytes, job_s: float = JOB_S, idle_s: float = IDLE_S
-) -> None:
+def start_worker(client: LockClient, name: bytes) -> None:
     """Start a healthy worker that repeatedly locks, works and unlocks, all in one session."""
-    client.run(partial(_run_jobs, client, Mutex(client.open_session(TTL_S), name), job_s, idle_s))
+    client.run(partial(_run_jobs, client, Mutex(client.open_session(TTL_S), name)))
 
 
 def start_election(client: LockClient, name: bytes) -> None:
@@ -104,10 +101,7 @@ def start_election(client: LockClient, name: bytes) -> None:
 
 
 HEALTHY_WORKLOADS: Mapping[bytes, Starter] = MappingProxyType(
-    {
-        b"invoices": partial(start_worker, job_s=LONG_JOB_S, idle_s=SHORT_IDLE_S),
-        b"leader": start_election,
-    }
+    {b"invoices": start_worker, b"leader": start_election}
 )
 """The healthy workloads, by lock name relative to the prefix."""
 
@@ -130,7 +124,7 @@ def run_workloads(
         yield service
 
 
-def _run_jobs(client: LockClient, mutex: Mutex, job_s: float, idle_s: float) -> None:
-    while mutex.lock() and client.pause(job_s):
+def _run_jobs(client: LockClient, mutex: Mutex) -> None:
+    while mutex.lock() and client.pause(LONG_JOB_S):
         mutex.unlock()
-        client.pause(idle_s)
+        client.pause(IDLE_S)
