@@ -30,10 +30,6 @@ class Times(NamedTuple):
         return title if self.is_relative else f"{title} ({zone_label()})"
 
 
-DATES = Times(now=0.0)
-"""Dates, for a listing that does not otherwise depend on the current time."""
-
-
 def choose_times() -> Times:
     """Return how to show times on standard output."""
     return Times(SystemClock().now(), is_relative=sys.stdout is not None and sys.stdout.isatty())

@@ -10,7 +10,7 @@ from typing import Any, TextIO
 from rich.console import RenderableType
 from rich.text import Text
 
-from lockdoctor.commands.history.times import DATES, Times, choose_times
+from lockdoctor.commands.history.times import Times, choose_times
 from lockdoctor.commands.journal.options import EntryFlags, ListFlags
 from lockdoctor.commands.revoke.render import RESULT_STYLES
 from lockdoctor.core.formatting import (
@@ -31,7 +31,7 @@ from lockdoctor.core.formatting import (
 from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, hex_id
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
+from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.options.formats import FormatFlags, ListFormatFlags, OutputFormat
 from lockdoctor.options.run import JournalFlags
 from lockdoctor.output.csv import write_rows
@@ -77,11 +77,7 @@ def _describe_subject(intent: Intent) -> str:
 
 
 def render_entry_list(
-    shown: Sequence[Entry],
-    total: int,
-    notes: Iterable[str],
-    user_flags: UserFlags = NO_USER_FLAGS,
-    times: Times = DATES,
+    shown: Sequence[Entry], total: int, notes: Iterable[str], user_flags: UserFlags, times: Times
 ) -> Iterator[RenderableType]:
     """Render the table of `journal list`; `total` is the number of entries in the journal."""
     yield _JournalTable(_build_columns(shown, times)) if shown else Text("The journal is empty.")
@@ -139,7 +135,7 @@ def _format_actor(intent: Intent) -> str:
 
 
 def render_entry(
-    entry: Entry, notes: Iterable[str], user_flags: UserFlags = NO_USER_FLAGS, times: Times = DATES
+    entry: Entry, notes: Iterable[str], user_flags: UserFlags, times: Times
 ) -> Iterator[RenderableType]:
     """Render one entry for `journal show`, with the command that reverses it."""
     intent = entry.intent

@@ -23,6 +23,7 @@ from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.model.history_rows import Stored, StoredRun
 from lockdoctor.core.model.verdict import Severity
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS
 from lockdoctor.remediation.plan.journal_entry import Entry, Reason
 from tests.support.factories.output import page
 from tests.support.factories.reports import NOON, a_key, an_intent, an_outcome
@@ -55,11 +56,11 @@ def _long_history() -> Stored:
 
 
 def journal(entries: Iterable[Entry], total: int, *notes: str) -> str:
-    return page(render_entry_list(tuple(entries), total, notes))
+    return page(render_entry_list(tuple(entries), total, notes, NO_USER_FLAGS, Times(now=0.0)))
 
 
 def entry(shown: Entry) -> str:
-    return page(render_entry(shown, []))
+    return page(render_entry(shown, [], NO_USER_FLAGS, Times(now=0.0)))
 
 
 KEYS = (a_key(), a_key(b"/app/config", value=b"v", lease_id=NO_LEASE))

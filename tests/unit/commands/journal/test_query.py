@@ -7,8 +7,10 @@ from collections.abc import Sequence
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.commands.history.times import Times
 from lockdoctor.commands.journal.query import render_entry, render_entry_list
 from lockdoctor.core.locks.actions import Result
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS
 from lockdoctor.remediation.plan.journal_entry import Entry, Reason
 from tests.support.factories.output import page
 from tests.support.factories.reports import a_key, an_intent, an_outcome
@@ -19,11 +21,16 @@ UNFINISHED = Entry(an_intent("bbbb"), None)
 
 
 def render_list(*shown: Entry, total: int | None = None, notes: Sequence[str] = ()) -> str:
-    return page(render_entry_list(shown, len(shown) if total is None else total, notes), 100)
+    return page(
+        render_entry_list(
+            shown, len(shown) if total is None else total, notes, NO_USER_FLAGS, Times(now=0.0)
+        ),
+        100,
+    )
 
 
 def entry_text(entry: Entry, width: int = 80) -> str:
-    return page(render_entry(entry, []), width)
+    return page(render_entry(entry, [], NO_USER_FLAGS, Times(now=0.0)), width)
 
 
 def test_list_suggests_show_for_an_unknown_outcome() -> None:
@@ -55,4 +62,8 @@ def test_list_drops_columns_before_it_shortens_a_lock_name(length: int) -> None:
     name = "/".ljust(length, "x")
     entry = Entry(replace(DONE.intent, locks=(name.encode(),)), DONE.outcome)
 
-    assert page(render_entry_list([entry], 1, ()), 80).splitlines()[1].startswith(f"{name} ")
+    assert (
+        page(render_entry_list([entry], 1, (), NO_USER_FLAGS, Times(now=0.0)), 80)
+        .splitlines()[1]
+        .startswith(f"{name} ")
+    )

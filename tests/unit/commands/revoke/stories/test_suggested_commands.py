@@ -10,6 +10,7 @@ from pathlib import Path
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.commands.history.times import Times
 from lockdoctor.commands.journal.query import render_entry
 from lockdoctor.commands.revoke.next_commands import RevokeSuggestions
 from lockdoctor.commands.revoke.options import RevokeFlags
@@ -322,7 +323,9 @@ def test_hostile_paths_and_keys_survive_shell_quoting(seed):
     assert select_prefixes(scanning, ()) == (raw + b"/",)
 
     entry = Entry(an_intent("5f", keys=(a_key(), a_key(raw))), an_outcome("5f"))
-    restore = flags_of(*pasted(page(render_entry(entry, (), user_flags)).splitlines()[-1]))
+    restore = flags_of(
+        *pasted(page(render_entry(entry, (), user_flags, Times(now=0.0))).splitlines()[-1])
+    )
     assert list(map(os.fsencode, restore["flags"].only)) == [raw]
     assert (restore["entry"].entry, restore["journal"].journal) == ("5f", path)
 
