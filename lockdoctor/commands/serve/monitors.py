@@ -56,14 +56,10 @@ class ClusterSource:
     """The only field that is compared. If a reload leaves it equal, the scan keeps running."""
     live_states: Callable[[StopRequest], AsyncIterator[LiveState]] = field(compare=False)
     """Connects to the cluster, and yields its state until a stop is requested."""
-    viewers: ViewerTracker = field(compare=False, default_factory=ViewerTracker)
-    load_lock_history: Callable[[int, bytes | None], LockHistory] = field(
-        compare=False, default=lambda _cluster_id, _lock: LockHistory()
-    )
+    viewers: ViewerTracker = field(compare=False)
+    load_lock_history: Callable[[int, bytes | None], LockHistory] = field(compare=False)
     """Returns what the history has recorded about a lock, or all locks, of a cluster ID."""
-    load_fleet: Callable[[], Sequence[FleetCluster] | None] = field(
-        compare=False, default=lambda: None
-    )
+    load_fleet: Callable[[], Sequence[FleetCluster] | None] = field(compare=False)
     """Returns every cluster in the history, which all sources share; None without a history."""
 
 
