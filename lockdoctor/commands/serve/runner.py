@@ -37,25 +37,19 @@ def run_serve(flags: ServeFlags) -> ExitStatus:
     load = partial(load_setup, flags, make_config_reader(flags), clock)
     setup = load(may_ask=True)
     reloader = Reloader(setup, partial(load, may_ask=False))
+
+    async def serve_with_sighup(listener: socket.socket) -> None:
+        asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reloader.request)
+        await serve(reloader, listener, clock, stop, flags.max_series, flags.public_url)
+
     with closing(listen(flags.listen)) as listener:
         log_to_stderr("lockdoctor.commands.serve")
         for warning in startup_warnings(setup.web, setup.web_file) if setup.web_file else ():
             logger.warning("%s", safe(warning))
         scheme = "https" if setup.web.tls else "http"
         print_message(f"Serving {scheme}://{_format_address(listener)}/")
-        SignalAwareRunner(stop).run(_serve_with_sighup(reloader, listener, clock, stop, flags))
+        SignalAwareRunner(stop).run(serve_with_sighup(listener))
     return ExitStatus.INTERRUPTED
-
-
-async def _serve_with_sighup(
-    reloader: Reloader,
-    listener: socket.socket,
-    clock: SystemClock,
-    stop: StopRequest,
-    flags: ServeFlags,
-) -> None:
-    asyncio.get_running_loop().add_signal_handler(signal.SIGHUP, reloader.request)
-    await serve(reloader, listener, clock, stop, flags.max_series, flags.public_url)
 
 
 def _format_address(listener: socket.socket) -> str:
