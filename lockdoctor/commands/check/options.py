@@ -83,13 +83,6 @@ class ReportFlags:
         "--changes", "Print only what appeared, escalated or resolved; for cron.", False
     )
     quiet: bool = option("-q --quiet", "Print nothing if the status is OK.", False)
-
-
-@dataclass(frozen=True, kw_only=True)
-class NotifyFlags:
-    """The notification options."""
-
-    heading: ClassVar[str] = ReportFlags.heading
     notify: list[str] = option(
         "--notify URL",
         "Notify when a finding appears, escalates or resolves; repeatable. [LOCKDOCTOR_NOTIFY]",
@@ -125,7 +118,6 @@ class CheckFlags(
     StatusFlags,
     TreatFlags,
     ReportFlags,
-    NotifyFlags,
     LookupFlags,
     HistoryFlags,
     JournalFlags,
