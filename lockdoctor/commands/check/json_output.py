@@ -8,7 +8,6 @@ from typing import TextIO
 from lockdoctor.commands.check.health import (
     AnyCheckResult,
     CheckOutcome,
-    CheckResult,
     ClusterChecks,
     FailedCheck,
 )
@@ -85,17 +84,13 @@ def _check_json(check: AnyCheckResult) -> Json:
     if isinstance(check, FailedCheck):
         placeholders: Json = {"is_first": None, "metrics": None, "alarms": []}
         return {**common, **placeholders, "problems": [safe(check.reason)], "treatment": None}
-    return {**common, **_result_fields(check)}
-
-
-def _result_fields(result: CheckResult) -> Json:
-    """Return the fields of the `check` object that need a completed scan."""
     return {
-        "is_first": result.is_first_run,
-        "metrics": {name: round_to_ms(value) for name, value in result.metrics.by_name.items()},
-        "alarms": [_exceeded_limit_json(exceeded) for exceeded in result.exceeded_limits],
-        "problems": [safe(problem) for problem in result.problems],
-        "treatment": _remediation_json(result.remediation) if result.remediation else None,
+        **common,
+        "is_first": check.is_first_run,
+        "metrics": {name: round_to_ms(value) for name, value in check.metrics.by_name.items()},
+        "alarms": [_exceeded_limit_json(exceeded) for exceeded in check.exceeded_limits],
+        "problems": [safe(problem) for problem in check.problems],
+        "treatment": _remediation_json(check.remediation) if check.remediation else None,
     }
 
 
