@@ -13,6 +13,7 @@ from urllib.parse import urlsplit
 from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import Health
 from lockdoctor.commands.check.notify.chat_text import defuse, inline_code
+from lockdoctor.commands.check.notify.findings import Audience
 from lockdoctor.commands.check.notify.messages import MAX_BODY_CHARS, format_chat, format_title
 from lockdoctor.commands.check.notify.model import Alert, Message
 from lockdoctor.commands.check.notify.payloads import alerts_json, webhook_json
@@ -117,10 +118,7 @@ class Destination:
     """The name to show in errors. It contains no secret from the URL."""
     id: str
     """A hash of the URL, under which the history records what was sent."""
-    is_for_people: bool = False
-    """Whether people read it (chat, mail). They get a message per incident, not one per change."""
-    auto_resolves: bool = False
-    """Whether it resolves an alert that is not sent again, as Alertmanager does."""
+    audience: Audience
     send: Callable[[Message, float], Sequence[Alert]] = field(repr=False)
     """
     Sends a message, and returns the alerts that fit into it.
@@ -140,7 +138,8 @@ def parse_destination(url: str) -> Destination:
     scheme, _, rest = url.partition("+")
     if scheme not in {"webhook", "alertmanager"}:
         name, send = _apprise_sender(url)
-        return Destination(name=name, id=digest(url.encode()), is_for_people=True, send=send)
+        people = Audience(is_people=True, wants_events=True)
+        return Destination(name=name, id=digest(url.encode()), audience=people, send=send)
     try:
         address = parse_address(rest, "--notify")
     except ConfigError:
@@ -151,7 +150,7 @@ def parse_destination(url: str) -> Destination:
     return Destination(
         name=f"{scheme} {urlsplit(address.display_url).netloc}",
         id=digest(url.encode()),
-        auto_resolves=is_alertmanager,
+        audience=Audience(is_people=False, wants_events=True, wants_repeats=is_alertmanager),
         send=partial(_send_alerts if is_alertmanager else _send_webhook, address),
     )
 

@@ -8,13 +8,13 @@ import time
 from collections.abc import Mapping, Sequence
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import CheckOutcome
 from lockdoctor.commands.check.job import Job
 from lockdoctor.commands.check.notify.deduplication import Claim, RecordStore, Topic, list_topics
 from lockdoctor.commands.check.notify.delivery import Destination, parse_destination
-from lockdoctor.commands.check.notify.findings import Audience
 from lockdoctor.commands.check.notify.model import Alert, Change, Event, Message, make_note
 from lockdoctor.commands.check.options import CheckFlags
 from lockdoctor.config.file import Config
@@ -85,17 +85,12 @@ class Notifier(Struct, frozen=True, kw_only=True):
         self, target: Destination, job: Job, check: CheckOutcome, cluster: str, deadline: float
     ) -> None:
         """Send one destination a message for each cluster that has changes."""
-        audience = Audience(
-            is_people=target.is_for_people,
-            wants_failures=self.with_unknown,
-            wants_events=True,
-            wants_repeats=target.auto_resolves,
-        )
+        audience = replace(target.audience, wants_failures=self.with_unknown)
         sent_count = 0
         with RecordStore(job) as store:
             for topic in list_topics(job, check, cluster, target.id, audience, SystemClock().now()):
                 # Alertmanager is exempt from the limit: it would resolve the alerts left out.
-                if not target.auto_resolves and sent_count == MAX_MESSAGES:
+                if not audience.wants_repeats and sent_count == MAX_MESSAGES:
                     break
                 sent_count += _send_changes(target, job, topic, store, deadline)
 
