@@ -293,11 +293,13 @@ def _offer_prefixes(
         # It can be wider than this run. One that the role cannot read would fail every check.
         request = replace(build_scan_request(run), prefixes=(prefix,), window_s=0.0)
         try:
-            report = execute_scan(run, request).report
+            result = execute_scan(run, request)
         except ClusterError as error:
             show(out, f"\n{coverage.describe_gap(subject)} {safe(str(error))}")
             continue
-        show(out, *coverage.describe_prefix(prefix, subject, report))
+        if result.by_signal:
+            raise KeyboardInterrupt
+        show(out, *coverage.describe_prefix(prefix, subject, result.report))
         if dialog is None or dialog.confirm("Add this prefix?"):
             yield prefix
 

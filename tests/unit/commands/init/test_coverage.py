@@ -5,10 +5,12 @@ import shlex
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Scope
+from lockdoctor.scan.bootstrap import execute_scan
 from tests.support.commands.incident import put, unwrapped
 
 FILE = Path("lockdoctor.toml")
@@ -265,3 +267,19 @@ def test_prefix_that_the_role_cannot_read_is_not_added(incident):
 
     assert (prefixes(), tables()) == (["/other/"], {"/orders/*": LIMIT})
     assert "cron will not check it" in unwrapped(screen)
+
+
+def test_signal_during_the_scan_of_an_offered_prefix_changes_nothing(incident, monkeypatch):
+    config = '[[prefix]]\nprefix = "/other/"\n'
+    FILE.write_text(config)
+    incident.lock("/jobs/a")
+    scans = []
+
+    def interrupt_second_scan(run, request):
+        scans.append(execute_scan(run, request))
+        return replace(scans[-1], by_signal=len(scans) == 2)
+
+    monkeypatch.setattr("lockdoctor.commands.init.runner.execute_scan", interrupt_second_scan)
+    incident.run("init /jobs/a/ --max-hold 5m --write")
+
+    assert (len(scans), incident.status, FILE.read_text()) == (2, 130, config)
