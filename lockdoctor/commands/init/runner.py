@@ -352,10 +352,8 @@ def _list_cron_steps(
     """
     flags, report, wider = run.flags, survey.report, survey.wider
     has_file = file.path.is_file() or file.path.is_fifo()
-    config, configured = (
-        replace(config, file=file.path if has_file else None),
-        _list_prefixes(config),
-    )
+    config = replace(config, file=file.path if has_file else None)
+    configured = _list_prefixes(config)
     policy = clusters.select_cluster(config, flags, os.environ).build_policy(flags.limits())
     warnings = "\n".join(coverage.list_silent_leaks(survey.families, policy))
     steps = [Instruction(warnings)] if warnings else []
