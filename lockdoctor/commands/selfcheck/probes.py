@@ -7,7 +7,7 @@ import contextlib
 import re
 import ssl
 from collections.abc import AsyncIterator, Sequence
-from datetime import datetime, timezone
+from datetime import timezone
 from email.utils import parsedate_to_datetime
 
 from msgspec.structs import replace
@@ -139,18 +139,14 @@ def clock_ahead_s(
     and `answered_at`. Return None if it is missing or invalid.
     """
     match = _DATE_HEADER.search(response)
+    if match is None:
+        return None
     try:
-        date = parsedate_to_datetime(match[1].decode("ascii")) if match else None
+        date = parsedate_to_datetime(match[1].decode("ascii"))
     except (ValueError, IndexError):
         return None
-    if date is None:
-        return None
-    server_s = _as_utc(date).timestamp()
+    server_s = date.replace(tzinfo=date.tzinfo or timezone.utc).timestamp()
     return server_s - answered_at, server_s + 1 - asked_at
-
-
-def _as_utc(date: datetime) -> datetime:
-    return date if date.tzinfo else date.replace(tzinfo=timezone.utc)
 
 
 async def _try_scan_steps(
