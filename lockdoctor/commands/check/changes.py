@@ -1,4 +1,8 @@
-"""`check --changes`: print only what changed since the last output, so that cron rarely mails."""
+"""
+`check --changes`: print only what changed since the last output.
+
+Cron mails whatever a job prints, so this sends one mail per change instead of one per check.
+"""
 
 from __future__ import annotations
 
@@ -34,7 +38,11 @@ from lockdoctor.errors import ConfigError, HistoryError
 from lockdoctor.runtime.terminal import write_output
 
 CLAIM_S = 30.0
-"""How long other checks leave a change to this one. Printing takes far less."""
+"""
+How long a check reserves the alerts that it prints, so that no overlapping check prints them.
+
+Printing takes far less time than this.
+"""
 
 NO_RECORD = "This cannot be recorded, so every check that is not OK prints it."
 
@@ -45,26 +53,41 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
     """Prints the incidents that changed since its last output."""
 
     is_terminal: bool = False
-    """A terminal has its own record, so that trying the cron line does not use up a mail."""
+    """
+    Whether stdout is a terminal.
+
+    Runs on a terminal keep their own record of what was printed. Otherwise, trying the cron line by
+    hand would mark an alert as sent, and cron would never mail it.
+    """
     program: str = PROGRAM
-    """How the printed commands start lockdoctor. Root's PATH lacks a user's pipx directory."""
+    """
+    The command that starts lockdoctor in suggested commands, usually its full path.
+
+    Root may run a command from a mail, and root's PATH does not include the cron user's pipx
+    directory.
+    """
     warnings: io.StringIO = field(default_factory=io.StringIO)
-    """The config file's warnings, and what the run wrote to standard error in `hold_warnings`."""
+    """Warnings to print: those of the config file, and the stderr that `hold_warnings` captured."""
 
     def add_warnings(self, warnings: Sequence[str]) -> None:
-        """Have some warnings printed once."""
+        """Queue warnings for `print_changes`, which prints them once instead of on every check."""
         self.warnings.writelines(f"{safe(warning)}\n" for warning in warnings)
 
     @contextlib.contextmanager
     def hold_warnings(self) -> Iterator[None]:
-        """Collect standard error, which cron mails too, so that each warning is printed once."""
+        """
+        Capture stderr during the block, so that `print_changes` can print each warning only once.
+
+        Cron mails stderr too, so a repeated warning would otherwise cause a mail from every check.
+        """
         if sys.stderr.isatty():
             yield
             return
         try:
             with contextlib.redirect_stderr(self.warnings):
                 yield
-        finally:  # what came too late for `print_changes`, such as its own failure
+        # Pass on anything written after `print_changes` read the buffer, such as its own error.
+        finally:
             with contextlib.suppress(OSError):
                 sys.stderr.write(self.warnings.getvalue())
 
@@ -73,11 +96,14 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
         Print the changes of each cluster, and return whether there were any.
 
         Raises:
-            BrokenPipeError, OutputError: As for `write_output`. The next check prints them again.
+            BrokenPipeError, OutputError: Stdout cannot be written. The next check prints the
+                changes again.
         """
         topics = list(list_topics(job, check, cluster, "", _READERS, at))
         is_single = not isinstance(check, ClusterChecks)
-        index = -1 if is_single else 0  # the only cluster, or else the command line
+        # Attach the warnings to the cluster's topic. With --all-clusters, they belong to no single
+        # cluster, so attach them to the command line's topic, which comes first.
+        index = -1 if is_single else 0
         topics[index] = self._with_warnings(topics[index])
         if self.is_terminal:
             topics = [
@@ -95,7 +121,7 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
                 try:
                     claims.append(Claim(store, job, topic, at + CLAIM_S))
                     messages.append(claims[-1].message)
-                except HistoryError as error:  # noqa: PERF203  # one per cluster
+                except HistoryError as error:  # noqa: PERF203  # runs once per cluster
                     messages.append(_build_unrecorded_message(job, topic))
                     remark = f"{NO_RECORD} {safe(str(error))}"
             messages = [_join(*messages)] if is_single else messages
@@ -112,7 +138,7 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
                 told = [alert for text in texts for alert in text.told]
             finally:
                 for claim in claims:
-                    # If they cannot be recorded as printed, the next check prints them again.
+                    # If the alerts cannot be recorded as sent, the next check prints them again.
                     with contextlib.suppress(HistoryError):
                         claim.release(told)
         return bool(due)
@@ -143,13 +169,24 @@ def build_change_printer(flags: CheckFlags) -> ChangePrinter:
 
 
 def _build_unrecorded_message(job: Job, topic: Topic) -> Message:
-    """Return everything that a check has to say, unless that is only warnings."""
+    """
+    Build the message to print when the record of sent alerts is unavailable.
+
+    Without the record, every finding counts as new. If there are only notes, such as config
+    warnings, the message has no alerts, so that a healthy cluster does not cause a mail from every
+    check.
+    """
     plan = plan_alerts(AlertRecord(), topic.seen, job.repeat_s)
     is_ok = all(alert.lead.severity is Health.OK for alert in plan.alerts)
     return build_message(job, topic, plan._replace(alerts=[]) if is_ok else plan)
 
 
 def _join(*messages: Message) -> Message:
-    """Join the command line's message with that of its only cluster, which comes last."""
+    """
+    Merge the alerts of several messages into the last one.
+
+    A check of one cluster has two messages: one for errors of the command line, such as a broken
+    config file, and then one for the cluster.
+    """
     alerts = sorted((alert for message in messages for alert in message.alerts), key=rank_alert)
     return replace(messages[-1], alerts=alerts)

@@ -1,4 +1,8 @@
-"""The IDs of jobs, findings and destinations. Histories store them, so they must never change."""
+"""
+Hash the IDs of jobs, findings and destinations.
+
+The history stores these IDs, so the hash must never change.
+"""
 
 from __future__ import annotations
 

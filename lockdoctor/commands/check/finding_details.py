@@ -1,4 +1,4 @@
-"""Render a finding's block as plain lines, for plugin output, mails and webhooks."""
+"""Render a finding's details as plain lines, for plugin output, mails and webhooks."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ from lockdoctor.output.messages.findings import finding_context
 from lockdoctor.output.messages.steps import Step, line_steps
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
-"""Verdicts whose description is written for them, instead of quoting their reason."""
+"""Verdicts with a custom description. Other verdicts are described by quoting their evidence."""
 _SUMMARIZED_EVIDENCE = (Held, LimitSource, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
 """The evidence types that the description of a leak, deadlock or blocked queue already states."""
 
@@ -33,7 +33,7 @@ def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
 
 
 def describe_in_full(block: Block) -> list[str]:
-    """Return what is wrong, and the evidence for it."""
+    """Return a finding's description, followed by its evidence, as lines."""
     return [*block.describe().splitlines(), *_evidence_lines(block.finding, block.report)]
 
 
@@ -41,7 +41,8 @@ def _evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
     """Yield the affected lease, and the evidence that the finding's description does not state."""
     verdict = finding.verdict
     holder = finding.lock.lock.holder if finding.lock else None
-    # The lease of a blocked queue's verdict is that of its first waiter, which is not at fault.
+    # A blocked-queue verdict carries the lease of the first waiter, which is not at fault. Show the
+    # holder's lease instead.
     is_blocked = verdict.kind is VerdictKind.BLOCKED_QUEUE
     if holder and holder.has_lease and (is_blocked or verdict.leases == (holder.lease_id,)):
         yield f"The holder's lease is {hex_id(holder.lease_id)}."
@@ -52,10 +53,11 @@ def _evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
     if verdict.kind in _KINDS_WITH_OWN_DESCRIPTION:
         summarized = _SUMMARIZED_EVIDENCE
     elif isinstance(leak := verdict.reason, SessionLeak):
-        summarized = (SessionsGrew,)  # a second count would seem to contradict the first
-        if not (leak.rate_per_s or leak.locks):  # it would only repeat the headline's count
+        # Both facts count sessions, and two different counts would look like a contradiction.
+        summarized = (SessionsGrew,)
+        if not (leak.rate_per_s or leak.locks):  # without these, it only repeats the headline
             summarized += (SessionLeak,)
-    # The description of any other verdict quotes its reason, so skip that.
+    # If nothing is summarized, the description quotes the verdict's reason, so do not repeat it.
     facts = (fact for fact in verdict.evidence if summarized or fact != verdict.reason)
     context = set(finding_context(finding, report))
     sentences = (fact.sentence() for fact in facts if not isinstance(fact, summarized))
@@ -63,7 +65,11 @@ def _evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
 
 
 def block_lines(block: Block, steps: Sequence[Step] | None = None) -> list[str]:
-    """Return a block's holder, code and fix, then its steps or the given ones."""
+    """
+    Return the Holder, Code and Fix lines of a finding, followed by its next steps.
+
+    If `steps` is given, it replaces the block's own steps.
+    """
     known = line_steps((*block.holder, *block.code))
     return [format_step(step) for step in (*known, *(block.steps if steps is None else steps))]
 
@@ -75,7 +81,7 @@ def format_step(step: Step) -> str:
 
 
 def login_lines(block: Block) -> Iterator[str]:
-    """Say what another account needs in order to run a block's commands, if anything."""
+    """Yield a line that names the etcd credentials needed to run the suggested commands, if any."""
     flags = block.report.user_flags
     if flags.is_portable and flags.credentials and any(step.command for step in block.steps):
         yield f"These commands need {safe(flags.credentials)}."

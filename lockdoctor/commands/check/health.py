@@ -66,7 +66,7 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
     remediation: UnattendedResult | None = None
     """What --treat did after the scan. It does not affect the status."""
     policy: Policy = field(default_factory=Policy)
-    """The settings that the locks were judged by."""
+    """The limits and other settings that were used to classify the locks."""
     acceptances: Sequence[Acceptance] = ()
 
     @cached_property
@@ -83,12 +83,12 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def is_first_run(self) -> bool:
-        """Return whether there is no earlier run to compare with, so that little can be proven."""
+        """Return whether there is no earlier run to compare with. A first run can prove little."""
         return not self.report.past_runs
 
     @property
     def failures(self) -> tuple[CoverageGap, ...]:
-        """Return the coverage gaps that an error caused. They may hide findings."""
+        """Return the parts of the scan that failed with an error. They may hide findings."""
         return tuple(gap for gap in self.report.coverage_gaps if gap.is_failure)
 
     @property
@@ -105,8 +105,9 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
         """
         Return the findings that count toward the status.
 
-        In a first run only proven findings count; an unproven one can wait for the next run. A
-        deadlock always counts, because it replaces the proven leaks that it explains.
+        In a first run, only proven findings count; an unproven one can wait for the next run. A
+        deadlock always counts: it is reported in place of the leaks of the locks involved, and
+        those may be proven.
         """
         return tuple(
             finding
@@ -132,7 +133,11 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def is_partial(self) -> bool:
-        """Return whether the result may be missing findings. An error after the scan hides none."""
+        """
+        Return whether the result may be missing findings.
+
+        An error after the scan, such as a failed notification, does not make the result partial.
+        """
         lacks_earlier_run = self.is_first_run and self.first_run_unknown
         prefix_looks_mistyped = bool(self.report.similar_prefixes)
         has_failed = bool(self.failures or self.report.interrupted)

@@ -1,4 +1,8 @@
-"""The identity of a job: one cron line or timer, with its own record of what it has told."""
+"""
+Identify a job: one cron line or timer that runs `check`.
+
+Each job keeps its own record of the notifications that it has sent.
+"""
 
 from __future__ import annotations
 
@@ -38,19 +42,22 @@ def identify_job(
     history: HistoryLocation | None,
 ) -> str:
     """
-    Return the ID of the job that checks some prefixes of one cluster.
+    Return the ID of the job that checks the given prefixes of one cluster.
 
-    Limits are no part of it, so they can be edited while an incident is open.
+    Limits are not part of the ID, so changing --max-hold does not lose track of open incidents.
 
     Args:
-        config: The config file in use. Its links are not followed: a Kubernetes ConfigMap and a
-            deploy to a new directory both change their target.
-        cluster: The name in that file, if there is one. The endpoints may then change.
+        config: The config file in use. Symlinks are not resolved, because their target changes with
+            each update of a Kubernetes ConfigMap, or each deploy to a new directory.
+        cluster: The cluster's name in the config file, if it has one. The name then replaces the
+            endpoints in the ID, so that they can be edited.
         endpoints: The endpoints, or the domain of --discovery-srv.
-        prefixes: Those of the command line. Adding a [[prefix]] for its limit makes no new job.
+        prefixes: The prefixes on the command line. Prefixes in the config file are left out, so
+            that adding a [[prefix]] table to set a limit does not change the ID.
     """
     addresses = sorted(map(_normalize_endpoint, endpoints))
-    # Each host that shares a history has its own 127.0.0.1.
+    # Hosts can share a PostgreSQL history, and 127.0.0.1 is a different etcd on each of them. So
+    # the ID of a job with a loopback endpoint includes the hostname.
     is_local = isinstance(history, DatabaseAddress) and any(map(_is_loopback, addresses))
     words = (
         os.path.abspath(config) if config else "",  # noqa: PTH100  # resolve() follows links
@@ -78,22 +85,43 @@ def _is_loopback(address: str) -> bool:
 
 
 class Job(Struct, frozen=True, kw_only=True):
-    """Whose incidents a run speaks of, and where it records what it has told."""
+    """One cron line: its identity, its settings, and where it records the alerts it has sent."""
 
     id: str
-    """Identifies the command line, for what belongs to no cluster, such as a broken config."""
+    """
+    The ID of the command line.
+
+    Errors that belong to no cluster, such as a broken config file, are recorded under this ID.
+    """
     clusters: Mapping[str, str] = {}
-    """The job's ID for each cluster's name, "" if it has none. Empty until the config is read."""
+    """
+    The job ID for each cluster, by cluster name; an unnamed cluster has the key "".
+
+    Empty until the config file has been read.
+    """
     file_id: str = ""
-    """If the config's [connection] gives the endpoints, an ID that outlasts an edit of them."""
+    """
+    A job ID that stays the same when the endpoints in the config's [connection] are edited.
+
+    Empty if the endpoints come from anywhere else, such as a flag.
+    """
     history: HistoryLocation | None = None
-    """None with --no-history, if the setting that names it is broken, or until a pipe is read."""
+    """
+    Where the history is stored.
+
+    None with --no-history, if the history setting is invalid, or if the config file is a pipe that
+    has not been read yet.
+    """
     spare: Path | None = None
-    """The file that takes the records while the history cannot; None with --no-history."""
+    """
+    A fallback file for alert records, used while the history is unusable.
+
+    None with --no-history.
+    """
     host: str = ""
-    """This host's name, if other hosts can share the history."""
+    """This host's name if the history is in PostgreSQL, which hosts can share; otherwise empty."""
     old_id: str = ""
-    """How lockdoctor 0.5.0 identifies this command line for --changes."""
+    """The ID under which lockdoctor 0.5.0 stored this command line's state for --changes."""
     repeat_s: float = NOTIFY_REPEAT_S
     page_url: str | None = None
 
@@ -103,8 +131,9 @@ def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
     config = find_config(flags.config, environ)
     named = os.fsencode(str(flags.history or environ.get("LOCKDOCTOR_HISTORY", "")))
     history = None
-    with contextlib.suppress(LockdoctorError, OSError):  # the check meets it too, and reports it
-        # A pipe, as from <(sops -d FILE), can be read once, and the check needs it.
+    with contextlib.suppress(LockdoctorError, OSError):  # the check reports the same error later
+        # If the config file is a pipe, as with <(sops -d FILE), it can be read only once. Leave
+        # that read to the check itself.
         if named or not (config and config.is_fifo()):
             history = resolve_scan_history(flags, environ, config)
     line = identify_job(
@@ -114,7 +143,8 @@ def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
         _list_given_prefixes(flags),
         history,
     )
-    # Two lines that differ only in their history must not meet in the spare file.
+    # Two cron lines that differ only in --history have the same ID, so give each its own fallback
+    # file.
     spare = f"alerts{'-' + digest(named)[:8] if named else ''}.sqlite3"
     old_words = (
         *("changes", "", flags.config, flags.cluster, flags.endpoints, flags.discovery_srv),
@@ -132,7 +162,7 @@ def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
 
 
 def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[str, str]) -> Job:
-    """Return the job with its clusters, and the config file's history and notifications."""
+    """Return the job with its per-cluster IDs, and the config's history and [notify] settings."""
     history = None
     with contextlib.suppress(LockdoctorError):  # the check reports it
         history = resolve_scan_history(flags, environ, config)
@@ -149,11 +179,14 @@ def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[s
         endpoints = values.get("endpoints") or ConnectionSettings().endpoints
         if "discovery_srv" in values:
             endpoints = [values["discovery_srv"] + values.get("discovery_srv_name", "")]
-        # If the line says what to check, a config that is only found adds just limits. `init`
-        # writes one during an incident, whose RESOLVED must still follow.
+        # If the command line gives the prefixes, an auto-discovered config only adds limits, so it
+        # is left out of the ID. Otherwise, running `init` during an incident would create a config
+        # file, change the ID, and lose that incident's RESOLVED message.
         file = config.file if is_config_named or name or not prefixes else None
         clusters[name or ""] = identify_job(file, name, endpoints, prefixes, history)
-        # Every <(command) has the same path. Hosts may have other clusters in files of one path.
+        # `file_id` needs a path that identifies the file, and every <(command) has the same path,
+        # such as /dev/fd/63. The ID also includes the hostname, because the same path can hold the
+        # config of a different cluster on another host.
         is_lasting = file is not None and not is_descriptor_path(str(file))
         has_address = config.connection.keys() & {"endpoints", "discovery_srv"}
         if is_lasting and has_address and not (name or _list_given_addresses(flags, environ)):
@@ -171,7 +204,7 @@ def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[s
 
 
 def _list_given_addresses(flags: CheckFlags, environ: Mapping[str, str]) -> list[str]:
-    """Return the endpoints and domains from flags and variables, which override the config's."""
+    """Return the endpoints and SRV domains that flags or environment variables give."""
     given = (flags.endpoints, flags.discovery_srv, *map(environ.get, _SELECTING_VARIABLES[1:]))
     return list(filter(None, given))
 
@@ -183,5 +216,5 @@ def _name_host(history: HistoryLocation | None) -> str:
 def _list_given_prefixes(flags: CheckFlags) -> tuple[bytes, ...]:
     try:
         return select_prefixes(flags, ())
-    except ConfigError:  # the config file has them, or the check reports the error
+    except ConfigError:  # the prefixes are in the config file, or the check reports the error
         return ()

@@ -104,7 +104,7 @@ def _exceeded_limit_json(exceeded: ExceededLimit) -> Json:
 
 
 def _remediation_json(unattended: UnattendedResult) -> Json:
-    """Return the `treatment` object: what --treat released, what it spared, and any failure."""
+    """Return the `treatment` object: the locks that --treat freed or skipped, and any failure."""
     return {
         "count": unattended.action_count,
         "treated": list(map(_treated_json, unattended.results)),

@@ -35,7 +35,7 @@ class Metrics(Struct, frozen=True, kw_only=True):
     accepted: int
     """Verdicts of WARNING or worse that an [[accept]] entry silences."""
     treated: int
-    """Locks that --treat released in this run, including those with an unknown outcome."""
+    """Locks that --treat freed in this run, including attempts with an unknown outcome."""
     sessions: int | None
     """Keyless leases, cluster-wide. None if the leases could not be listed."""
     oldest_hold_s: float
@@ -65,7 +65,7 @@ LONG_HOLD_VERDICTS = frozenset(
         VerdictKind.STALLED_HOLDER,
     }
 )
-"""The verdicts that say that a lock is held for too long."""
+"""The verdicts for a lock that has been held too long."""
 
 METRIC_NAMES = (
     *("locks", "held", "waiters", "leaked", "findings", "accepted"),
@@ -83,7 +83,7 @@ def compute_metrics(report: Report, took_s: float, treated: int = 0) -> Metrics:
 
     Args:
         took_s: The duration of the whole run, including the time to connect.
-        treated: How many locks --treat released after the scan.
+        treated: How many locks --treat freed after the scan.
     """
     return Metrics(
         locks=report.lock_count,
@@ -129,7 +129,7 @@ def oldest_hold_s(locks: Sequence[LockReport], cached: Sequence[CachedLocks]) ->
 
 
 def _is_held_as_lock(report: LockReport) -> bool:
-    """Return whether a lock is held, and both it and its holder's key are of the kind `lock`."""
+    """Return whether a lock is held, and is not an election or a registration."""
     lock = report.lock
     return (
         lock.kind is Kind.LOCK

@@ -109,9 +109,10 @@ def _report_lines(report: Report) -> Iterator[str]:
     yield from (
         f"Not classified: {describe_undetermined(group)}"
         for group in report.undetermined_groups
-        if group.reason is not UndeterminedReason.LEASE_GONE  # a busy lock, between two requests
+        # Skip locks whose lease ended between two requests. That is normal for a busy lock.
+        if group.reason is not UndeterminedReason.LEASE_GONE
     )
-    # The waiters behind a leader are its standbys, which are meant to wait.
+    # Do not suggest inspecting an election: its waiters are standbys, which are meant to wait.
     queued = (lock.lock for lock in report.recognized_groups if lock.lock.waiters)
     locks = (lock for lock in queued if lock.kind is Kind.LOCK and not has_leader_word(lock.name))
     contended = next(locks, None)

@@ -60,7 +60,7 @@ class StatusFlags:
 
 @dataclass(frozen=True, kw_only=True)
 class ReportFlags:
-    """The formats and destinations of the result."""
+    """The formats and destinations of the result, including notifications."""
 
     heading: ClassVar[str] = "Output"
     format: str = option(
@@ -97,7 +97,7 @@ class ReportFlags:
 
 @dataclass(frozen=True, kw_only=True)
 class TreatFlags:
-    """Whether leaked locks are released."""
+    """Whether to free leaked locks."""
 
     heading: ClassVar[str] = RUN_HEADING
     treat: bool = option("--treat", "Release leaked locks where lockdoctor.toml allows it.", False)
@@ -105,7 +105,7 @@ class TreatFlags:
 
 @dataclass(frozen=True, kw_only=True)
 class ExpiryFlags(MetricsFlags):
-    """Where a check reads the leader's count of expired leases."""
+    """The metrics flags. A check reads the number of expired leases from etcd's metrics."""
 
     heading: ClassVar[str] = RUN_HEADING
 

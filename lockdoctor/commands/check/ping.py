@@ -18,7 +18,7 @@ IGNORED_PINGS = {
     b"OK (not found)": "the service has no such check. Fix --ping-url",
     b"OK (rate limited)": "it exceeded the service's rate limit",
 }
-"""The bodies with which healthchecks.io drops a ping although its status is 200, and why."""
+"""Responses with which healthchecks.io ignores a ping despite HTTP 200, and their meanings."""
 
 
 class Ping:

@@ -1,4 +1,4 @@
-"""Find the command that starts this lockdoctor from cron or sudo, whose PATH may not lead to it."""
+"""Find a command that starts this lockdoctor from cron or sudo, where it may not be in PATH."""
 
 from __future__ import annotations
 
@@ -11,19 +11,24 @@ PROGRAM = "lockdoctor"
 """The first word of a suggested command."""
 
 _PROGRAM_WORD = re.compile(rf"(?:^|(?<=\| )){PROGRAM}(?= )")
-"""Matches that word, also after a pipe. The quoted arguments of a command contain no bar."""
+"""
+Matches "lockdoctor" at the start of a command, or after a pipe.
+
+Suggested commands escape any | in their arguments, so a literal | is always a pipe.
+"""
 
 
 def with_program(command: str, program: str) -> str:
-    """Return a suggested command that starts lockdoctor in another way, such as by its path."""
+    """Replace "lockdoctor" in a suggested command with `program`, such as its full path."""
     return _PROGRAM_WORD.sub(lambda _: program, command)
 
 
 def find_program() -> list[str]:
-    """Return the words that start this lockdoctor without the help of PATH."""
+    """Return the command, as a list of words, that starts this lockdoctor without using PATH."""
     script = shutil.which(sys.argv[0]) if Path(sys.argv[0]).name.startswith("lockdoctor") else None
     if script is None:
         return [sys.executable, "-m", "lockdoctor"]
-    # The single file finds its Python in PATH. Symlinks stay: an upgrade may change their target.
+    # The .pyz build looks up Python in PATH, so name the interpreter explicitly. Symlinks are not
+    # resolved, because an upgrade may change their target.
     path = str(Path(script).absolute())
     return [sys.executable, path] if script.endswith(".pyz") else [path]

@@ -2,8 +2,10 @@
 Render a check's result as Prometheus gauges, for node_exporter's textfile collector.
 
 Labels never name a key or a lease: those change constantly, and each would add a time series. Only
-locks with a finding are named, up to a limit. The labels of the whole check, such as the cluster,
-also tell textfiles apart; node_exporter drops a second one whose metrics have the same labels.
+locks with a finding are named, up to a limit.
+
+Labels that apply to the whole check, such as `cluster`, also keep the textfiles of different checks
+apart. If two files have the same metric with the same labels, node_exporter drops one.
 """
 
 from __future__ import annotations
@@ -43,18 +45,18 @@ RESERVED_LABELS = frozenset({"alarm", "prefix", "result", "severity", "verdict"}
 """The label names that the gauges use themselves, and that --label therefore cannot set."""
 
 MAX_LOCK_SERIES = 100
-"""How many findings of one cluster get a time series that names their lock, and so an alert."""
+"""How many findings per cluster get their own time series, with the lock's name as a label."""
 
 
 class LockFinding(NamedTuple):
-    """A finding about a lock, as its time series describes it."""
+    """The labels and values of the time series for one finding on a lock."""
 
     prefix: str
     lock: str
     verdict: str
     severity: Severity
     rank: int
-    """1 for the lock's worst finding, which is the one that alerts; 2 for its next, and so on."""
+    """1 for the lock's worst finding, 2 for the next, and so on. Only rank 1 triggers an alert."""
     held_s: float
 
 
@@ -91,8 +93,8 @@ def _add_check(gauges: CheckGauges, check: AnyCheckResult, labels: Mapping[str, 
     gauges.add(check, labels)
     gauges.set("duration_seconds", "Duration of the last check.", check.took_s)
     if isinstance(check, CheckResult) and "lock" not in labels:  # --label lock=... is allowed
-        # Waiters come and go, but the oldest holds stay the oldest: they keep their series from one
-        # check to the next.
+        # Within each severity, export the longest holds. Unlike the number of waiters, that order
+        # is stable, so the same locks keep their series from one check to the next.
         findings = lock_findings(check.report)
         findings.sort(key=lambda finding: (-finding.severity, -finding.held_s, finding.lock))
         for finding in findings[:MAX_LOCK_SERIES]:
@@ -121,7 +123,7 @@ class CheckGauges:
             self._add_report(check)
 
     def add_lock_finding(self, finding: LockFinding, labels: Mapping[str, str]) -> None:
-        """Add the series that names a finding's lock. `labels` are those of its cluster."""
+        """Add the time series for one finding on a lock. `labels` are the labels of its cluster."""
         own = {
             "prefix": finding.prefix,
             "lock": finding.lock,
@@ -138,7 +140,7 @@ class CheckGauges:
         self.set_last_run(at)
 
     def set_last_run(self, at: float) -> None:
-        """Set when the cluster that was added last was checked, with or without success."""
+        """Set the time of the last check, even a failed one, for the cluster added last."""
         self.set("last_run_timestamp_seconds", "Start of the last check.", at)
 
     def _add_report(self, result: CheckResult) -> None:
@@ -209,13 +211,13 @@ class CheckGauges:
             self.set("accepted", help_text, counts[prefix, kind], prefix=prefix, verdict=kind.value)
 
     def set(self, name: str, help_text: str, value: float, **labels: str) -> None:
-        """Set a gauge, labeled with the cluster that was added last and with `labels`."""
+        """Set a gauge, with the labels of the most recently added cluster plus `labels`."""
         self.set_labeled(name, help_text, value, {**self._labels, **labels})
 
     def set_labeled(
         self, name: str, help_text: str, value: float, labels: Mapping[str, str]
     ) -> None:
-        """Set a gauge with exactly these labels, which may be none."""
+        """Set a gauge with exactly the given labels, which may be empty."""
         if name not in self._gauges:
             self._gauges[name] = Gauge(
                 f"lockdoctor_{name}", help_text, labels, registry=self._registry

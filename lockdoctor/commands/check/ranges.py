@@ -21,7 +21,7 @@ class Range(Struct, frozen=True, kw_only=True):
     high: float = math.inf
     alerts_inside: bool = False
     text: str
-    """The range as text, which perfdata repeats."""
+    """The range in its text form, for the perfdata."""
 
     def should_alert(self, value: float) -> bool:
         """Return whether a value should raise an alert. Both bounds are part of the range."""

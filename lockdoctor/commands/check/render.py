@@ -39,11 +39,12 @@ def _check_parts(check: CheckOutcome) -> Iterator[RenderableType]:
 
 
 def _report_parts(result: AnyCheckResult) -> Iterator[RenderableType]:
-    """Yield the output of `scan` for one cluster, with what --treat did as its first notes."""
+    """Yield the output of `scan` for one cluster, with the actions of --treat as notes."""
     if isinstance(result, CheckResult):
         treated = tuple(describe_unattended(result.remediation)) if result.remediation else ()
         yield Text("")
         report = build_shown_report(result)
-        # A write is never left out, and must not displace a finding. Its note takes about 3 lines.
+        # Every action of --treat must be shown without pushing a finding off the screen, so allow
+        # about three more lines for each.
         view = View(height=DEFAULT_VIEW.height + 3 * len(treated))
         yield from scan_parts(replace(report, notes=(*treated, *report.notes)), view)

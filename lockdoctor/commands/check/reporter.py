@@ -58,7 +58,7 @@ _LABEL_NAME = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
 
 
 class _Printing(enum.Enum):
-    """What became of the output for stdout."""
+    """Whether the result was printed to stdout."""
 
     NOT_DUE = enum.auto()
     PRINTED = enum.auto()
@@ -74,10 +74,10 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
     """The (format, path) of each output file."""
     ping: Ping | None = None
     job: Job | None = None
-    """Set for --changes and --notify, which remember what they have told."""
+    """Identifies the record of sent alerts. Set only with --changes or --notify."""
     notifier: Notifier | None = None
     changes: ChangePrinter | None = None
-    """With --changes, it takes the place of `stdout_format`."""
+    """The printer for --changes. If it is set, `stdout_format` is not used."""
     is_quiet: bool = False
     cluster: str = ""
     """The `cluster` label of every metric: the cluster's name, or else its endpoints."""
@@ -91,12 +91,16 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
         return bool(set(map(CheckFormat, formats)) - {CheckFormat.NAGIOS, CheckFormat.PROMETHEUS})
 
     def with_alerts(self, flags: CheckFlags) -> CheckReporter:
-        """Return the reporter with its job and its notifier, neither of which needs the config."""
+        """Return a copy with the job and the notifier. Neither needs the config file."""
         notifier = _load_notifier(flags)
         return replace(self, job=self.job or (notifier and load_job(flags)), notifier=notifier)
 
     def with_config(self, flags: CheckFlags, config: Config) -> CheckReporter:
-        """Return the reporter for a check that is set up. Its failures then belong to a cluster."""
+        """
+        Return a copy whose job knows the clusters and settings of the config file.
+
+        From then on, a failure is recorded for its cluster instead of for the command line.
+        """
         if self.job is None:
             return self
         from lockdoctor.commands.check.job import add_clusters  # noqa: PLC0415  # only with alerts
@@ -107,7 +111,7 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
 
     @contextlib.contextmanager
     def running(self) -> Iterator[None]:
-        """Enclose a check and its report: send the start ping, and hold back repeated warnings."""
+        """Wrap a whole run: send the start ping and, with --changes, capture stderr."""
         if self.ping:
             self.ping.start()
         with self.changes.hold_warnings() if self.changes else contextlib.nullcontext():
@@ -135,18 +139,21 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
             check = self._write_to_file(output_format, path, check)
         check, printing = self._write_to_stdout(check)
         status = ExitStatus.INTERRUPTED if by_signal else check.health.value
-        # A warning can stay open for weeks. If it kept the dead man's switch down, nobody would
-        # hear that the checks have stopped. A failed notification has made the check UNKNOWN.
+        # If mail or a notification reports the WARNING, ping the monitoring service with OK. A
+        # warning can stay open for weeks. If the service showed a failure all that time, nobody
+        # would notice when the checks stopped running. A failed notification is not hidden by this,
+        # because it makes the status UNKNOWN.
         is_sent = self.notifier or (self.changes and printing is not _Printing.FAILED)
         pinged = Health.OK.value if is_sent and status == Health.WARNING.value else status
         ping_error = self.ping.end(pinged, status_line(check)) if self.ping else None
-        # Without other output, this error alone would make cron send a mail.
+        # Report a failed ping only along with other output. Otherwise it would make cron send a
+        # mail.
         if ping_error and printing is not _Printing.NOT_DUE:
             print_message(ping_error)
         return status
 
     def _write_to_file(self, output_format: str, path: Path, check: CheckOutcome) -> CheckOutcome:
-        """Write the result to a file, and return it with the error added if that failed."""
+        """Write the result to a file, and return it. If the write fails, its error is added."""
         try:
             kind = _FILE_KINDS[CheckFormat(output_format)]
             write_file(path, kind, partial(self._write, output_format, check))
@@ -177,7 +184,11 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
             write_check(check, out, width=width, color=should_use_color(out, os.environ))
 
     def _write_to_stdout(self, check: CheckOutcome) -> tuple[CheckOutcome, _Printing]:
-        """Print the result if it is due. Return it with any error added, and how that went."""
+        """
+        Print the result, unless --quiet or --changes suppresses it.
+
+        Return the result, with the error added if the write failed, and whether it was printed.
+        """
         try:
             if self.changes and self.job:
                 now = SystemClock().now()
@@ -212,14 +223,14 @@ def build_reporter(flags: ReportFlags) -> CheckReporter:
 
 
 def load_job(flags: CheckFlags) -> Job:
-    """Return the job of a command line, importing the code of alerts only then."""
+    """Return the job of a command line. The import is deferred, as most checks need no job."""
     from lockdoctor.commands.check.job import build_job  # noqa: PLC0415
 
     return build_job(flags, os.environ)
 
 
 def _load_notifier(flags: CheckFlags) -> Notifier | None:
-    """Return a notifier if notifications are configured, importing their code only then."""
+    """Return the notifier, or None if no URL is set. The slow import happens only with a URL."""
     if not (flags.notify or os.environ.get("LOCKDOCTOR_NOTIFY")):
         return None
     from lockdoctor.commands.check.notify.notifier import build_notifier  # noqa: PLC0415  # loads an HTTP client

@@ -65,7 +65,11 @@ class _Check:
     def __init__(self, flags: CheckFlags, reporter: CheckReporter) -> None:
         self._flags = flags
         self._reporter = replace(reporter, cluster=flags.cluster or "")
-        """It learns its job and cluster as the setup proceeds, and reports a failure with those."""
+        """
+        The reporter, which gets its job and its cluster step by step during setup.
+
+        If setup fails, the failure is reported with whatever is known by then.
+        """
         self._clock = SystemClock()
         self._started_at = self._clock.now()
         self._by_signal = False
@@ -111,7 +115,8 @@ class _Check:
     def _check_all(self, config: Config, limits: MetricLimits) -> ClusterChecks:
         """Check up to --parallel clusters at a time. A failure affects only its own cluster."""
         clusters = split_by_cluster(self._flags, config)
-        # A mistake that every cluster would meet is one failure, that of the job.
+        # Validate the settings that all clusters share first, so that an error in them is reported
+        # once and not for each cluster.
         select_prefixes(self._flags, config.tables)
         resolve_scan_history(self._flags, os.environ, config)
         self._reporter = self._reporter.with_config(self._flags, config)
@@ -223,7 +228,7 @@ class _BroadcastStop(StopRequest):
         self._children: list[StopRequest] = []
 
     def create_child(self) -> StopRequest:
-        """Return a stop request for one cluster's scan, which this one will trigger."""
+        """Return a stop request for one cluster's scan. It fires when this request does."""
         self._children.append(StopRequest())
         return self._children[-1]
 

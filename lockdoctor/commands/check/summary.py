@@ -75,7 +75,7 @@ class _Suspect(NamedTuple):
 
     lock: Lock
     number: int
-    """How many locks it stands for."""
+    """How many locks the group contains; 1 for a single lock."""
     held_s: float
     queue: str
     """The waiters as text, such as "2 waiters"."""
@@ -97,7 +97,8 @@ def describe_failure(check: AnyCheckResult) -> str:
     """Say why a check failed or is incomplete, without its findings."""
     if isinstance(check, FailedCheck):
         return shorten_middle(safe(check.reason), MAX_WIDTH)
-    # An error of the history says what failed, and is the same for reading and for storing.
+    # A history error is a complete sentence, so it needs no "could not scan". Reading and saving
+    # can fail with the same error, so list it only once.
     of_history = [gap for gap in check.failures if gap.what in {Part.HISTORY, Part.OWN_RUN}]
     parts = [
         *dict.fromkeys(reason_text(gap.why).rstrip(".") for gap in of_history),
@@ -124,16 +125,18 @@ def finding_summary(finding: Finding, report: Report) -> str:
 
     headline = build_headline(drop_sampled_count(finding), report)
     if hold := summarize_hold(finding):
-        # Scripts match "/my-lock/ leaked: held", so this line has no verb.
+        # Drop the "is" of "is leaked", because users' scripts match the text "/my-lock/ leaked:
+        # held".
         headline = headline._replace(predicate=headline.predicate.removeprefix("is "), reason=hold)
     return str(headline)
 
 
 def build_shown_report(result: CheckResult) -> Report:
     """
-    Return the report to print under the status line, which must not contradict it.
+    Return the report to print under the status line, adjusted to agree with that line.
 
-    A finding that does not count toward the status becomes a note, without a severity or steps.
+    A finding that does not count toward the status, such as an unproven one in a first run, becomes
+    a note without a severity or next steps.
     """
     report = result.report
     confirmed = {id(finding.verdict) for finding in result.effective_findings}
@@ -167,12 +170,20 @@ def build_shown_report(result: CheckResult) -> Report:
 
 
 def drop_sampled_count(finding: Finding) -> Finding:
-    """Leave out the give-ups in old revisions. Each check samples others, so the count jumps."""
+    """
+    Return a finding without its count of waiters that gave up in old revisions.
+
+    Each check samples different revisions, so the count would jump from one message to the next.
+    """
     return Finding(finding.verdict, finding.lock and replace(finding.lock, gave_up_earlier=0))
 
 
 def summarize_hold(finding: Finding) -> str | None:
-    """Say what a table's row would: hold time and waiters. None if the finding is not on those."""
+    """
+    Summarize the hold time and the waiters, as in "held 16m+, 5 waiters".
+
+    Return None if the finding is not about a long hold.
+    """
     verdict, lock = finding
     # A queue can also be blocked by a succession of dead holders, none of which holds for long.
     if lock is None or verdict.kind not in _SUMMARIZED_BY_HOLD_TIME or lock.leak is None:
@@ -182,7 +193,7 @@ def summarize_hold(finding: Finding) -> str | None:
 
 
 def find_recurrence(finding: Finding | None) -> ReportedBefore | None:
-    """Return the evidence that earlier holds of a finding's lock or family were reported too."""
+    """Return the evidence that previous holds of the lock or its family were reported too."""
     facts = finding.verdict.evidence if finding else ()
     return next((fact for fact in facts if isinstance(fact, ReportedBefore)), None)
 
@@ -310,7 +321,7 @@ def _overview_parts(result: CheckResult) -> Iterator[str]:
 
 
 def _scope_parts(result: CheckResult) -> Iterator[str]:
-    """Yield what an OK does not cover."""
+    """Yield the caveats of an OK status, such as skipped keys or a missing history."""
     report = result.report
     if report.unjudged:
         yield f"skipped {describe_unjudged(report.unjudged)}"
@@ -327,9 +338,15 @@ def _scope_parts(result: CheckResult) -> Iterator[str]:
 
 
 def _find_suspects(report: Report) -> Iterator[_Suspect]:
-    """Yield the suspects that are still OK, and the other holds behind which waiters gave up."""
+    """
+    Yield the holds worth mentioning while the status is OK.
+
+    These are suspected leaks that are not findings yet, holds that will cause a warning if they
+    last, and holds whose waiters gave up.
+    """
     for lock in report.lock_groups:
-        # A first check proves no keepalive, and so suspects nothing. But it does see the give-ups.
+        # A first check cannot prove a keepalive, so its locks are undetermined rather than suspect.
+        # It can still see that waiters gave up, which is worth mentioning.
         is_undecided = lock.verdict.kind is VerdictKind.UNDETERMINED and lock.lock.kind is Kind.LOCK
         has_give_ups = has_excused_give_ups(lock) or (is_undecided and lock.gave_up_count)
         left_s = time_to_warning_s(lock)
@@ -342,7 +359,7 @@ def _find_suspects(report: Report) -> Iterator[_Suspect]:
 
 
 def _format_queue(lock: LockReport) -> str:
-    """Describe a lock's queue. A check only samples the give-ups, so they get no number."""
+    """Describe a lock's waiters. Those that gave up get no count, as a check sees only a sample."""
     waiters = len(lock.lock.waiters)
     if waiters:
         return count(waiters, "waiter") + ("; others gave up waiting" if lock.gave_up_count else "")

@@ -1,4 +1,4 @@
-"""What a message says under a finding: its block's holder, code, fix and own commands."""
+"""Build the lines under a finding in a message: the holder, the code, the fix and next steps."""
 
 from __future__ import annotations
 
@@ -29,21 +29,27 @@ from lockdoctor.output.messages.steps import (
 from lockdoctor.output.messages.suggested_commands import show_command
 
 MIN_FAMILIAR_TIMES = 3
-"""From this warning of a family on, the first step is the one that ends its warnings."""
+"""
+Once a lock family has been reported this many times, its messages start with the `init` step.
+
+Such locks are often healthy long jobs, and `init` stops the warnings by setting a limit.
+"""
 
 
 def find_block(change: Change, message: Message) -> Block | None:
-    """Return the block of a change; None unless this check has a verdict for it."""
+    """Return the details of a changed finding; None if the current check has no verdict for it."""
     finding = change.notification.finding
     return Block(finding, message.check.report) if finding and message.check else None
 
 
 def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> list[str]:
     """
-    Return the lines under a finding or, if --treat acted on its lock, what that means.
+    Return the lines to print under a finding: its holder, code, fix and next steps.
+
+    If --treat has acted on the lock, the result of that action replaces the steps.
 
     Args:
-        is_brief: Of the steps, give only the one that frees the lock.
+        is_brief: Include only the step that frees the lock.
     """
     notification, check = change.notification, message.check
     if check is None or change.event.is_end:
@@ -76,12 +82,16 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
 
 
 def _describe_write_access(steps: Sequence[Step], report: Report) -> Iterator[str]:
-    """Warn that the check's own login may be read-only. etcd says so only after the prompt."""
+    """
+    Warn that `revoke` needs write permission, which the check's etcd user may not have.
+
+    Without the warning, the user would find out only after confirming the `revoke` prompt.
+    """
     if not any(step.is_revoke for step in steps):
         return
     if report.user_flags.credentials:
         yield "`revoke` needs write permission. If the check's user is read-only, add --user NAME."
-    elif "--cert" in report.user_flags.portable:  # etcd may take its name for the user's
+    elif "--cert" in report.user_flags.portable:  # etcd can use the certificate's CN as the user
         yield "With authentication on, `revoke` needs a --cert or --user with write permission."
 
 
@@ -90,14 +100,18 @@ def _show_step(lock: Lock, report: Report) -> Step:
         return unknown_key_step(lock, report)
     if has_leader_word(lock.name):
         return Step(INSPECT, show_command(lock, report.user_flags))
-    # Without a limit, `show` would only repeat that the TTL is long.
+    # Suggest a --max-hold. Without one, `show` would only repeat that the TTL is long.
     limit = format_duration(MIN_UNRENEWED_S)
     command = show_command(lock, report.user_flags, {"--max-hold": limit})
     return Step(f"If its job takes under {limit}", command)
 
 
 def _offer_restart(step: Step, block: Block) -> Step:
-    """Name the safer way first if the process is known: a revoked holder may keep running."""
+    """
+    Suggest restarting the holder before revoking its lease, if its process is known.
+
+    A restart is safer, because a holder may keep running after its lease is revoked.
+    """
     is_leak = step.is_revoke and classify_finding(block.finding) in RELEASABLE
     if is_leak and is_holder_known(block.finding, block.report):
         return step._replace(label=f"If the holder is stuck, restart it, or {step.label.lower()}")

@@ -1,8 +1,11 @@
 """
-Build the notes on what a check cannot see, since a silent cron job reads as "all is well".
+Build the notes that say what a check cannot see.
 
-None of them is a failure, so the exit status does not change. Each is sent only once: etcd may deny
-the list of leases whenever another team's nightly job runs.
+Users take a silent cron job to mean that all is well, so they need to know about any gap. A gap is
+not a failure, and does not change the exit status.
+
+Each note is sent only once, because a gap can come and go. For example, etcd may deny the list of
+leases whenever another team's nightly job has a leased key.
 """
 
 from __future__ import annotations
@@ -22,7 +25,7 @@ from lockdoctor.core.report.report import Report
 
 
 def list_blind_spots(check: CheckResult) -> Iterator[Notification]:
-    """Yield a note if etcd hides its leases, or a [[lock]] is outside the prefixes."""
+    """Yield a note if etcd denies the list of leases, or if no scanned prefix covers a [[lock]]."""
     report = check.report
     if is_lease_list_denied(report):
         yield make_note(
@@ -32,7 +35,8 @@ def list_blind_spots(check: CheckResult) -> Iterator[Notification]:
             digest(b"no lease list"),
             is_lasting=True,
         )
-    # Teams share one file, and each line that names its own prefixes skips the others' locks.
+    # Several teams may share one config file. A cron line that gives its own prefixes skips the
+    # other teams' locks on purpose, so it needs no note.
     if report.user_flags.prefixes:
         return
     unchecked = list_unchecked_locks(check.policy.tables, report.prefixes)
@@ -50,7 +54,12 @@ def list_blind_spots(check: CheckResult) -> Iterator[Notification]:
 def follow_alarm_access(
     record: AlertRecord, report: Report
 ) -> tuple[AlertRecord, list[Notification]]:
-    """Return the updated record, and a note if etcd hides the alarms that earlier checks read."""
+    """
+    Track whether this job can read etcd's alarms.
+
+    Return the updated record, and a note if earlier checks could read the alarms and this one
+    cannot.
+    """
     if report.cluster.alarms is not None:
         return replace(record, has_read_alarms=True), []
     note = make_note(
@@ -63,5 +72,5 @@ def follow_alarm_access(
 
 
 def is_lease_list_denied(report: Report) -> bool:
-    """Return whether etcd refused to list the leases, as opposed to --no-sessions."""
+    """Return whether etcd refused to list the leases. This is False with --no-sessions."""
     return any(gap.what is Part.LEASE_LIST for gap in report.coverage_gaps)

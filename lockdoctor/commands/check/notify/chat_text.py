@@ -1,5 +1,5 @@
 r"""
-Keep lock names and other untrusted text inert in chat messages.
+Escape lock names and other untrusted text, so that chat services do not interpret them.
 
 Anyone who can write to etcd chooses lock names, and chat services act on mentions and links in a
 message. apprise escapes them for some services only, and a webhook or Alertmanager passes our text
@@ -38,10 +38,15 @@ def inline_code(line: str) -> str:
 
 
 def code_block(text: str) -> str:
-    """Wrap text in a Markdown code block. It must be defused, or it could close the block."""
+    """Wrap text in a Markdown code block. Call `defuse` first, or the text could close it."""
     return f"```\n{text}\n```"
 
 
 def is_harmless(text: str) -> bool:
-    """Return whether `defuse` leaves a text alone. An altered command would name another lock."""
+    """
+    Return whether `defuse` would leave a text unchanged.
+
+    Callers omit a command that fails this test, because the escaped command would name a different
+    lock.
+    """
     return defuse(text) == text

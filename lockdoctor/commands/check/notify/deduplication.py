@@ -1,4 +1,4 @@
-"""Tell each alert once, even from overlapping checks, and even while the history is unusable."""
+"""Send each alert only once, even if checks overlap or the history is unusable."""
 
 from __future__ import annotations
 
@@ -39,31 +39,36 @@ if TYPE_CHECKING:
     from lockdoctor.history.postgres_store import PostgresHistory
 
 MAX_CLAIM_S = HOUR_S
-"""A claim that ends later than this was made with a wrong clock."""
+"""Ignore a claim that expires more than this far in the future: its clock was wrong."""
 
 MAX_OVERLAP_S = 2 * MINUTE_S
-"""Within this time, a lower revision means a slower run. After it, a restore."""
+"""
+How far apart two checks can be and still count as overlapping.
+
+If a check has a lower etcd revision than the recorded one within this time, it is just the slower
+of two overlapping runs. After this time, a lower revision means that etcd was restored.
+"""
 
 _EMPTY = AlertRecord()
 
 
 class RecordStore(contextlib.ExitStack):
     """
-    Keeps a job's records in its history, or in its spare file while the history is unusable.
+    Stores a job's alert records in the history, or in a fallback file if that is unusable.
 
-    Without the spare file, a typo in the config or a locked history would send a mail from every
-    check. The first check that can write to the history again moves the record back.
+    Without the fallback file, a typo in the config or a locked history would cause a mail from
+    every check. The first check that can write to the history again moves the records back.
     """
 
     def __init__(self, job: Job) -> None:
         super().__init__()
         self._spare_path = job.spare
         self._error: HistoryError | None = None
-        """Why the history cannot be written. Each further attempt could take seconds."""
+        """The error that made the history unusable. It is not retried: that can take seconds."""
         self._history: SqliteHistory | PostgresHistory | None = None
         self._spare: SqliteHistory | PostgresHistory | None = None
         self._moved: dict[str, str] = {}
-        """The scope under which the history keeps a record, if `follow_edit` found another."""
+        """Maps a record's current key to the key it had before the endpoints were edited."""
         try:
             self._history = self._open(job.history) if job.history else None
         except HistoryError as error:
@@ -75,12 +80,12 @@ class RecordStore(contextlib.ExitStack):
         return history
 
     def take_notes(self) -> list[Notification]:
-        """Return a note if this store found the history damaged, and replaced it."""
+        """Return a note if the history was damaged and replaced. Later calls do not repeat it."""
         notes = self._history.notes if self._history else []
         return [make_lost_history_note(notes.pop()) for _ in range(len(notes))]
 
     def load_old_record(self, scope: str, at: float, repeat_s: float) -> AlertRecord:
-        """Return what lockdoctor 0.5.0 or earlier has told under a scope."""
+        """Load the notifications that lockdoctor 0.5.0 or earlier sent, as an alert record."""
         with contextlib.suppress(HistoryError):
             if self._history and scope:
                 rows = self._history.load_old_notifications(scope)
@@ -89,15 +94,16 @@ class RecordStore(contextlib.ExitStack):
 
     def follow_edit(self, scope: str, pointer_scope: str, *, may_create: bool) -> None:
         """
-        Let a job whose endpoints were edited go on with the record that it used before.
+        Let a job keep its alert record after the endpoints in its config file were edited.
 
-        A record's scope depends on the endpoints, and must stay so for the older releases that
-        share a history. So a second record, whose scope does not, points to the one in use.
+        A record is stored under a key, its scope, that depends on the endpoints. That cannot
+        change, because older releases may share the history. So a second record, the pointer, is
+        stored under a scope that does not depend on the endpoints, and names the record in use.
 
         Args:
             may_create: Whether to store the pointer if there is none yet.
         """
-        with contextlib.suppress(HistoryError):  # `update` meets it too, and uses the spare file
+        with contextlib.suppress(HistoryError):  # `update` will use the fallback file
             if self._history is None:
                 return
             last = (self._history.load_alert_record(pointer_scope) or _EMPTY).kept_under
@@ -111,13 +117,13 @@ class RecordStore(contextlib.ExitStack):
         self, scope: str, update: Callable[[AlertRecord], AlertRecord], initial: AlertRecord
     ) -> None:
         """
-        Replace a record with what `update` returns. It may be called twice.
+        Replace a record with the result of the `update` callback, which may be called twice.
 
         Args:
-            initial: Stands in for a record that the history does not have.
+            initial: The record to start from if the history has none.
 
         Raises:
-            HistoryError: Neither the history nor the spare file can be written.
+            HistoryError: Neither the history nor the fallback file can be written.
         """
         saved_scope = self._moved.get(scope, scope)
         if self._history and self._error is None:
@@ -158,9 +164,10 @@ class RecordStore(contextlib.ExitStack):
 
 def _merge(saved: AlertRecord, unsaved: AlertRecord) -> AlertRecord:
     """
-    Add the spare file's record to the history's.
+    Merge the record from the fallback file into the record from the history.
 
-    Neither has an entry that the other has ended: a check without its history resolves nothing.
+    Taking the union cannot bring back a resolved finding, because a check that cannot use its
+    history never resolves one.
     """
     if unsaved == _EMPTY:
         return saved
@@ -176,28 +183,37 @@ def _merge(saved: AlertRecord, unsaved: AlertRecord) -> AlertRecord:
 
 
 class Topic(Struct, frozen=True, kw_only=True):
-    """One of a run's records for a destination, and what the run has seen of its subject."""
+    """
+    What one run observed about one cluster, and where its alert record is stored.
+
+    The command line has a topic of its own, for errors that belong to no cluster.
+    """
 
     cluster: str
     """The cluster's name or addresses, for messages."""
     scope: str
     old_scope: str
-    """Where lockdoctor 0.5.0 keeps the same record; empty if it has none."""
+    """The key under which lockdoctor 0.5.0 stored the same record; empty if there is none."""
     pointer_scope: str = ""
-    """Leads to the record after the config file's endpoints were edited; see `follow_edit`."""
+    """The key that leads to the record after the endpoints are edited; see `follow_edit`."""
     seen: Observation
     is_superseded: bool = False
-    """The record's failure is over, but the cluster's own record has a failure to tell."""
+    """
+    Whether to drop this topic's failure without a RESOLVED, because the check still fails.
+
+    For example, a broken config file was fixed, but now etcd is unreachable. The cluster's topic
+    reports the new failure.
+    """
 
 
 def list_topics(
     job: Job, check: CheckOutcome, label: str, destination: str, audience: Audience, at: float
 ) -> Iterator[Topic]:
     """
-    Yield the topic of the command line, then that of each cluster, worst first.
+    Yield the topics of a run: one for the command line, then one per cluster, worst first.
 
     Args:
-        label: The name or the addresses of the only cluster, if they are known.
+        label: Without --all-clusters, the cluster's name or endpoints; empty if they are unknown.
         destination: The ID of a --notify URL; empty for --changes.
     """
 
@@ -238,7 +254,7 @@ def list_topics(
 
 class Claim:
     """
-    The alerts that are due on one topic, which no other check tells until the claim ends.
+    Reserves the due alerts of one topic, so that an overlapping check does not send them too.
 
     Args:
         until: When the claim expires, in case this run is killed while it sends.
@@ -253,7 +269,8 @@ class Claim:
         seen = topic.seen
         self._seen = replace(seen, notifications=[*seen.notifications, *store.take_notes()])
         if topic.pointer_scope:
-            # Each pod that shares a history is a new host, and must not leave a pointer per check.
+            # In Kubernetes, each check can run in a new pod with a new hostname, and so would store
+            # a new pointer. With a shared history, store one only if there is a finding.
             has_finding = any(one.severity is not Health.OK for one in seen.notifications)
             may_create = has_finding or not job.host
             store.follow_edit(topic.scope, topic.pointer_scope, may_create=may_create)
@@ -267,7 +284,9 @@ class Claim:
             revision < record.revision and abs(seen.at - record.checked_at) < MAX_OVERLAP_S
         )
         if is_outdated or seen.at < record.claimed_until <= seen.at + MAX_CLAIM_S:
-            self._plan = Plan(track_notes(record, seen)[0], [], [])  # the next check tells those
+            # This run is outdated, or another run holds the claim. Save only the notes, for the
+            # next check to send.
+            self._plan = Plan(track_notes(record, seen)[0], [], [])
             return self._plan.record
         if self._topic.is_superseded:
             others = (tracked for tracked in record.findings if tracked.subject != FAILURE_SUBJECT)
@@ -278,11 +297,11 @@ class Claim:
 
     @property
     def message(self) -> Message:
-        """Return the message with the claimed alerts, of which there may be none."""
+        """Return the message with the claimed alerts. Its list of alerts may be empty."""
         return build_message(self._job, self._topic, self._plan)
 
     def release(self, told: Sequence[Alert]) -> None:
-        """Record which of the claimed alerts were told. The next check tells the others."""
+        """End the claim, and record which alerts were sent. The next check sends the others."""
         own = set(map(id, self._plan.alerts))
         told = [alert for alert in told if id(alert) in own]
 
@@ -297,7 +316,7 @@ class Claim:
 
 
 def build_message(job: Job, topic: Topic, plan: Plan) -> Message:
-    """Return the message that tells a plan's alerts."""
+    """Build the message that contains a plan's alerts."""
     return Message(
         cluster=topic.cluster,
         alerts=plan.alerts,

@@ -123,8 +123,8 @@ class Destination:
     """
     Sends a message, and returns the alerts that fit into it.
 
-    Webhooks and Alertmanager retry until the given time.monotonic() deadline.
-    Raises NotSentError, whose text contains no secret, if the message was not accepted.
+    Webhooks and Alertmanager retry until the given time.monotonic() deadline. Raises NotSentError
+    if the message was not accepted; the error's text contains no secret.
     """
 
 

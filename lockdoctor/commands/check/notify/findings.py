@@ -53,23 +53,32 @@ from lockdoctor.output.messages.run_notes import name_unleased
 from lockdoctor.output.messages.undetermined import describe_unjudged
 
 MAX_SKIPPED = 3
-"""How many locks that --treat refused, and how many that it skipped, are told with a write."""
+"""How many refused locks, and how many skipped locks, the note about a --treat action lists."""
 
 MIN_REPORTED_HOLDS = 3
 OUTLIER_FACTOR = 2
-"""After that many reported holds, one that lasts this many times the longest may be a hang."""
+"""
+A hold is unusually long if it lasts this many times as long as any previously reported hold.
+
+This applies only after MIN_REPORTED_HOLDS reported holds. For example, if a nightly job was
+reported three times with holds of up to 40m, a hold of 80m may be a hang.
+"""
 
 
 class Audience(Struct, frozen=True, kw_only=True):
-    """What a destination wants to be told."""
+    """Which notifications a destination wants."""
 
     is_people: bool
-    """People get one alert per incident. Programs get every change of every finding."""
+    """
+    True for mail and chat, which get one alert per incident.
+
+    False for webhooks and Alertmanager, which get every change of every finding.
+    """
     wants_failures: bool = True
     wants_events: bool = False
-    """Whether it wants changes that are no findings, such as a new leader."""
+    """Whether to include cluster changes that are not findings, such as a new leader."""
     wants_repeats: bool = False
-    """Whether it resolves an alert that is not sent again, as Alertmanager does."""
+    """Whether every check must resend open alerts, or Alertmanager would resolve them."""
 
 
 def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Notification]:
@@ -111,12 +120,12 @@ def _keep_worst_per_subject(notifications: Iterable[Notification]) -> list[Notif
 
 
 def alarm_subject(name: str) -> str:
-    """Return the subject of an etcd alarm."""
+    """Return the stable ID (the subject) of the notification for an etcd alarm."""
     return digest(b"alarm", name.encode())
 
 
 def threshold_subject(check: CheckResult, metric: str) -> str:
-    """Return the subject of a violated threshold. Each set of prefixes has its own."""
+    """Return the stable ID of a violated -w or -c threshold, for this check's prefixes."""
     return digest(b"limit", metric.encode(), *check.report.prefixes)
 
 
@@ -142,8 +151,8 @@ def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> N
     """Return the notification of one finding."""
     verdict = finding.verdict
     kind = verdict.kind
-    # To a person, a blocked queue and the leak that causes it are one problem. Programs know them
-    # by different IDs, which must stay.
+    # For a person, a blocked queue and the leak that causes it are one problem, so they share an
+    # ID. Webhooks and Alertmanager keep separate IDs, because users' integrations depend on them.
     if audience.is_people and kind is VerdictKind.BLOCKED_QUEUE:
         kind = VerdictKind.LEAKED_LOCK
     subject, lock_name = _identify(kind, finding, report)
@@ -166,13 +175,14 @@ def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> N
 def _is_outlier(lock: LockReport | None, hold: Hold | None) -> bool:
     if lock is None or lock.record is None or hold is None:
         return False
-    # A quarantine is recorded as the end of the hold, but --undo lets the same hold go on.
+    # Exclude the current hold. It can already be in the record: a quarantine is recorded as the end
+    # of a hold, but `revoke --undo` lets the same hold continue.
     lengths_s = [past.at_least_s for past in lock.record.reported if past.hold != hold]
     return len(lengths_s) >= MIN_REPORTED_HOLDS and lock.held_s >= OUTLIER_FACTOR * max(lengths_s)
 
 
 def find_source_lock(verdict: Verdict) -> bytes | None:
-    """Return the lock whose waiters cause a session leak, or the family that piles up."""
+    """Return the lock whose waiters cause a session leak, or the name pattern of a lock pile-up."""
     match verdict.reason:
         case SessionLeak(locks=(name, *_)) | LocksPileUp(pattern=name):
             return name
@@ -181,11 +191,11 @@ def find_source_lock(verdict: Verdict) -> bytes | None:
 
 def _identify(kind: VerdictKind, finding: Finding, report: Report) -> tuple[str, bytes | None]:
     """
-    Return a finding's subject, and the name by which a later check can resolve it.
+    Return a finding's stable ID, and the lock name that later checks use to see if it has ended.
 
-    A group of locks is named by its pattern or directory, which stays the same while its keys
-    change. The name must be under a scanned prefix, so that only a check of that prefix resolves
-    it. A finding about keyless leases has no name.
+    A finding on a group of locks uses the group's pattern or directory, such as /orders/*, which
+    stays the same while the keys change. The name must be under a scanned prefix, so that only a
+    check of that prefix can resolve the finding. A finding on keyless leases has no name.
     """
     if finding.lock is not None:
         return subject_of(kind, finding.lock.lock.name), finding.lock.lock.name
@@ -201,11 +211,12 @@ def _identify(kind: VerdictKind, finding: Finding, report: Report) -> tuple[str,
 
 
 def _find_guilty_hold(finding: Finding) -> Hold | None:
-    """Return the hold that a finding is about; None if it can outlast the current holder."""
+    """Return the hold that causes a finding; None if the finding can outlast the current holder."""
     verdict, report = finding
     if report is None or report.lock.holder is None:
         return None
-    if verdict.kind is VerdictKind.BLOCKED_QUEUE:  # it may also be behind one holder after another
+    # A queue can also be blocked by a series of holders, none of which is the cause by itself.
+    if verdict.kind is VerdictKind.BLOCKED_QUEUE:
         is_kept_out = any(isinstance(fact, KeptOut) for fact in verdict.evidence)
         is_guilty = is_kept_out or report.leak or report.lock.foreign_holder
         return report.lock.holder.hold if is_guilty else None
@@ -214,7 +225,7 @@ def _find_guilty_hold(finding: Finding) -> Hold | None:
 
 
 def _list_notes(check: CheckResult) -> Iterator[Notification]:
-    """Yield a note for each write by --treat, for its failure, and for a lost history."""
+    """Yield a note for each action of --treat, for a failure of --treat, and for a lost history."""
     if check.remediation and (check.remediation.action_count or check.remediation.failure):
         from lockdoctor.remediation.messages import describe_unattended  # noqa: PLC0415  # only with --treat
         from lockdoctor.remediation.plan.unattended import UnattendedResult  # noqa: PLC0415
@@ -234,7 +245,7 @@ def _list_notes(check: CheckResult) -> Iterator[Notification]:
 
 
 def _list_unjudged_notes(report: Report) -> Iterator[Notification]:
-    """Yield the notes on what this job's silence does not cover."""
+    """Yield notes on the keys that this check skips because they are not known to be locks."""
     if report.unjudged:
         yield make_note(
             f"This check skips {describe_unjudged(report.unjudged)}.\n"
@@ -253,9 +264,10 @@ def _list_unjudged_notes(report: Report) -> Iterator[Notification]:
 
 def _list_empty_elections(check: CheckResult) -> Iterator[Notification]:
     """
-    Yield a note for each declared or product's election that two runs found without any key.
+    Yield a note for each election in which two runs found neither a leader nor a candidate.
 
-    That is no finding, because its service may be retired.
+    This covers elections that the config file declares, and those of known products. An empty
+    election is not a finding, because its service may have been retired.
     """
     report = check.report
     ends = [
@@ -275,21 +287,23 @@ def _list_empty_elections(check: CheckResult) -> Iterator[Notification]:
             f"{brief_name(name)} has no leader.\n{end.sentence()} No check has seen another since."
             "\nUnless its service is retired, check that it is running."
         )
-        if end.before.instance:  # whoever got the event is not told twice
+        # Use the same ID as `_list_events`, so that a destination is not notified twice.
+        if end.before.instance:
             yield make_note(text, digest(b"change", end.identity))
-        elif kind is Kind.ELECTION:  # with an election for each job, they end all day
+        # Send one note per family: a service with an election for each job ends them all day.
+        elif kind is Kind.ELECTION:
             yield make_note(text, digest(b"empty", family_pattern(name)))
 
 
 def make_lost_history_note(text: str) -> Notification:
-    """Return the note that a damaged history was replaced, with what that means for alerts."""
+    """Return the note that says a damaged history was replaced, and how that affects alerts."""
     return make_note(
         f"{safe(text)}.\nHold times start over, and open findings are announced again."
     )
 
 
 def _list_events(report: Report) -> Iterator[Notification]:
-    """Yield notes about changes to etcd, known products' leaders and services."""
+    """Yield notes on cluster changes: etcd disruptions, ended leaders and ended registrations."""
     for change in recent_changes(report):
         is_routine = isinstance(change, RegistrationsEnded) and change.is_routine
         is_unknown_leader = isinstance(change, LeaderEnded) and not change.before.instance

@@ -1,8 +1,10 @@
 """
-Tell people of a long TTL once, and of each hold that sits out its long TTL.
+Reword long-TTL findings for mail and chat.
 
-The verdict comes and goes with every hold, but the TTL is a setting of the client. Mailed like
-other findings, a healthy lock would be new and RESOLVED in turn, all day.
+The long-TTL verdict appears and disappears with every hold, although the TTL is a fixed setting of
+the client. If it were mailed like other findings, a healthy lock would alternate between new and
+RESOLVED all day. So the TTL itself is reported once, as a note. A hold gets its own alert only if
+it lasts a long time without a keepalive.
 """
 
 from __future__ import annotations
@@ -23,18 +25,23 @@ from lockdoctor.core.report.unknown_keys import directory_of
 from lockdoctor.core.rules.renewal_evidence import describe_missing_renewal
 
 MIN_UNRENEWED_S = 10 * MINUTE_S
-"""From this age on, a hold without keepalives is an incident."""
+"""A hold with a long TTL gets its own alert once it has gone this long without a keepalive."""
 
 
 def reword_long_ttl(notification: Notification) -> Notification:
-    """Turn a long TTL into a note, or into a finding on its hold. Anything else stays as it is."""
+    """
+    Turn a long-TTL finding into a one-time note, or into an alert on a hold without keepalives.
+
+    Any other notification is returned unchanged.
+    """
     verdict, lock = notification.finding or (None, None)
     if not (verdict and lock and isinstance(verdict.reason, LongTtl)):
         return notification
     trace, holder, granted_s = lock.holder_trace, lock.lock.holder, verdict.reason.granted_s
     if not (trace and holder and _is_unexplained(lock)):
         return _note_setting(lock.lock.name, verdict.reason)
-    # With a TTL of an hour, even a client that keeps its lease alive is silent for 20 minutes.
+    # If the client has sent keepalives, wait until the next one is overdue. With a TTL of 1h, a
+    # healthy client sends one only every 20m.
     if trace.unrenewed_for_s < (overdue_after_s(granted_s) if trace.renewals else MIN_UNRENEWED_S):
         return _note_setting(lock.lock.name, verdict.reason)
     ends_at = describe_missing_renewal(trace, granted_s).ends_at
@@ -47,15 +54,20 @@ def reword_long_ttl(notification: Notification) -> Notification:
 
 
 def _is_unexplained(lock: LockReport) -> bool:
-    """Return whether a hold is old, and neither a limit nor a worse verdict accounts for it."""
+    """
+    Return whether a hold is long enough for an alert, and is not already reported as stuck.
+
+    Long enough means at least MIN_UNRENEWED_S, and at least the lock's `max_hold` if it has one.
+    """
     if any(verdict.severity and is_stuck(verdict.kind) for verdict in lock.verdicts):
         return False
     return lock.observed_held_s >= max(MIN_UNRENEWED_S, lock.max_hold_s or 0.0)
 
 
 def _note_setting(name: bytes, long_ttl: LongTtl) -> Notification:
-    # The locks of tenants, such as report-acme, are no family, but share a directory and a TTL.
-    # Some clients compute the TTL for each hold, so only its magnitude counts.
+    # Send one note per directory and TTL, because per-tenant locks such as report-acme and
+    # report-globex are not recognized as a family. Some clients compute a new TTL for each hold, so
+    # compare only its order of magnitude.
     directory, magnitude = directory_of(family_pattern(name)), long_ttl.granted_s.bit_length()
     return make_note(
         f"{brief_name(name)} has a long TTL.\n{long_ttl.sentence()}\n"

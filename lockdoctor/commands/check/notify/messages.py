@@ -1,4 +1,4 @@
-"""Lay out a message for people: the news first, and each alert with its own next steps."""
+"""Lay out a mail or chat message: changes first, and each alert with its own next steps."""
 
 from __future__ import annotations
 
@@ -33,29 +33,29 @@ MAX_FULL_ALERTS = 5
 """How many alerts of a message get a paragraph. The others get a line and a command."""
 
 MAX_STILL_OPEN = 5
-"""How many incidents that are not due a message lists."""
+"""How many unchanged open incidents a message lists at its end."""
 
 
 class Text(NamedTuple):
-    """A message in words."""
+    """A message, rendered as text."""
 
     title: str
     body: str
     told: Sequence[Alert]
-    """The alerts that it names. The others did not fit, and are still due."""
+    """The alerts that the text includes. Any others did not fit, and the next check sends them."""
 
 
 def format_title(message: Message) -> str:
     """Return the headline of a message, which names the cluster."""
     cluster = message.cluster
-    if re.fullmatch(r"[^,]+:\d+(,[^,]+:\d+)+", cluster):  # unnamed: one endpoint identifies it
+    if re.fullmatch(r"[^,]+:\d+(,[^,]+:\d+)+", cluster):  # a list of endpoints: show only the first
         cluster = cluster.partition(",")[0]
     first = write_paragraph(message.alerts[0], message)
     return f"{first.label}{f' on {safe(cluster)}' if cluster else ''}: {first.headline}"
 
 
 def format_mail(message: Message, remark: str = "") -> Text:
-    """Return the text for cron to mail, with a last remark if one is given."""
+    """Return the text for cron to mail. A `remark` is added as a closing paragraph."""
 
     def finish(text: str) -> str:
         return "\n\n".join((text, *filter(None, (remark, message.page_url))))
@@ -72,11 +72,13 @@ def format_chat(
     with_title: bool = False,
 ) -> Text:
     """
-    Return the text for a chat or mail service. The body is empty if not even the link fits.
+    Return the text for a chat or mail service, with a body of at most `max_chars` characters.
+
+    The body is empty if even the link to the web UI does not fit.
 
     Args:
         as_code: Put the body, except for the link, in a Markdown code block.
-        with_title: Begin the body with the title, because the service shortens that.
+        with_title: Repeat the title at the start of the body, for a service that truncates titles.
     """
     title = defuse(format_title(message))
 
@@ -92,7 +94,11 @@ def format_chat(
 def _fit(
     message: Message, title: str, finish: Callable[[str], str], max_chars: int, *, is_chat: bool
 ) -> Text:
-    """Return as much of a message as fits. The title alone tells the first alert."""
+    """
+    Render as much of a message as fits in `max_chars`.
+
+    The first alert always counts as included, because the title describes it.
+    """
     first, *others = message.alerts
 
     def build(blocks: Sequence[str], told_count: int) -> str:
@@ -112,7 +118,8 @@ def _fit(
     blocks = next((choice for choice in choices if fits(choice, 0)), None)
     if blocks is None:
         return Text(title, "", [first])
-    # Name as many alerts as fit, then add their commands, and then their paragraphs.
+    # First give as many alerts as possible one line each. With the space that is left, add their
+    # commands, and then expand them into full paragraphs.
     start, told = len(blocks), 0
     for alert in others:
         paragraph = write_paragraph(alert, message)
@@ -138,7 +145,8 @@ def _fit(
 
 
 def _describe_untold(alerts: Sequence[Alert]) -> Iterator[str]:
-    # A reminder also covers incidents that are not due yet, so no message need follow for those.
+    # Count reminders separately. They include incidents that are not due yet, so the next check may
+    # not send anything about them.
     reminders = sum(alert.event is Event.STILL_OPEN for alert in alerts)
     if changes := len(alerts) - reminders:
         yield f"\n{count(changes, 'more change')} will follow with the next check."
@@ -154,7 +162,12 @@ def _describe_still_open(message: Message) -> Iterator[str]:
 
 
 def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[list[str], list[str]]:
-    """Return an open alert's advice and family, and what is left of that if room is short."""
+    """
+    Return the lines to print under an open alert, in a full and a short version.
+
+    The full version has the advice and the other locks of the family. The short version has only
+    one next step, the command that frees the lock.
+    """
     if message.check is None or alert.event.is_end:
         return [], []
 
@@ -173,7 +186,12 @@ def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[lis
 
 
 def _select_mail_flags(flags: UserFlags) -> UserFlags:
-    """Return the flags for a shell without the crontab's directory and variables."""
+    """
+    Return the flags for the commands in a mail.
+
+    The reader's shell has neither cron's working directory nor the crontab's variables, so the
+    commands must work without them.
+    """
     if {"--config", "--endpoints"}.isdisjoint(flags.lockdoctor):
         return flags.for_page()
     config = ("--config", flags.config) if flags.config else ()

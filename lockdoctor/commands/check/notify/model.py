@@ -1,4 +1,4 @@
-"""The vocabulary of alerts: a finding, what can happen to it, and the message that tells it."""
+"""The data types for notifications: findings, their changes, alerts and messages."""
 
 from __future__ import annotations
 
@@ -22,21 +22,21 @@ from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.user_flags import UserFlags
 
 FAILURE_SUBJECT = digest(b"unknown")
-"""The subject of a check that failed or is incomplete."""
+"""The ID of the notification for a check that failed or is incomplete."""
 
 UNJUDGED_SUBJECT = digest(b"unjudged")
-"""The subject of the note on leased keys of unknown kind, which a job sends only once."""
+"""The ID of the note on leased keys of unknown kind. A job sends this note only once."""
 
 UNLEASED_SUBJECT = digest(b"unleased")
-"""The same for the note on keys that have a lock's name but no lease."""
+"""The ID of the note on keys that are named like locks but have no lease. It is sent only once."""
 
 
 def subject_of(kind: VerdictKind, lock_name: bytes | None) -> str:
     """
-    Return the ID of a finding, which stays the same for as long as the finding lasts.
+    Return a finding's subject: an ID that stays the same for as long as the finding lasts.
 
-    Verdicts that can follow one another share an ID. So when a suspected leak is proven, it is
-    reported as an escalation and not as a new finding.
+    Verdicts that can follow one another share an ID. For example, when a suspected leak is proven,
+    it is reported as an escalation and not as a new finding.
     """
     if kind in LONG_HOLD_VERDICTS:
         kind = VerdictKind.LEAKED_LOCK
@@ -55,40 +55,42 @@ def is_stuck(kind: VerdictKind) -> bool:
 
 def incident_of(kind: VerdictKind, lock_name: bytes) -> str:
     """
-    Return the ID of the incident that a finding on a lock belongs to, within its job.
+    Return the ID of the incident that a finding on a lock belongs to. It is unique within a job.
 
-    The locks of a family are acquired by the same code, so one bug leaks them one after another. A
-    long TTL is another matter, and must not keep the incident of a leak open.
+    The locks of a family, such as /orders/17 and /orders/18, share an incident: the same code
+    acquires them, so one bug leaks them one after another. Other kinds of finding get their own
+    incident. Otherwise a long TTL, for example, would keep a leak's incident open after the leak
+    had ended.
     """
     return digest(b"stuck" if is_stuck(kind) else kind.value.encode(), family_pattern(lock_name))
 
 
 class Event(enum.Enum):
-    """What can happen to a finding, or to an incident. Webhooks get the value."""
+    """What can happen to a finding or an incident. The value is the `event` field of a webhook."""
 
     OPENED = "opened"
     ESCALATED = "escalated"
     OUTLASTED = "outlasted"
-    """The hold is far longer than the reported ones before it. Webhooks get it as escalated."""
+    """The hold is much longer than previously reported holds. Webhooks get this as "escalated"."""
     SPREAD = "spread"
-    """A further lock of the family has the problem."""
+    """Another lock of the same family has the same problem."""
     CAME_BACK = "came-back"
-    """An earlier hold had the same problem."""
+    """The problem is back: a previous hold had it too."""
     ENDED = "ended"
     NO_LONGER_REPORTED = "no-longer-reported"
-    """It is no finding anymore, although it is not known to have ended."""
+    """Checks no longer report the finding, but the problem is not known to have ended."""
     STILL_OPEN = "still-open"
     NOTE = "note"
     TEST = "test"
 
     @property
     def is_end(self) -> bool:
-        """Whether it is the last thing that is told of a finding."""
+        """Whether this event closes a finding, so that no more messages about it follow."""
         return self in {Event.ENDED, Event.NO_LONGER_REPORTED}
 
 
 class Notification(Struct, frozen=True, kw_only=True):
-    """A finding, etcd alarm, violated threshold, failure or note of one check."""
+    """One item that a check reports: a finding, alarm, violated threshold, failure or note."""
 
     subject: str
     """An ID that stays the same from check to check. See `subject_of`."""
@@ -96,35 +98,35 @@ class Notification(Struct, frozen=True, kw_only=True):
     severity: Health
     """OK marks a note, which is sent once and never resolves."""
     stage: AlertStage = AlertStage.BLOCKING
-    """A finding has its verdict's stage. The default is for alarms and violated thresholds."""
+    """Ranks findings of equal severity. Alarms and violated thresholds use the default."""
     text: str
     """The one-line summary. A note can have several lines."""
     status: str = ""
     """The status word of a verdict, such as blocking."""
     lock_name: bytes | None = None
     finding: Finding | None = None
-    """None unless it is a verdict that this check has."""
+    """The finding, if the current check has a verdict for this notification; otherwise None."""
     hold: Hold | None = None
     """The hold whose end resolves the finding."""
     advice: str = ""
     """What to do about an etcd alarm."""
     source_lock: bytes | None = None
-    """The lock whose waiters cause a session leak, or the family that piles up."""
+    """The lock whose waiters cause a session leak, or the name pattern of a lock pile-up."""
     is_outlier: bool = False
-    """The hold has lasted far longer than its family's earlier reported holds."""
+    """Whether the hold is much longer than the previously reported holds of its lock family."""
     lock_to_show: Lock | None = None
-    """The lock to inspect next, where no verdict has steps that fit the text."""
+    """The lock for which to suggest `lockdoctor show`, in place of a verdict's usual next steps."""
     is_lasting: bool = False
-    """For a note: see `TrackedNote.is_lasting`."""
+    """Whether this note is never sent again, even if its cause goes away and later returns."""
 
     @property
     def rank(self) -> tuple[int, int]:
-        """Return the key by which findings escalate."""
+        """Return (severity, stage). A finding has escalated if this value has increased."""
         return self.severity.value, self.stage.value
 
 
 def make_note(text: str, subject: str = "", *, is_lasting: bool = False) -> Notification:
-    """Return a note, which is told once. By default its text identifies it."""
+    """Return a note: a notification that is sent once. Without a `subject`, its text is its ID."""
     subject = subject or digest(safe(text).encode())
     return Notification(
         subject=subject, incident=subject, severity=Health.OK, text=text, is_lasting=is_lasting
@@ -135,16 +137,20 @@ LOWEST_RANK = Health.WARNING.value, AlertStage.SUSPECT.value
 
 
 class Outcome(Struct, frozen=True, kw_only=True):
-    """What became of a finding that a check does not have anymore."""
+    """What happened to a finding that an earlier check reported and the current check does not."""
 
     event: Event
-    """An end, or STILL_OPEN if what it reported is still there."""
+    """ENDED or NO_LONGER_REPORTED; or STILL_OPEN if the problem remains without a verdict."""
     reason: str = ""
-    """Why it has not ended, to follow its name: "is within its new limit of 90m"."""
+    """
+    Why the finding is missing although the problem may not have ended.
+
+    A message prints this after the lock's name, as in "/my-lock/ is within its new limit of 90m".
+    """
     hold_end: str = ""
-    """How its hold ended, if it had one: "was released after 38m+"."""
+    """How the finding's hold ended, such as "was released after 38m+"; empty if no hold ended."""
     lock_state: str = ""
-    """A sentence on who has the lock since."""
+    """A sentence on the lock's current state, such as whether it has a new holder."""
     ending: Ending | None = None
     is_superseded: bool = False
     """Another finding on the same lock has taken its place."""
@@ -159,11 +165,15 @@ class Change(Struct, frozen=True, kw_only=True):
     """When a check first saw the finding, as a POSIX timestamp."""
     told: Told | None = None
     outcome: Outcome | None = None
-    """For a missing finding. For one that came back, how the hold in the last message ended."""
+    """
+    What happened to the finding, if the current check no longer reports it.
+
+    For CAME_BACK, this says instead how the hold in the previous message ended.
+    """
 
     @property
     def is_new_outlier(self) -> bool:
-        """Return whether the hold is unusually long, and no message has said so."""
+        """Return whether the hold is unusually long, and no earlier message has reported that."""
         was_told = self.told and self.told.was_outlier and self.told.hold == self.notification.hold
         return self.notification.is_outlier and not was_told
 
@@ -174,13 +184,17 @@ class Change(Struct, frozen=True, kw_only=True):
 
 
 class Alert(Struct, frozen=True, kw_only=True):
-    """What a message says about one incident or note. For a program, about one finding."""
+    """One entry of a message: an incident or a note. For webhooks and Alertmanager, one finding."""
 
     event: Event
     changes: Sequence[Change]
-    """The incident's open findings, news first; or those that have ended, latest first."""
+    """The incident's open findings, changed ones first; or, if it has ended, its ended findings."""
     incident: Incident | None = None
-    """What is to be recorded once people are told; None for a note, and for a program."""
+    """
+    The incident's state to store once this alert is sent.
+
+    None for notes, and for webhooks and Alertmanager, which do not use incidents.
+    """
 
     @property
     def lead(self) -> Change:
@@ -193,17 +207,17 @@ class Message(Struct, frozen=True, kw_only=True):
 
     cluster: str
     alerts: Sequence[Alert]
-    """The most important first; never empty."""
+    """The alerts to send, most important first. A message without any is not sent."""
     still_open: Sequence[Alert] = ()
-    """The incidents that are not due, but worth a line."""
+    """Open incidents that need no alert now. The message mentions each in one line."""
     check: CheckResult | None = None
-    """Provides evidence and next steps; None if the check failed."""
+    """The check's result, for evidence and next steps; None if the check failed."""
     at: float
     """When the message was created, as a POSIX timestamp."""
     repeat_s: float
     page_url: str | None
     program: str = PROGRAM
-    """How its commands start lockdoctor, as shell words."""
+    """The shell command that starts lockdoctor in suggested commands, such as its full path."""
 
     @property
     def changes(self) -> list[Change]:
@@ -211,7 +225,7 @@ class Message(Struct, frozen=True, kw_only=True):
         return [change for alert in self.alerts for change in alert.changes]
 
     def with_flags(self, select: Callable[[UserFlags], UserFlags]) -> Message:
-        """Return the message with the flags that its reader's commands need."""
+        """Return a copy whose suggested commands use the flags that `select` returns."""
         if self.check is None:
             return self
         report = replace(self.check.report, user_flags=select(self.check.report.user_flags))

@@ -49,13 +49,14 @@ class Notifier(Struct, frozen=True, kw_only=True):
         Notify all destinations in parallel, and return an error message for each that failed.
 
         Args:
-            cluster: The name or the addresses of the only cluster.
+            cluster: Without --all-clusters, the cluster's name or endpoints.
 
         Raises:
             KeyboardInterrupt: A signal arrived. The next check sends the rest.
         """
         deadline = max(self.deadline, time.monotonic() + MIN_SEND_TIME_S)
-        # Each thread overwrites its entry when it ends, so one that hangs is left as timed out.
+        # Every destination starts as "timed out". Its thread overwrites that when it finishes, so
+        # only a thread that hangs keeps it.
         failures: dict[str, str | None] = {target.id: "timed out" for target in self.destinations}
 
         def send_to(target: Destination) -> None:
@@ -89,7 +90,8 @@ class Notifier(Struct, frozen=True, kw_only=True):
         sent_count = 0
         with RecordStore(job) as store:
             for topic in list_topics(job, check, cluster, target.id, audience, SystemClock().now()):
-                # Alertmanager is exempt from the limit: it would resolve the alerts left out.
+                # The limit does not apply to Alertmanager, which would resolve any alert that is
+                # not resent.
                 if not audience.wants_repeats and sent_count == MAX_MESSAGES:
                     break
                 sent_count += _send_changes(target, job, topic, store, deadline)
@@ -98,14 +100,15 @@ class Notifier(Struct, frozen=True, kw_only=True):
 def _send_changes(
     target: Destination, job: Job, topic: Topic, store: RecordStore, deadline: float
 ) -> bool:
-    """Send one message on a topic if anything is due; return whether one was sent."""
+    """Send one message for a topic if any of its alerts are due; return whether one was sent."""
     until = SystemClock().now() + max(0.0, deadline - time.monotonic()) + MIN_SEND_TIME_S
     try:
         claim = Claim(store, job, topic, until)
     except HistoryError:
         if topic.seen.notifications:
             raise
-        return False  # at most a resolution goes unsent, and the next check reports that
+        # There is nothing to report now, except perhaps a RESOLVED, which the next check can send.
+        return False
     told: Sequence[Alert] = ()
     try:
         if claim.message.alerts:

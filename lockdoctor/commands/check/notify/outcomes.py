@@ -1,8 +1,9 @@
 """
-Decide what became of a finding that a check does not have anymore.
+Decide what happened to a finding that an earlier check reported and the current check does not.
 
-A finding on a hold has ended only if the hold's key is gone. It also disappears when a limit is
-raised, and for a run or two after etcd elects a leader or the holder stops its keepalives.
+A missing finding does not mean that the problem has ended. A finding also disappears when a limit
+is raised, and for a run or two after etcd elects a leader or the holder stops its keepalives. So a
+finding on a hold counts as ended only if the holder's key is gone.
 """
 
 from __future__ import annotations
@@ -49,10 +50,15 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.output.status import verdict_status
 
 MAX_MISSING_S = HOUR_S
-"""How long a finding stays open while checks neither have it nor can say what became of it."""
+"""How long a finding stays open when checks no longer report it and cannot tell why."""
 
 MAX_UNCALLED_S = 7 * DAY_S
-"""How long a mutex that a foreign key blocks stays open without a caller. It may be renamed."""
+"""
+How long the finding on a mutex that an unrelated key blocks stays open without any waiter.
+
+The next client to lock the mutex would be blocked again. But after this long, the application may
+have renamed the mutex.
+"""
 
 _ENDING_VERBS = {
     Ending.RELEASED: "was released",
@@ -63,17 +69,17 @@ _ENDING_VERBS = {
 
 
 def not_reported(reason: str) -> Outcome:
-    """Return the outcome of a finding that is closed, although it is not known to have ended."""
+    """Return an outcome that closes a finding without claiming that the problem has ended."""
     return Outcome(event=Event.NO_LONGER_REPORTED, reason=reason)
 
 
 def still_open(reason: str) -> Outcome:
-    """Return the outcome of a missing finding that stays open."""
+    """Return an outcome that keeps a finding open, although this check does not report it."""
     return Outcome(event=Event.STILL_OPEN, reason=reason)
 
 
 class OutcomeFinder:
-    """Looks up the findings of earlier checks in the result of this one."""
+    """Works out from the current check what happened to the findings of earlier checks."""
 
     def __init__(self, check: CheckResult, audience: Audience) -> None:
         self._check, self._report, self._audience = check, check.report, audience
@@ -81,24 +87,30 @@ class OutcomeFinder:
 
     @property
     def is_complete(self) -> bool:
-        """Whether absence means anything. A partial check or a first run can miss a finding."""
+        """Whether a missing finding is really gone. A partial check or first run can miss one."""
         return not (self._check.is_partial or self._check.is_first_run)
 
     def is_other_cluster(self, tracked: TrackedFinding) -> bool:
-        """Return whether a finding was seen under another cluster ID."""
+        """Return whether a finding was recorded on a cluster with a different ID."""
         return tracked.cluster_id not in {None, self._report.cluster.cluster_id}
 
     def find_outcome(self, tracked: TrackedFinding, missing_s: float) -> Outcome | None:
-        """Return what became of a finding that complete checks lack; None if it is too early."""
+        """
+        Return what happened to a finding that this check does not report; None if that is unclear.
+
+        `missing_s` is how long complete checks have not reported the finding.
+        """
         is_overdue = missing_s >= MAX_MISSING_S
         if hidden := self._name_hidden_part(tracked):
             reason = f"may not have ended: this check can no longer read {hidden}"
             return self._find_setting(tracked) or still_open(reason)
-        # Not at once: in a shared history, a host with another config file may still check it.
+        # Wait before closing a finding that this check does not cover. With a shared history,
+        # another host with a different config file may still check it.
         if not self.covers(tracked):
             return not_reported("is not checked anymore") if is_overdue else None
         if tracked.hold and self._remaining.has_ended(tracked.hold):
-            # A force-release may only have let in the next abandoned call.
+            # After a force-release, the next holder may be another abandoned Lock call. Keep the
+            # finding open if the same waiters are still blocked.
             if (stuck := self._count_stuck_waiters(tracked)) and not self._find_setting(tracked):
                 waiters = count(stuck, "waiter")
                 return still_open(f"was force-released, but its next holder still blocks {waiters}")
@@ -109,8 +121,9 @@ class OutcomeFinder:
             return _follow_group(tracked, set(group), missing_s)
         if tracked.hold is None:
             return self._end_without_hold(tracked)
-        # A mutex that a foreign key blocks has a finding only while somebody waits, and the next
-        # caller will.
+        # If the hold is an unrelated key that blocks a mutex, there is a finding only while a
+        # client waits. The key still exists and will block the next client, so keep the finding
+        # open.
         _, queue_name = self._check.policy.recipes.match_key(self._remaining.by_hold[tracked.hold])
         if queue_name != tracked.lock_name:
             reason = "has had no caller for a week, but the key that blocked it still exists"
@@ -119,7 +132,11 @@ class OutcomeFinder:
         return not_reported("is still held, but has no finding") if is_closed else None
 
     def _name_hidden_part(self, tracked: TrackedFinding) -> str | None:
-        """Name what would show whether a finding has ended, if etcd denies that to this check."""
+        """
+        Name the data that this check needs to follow a finding but may not read, if any.
+
+        That is the list of leases for a session leak, and etcd's alarms for an alarm.
+        """
         if tracked.subject == SESSIONS_SUBJECT and is_lease_list_denied(self._report):
             return "the list of leases"
         if self._report.cluster.alarms is not None:
@@ -134,13 +151,19 @@ class OutcomeFinder:
     def list_members(
         self, notification: Notification, before: TrackedFinding | None
     ) -> frozenset[int]:
-        """Return the `TrackedFinding.members` of a finding that this check has."""
+        """
+        Return the IDs of what a current finding affects, to store as `TrackedFinding.members`.
+
+        These are a lock's waiters, a session leak's leases, or a pile-up's keys. Later checks keep
+        the finding open while these remain.
+        """
         if notification.finding is None:
             return frozenset()
         verdict, lock = notification.finding
         if lock:
             return frozenset(waiter.create_revision for waiter in lock.lock.waiters)
-        # A verdict names only the recent growth, so keep what earlier ones reported.
+        # A verdict lists only the leases that appeared recently, so also keep the members from
+        # earlier checks that still exist.
         earlier, leases = (before and before.members) or frozenset(), set(verdict.leases)
         alive = self._find_group(notification) or {}
         return frozenset(
@@ -149,10 +172,11 @@ class OutcomeFinder:
 
     def _find_group(self, finding: TrackedFinding | Notification) -> Mapping[int, LeaseId] | None:
         """
-        Return each possible member of a session leak or a pile-up that exists, with its lease.
+        Return the existing leases or keys that could belong to a session leak or a lock pile-up.
 
         Returns:
-            None for any other finding.
+            The lease of each member, by the member's ID: a session's lease ID, or a key's create
+            revision. None for any other kind of finding.
         """
         if finding.subject == SESSIONS_SUBJECT:
             return {
@@ -168,7 +192,11 @@ class OutcomeFinder:
         }
 
     def _count_stuck_waiters(self, tracked: TrackedFinding) -> int:
-        """Count a finding's waiters that are still queued, if its lock last moved by force."""
+        """
+        Count the finding's waiters that are still queued after a force-release of its lock.
+
+        Return 0 if the lock's most recent hold ended in any other way.
+        """
         report = self._locks.get(tracked.lock_name or b"")
         if report is None or report.record is None:
             return 0
@@ -181,7 +209,7 @@ class OutcomeFinder:
         return len(waiters if tracked.members is None else waiters & tracked.members)
 
     def list_settings(self, subject: str, lock_name: bytes | None) -> dict[str, str]:
-        """Return the settings that decide a finding, as the user writes them."""
+        """Return the settings that affect a finding, such as {"max_hold": "5m"}."""
         limits = self._check.limits
         if metric := self._metrics.get(subject):
             ranges = {"--warning": limits.warning, "--critical": limits.critical}
@@ -195,18 +223,19 @@ class OutcomeFinder:
         return {
             name.removesuffix("_s"): _format_setting(value)
             for name, value in configured.items()
-            # A progress URL can hold a secret.
+            # Leave out the progress settings, because a progress URL can contain a secret.
             if (LIMITS[name].about == "sessions") is is_sessions and not name.startswith("progress")
         }
 
     def describe_end(self, name: bytes, hold: Hold, held_s: float) -> Outcome:
-        """Say how a hold ended, after how long, and who has the lock now."""
+        """Describe an ended hold: how it ended, how long it lasted, and the lock's state now."""
         past = self._report.ended_holds.get(hold)
         ending = past.ending if past else Ending.UNKNOWN
         held_s = max(held_s, past.at_least_s if past else 0.0)
         after = f" after {format_hold_time(held_s)}" if held_s else ""
         lock_state = self._describe_lock(name)
-        # go-etcd-lock keeps a writer's intent in a directory that the check need not have read.
+        # go-etcd-lock stores a writer's intent key in a separate directory, which this check may
+        # not have scanned.
         if ending is Ending.FORCE_RELEASED and name.startswith(WRITERS_PREFIX):
             lock_state += " If a go-etcd-lock intent key was left, readers are still blocked."
         return Outcome(
@@ -222,7 +251,8 @@ class OutcomeFinder:
             waiters = len(report.lock.waiters)
             queue = f", and {count(waiters, 'waiter is', 'waiters are')} queued" if waiters else ""
             return f"A new holder has it now{queue}."
-        # An uncontended lock has no report of its own if its verdict is cached, or shared.
+        # A lock without waiters has no report of its own if its verdict is cached or shared with
+        # equivalent locks, so search the keys.
         queue_prefix = name + b"/"
         following = self._keys[bisect_left(self._keys, name) :][:1]
         following += self._keys[bisect_left(self._keys, queue_prefix) :][:1]
@@ -230,17 +260,18 @@ class OutcomeFinder:
         return "A new holder has it now." if is_held else "The lock is free."
 
     def covers(self, tracked: TrackedFinding) -> bool:
-        """Return whether this check looked for a finding."""
+        """Return whether a finding is within this check's scope, such as under its prefixes."""
         if tracked.lock_name is None:
             return tracked.subject in self._covered_subjects
         return any(is_under_prefix(tracked.lock_name, prefix) for prefix in self._report.prefixes)
 
     def _find_setting(self, tracked: TrackedFinding) -> Outcome | None:
-        """Return the outcome if an [[accept]] or a changed setting has ended a finding."""
+        """Return the outcome if a finding is gone because of an [[accept]] or a new setting."""
         if accepted := self._accepted.get(tracked.subject) or self._find_group_acceptance(tracked):
             return not_reported(f"is accepted until {accepted.until} ({safe(accepted.reason)})")
         lock = self._locks.get(tracked.lock_name or b"")
-        # Unknown settings explain nothing. Nor does any, if the holder's lease is running out.
+        # Do not attribute it to a setting if the earlier settings are unknown, as in a record from
+        # 0.5.0, or if the real cause is that the holder's lease is expiring.
         if tracked.cluster_id is None or (lock and lock.verdict.kind is VerdictKind.EXPIRING):
             return None
         before, now = tracked.settings, self.list_settings(tracked.subject, tracked.lock_name)
@@ -253,7 +284,11 @@ class OutcomeFinder:
         return not_reported(f"now has {', '.join(texts)}") if changed else None
 
     def _find_group_acceptance(self, tracked: TrackedFinding) -> Acceptance | None:
-        """Find the [[accept]] of a session leak or a pile-up that stays open without a verdict."""
+        """
+        Find the [[accept]] for a session leak or a pile-up that this check has no verdict for.
+
+        Such a finding can still be open, and the report lists an acceptance only with a verdict.
+        """
         today = datetime.fromtimestamp(self._report.ended_at, timezone.utc).date()
         for acceptance in self._check.acceptances:
             name = tracked.lock_name
@@ -267,12 +302,13 @@ class OutcomeFinder:
         return None
 
     def _find_successor(self, tracked: TrackedFinding) -> Outcome | None:
-        """Return the outcome if another finding on the lock, or a pile-up, stands for this one."""
+        """Return the outcome if another finding on the lock, or a pile-up, replaced this one."""
         name = tracked.lock_name or b""
         lock = self._locks.get(name)
 
         def is_successor(kind: VerdictKind) -> bool:
-            # A long TTL outlasts the finding on an unrenewed hold, and does not stand for it.
+            # Only a verdict of a stuck lock replaces a finding on a hold. A long-TTL verdict does
+            # not, because the TTL stays long even after the problem is over.
             return is_stuck(kind) if tracked.hold else incident_of(kind, name) == tracked.incident
 
         own = lock.verdicts if lock else ()
@@ -296,7 +332,8 @@ class OutcomeFinder:
         )
         if name is None or not was_stuck or tracked.cluster_id is not None:
             return Outcome(event=Event.ENDED)
-        # 0.5.0 stored neither the hold nor the cluster, so the record of holds must show the end.
+        # This finding comes from 0.5.0, which stored neither its hold nor its cluster. Report it as
+        # ended only if the history has an ended hold from the time of the finding.
         for past in self._past_holds_by_name.get(name, ()):
             if past.ended_at - past.longest_s <= tracked.since_at <= past.ended_at:
                 return self.describe_end(name, past.hold, 0.0)
@@ -304,13 +341,13 @@ class OutcomeFinder:
 
     @cached_property
     def _metrics(self) -> Mapping[str, str]:
-        """The metrics that have a threshold, by subject."""
+        """The names of the metrics that have a -w or -c threshold, by notification ID."""
         names = {*self._check.limits.warning, *self._check.limits.critical}
         return {threshold_subject(self._check, name): name for name in names}
 
     @cached_property
     def _covered_subjects(self) -> set[str]:
-        """The subjects that this check covered, other than locks."""
+        """The IDs of the notifications that this check could raise, except those on locks."""
         subjects = set(self._metrics)
         if self._report.has_session_list:
             subjects.update(subject_of(kind, None) for kind in VerdictKind)
@@ -329,7 +366,7 @@ class OutcomeFinder:
 
     @cached_property
     def _locks(self) -> Mapping[bytes, LockReport]:
-        """The report of each analyzed lock. Equivalent locks have the same verdict and no queue."""
+        """The report of each analyzed lock, by name. Equivalent locks share one report."""
         return {
             lock.name: report
             for report in reversed(self._report.lock_groups)
@@ -349,7 +386,12 @@ class OutcomeFinder:
 
 
 def _follow_group(tracked: TrackedFinding, alive: set[int], missing_s: float) -> Outcome | None:
-    """Follow a session leak or a pile-up, whose verdict disappears as soon as it stops growing."""
+    """
+    Return the outcome of a session leak or a pile-up, based on how many of its members remain.
+
+    Its verdict disappears as soon as it stops growing, even if all the leaked sessions or locks
+    still exist.
+    """
     reported = tracked.members
     left = len(alive if reported is None else alive & reported)
     if not left:
@@ -360,7 +402,8 @@ def _follow_group(tracked: TrackedFinding, alive: set[int], missing_s: float) ->
     reason = f"still has {left:,} of {count(len(reported), noun)} {state}"
     if 2 * left > len(reported):
         return still_open(reason)
-    return not_reported(reason) if missing_s else None  # the rest may be about to expire too
+    # At least half are gone. Wait for one more check, because the rest may be about to expire.
+    return not_reported(reason) if missing_s else None
 
 
 def _format_setting(value: object) -> str:

@@ -1,4 +1,4 @@
-"""Put an alert into words, the same for cron's mail and for chat."""
+"""Write the text of an alert. Cron's mail and chat messages use the same wording."""
 
 from __future__ import annotations
 
@@ -32,18 +32,18 @@ from lockdoctor.output.messages.findings import (
 
 
 class Paragraph(NamedTuple):
-    """An alert in words."""
+    """The text of one alert."""
 
     label: str
-    """A severity, RESOLVED or the like."""
+    """The word before the headline, such as WARNING, RESOLVED or NOTE."""
     headline: str
     lines: Sequence[str] = ()
     brief: str = ""
-    """What to say if there is room for only one line; the headline by default."""
+    """A one-line version for when space is short. If it is empty, the headline is used."""
 
 
 def write_paragraph(alert: Alert, message: Message) -> Paragraph:
-    """Return the words for an alert."""
+    """Return the text of an alert."""
     if alert.event in {Event.NOTE, Event.TEST}:
         headline, *lines = alert.lead.notification.text.splitlines()
         return Paragraph(alert.event.name, headline, lines, " ".join((headline, *lines)))
@@ -55,12 +55,12 @@ def write_paragraph(alert: Alert, message: Message) -> Paragraph:
 
 
 def describe_still_open(alert: Alert, now: float) -> str:
-    """Return one line on an incident that was told earlier."""
+    """Return the "Still open since ..." line for an incident that an earlier message reported."""
     return f"Still open since {_format_since(alert, now)}: {as_sentence(_summarize_open(alert))}"
 
 
 def describe_outcome(change: Change) -> str:
-    """Say what became of one finding, in whole sentences; "" if only its end is known."""
+    """Describe in full sentences what happened to a finding; "" if no details are known."""
     outcome = change.outcome
     if outcome is None:
         return ""
@@ -90,7 +90,12 @@ def _family(alert: Alert) -> str:
 
 
 def _summarize(change: Change) -> str:
-    """Return an open finding in one line. The stored text of a missing one is out of date."""
+    """
+    Summarize an open finding in one line.
+
+    If the current check does not report the finding, its stored text is out of date, so describe
+    its outcome instead.
+    """
     is_missing = change.outcome is not None and not change.outcome.event.is_end
     return (describe_outcome(change) if is_missing else change.notification.text).rstrip(".")
 
@@ -121,14 +126,14 @@ def _write_open(alert: Alert, message: Message) -> Paragraph:
 
 
 def _list_caveats(finding: Finding) -> list[str]:
-    """Return the caveats that screens show, except for the recurrence, which the headline has."""
+    """Return a finding's caveats, omitting that it was reported before: the headline says that."""
     verdict, lock = underlying_leak(finding)
     facts = tuple(fact for fact in verdict.evidence if not isinstance(fact, ReportedBefore))
     return list(list_caveats(replace(verdict, evidence=facts), lock)) if lock else []
 
 
 def _list_tags(alert: Alert, now: float) -> Iterator[str]:
-    """Yield why an open incident is told now."""
+    """Yield the tags for an open incident's headline, such as "new" or "escalated"."""
     recurrence = find_recurrence(alert.lead.notification.finding)
     if alert.lead.notification.is_outlier:
         yield "unusually long"
@@ -138,7 +143,8 @@ def _list_tags(alert: Alert, now: float) -> Iterator[str]:
         yield f"still open since {_format_since(alert, now)}"
     elif alert.event is Event.ESCALATED:
         yield "escalated"
-    # The same lock can get a second finding, such as a deadlock.
+    # Say "another lock" only if more than one lock is involved. SPREAD also occurs when the same
+    # lock gets a second finding, such as a deadlock.
     elif alert.event is Event.SPREAD and alert.incident and alert.incident.named[1:]:
         yield "another lock"
     elif recurrence is None:
@@ -153,12 +159,12 @@ def _describe_past(change: Change, finding: Finding) -> Iterator[str]:
     recurrence = find_recurrence(finding)
     if change.notification.is_outlier:
         yield "It may be hung: no earlier reported hold was seen to last more than half as long."
-    if recurrence and not (change.outcome and recurrence.times == 2):  # noqa: PLR2004  # the same hold
+    if recurrence and not (change.outcome and recurrence.times == 2):  # noqa: PLR2004  # don't repeat the line above
         yield recurrence.describe_earlier()
 
 
 def describe_family(alert: Alert, advise: Callable[[Change], Sequence[str]]) -> Iterator[str]:
-    """Yield the count of a family's findings, the worst of the others, and how many have ended."""
+    """Yield lines on the family's other locks: status counts, open findings and ended ones."""
     if alert.changes[1:]:
         statuses = Counter(change.notification.status for change in alert.changes)
         counts = ", ".join(f"{number:,} {status}" for status, number in statuses.items())
@@ -195,7 +201,8 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
         return Paragraph("RESOLVED", notification.text.rstrip("."), [f"First reported at {since}."])
     name, incident = brief_name(notification.lock_name), alert.incident
     total = len(alert.changes) + (incident.ended_count if incident else 0)
-    # Without a hold that ended, the lock may still be held, and have other findings.
+    # If no hold has ended, the lock may still be held and have other findings. So name the status
+    # that was resolved.
     has_hold_ended = lead.outcome is not None and lead.outcome.hold_end
     what = f" ({notification.status})" if notification.status and not has_hold_ended else ""
     if total == 1:
@@ -206,7 +213,7 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
             lines.append(f"Its warning may not have arrived: {as_sentence(notification.text)}")
         return Paragraph("RESOLVED", f"{name}{what}", lines, brief)
     lines = [f"{count(total, 'finding')} since {since} have ended."]
-    # A lock that was only counted is not named now.
+    # List only the locks that an earlier message named. The others were only part of a count.
     for change in alert.changes[:MAX_NAMED_LOCKS]:
         is_named = incident and change.notification.lock_name in incident.named
         if is_named and (line := describe_outcome(change)):

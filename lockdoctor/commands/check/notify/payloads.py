@@ -60,7 +60,7 @@ def webhook_json(message: Message) -> Json:
 
 
 def _identify_change(change: Change) -> bytes:
-    """Return what tells a change from any other, such as the next leak of the same lock."""
+    """Return a unique key for a change. A later leak of the same lock gets a different key."""
     after_at = change.told.at if change.told else change.since_at
     when = "" if change.event is Event.NOTE else after_at
     return f"{change.notification.subject} {_KINDS[change.event][0]} {when}".encode()
@@ -113,7 +113,7 @@ def _summarize(change: Change) -> str:
 
 
 def _describe(change: Change, message: Message) -> Iterator[str]:
-    """Yield a finding's evidence and next steps, or what became of it."""
+    """Yield a finding's evidence and next steps, or its outcome if it is no longer reported."""
     if outcome := describe_outcome(change):
         yield outcome
     if block := find_block(change, message):
@@ -123,7 +123,7 @@ def _describe(change: Change, message: Message) -> Iterator[str]:
 
 
 def _detail_lines(changes: list[Change], message: Message) -> Iterator[str]:
-    """Yield the lines of a webhook's `details`. A note is never left to the count at the end."""
+    """Yield the lines of a webhook's `details`. Notes are included even beyond the limit."""
     others = changes[MAX_DETAILED_CHANGES:]
     notes = [change for change in others if change.event is Event.NOTE]
     for change in (*changes[:MAX_DETAILED_CHANGES], *notes):
@@ -144,15 +144,16 @@ def alerts_json(message: Message) -> list[Json]:
 
 
 def _list_alert_ends(change: Change, message: Message) -> Iterator[tuple[Health, float]]:
-    """Yield the severity and the end of each alert for a change."""
+    """Yield the severity and the `endsAt` time of each Alertmanager alert to send for a change."""
     severity = change.notification.severity
-    # Of two ends that are in the future by its own clock, Alertmanager keeps the later one.
+    # To resolve an alert, its end must be in the past on Alertmanager's clock, so allow for clock
+    # skew. If the end is in the future there, Alertmanager keeps the later end that it already has.
     resolved_at = message.at - MAX_CLOCK_SKEW_S
     # Alertmanager identifies an alert by its labels, and the severity is one of them. So a new
     # severity is a new alert, and the old one must be resolved.
     if change.told and change.told.last_severity != severity.value:
         yield Health(change.told.last_severity), resolved_at
-    # It resolves an alert by itself if no check has sent it again by its end.
+    # Alertmanager resolves an alert at its `endsAt`, unless a check has resent it by then.
     lasts_s = EVENT_ALERT_DURATION_S if severity is Health.OK else message.repeat_s
     yield severity, resolved_at if change.event.is_end else message.at + lasts_s
 

@@ -1,11 +1,13 @@
 """
-Name a leased key of unknown kind that used to change hands, and now stays.
+Send a note when a leased key of unknown kind used to change holders, and now stays unchanged.
 
-A stuck lock does that, but so does a presence key at the end of a crash loop. A check has no watch
-to tell them apart, so this is a note and no finding.
+For example, jobs/export had a new create revision in several checks, and has now had the same one
+for an hour. It may be a stuck lock, but a service's registration looks the same after a crash loop
+ends. A check does not watch the keys and cannot tell the two apart, so this is a note and not a
+finding.
 
-A cluster can have any number of short-lived keys, so only a bounded selection is followed.
-`python -m tests.benchmarks.short_lived` measures the cost.
+A cluster can have any number of short-lived keys, so only a limited number are tracked. `python -m
+tests.benchmarks.short_lived` measures the cost.
 """
 
 from __future__ import annotations
@@ -27,10 +29,14 @@ from lockdoctor.core.report.unknown_keys import UnjudgedKey, directory_of, rank_
 MIN_HANDOVERS = 3
 
 MAX_EXAMINED_KEYS, MAX_NEW_KEYS = 1000, 100
-"""How many of its new keys one check examines, and how many of those it begins to follow."""
+"""How many new keys one check considers, and how many of those it starts to track."""
 
 MAX_EARLIER_KEYS = 200
-"""How many keys of earlier checks are still followed. A lock is absent whenever it is free."""
+"""
+How many keys from earlier checks stay tracked.
+
+A key that is missing now is not dropped at once, because a lock has no key while it is free.
+"""
 
 MAX_NAME_BYTES = 256
 
@@ -38,7 +44,7 @@ MAX_NAME_BYTES = 256
 def follow_unknown_keys(
     record: AlertRecord, check: CheckResult, at: float
 ) -> tuple[AlertRecord, list[Notification]]:
-    """Return the record with this check's keys of unknown kind, and a note on each that stalls."""
+    """Track the keys of unknown kind. Return the new record, and a note for each stalled key."""
     followed = {entry.name: entry for entry in record.followed_keys}
     new, notes = [], []
     for key in chain.from_iterable(rank_leased_keys(check.report.lock_groups)):
@@ -57,7 +63,8 @@ def follow_unknown_keys(
 def _advance(entry: FollowedKey, key: UnjudgedKey, limit_s: float, at: float) -> FollowedKey:
     revision, handovers = key.lock.keys[0].create_revision, entry.handovers
     if revision != entry.create_revision:
-        # Long holds are usual for a leader, or for a key that suppresses duplicates.
+        # A long hold resets the count. Keys that usually last long, such as leader keys or
+        # deduplication markers, must not be reported.
         handovers = handovers + 1 if entry.held_s < limit_s / 2 else 0
     return replace(
         entry, create_revision=revision, handovers=handovers, held_s=key.age_s, seen_at=at
@@ -75,12 +82,17 @@ def _admit(keys: Sequence[UnjudgedKey], at: float) -> Iterator[FollowedKey]:
 
 
 def _keep_likeliest(entries: Iterable[FollowedKey], at: float) -> list[FollowedKey]:
-    """Drop the keys that have been absent longest. One of a crowd ages faster until it returns."""
+    """
+    Return the tracked keys that are most likely to be locks, at most MAX_EARLIER_KEYS.
+
+    The keys that have been missing longest are dropped first. A key with many similar keys, such as
+    a cache entry, is dropped sooner, unless it has been seen to change holders.
+    """
 
     def weigh(entry: FollowedKey) -> tuple[float, float]:
         if entry.handovers:
             return at - entry.seen_at, -entry.handovers
-        # A key that just stays must not keep its place either.
+        # Count the key's age too, so that a key that never changes eventually loses its place.
         return (at - entry.seen_at + entry.held_s) * entry.rank, 0
 
     return sorted(entries, key=weigh)[:MAX_EARLIER_KEYS]

@@ -1,28 +1,30 @@
 """
-The state machine of alerts: given a record and a check, which are due.
+The alert state machine: compare a check with the stored alert record, and decide what to send.
 
-First each finding moves, in `_advance_findings`. Programs are told of every move.
+First, `_advance_findings` gives each finding an event. Webhooks and Alertmanager get every change.
 
-    this check  and                                     event
-    ----------  --------------------------------------  -----------------------------
-    has it      it was never told                       OPENED, or CAME_BACK
-                another hold was told                   CAME_BACK
-                it is worse than what was told          ESCALATED
-                it is now unusually long                OUTLASTED
-                nothing is new                          STILL_OPEN
-    lacks it    what it reported is gone                ENDED
-                its leases, locks or waiters remain     STILL_OPEN
-                etcd hides the leases or alarms now     STILL_OPEN
-                a foreign key would block a caller      NO_LONGER_REPORTED, in a week
-                a setting or a new cluster explains it  NO_LONGER_REPORTED
-                nothing explains it                     NO_LONGER_REPORTED, in an hour
-                the check failed or is partial          none
+    this check         and                                       event
+    -----------------  ----------------------------------------  -----------------------------
+    reports it         it was never notified                     OPENED, or CAME_BACK
+                       the last message was about another hold   CAME_BACK
+                       it is worse than in earlier messages      ESCALATED
+                       its hold is now unusually long            OUTLASTED
+                       nothing has changed                       STILL_OPEN
+    doesn't report it  the reported problem is gone              ENDED
+                       its leases, locks or waiters remain       STILL_OPEN
+                       etcd now denies the leases or alarms      STILL_OPEN
+                       an unrelated key still blocks the mutex   NO_LONGER_REPORTED, in a week
+                       a setting or a new cluster explains it    NO_LONGER_REPORTED
+                       nothing explains it                       NO_LONGER_REPORTED, in an hour
+                       the check failed or is partial            none
 
-Then each incident moves, in `_IncidentPlanner`. People are told only of that. It opens with a
-family's first finding, and closes with its last. One bug can leak thousands of locks, and must not
-send thousands of mails. But a lock that blocks others must not wait behind one that does not.
+Then `_IncidentPlanner` groups the findings into incidents, which are all that mail and chat get. An
+incident opens with the first finding in a lock family, such as /orders/*, and closes when the last
+one ends. One bug can leak thousands of locks, and must not cause thousands of mails. But if an
+incident has only suspect locks and one starts to block waiters, that is sent at once.
 
-A move takes effect in `record_told`. Until then every check repeats it, so no message is lost.
+An event counts as sent only after `record_told`. Until then every check repeats it, so no message
+is lost.
 """
 
 from __future__ import annotations
@@ -63,13 +65,23 @@ from lockdoctor.core.model.notifications import AlertRecord, Incident, TrackedFi
 from lockdoctor.core.model.verdict import VerdictKind
 
 MIN_PAUSE_S = 9 * MINUTE_S
-"""The pause before a message about further locks: every second check from cron, with jitter."""
+"""
+The minimum time between messages about more locks of one incident.
+
+With a check every 5m, this allows a message from every second check, despite cron's jitter.
+"""
 
 MAX_FURTHER_MESSAGES = 3
-"""After this many messages about further locks, only a doubling or the reminder sends another."""
+"""
+The limit on messages about more locks of one incident.
+
+After that, another is sent only if the number of affected locks doubles, or a reminder is due.
+"""
 
 QUIET_S = HOUR_S
-"""An incident starts afresh after this long without a finding as bad as the last one told."""
+"""
+An incident's message limits reset after this long without a finding as severe as the last alert.
+"""
 
 MAX_NAMED_LOCKS = 5
 """How many locks of a family a message names."""
@@ -77,21 +89,25 @@ MAX_NAMED_LOCKS = 5
 _REMEMBERED_NAMES = 4 * MAX_NAMED_LOCKS
 
 OTHER_HOST_S = 15 * MINUTE_S
-"""How long a failure must be gone before a host that did not have it says that it is over."""
+"""
+How long to wait before resolving a check failure that another host recorded.
+
+With a shared history, a successful check on one host does not prove that the other has recovered.
+"""
 
 
 class Plan(NamedTuple):
-    """What a run has to tell one destination."""
+    """The alerts that one run should send to one destination."""
 
     record: AlertRecord
-    """What to store even if nothing can be sent."""
+    """The updated alert record. It is stored even if sending fails."""
     alerts: list[Alert]
-    """Those that are due, the most important first."""
+    """The alerts to send now, most important first."""
     still_open: list[Alert]
 
 
 def plan_alerts(record: AlertRecord, seen: Observation, repeat_s: float) -> Plan:
-    """Compare a check with the record, and return what is due."""
+    """Compare a check with the stored alert record, and return the alerts to send."""
     record, changes = _advance_findings(record, seen)
     if seen.result:
         record, lost = follow_alarm_access(record, seen.result.report)
@@ -112,22 +128,23 @@ def plan_alerts(record: AlertRecord, seen: Observation, repeat_s: float) -> Plan
 
 
 def rank_alert(alert: Alert) -> tuple[int, ...]:
-    """Return the key that sorts news first, then notes and ends, and reminders last."""
+    """Return the sort key for alerts: new or worse findings, notes, endings, then reminders."""
     notification = alert.lead.notification
     weight = -notification.severity.weight
     if alert.event is Event.STILL_OPEN:
-        return (3,)  # they keep their order
+        return (3,)  # reminders keep their order
     if alert.event.is_end:
         return 2, weight
     if alert.event is Event.NOTE:
         return (1,)
-    # People learn to skip the mail about a nightly job, so that must not head a new leak.
+    # Sort recurring findings after new ones. The first alert is the mail's headline, and readers
+    # learn to ignore the one about a nightly job, so they would miss a new leak listed under it.
     is_familiar = find_recurrence(notification.finding) is not None and not notification.is_outlier
     return 0, weight, is_familiar
 
 
 def record_told(record: AlertRecord, alerts: Sequence[Alert], at: float) -> AlertRecord:
-    """Return the record after some alerts were told."""
+    """Return the record, updated to show that the given alerts were sent."""
     incidents = {incident.id: incident for incident in record.incidents}
     incidents |= {alert.incident.id: alert.incident for alert in alerts if alert.incident}
     record = mark_told(record, (change for alert in alerts for change in alert.changes), at)
@@ -135,12 +152,17 @@ def record_told(record: AlertRecord, alerts: Sequence[Alert], at: float) -> Aler
 
 
 def _has_passed(since_at: float, at: float, duration_s: float) -> bool:
-    """Return whether some time has passed. A clock that was set back must not silence anything."""
+    """
+    Return whether `duration_s` has passed since `since_at`.
+
+    The difference counts in both directions, so that setting the clock back does not suppress
+    alerts.
+    """
     return abs(at - since_at) >= duration_s
 
 
 def _advance_findings(record: AlertRecord, seen: Observation) -> tuple[AlertRecord, list[Change]]:
-    """Return the record with this check's findings, and what has happened to each."""
+    """Update the record with this check's findings. Return it, and the change of each finding."""
     finder = OutcomeFinder(seen.result, seen.audience) if seen.result else None
     stored = {tracked.subject: tracked for tracked in record.findings}
     findings, changes = [], []
@@ -170,11 +192,12 @@ def _compare(
     seen: Observation,
     finder: OutcomeFinder | None,
 ) -> Change:
-    """Say how a finding that this check has differs from what was told of it."""
+    """Return how a current finding has changed since the last notification about it."""
     told, event, outcome = tracked.told, Event.STILL_OPEN, None
     if told is None:
         event = Event.CAME_BACK if find_recurrence(notification.finding) else Event.OPENED
-    # Programs know a finding by its lock, and were not told that it had ended.
+    # The lock has a new hold with the same problem. Webhooks and Alertmanager identify a finding by
+    # its lock and got no message that it had ended, so for them it is still the same finding.
     elif seen.audience.is_people and finder and told.hold and tracked.hold not in {None, told.hold}:
         event = Event.CAME_BACK
         outcome = finder.describe_end(tracked.lock_name or b"", told.hold, 0.0)
@@ -195,7 +218,7 @@ def _compare(
 def _follow_missing(
     tracked: TrackedFinding, seen: Observation, finder: OutcomeFinder | None
 ) -> tuple[TrackedFinding, Outcome | None]:
-    """Return the new entry of a finding that this check lacks, and its outcome if that is known."""
+    """Return the updated entry of a finding that this check does not report, and its outcome."""
     since_at = tracked.missing_since_at or seen.at
     if tracked.subject == FAILURE_SUBJECT:
         is_own = tracked.host == seen.host or seen.at - since_at >= OTHER_HOST_S
@@ -207,18 +230,22 @@ def _follow_missing(
         outcome = finder.find_outcome(tracked, seen.at - since_at)
     else:
         return tracked, None
-    if seen.at - since_at >= MAX_UNTOLD_S:  # or a dead destination's record would grow forever
+    # Stop trying to deliver the finding's end, or the record of an unreachable destination would
+    # grow forever.
+    if seen.at - since_at >= MAX_UNTOLD_S:
         tracked = replace(tracked, attempted_severity=0)
     remains = outcome is not None and not outcome.event.is_end
     return replace(tracked, missing_since_at=None if remains else since_at), outcome
 
 
 def _is_dropped(tracked: TrackedFinding, outcome: Outcome | None, finder: OutcomeFinder) -> bool:
-    """Return whether a missing finding leaves the record without a word."""
-    # A lost lock stops being reported after an hour, which does not mean that it was fixed.
+    """Return whether to remove a missing finding from the record without sending a message."""
+    # A lost lock is reported for only an hour. Its disappearance does not mean that the cause was
+    # fixed, so send no RESOLVED.
     if tracked.subject == subject_of(VerdictKind.LOST_LOCK, tracked.lock_name):
         return outcome is not None
-    # In 0.5.0, the jobs of one cluster and destination share a record. This entry is another's.
+    # In 0.5.0, all jobs for the same cluster and destination shared one record. An imported entry
+    # that this check does not cover belongs to another job.
     is_adopted = tracked.cluster_id is None and tracked.subject != FAILURE_SUBJECT
     return is_adopted and finder.is_complete and not finder.covers(tracked)
 
@@ -254,7 +281,9 @@ def _plan_by_incident(
     alerts: list[Alert] = []
     waiting: list[Alert] = []
     for planner in planners.values():
-        # A lock and the session leak or pile-up that it causes are found by different checks.
+        # A leaked lock and the session leak or pile-up that it causes may be found in different
+        # checks. If the lock was already reported, the later finding does not cause a message by
+        # itself, but is included in the next one.
         cause = planners.get(planner.findings[0].source)
         is_implied = cause is not None and cause.has_told_as_much_as(planner)
         (waiting if is_implied else alerts).extend(planner.list_news())
@@ -266,7 +295,7 @@ def _plan_by_incident(
     ]
     reminders.sort(key=lambda pair: (pair[0], -pair[1].lead.severity.weight))
     not_due = [alert for _, alert in reminders]
-    # One reminder covers all incidents, or each would send its own.
+    # If any reminder is due, send all of them together. Otherwise each incident would send its own.
     if reminders and not reminders[0][0]:
         alerts, not_due = [*alerts, *not_due], []
     incidents = [planner.incident for planner in planners.values() if planner.incident]
@@ -281,7 +310,7 @@ def _plan_by_incident(
 
 
 class _IncidentPlanner:
-    """Decides what people are to be told of one incident."""
+    """Decides which alerts mail and chat get for one incident."""
 
     def __init__(
         self,
@@ -298,14 +327,14 @@ class _IncidentPlanner:
                 change.event is Event.OUTLASTED,
                 change.notification.rank,
             ),
-            reverse=True,  # which keeps the report's order among equals
+            reverse=True,  # the sort is stable, so equal findings keep the report's order
         )
-        """The findings of this check: news first, then the worst."""
+        """The incident's open findings: changed ones first, and then by severity."""
         ends = [change for change in changes if change.event.is_end]
         self._is_over = len(ends) == len(findings)
         self._may_be_known = any(tracked.may_be_known for tracked in findings)
         self.incident = self._update(incident or adopt_incident(findings, at))
-        """What to store if nothing is told."""
+        """The incident's state to store if no alert is sent."""
         self._spoken_ends = [change for change in ends if self._is_worth_telling(change)]
         self.unspoken_ends = [change for change in ends if not self._is_worth_telling(change)]
         if self.incident and self.is_open:
@@ -314,11 +343,16 @@ class _IncidentPlanner:
 
     @property
     def is_open(self) -> bool:
-        """Whether people were told of the incident, and not of its end."""
+        """Whether an alert about the incident was sent, and no alert about its end."""
         return self.incident is not None and self.incident.closed_at is None
 
     def has_told_as_much_as(self, other: _IncidentPlanner) -> bool:
-        """Return whether this incident is open, and as severe as one that is yet to be told."""
+        """
+        Return whether this incident's alert already covers `other`, an incident that it caused.
+
+        That is the case if this incident is open, `other` has had no alert yet, and `other` is no
+        more severe.
+        """
         if not (self.incident and self.is_open and other.present) or self._is_over or other.is_open:
             return False
         return self.incident.rank[0] >= other.present[0].severity.value
@@ -336,18 +370,24 @@ class _IncidentPlanner:
         return incident
 
     def _is_worth_telling(self, end: Change) -> bool:
-        """Return whether an end is told. A family resolves only with its last lock."""
+        """
+        Return whether to send an alert about a finding's end.
+
+        A lock family gets one RESOLVED, when the finding on its last lock ends.
+        """
         if not (self.is_open or self._may_be_known) or (end.outcome and end.outcome.is_superseded):
             return False
-        # A later RESOLVED would seem to cover a lock that is still held.
+        # Send "No longer reported" right away. Otherwise the family's later RESOLVED would seem to
+        # include a lock that is still held.
         return self._is_over or (end.event is Event.NO_LONGER_REPORTED and end.told is not None)
 
     def list_news(self) -> Iterator[Alert]:
-        """Yield the alerts that are due, apart from the reminder."""
+        """Yield the alerts to send for this incident now, other than reminders."""
         if event := self._find_news():
             yield self.tell(event)
         incident = self.incident if self.is_open else None
-        # A family that keeps coming back on other locks resolves once it has stayed quiet.
+        # If the problem keeps returning on other locks of the family, delay the RESOLVED until the
+        # family has had no finding for QUIET_S.
         if incident and incident.returns >= MAX_FURTHER_MESSAGES:
             return
         closed = replace(incident, closed_at=self._at) if incident and self._is_over else None
@@ -384,7 +424,7 @@ class _IncidentPlanner:
         return len({change.notification.lock_name for change in urgent})
 
     def tell(self, event: Event) -> Alert:
-        """Return an alert about the open findings, with the incident as it is once that is told."""
+        """Build an alert about the open findings, including the incident's state after sending."""
         changes = self.present
         if event is Event.STILL_OPEN:
             changes = sorted(changes, key=lambda change: change.notification.rank, reverse=True)
@@ -414,7 +454,9 @@ class _IncidentPlanner:
             )
         elif before and names[0] is not None and names[0] not in before.named:
             returns = before.returns + 1
-            # Each return was a message about a further lock. The last makes them one incident.
+            # The incident has reopened on another lock soon after it resolved. After
+            # MAX_FURTHER_MESSAGES such returns, treat them as one incident that has used up its
+            # messages.
             further = returns if returns >= MAX_FURTHER_MESSAGES else 0
             after = replace(after, further_messages=further, returns=returns)
         return Alert(event=event, changes=changes, incident=after)

@@ -1,4 +1,4 @@
-"""Write the entries of a record: what a check has seen, and what was sent."""
+"""Update an alert record with what a check has found, and with what was sent."""
 
 from __future__ import annotations
 
@@ -34,27 +34,31 @@ from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S
 from lockdoctor.core.model.verdict import AlertStage, VerdictKind
 
 MAX_UNTOLD_S = 7 * DAY_S
-"""How long a note, or the end of an untold finding, waits for an unreachable destination."""
+"""How long to keep trying to send a note or a RESOLVED to an unreachable destination."""
 
 MAX_LASTING_NOTES = 1000
-"""How many lasting notes a record keeps. Those that checks have lacked longest go first."""
+"""How many never-repeated notes a record remembers. The least recently seen are dropped first."""
 
 
 class Observation(Struct, frozen=True, kw_only=True):
-    """What one run has to say to one destination, before the record is consulted."""
+    """What one run could report to a destination, before removing what was already sent."""
 
     notifications: Sequence[Notification]
     check: AnyCheckResult | None
-    """None for the command line's own record, which has only its failure and its warnings."""
+    """The check's result. None for the command line's topic, if that has no failure to report."""
     audience: Audience
     at: float
     host: str = ""
     is_cluster_named: bool = True
-    """False if the run failed before it knew the name, which is a label of every alert."""
+    """
+    False if the run failed before it knew the cluster's name.
+
+    Open alerts then cannot be resent to Alertmanager, because the name is one of their labels.
+    """
 
     @property
     def result(self) -> CheckResult | None:
-        """Return the check, unless it failed."""
+        """Return the check's result; None if the check failed."""
         return self.check if isinstance(self.check, CheckResult) else None
 
 
@@ -64,23 +68,26 @@ def track_finding(
     seen: Observation,
     finder: OutcomeFinder | None,
 ) -> TrackedFinding:
-    """Return the record's entry for a finding that this check has."""
+    """Build the record's entry for a finding that the current check reports."""
     is_failure = notification.subject == FAILURE_SUBJECT
     cluster_id = seen.result.report.cluster.cluster_id if seen.result and not is_failure else None
     lock = notification.finding and notification.finding.lock
     hold, holder = notification.hold, lock.lock.holder if lock else None
     held_s = lock.held_s if lock else 0.0
     if before and before.cluster_id is None and hold:
-        # In 0.5.0 two clusters can share a record. An entry from before this hold is the other's.
+        # In 0.5.0, two clusters could share a record. An imported entry that is older than this
+        # hold belongs to the other cluster.
         before = before if seen.at - held_s <= before.since_at + MINUTE_S else None
     elif before and before.cluster_id not in {None, cluster_id}:
         before = None
     if before and holder and before.hold == holder.hold:
-        hold = holder.hold  # a late keepalive can leave only the waiters to be reported
+        # Keep the link to the hold. If a keepalive is late, a check may report only the blocked
+        # queue, and that finding has no hold of its own.
+        hold = holder.hold
     told = before.told if before else None
     if told and told.stage is None:
         told = replace(told, stage=notification.stage.value, hold=hold)
-    source = before.source if before else ""  # not every check can tell
+    source = before.source if before else ""  # not every check can identify the source
     if notification.source_lock is not None:
         source = incident_of(VerdictKind.LEAKED_LOCK, notification.source_lock)
     return TrackedFinding(
@@ -105,7 +112,7 @@ def track_finding(
 
 
 def recall_change(tracked: TrackedFinding, event: Event, outcome: Outcome) -> Change:
-    """Return the change of a finding that this check lacks, from its entry."""
+    """Build a Change from the stored entry of a finding that this check does not report."""
     told = tracked.told
     severity, stage = told.rank if told else LOWEST_RANK
     if told and not event.is_end:
@@ -130,8 +137,9 @@ def recall_change(tracked: TrackedFinding, event: Event, outcome: Outcome) -> Ch
 
 
 def track_notes(record: AlertRecord, seen: Observation) -> tuple[AlertRecord, list[Change]]:
-    """Return the record with this run's notes, and a change for each note that was not told yet."""
-    # A note that was told is remembered for as long as checks can repeat it.
+    """Add this run's notes to the record. Return it, and a change for each note not yet sent."""
+    # Remember a sent note for as long as later checks could produce it again, so that it is not
+    # resent.
     current = {note.subject: note for note in seen.notifications if note.severity is Health.OK}
     lasting = [note for note in record.notes if note.is_lasting and note.is_told]
     lasting.sort(key=lambda note: -note.seen_at)
@@ -165,7 +173,12 @@ def track_notes(record: AlertRecord, seen: Observation) -> tuple[AlertRecord, li
 
 
 def mark_attempted(record: AlertRecord, alerts: Iterable[Alert]) -> AlertRecord:
-    """Return the record to store before sending. The run can be killed right after delivery."""
+    """
+    Return the record to store before sending, with the alerts marked as attempted.
+
+    The run could be killed after delivering a message but before recording that. The mark ensures
+    that a RESOLVED still follows.
+    """
     severities = {
         change.notification.subject: change.severity.value
         for alert in alerts
@@ -182,7 +195,7 @@ def mark_attempted(record: AlertRecord, alerts: Iterable[Alert]) -> AlertRecord:
 
 
 def mark_told(record: AlertRecord, changes: Iterable[Change], at: float) -> AlertRecord:
-    """Return the record after some changes were told."""
+    """Return the record, updated to show that the given changes were sent."""
     by_subject = {change.notification.subject: change for change in changes}
     findings = []
     for tracked in record.findings:

@@ -1,4 +1,4 @@
-"""Take over what lockdoctor 0.5.0 and earlier have told. They stored no incidents."""
+"""Import the notifications that lockdoctor 0.5.0 and earlier sent. They stored no incidents."""
 
 from __future__ import annotations
 
@@ -18,13 +18,13 @@ from lockdoctor.core.model.notifications import (
 from lockdoctor.core.model.verdict import VerdictKind
 
 MAX_OLD_AGE_S = 2 * DAY_S
-"""What 0.5.0 has not sent or repeated for this long, plus the reminder interval, is stale."""
+"""An old notification is not imported if its reminder is overdue by more than this."""
 
 
 def adopt_old_notifications(
     rows: Iterable[StoredNotification], at: float, repeat_s: float
 ) -> AlertRecord:
-    """Return a job's first record, with what lockdoctor 0.5.0 or earlier has already told."""
+    """Build a job's first alert record from the notifications that 0.5.0 or earlier has sent."""
     findings, notes = [], []
     for row in rows:
         if row.sent_at is None:
@@ -50,7 +50,7 @@ def adopt_old_notifications(
 
 
 def adopt_incident(findings: Sequence[TrackedFinding], at: float) -> Incident | None:
-    """Return the incident of findings that were told without one, as by lockdoctor 0.5.0."""
+    """Build an incident for findings that were notified without one, as in lockdoctor 0.5.0."""
     told = {tracked.subject: tracked.told for tracked in findings if tracked.told}
     if not told:
         return None
