@@ -127,7 +127,7 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
             messages = [_join(*messages)] if is_single else messages
             due = [message for message in messages if message.alerts]
             due.sort(key=lambda message: rank_alert(message.alerts[0]))
-            told: list[Alert] = []
+            notified: list[Alert] = []
             try:
                 texts = [
                     format_mail(replace(message, program=self.program), remark) for message in due
@@ -135,12 +135,12 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
                 if texts:
                     mail = "\n\n".join(f"{text.title}\n{text.body}".rstrip("\n") for text in texts)
                     write_output("the result", lambda out: write_escaped(f"{mail}\n", out))
-                told = [alert for text in texts for alert in text.told]
+                notified = [alert for text in texts for alert in text.included]
             finally:
                 for claim in claims:
                     # If the alerts cannot be recorded as sent, the next check prints them again.
                     with contextlib.suppress(HistoryError):
-                        claim.release(told)
+                        claim.release(notified)
         return bool(due)
 
     def _with_warnings(self, topic: Topic) -> Topic:

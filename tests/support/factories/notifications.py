@@ -5,7 +5,7 @@ from __future__ import annotations
 from lockdoctor.commands.check.health import AnyCheckResult
 from lockdoctor.commands.check.notify.findings import Audience, collect_notifications
 from lockdoctor.commands.check.notify.model import Message
-from lockdoctor.commands.check.notify.state_machine import plan_alerts, record_told
+from lockdoctor.commands.check.notify.state_machine import plan_alerts, record_notified
 from lockdoctor.commands.check.notify.tracking import Observation
 from lockdoctor.core.model.notifications import AlertRecord
 from tests.support.factories.checks import a_check_result, a_leak
@@ -43,7 +43,7 @@ class Recipient:
 
     def confirm(self, alerts, at: float = NOON) -> None:
         """Record that some alerts were told."""
-        self.record = record_told(self.record, alerts, at)
+        self.record = record_notified(self.record, alerts, at)
 
     def events(self, check: AnyCheckResult, after_s: float = 0.0, **options) -> list[str]:
         """Return the event of each alert in the message for a check some time after noon."""

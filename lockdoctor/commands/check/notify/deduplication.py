@@ -25,7 +25,7 @@ from lockdoctor.commands.check.notify.findings import (
     make_lost_history_note,
 )
 from lockdoctor.commands.check.notify.model import FAILURE_SUBJECT, Alert, Message, Notification
-from lockdoctor.commands.check.notify.state_machine import Plan, plan_alerts, record_told
+from lockdoctor.commands.check.notify.state_machine import Plan, plan_alerts, record_notified
 from lockdoctor.commands.check.notify.tracking import Observation, track_notes
 from lockdoctor.commands.check.notify.upgrade import adopt_old_notifications
 from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
@@ -300,15 +300,15 @@ class Claim:
         """Return the message with the claimed alerts. Its list of alerts may be empty."""
         return build_message(self._job, self._topic, self._plan)
 
-    def release(self, told: Sequence[Alert]) -> None:
+    def release(self, notified: Sequence[Alert]) -> None:
         """End the claim, and record which alerts were sent. The next check sends the others."""
         own = set(map(id, self._plan.alerts))
-        told = [alert for alert in told if id(alert) in own]
+        notified = [alert for alert in notified if id(alert) in own]
 
         def update(record: AlertRecord) -> AlertRecord:
             if record.claimed_until != self._until:  # another run has taken over
                 return record
-            return replace(record_told(record, told, self._seen.at), claimed_until=0.0)
+            return replace(record_notified(record, notified, self._seen.at), claimed_until=0.0)
 
         if own:
             claimed = replace(self._plan.record, claimed_until=self._until)

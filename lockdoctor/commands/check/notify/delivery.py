@@ -84,7 +84,7 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[
         if needs_code_block and plugin != "NotifyZulip":  # Zulip's title is a plain-text topic
             heading = inline_code(heading)
         max_body_chars -= 0 if has_title else len(heading) + 2
-        _, details, told = format_chat(
+        _, details, included = format_chat(
             message,
             min(max_body_chars, MAX_BODY_CHARS),
             as_code=needs_code_block,
@@ -98,7 +98,7 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[
         )
         if not is_sent:
             raise NotSentError("the service rejected the message. Check its URL")
-        return told
+        return included
 
     return str(target.service_name), send
 

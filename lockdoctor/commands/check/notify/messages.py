@@ -41,7 +41,7 @@ class Text(NamedTuple):
 
     title: str
     body: str
-    told: Sequence[Alert]
+    included: Sequence[Alert]
     """The alerts that the text includes. Any others did not fit, and the next check sends them."""
 
 
@@ -101,11 +101,11 @@ def _fit(
     """
     first, *others = message.alerts
 
-    def build(blocks: Sequence[str], told_count: int) -> str:
-        return finish("\n".join((*blocks, *_describe_untold(others[told_count:]))))
+    def build(blocks: Sequence[str], included_count: int) -> str:
+        return finish("\n".join((*blocks, *_describe_omitted(others[included_count:]))))
 
-    def fits(blocks: Sequence[str], told_count: int) -> bool:
-        return len(build(blocks, told_count)) <= max_chars
+    def fits(blocks: Sequence[str], included_count: int) -> bool:
+        return len(build(blocks, included_count)) <= max_chars
 
     lines = write_paragraph(first, message).lines
     details, own_command = _list_details(first, message, is_chat=is_chat)
@@ -120,31 +120,31 @@ def _fit(
         return Text(title, "", [first])
     # First give as many alerts as possible one line each. With the space that is left, add their
     # commands, and then expand them into full paragraphs.
-    start, told = len(blocks), 0
+    start, included = len(blocks), 0
     for alert in others:
         paragraph = write_paragraph(alert, message)
         line = f"\n{paragraph.label}: {as_sentence(paragraph.brief or paragraph.headline)}"
-        if not fits([*blocks, line], told + 1):
+        if not fits([*blocks, line], included + 1):
             break
         blocks.append(line)
-        told += 1
+        included += 1
     with_commands, in_full = [], []
-    for index, alert in enumerate(others[:told], start):
+    for index, alert in enumerate(others[:included], start):
         details, own_command = _list_details(alert, message, is_chat=is_chat)
         label, headline, lines, _ = write_paragraph(alert, message)
         with_commands.append((index, [blocks[index], *own_command]))
         in_full.append((index, [f"\n{label}: {headline}", *lines, *details]))
     for index, form in (*with_commands, *in_full[: MAX_FULL_ALERTS - 1]):
         longer = [*blocks[:index], "\n".join(form), *blocks[index + 1 :]]
-        if fits(longer, told):
+        if fits(longer, included):
             blocks = longer
     still_open = list(_describe_still_open(message))
-    if still_open and fits([*blocks, "", *still_open], told):
+    if still_open and fits([*blocks, "", *still_open], included):
         blocks += ["", *still_open]
-    return Text(title, build(blocks, told), [first, *others[:told]])
+    return Text(title, build(blocks, included), [first, *others[:included]])
 
 
-def _describe_untold(alerts: Sequence[Alert]) -> Iterator[str]:
+def _describe_omitted(alerts: Sequence[Alert]) -> Iterator[str]:
     # Count reminders separately. They include incidents that are not due yet, so the next check may
     # not send anything about them.
     reminders = sum(alert.event is Event.STILL_OPEN for alert in alerts)

@@ -163,7 +163,7 @@ class Change(Struct, frozen=True, kw_only=True):
     notification: Notification
     since_at: float
     """When a check first saw the finding, as a POSIX timestamp."""
-    told: Told | None = None
+    notified: Told | None = None
     outcome: Outcome | None = None
     """
     What happened to the finding, if the current check no longer reports it.
@@ -174,8 +174,12 @@ class Change(Struct, frozen=True, kw_only=True):
     @property
     def is_new_outlier(self) -> bool:
         """Return whether the hold is unusually long, and no earlier message has reported that."""
-        was_told = self.told and self.told.was_outlier and self.told.hold == self.notification.hold
-        return self.notification.is_outlier and not was_told
+        was_notified = (
+            self.notified
+            and self.notified.was_outlier
+            and self.notified.hold == self.notification.hold
+        )
+        return self.notification.is_outlier and not was_notified
 
     @property
     def severity(self) -> Health:

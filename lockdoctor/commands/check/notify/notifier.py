@@ -109,13 +109,13 @@ def _send_changes(
             raise
         # There is nothing to report now, except perhaps a RESOLVED, which the next check can send.
         return False
-    told: Sequence[Alert] = ()
+    notified: Sequence[Alert] = ()
     try:
         if claim.message.alerts:
-            told = target.send(claim.message, deadline)
+            notified = target.send(claim.message, deadline)
     finally:
-        claim.release(told)
-    return bool(told)
+        claim.release(notified)
+    return bool(notified)
 
 
 def build_notifier(flags: CheckFlags) -> Notifier | None:

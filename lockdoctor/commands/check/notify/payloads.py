@@ -61,7 +61,7 @@ def webhook_json(message: Message) -> Json:
 
 def _identify_change(change: Change) -> bytes:
     """Return a unique key for a change. A later leak of the same lock gets a different key."""
-    after_at = change.told.at if change.told else change.since_at
+    after_at = change.notified.at if change.notified else change.since_at
     when = "" if change.event is Event.NOTE else after_at
     return f"{change.notification.subject} {_KINDS[change.event][0]} {when}".encode()
 
@@ -151,8 +151,8 @@ def _list_alert_ends(change: Change, message: Message) -> Iterator[tuple[Health,
     resolved_at = message.at - MAX_CLOCK_SKEW_S
     # Alertmanager identifies an alert by its labels, and the severity is one of them. So a new
     # severity is a new alert, and the old one must be resolved.
-    if change.told and change.told.last_severity != severity.value:
-        yield Health(change.told.last_severity), resolved_at
+    if change.notified and change.notified.last_severity != severity.value:
+        yield Health(change.notified.last_severity), resolved_at
     # Alertmanager resolves an alert at its `endsAt`, unless a check has resent it by then.
     lasts_s = EVENT_ALERT_DURATION_S if severity is Health.OK else message.repeat_s
     yield severity, resolved_at if change.event.is_end else message.at + lasts_s

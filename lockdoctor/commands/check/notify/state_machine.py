@@ -23,8 +23,8 @@ incident opens with the first finding in a lock family, such as /orders/*, and c
 one ends. One bug can leak thousands of locks, and must not cause thousands of mails. But if an
 incident has only suspect locks and one starts to block waiters, that is sent at once.
 
-An event counts as sent only after `record_told`. Until then every check repeats it, so no message
-is lost.
+An event counts as sent only after `record_notified`. Until then every check repeats it, so no
+message is lost.
 """
 
 from __future__ import annotations
@@ -50,10 +50,10 @@ from lockdoctor.commands.check.notify.model import (
 from lockdoctor.commands.check.notify.outcomes import OutcomeFinder, not_reported, still_open
 from lockdoctor.commands.check.notify.stalled_keys import follow_unknown_keys
 from lockdoctor.commands.check.notify.tracking import (
-    MAX_UNTOLD_S,
+    MAX_UNSENT_S,
     Observation,
     mark_attempted,
-    mark_told,
+    mark_notified,
     recall_change,
     track_finding,
     track_notes,
@@ -143,11 +143,11 @@ def rank_alert(alert: Alert) -> tuple[int, ...]:
     return 0, weight, is_familiar
 
 
-def record_told(record: AlertRecord, alerts: Sequence[Alert], at: float) -> AlertRecord:
+def record_notified(record: AlertRecord, alerts: Sequence[Alert], at: float) -> AlertRecord:
     """Return the record, updated to show that the given alerts were sent."""
     incidents = {incident.id: incident for incident in record.incidents}
     incidents |= {alert.incident.id: alert.incident for alert in alerts if alert.incident}
-    record = mark_told(record, (change for alert in alerts for change in alert.changes), at)
+    record = mark_notified(record, (change for alert in alerts for change in alert.changes), at)
     return replace(record, incidents=tuple(incidents.values()))
 
 
@@ -193,21 +193,26 @@ def _compare(
     finder: OutcomeFinder | None,
 ) -> Change:
     """Return how a current finding has changed since the last notification about it."""
-    told, event, outcome = tracked.told, Event.STILL_OPEN, None
-    if told is None:
+    notified, event, outcome = tracked.told, Event.STILL_OPEN, None
+    if notified is None:
         event = Event.CAME_BACK if find_recurrence(notification.finding) else Event.OPENED
     # The lock has a new hold with the same problem. Webhooks and Alertmanager identify a finding by
     # its lock and got no message that it had ended, so for them it is still the same finding.
-    elif seen.audience.is_people and finder and told.hold and tracked.hold not in {None, told.hold}:
+    elif (
+        seen.audience.is_people
+        and finder
+        and notified.hold
+        and tracked.hold not in {None, notified.hold}
+    ):
         event = Event.CAME_BACK
-        outcome = finder.describe_end(tracked.lock_name or b"", told.hold, 0.0)
-    elif notification.rank > told.rank:
+        outcome = finder.describe_end(tracked.lock_name or b"", notified.hold, 0.0)
+    elif notification.rank > notified.rank:
         event = Event.ESCALATED
     change = Change(
         event=event,
         notification=notification,
         since_at=tracked.since_at,
-        told=told,
+        notified=notified,
         outcome=outcome,
     )
     if event is Event.STILL_OPEN and change.is_new_outlier:
@@ -232,7 +237,7 @@ def _follow_missing(
         return tracked, None
     # Stop trying to deliver the finding's end, or the record of an unreachable destination would
     # grow forever.
-    if seen.at - since_at >= MAX_UNTOLD_S:
+    if seen.at - since_at >= MAX_UNSENT_S:
         tracked = replace(tracked, attempted_severity=0)
     remains = outcome is not None and not outcome.event.is_end
     return replace(tracked, missing_since_at=None if remains else since_at), outcome
@@ -254,15 +259,15 @@ def _plan_by_finding(
     record: AlertRecord, changes: Iterable[Change], at: float, repeat_s: float
 ) -> Plan:
     sent = {tracked.subject for tracked in record.findings if tracked.may_be_known}
-    alerts, untold_ends = [], []
+    alerts, silent_ends = [], []
     for change in changes:
         if change.event.is_end and change.notification.subject not in sent:
-            untold_ends.append(change)
+            silent_ends.append(change)
         elif change.event is not Event.STILL_OPEN or (
-            change.told and _has_passed(change.told.at, at, repeat_s)
+            change.notified and _has_passed(change.notified.at, at, repeat_s)
         ):
             alerts.append(Alert(event=change.event, changes=(change,)))
-    return Plan(mark_told(record, untold_ends, at), alerts, [])
+    return Plan(mark_notified(record, silent_ends, at), alerts, [])
 
 
 def _plan_by_incident(
@@ -285,11 +290,14 @@ def _plan_by_incident(
         # checks. If the lock was already reported, the later finding does not cause a message by
         # itself, but is included in the next one.
         cause = planners.get(planner.findings[0].source)
-        is_implied = cause is not None and cause.has_told_as_much_as(planner)
+        is_implied = cause is not None and cause.already_covers(planner)
         (waiting if is_implied else alerts).extend(planner.list_news())
     with_news = {alert.lead.notification.incident for alert in alerts if not alert.event.is_end}
     reminders = [
-        (not _has_passed(planner.incident.told_at, at, repeat_s), planner.tell(Event.STILL_OPEN))
+        (
+            not _has_passed(planner.incident.told_at, at, repeat_s),
+            planner.build_alert(Event.STILL_OPEN),
+        )
         for name, planner in planners.items()
         if planner.incident and planner.is_open and planner.present and name not in with_news
     ]
@@ -304,8 +312,8 @@ def _plan_by_incident(
         for incident in stored.values()
         if incident.closed_at is not None and not _has_passed(incident.closed_at, at, QUIET_S)
     )
-    unspoken = (change for planner in planners.values() for change in planner.unspoken_ends)
-    record = replace(mark_told(record, unspoken, at), incidents=tuple(incidents))
+    silent = (change for planner in planners.values() for change in planner.silent_ends)
+    record = replace(mark_notified(record, silent, at), incidents=tuple(incidents))
     return Plan(record, [*alerts, *waiting] if alerts else [], not_due)
 
 
@@ -335,10 +343,10 @@ class _IncidentPlanner:
         self._may_be_known = any(tracked.may_be_known for tracked in findings)
         self.incident = self._update(incident or adopt_incident(findings, at))
         """The incident's state to store if no alert is sent."""
-        self._spoken_ends = [change for change in ends if self._is_worth_telling(change)]
-        self.unspoken_ends = [change for change in ends if not self._is_worth_telling(change)]
+        self._ends_to_notify = [change for change in ends if self._should_notify(change)]
+        self.silent_ends = [change for change in ends if not self._should_notify(change)]
         if self.incident and self.is_open:
-            ended = sum(change.event is Event.ENDED for change in self.unspoken_ends)
+            ended = sum(change.event is Event.ENDED for change in self.silent_ends)
             self.incident = replace(self.incident, ended_count=self.incident.ended_count + ended)
 
     @property
@@ -346,7 +354,7 @@ class _IncidentPlanner:
         """Whether an alert about the incident was sent, and no alert about its end."""
         return self.incident is not None and self.incident.closed_at is None
 
-    def has_told_as_much_as(self, other: _IncidentPlanner) -> bool:
+    def already_covers(self, other: _IncidentPlanner) -> bool:
         """
         Return whether this incident's alert already covers `other`, an incident that it caused.
 
@@ -362,14 +370,14 @@ class _IncidentPlanner:
             is_recent = incident and not _has_passed(incident.closed_at or 0.0, self._at, QUIET_S)
             return incident if is_recent else None
         if _has_passed(incident.worst_at, self._at, QUIET_S):
-            told = (change.told for change in self.present if change.told)
-            rank = max((one.rank for one in told), default=LOWEST_RANK)
+            notified = (change.notified for change in self.present if change.notified)
+            rank = max((one.rank for one in notified), default=LOWEST_RANK)
             return replace(incident, rank=rank, worst_at=self._at, further_messages=0, returns=0)
         if any(change.notification.rank >= incident.rank for change in self.present):
             return replace(incident, worst_at=self._at)
         return incident
 
-    def _is_worth_telling(self, end: Change) -> bool:
+    def _should_notify(self, end: Change) -> bool:
         """
         Return whether to send an alert about a finding's end.
 
@@ -379,12 +387,12 @@ class _IncidentPlanner:
             return False
         # Send "No longer reported" right away. Otherwise the family's later RESOLVED would seem to
         # include a lock that is still held.
-        return self._is_over or (end.event is Event.NO_LONGER_REPORTED and end.told is not None)
+        return self._is_over or (end.event is Event.NO_LONGER_REPORTED and end.notified is not None)
 
     def list_news(self) -> Iterator[Alert]:
         """Yield the alerts to send for this incident now, other than reminders."""
         if event := self._find_news():
-            yield self.tell(event)
+            yield self.build_alert(event)
         incident = self.incident if self.is_open else None
         # If the problem keeps returning on other locks of the family, delay the RESOLVED until the
         # family has had no finding for QUIET_S.
@@ -392,7 +400,7 @@ class _IncidentPlanner:
             return
         closed = replace(incident, closed_at=self._at) if incident and self._is_over else None
         for event in (Event.ENDED, Event.NO_LONGER_REPORTED):
-            ends = [change for change in self._spoken_ends if change.event is event]
+            ends = [change for change in self._ends_to_notify if change.event is event]
             ends.sort(key=lambda change: change.notification.lock_name not in self._named)
             if ends:
                 yield Alert(event=event, changes=ends, incident=closed)
@@ -423,7 +431,7 @@ class _IncidentPlanner:
         urgent = (change for change in self.present if change.notification.rank > LOWEST_RANK)
         return len({change.notification.lock_name for change in urgent})
 
-    def tell(self, event: Event) -> Alert:
+    def build_alert(self, event: Event) -> Alert:
         """Build an alert about the open findings, including the incident's state after sending."""
         changes = self.present
         if event is Event.STILL_OPEN:

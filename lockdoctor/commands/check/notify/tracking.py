@@ -33,7 +33,7 @@ from lockdoctor.core.model.notifications import (
 from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S
 from lockdoctor.core.model.verdict import AlertStage, VerdictKind
 
-MAX_UNTOLD_S = 7 * DAY_S
+MAX_UNSENT_S = 7 * DAY_S
 """How long to keep trying to send a note or a RESOLVED to an unreachable destination."""
 
 MAX_LASTING_NOTES = 1000
@@ -84,9 +84,9 @@ def track_finding(
         # Keep the link to the hold. If a keepalive is late, a check may report only the blocked
         # queue, and that finding has no hold of its own.
         hold = holder.hold
-    told = before.told if before else None
-    if told and told.stage is None:
-        told = replace(told, stage=notification.stage.value, hold=hold)
+    notified = before.told if before else None
+    if notified and notified.stage is None:
+        notified = replace(notified, stage=notification.stage.value, hold=hold)
     source = before.source if before else ""  # not every check can identify the source
     if notification.source_lock is not None:
         source = incident_of(VerdictKind.LEAKED_LOCK, notification.source_lock)
@@ -105,7 +105,7 @@ def track_finding(
         else {},
         source=source,
         host=seen.host if is_failure else "",
-        told=told,
+        told=notified,
         attempted_severity=before.attempted_severity if before else 0,
         members=finder.list_members(notification, before) if finder else None,
     )
@@ -113,10 +113,10 @@ def track_finding(
 
 def recall_change(tracked: TrackedFinding, event: Event, outcome: Outcome) -> Change:
     """Build a Change from the stored entry of a finding that this check does not report."""
-    told = tracked.told
-    severity, stage = told.rank if told else LOWEST_RANK
-    if told and not event.is_end:
-        severity = told.last_severity
+    notified = tracked.told
+    severity, stage = notified.rank if notified else LOWEST_RANK
+    if notified and not event.is_end:
+        severity = notified.last_severity
     notification = Notification(
         subject=tracked.subject,
         incident=tracked.incident,
@@ -131,7 +131,7 @@ def recall_change(tracked: TrackedFinding, event: Event, outcome: Outcome) -> Ch
         event=event,
         notification=notification,
         since_at=tracked.since_at,
-        told=told,
+        notified=notified,
         outcome=outcome,
     )
 
@@ -149,7 +149,7 @@ def track_notes(record: AlertRecord, seen: Observation) -> tuple[AlertRecord, li
         note.subject: note
         for note in record.notes
         if note.subject in kept
-        or seen.at - note.seen_at < (LOSS_REPORTED_FOR_S if note.is_told else MAX_UNTOLD_S)
+        or seen.at - note.seen_at < (LOSS_REPORTED_FOR_S if note.is_told else MAX_UNSENT_S)
     }
     for subject, note in current.items():
         is_told = subject in notes and notes[subject].is_told
@@ -194,7 +194,7 @@ def mark_attempted(record: AlertRecord, alerts: Iterable[Alert]) -> AlertRecord:
     return replace(record, findings=tuple(findings))
 
 
-def mark_told(record: AlertRecord, changes: Iterable[Change], at: float) -> AlertRecord:
+def mark_notified(record: AlertRecord, changes: Iterable[Change], at: float) -> AlertRecord:
     """Return the record, updated to show that the given changes were sent."""
     by_subject = {change.notification.subject: change for change in changes}
     findings = []
@@ -203,15 +203,17 @@ def mark_told(record: AlertRecord, changes: Iterable[Change], at: float) -> Aler
         if change is None:
             findings.append(tracked)
         elif not change.event.is_end:
-            findings.append(replace(tracked, told=_build_told(change, at), attempted_severity=0))
+            findings.append(
+                replace(tracked, told=_build_notified(change, at), attempted_severity=0)
+            )
     notes = (
         replace(note, is_told=True) if note.subject in by_subject else note for note in record.notes
     )
     return replace(record, findings=tuple(findings), notes=tuple(notes))
 
 
-def _build_told(change: Change, at: float) -> Told:
-    notification, before = change.notification, change.told
+def _build_notified(change: Change, at: float) -> Told:
+    notification, before = change.notification, change.notified
     rank, was_outlier = notification.rank, notification.is_outlier
     if before and change.event is not Event.CAME_BACK:
         rank = max(rank, before.rank)

@@ -51,15 +51,15 @@ def adopt_old_notifications(
 
 def adopt_incident(findings: Sequence[TrackedFinding], at: float) -> Incident | None:
     """Build an incident for findings that were notified without one, as in lockdoctor 0.5.0."""
-    told = {tracked.subject: tracked.told for tracked in findings if tracked.told}
-    if not told:
+    notified = {tracked.subject: tracked.told for tracked in findings if tracked.told}
+    if not notified:
         return None
-    ranks = [one.rank for one in told.values()]
+    ranks = [one.rank for one in notified.values()]
     names = (tracked.lock_name for tracked in findings if tracked.told)
     return Incident(
         id=findings[0].incident,
         since_at=min(tracked.since_at for tracked in findings),
-        told_at=max(one.at for one in told.values()),
+        told_at=max(one.at for one in notified.values()),
         rank=max(ranks),
         worst_at=at,
         urgent_count=sum(rank > LOWEST_RANK for rank in ranks),

@@ -188,7 +188,7 @@ def test_reminder_that_does_not_fit_promises_no_further_changes() -> None:
 
     reminder = format_chat(recipient.receive(a_check_result(*locks), REPEAT_S), 1000)
 
-    assert f"and {len(locks) - len(reminder.told)} more open incidents" in reminder.body
+    assert f"and {len(locks) - len(reminder.included)} more open incidents" in reminder.body
     assert "will follow" not in reminder.body
 
 
