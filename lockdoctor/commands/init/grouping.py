@@ -68,7 +68,7 @@ def find_families(
         if is_named_key or is_freed_key or is_flagged_key or lock.basis.is_hint:
             plain.add(name)
         if lock.kind is Kind.LOCK or name in plain or has_flag or settings.lock_tables:
-            only = name if name == answered or _stands_out(seen, prefix, settings) else None
+            only = name if name == answered or _may_need_own_table(seen, prefix, settings) else None
             groups[prefix, _find_pattern(name, prefix, settings), only, id(settings)].append(name)
 
     followed_s = {prefix: measure_history_s(runs, prefix) for prefix in report.prefixes}
@@ -119,7 +119,7 @@ def _find_freed_locks(
     return {lock.name: lock for lock in locks if lock.kind in {Kind.LOCK, Kind.UNKNOWN}}
 
 
-def _stands_out(lock: LockReport | None, prefix: bytes, settings: LockSettings) -> bool:
+def _may_need_own_table(lock: LockReport | None, prefix: bytes, settings: LockSettings) -> bool:
     """Return whether a lock over its limit may need a table of its own, as a leader among jobs."""
     if not (lock and lock.leak) or settings.thresholds.configured_limit_s is None:
         return False

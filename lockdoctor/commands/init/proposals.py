@@ -96,7 +96,7 @@ def propose(family: Family, policy: Policy) -> Family:
         return replace(family, reason=f"{verb} a limit of {format_duration(family.limit_s)}")
     if has_other_finding:  # such as a missing lease
         return replace(family, reason="none; `scan` has a finding")
-    return _limit_brief_holds(family, policy)
+    return _limit_short_holds(family, policy)
 
 
 def _is_unprotected(family: Family) -> bool:
@@ -128,7 +128,7 @@ def _leave_to_person(family: Family, doubt: ReasonToAsk, current_s: float | None
     return replace(family, doubt=doubt, suggested_s=limit_s if is_usable else None)
 
 
-def _limit_brief_holds(family: Family, policy: Policy) -> Family:
+def _limit_short_holds(family: Family, policy: Policy) -> Family:
     """Return a family of brief holds with its limit, unless the default warnings serve better."""
     healthy = [hold for hold in family.holds if hold.is_healthy and hold.is_measured]
     if len(healthy) < MIN_HEALTHY_HOLDS:
