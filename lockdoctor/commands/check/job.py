@@ -112,7 +112,7 @@ class Job(Struct, frozen=True, kw_only=True):
     None with --no-history, if the history setting is invalid, or if the config file is a pipe that
     has not been read yet.
     """
-    spare: Path | None = None
+    fallback: Path | None = None
     """
     A fallback file for alert records, used while the history is unusable.
 
@@ -145,7 +145,7 @@ def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
     )
     # Two cron lines that differ only in --history have the same ID, so give each its own fallback
     # file.
-    spare = f"alerts{'-' + digest(named)[:8] if named else ''}.sqlite3"
+    fallback = f"alerts{'-' + digest(named)[:8] if named else ''}.sqlite3"
     old_words = (
         *("changes", "", flags.config, flags.cluster, flags.endpoints, flags.discovery_srv),
         *map(environ.get, _SELECTING_VARIABLES),
@@ -155,7 +155,7 @@ def build_job(flags: CheckFlags, environ: Mapping[str, str]) -> Job:
     return Job(
         id=digest(b"all clusters" if flags.all_clusters else b"one cluster", line.encode()),
         history=history,
-        spare=None if flags.no_history else state_directory(environ) / spare,
+        fallback=None if flags.no_history else state_directory(environ) / fallback,
         host=_name_host(history),
         old_id=digest(*(os.fsencode(word or "") for word in old_words)),
     )

@@ -25,12 +25,12 @@ TTL_S = 240
 
 
 def a_job(directory: Path, name: str = "job", **fields) -> Job:
-    """Build the job of one unnamed cluster, with its history and spare file in a directory."""
+    """Build the job of one unnamed cluster, with its history and fallback file in a directory."""
     defaults = {
         "id": f"{name} line",
         "clusters": {"": name},
         "history": directory / "history",
-        "spare": directory / "spare",
+        "fallback": directory / "spare",
     }
     return Job(**defaults | fields)
 

@@ -28,7 +28,7 @@ from lockdoctor.output.messages.steps import (
 )
 from lockdoctor.output.messages.suggested_commands import show_command
 
-MIN_FAMILIAR_TIMES = 3
+MIN_RECURRENCES = 3
 """
 Once a lock family has been reported this many times, its messages start with the `init` step.
 
@@ -73,8 +73,8 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return block_lines(block, list(map(locate, steps)))
     lines = []
     recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
-    is_familiar = recurrence is not None and recurrence.times >= MIN_FAMILIAR_TIMES
-    if init and init in steps and is_familiar and not notification.is_outlier:
+    is_recurring = recurrence is not None and recurrence.times >= MIN_RECURRENCES
+    if init and init in steps and is_recurring and not notification.is_outlier:
         steps.remove(init)
         lines.append(format_step(locate(init)._replace(label="If these are healthy jobs", note="")))
     lines += block_lines(block, list(map(locate, steps)))

@@ -62,11 +62,11 @@ class RecordStore(contextlib.ExitStack):
 
     def __init__(self, job: Job) -> None:
         super().__init__()
-        self._spare_path = job.spare
+        self._fallback_path = job.fallback
         self._error: HistoryError | None = None
         """The error that made the history unusable. It is not retried: that can take seconds."""
         self._history: SqliteHistory | PostgresHistory | None = None
-        self._spare: SqliteHistory | PostgresHistory | None = None
+        self._fallback: SqliteHistory | PostgresHistory | None = None
         self._moved: dict[str, str] = {}
         """Maps a record's current key to the key it had before the endpoints were edited."""
         try:
@@ -137,13 +137,13 @@ class RecordStore(contextlib.ExitStack):
             else:
                 with contextlib.suppress(HistoryError):
                     if unsaved != _EMPTY:
-                        self._open_spare().update_alert_record(scope, lambda _: _EMPTY)
+                        self._open_fallback().update_alert_record(scope, lambda _: _EMPTY)
                 return
         saved = None
         with contextlib.suppress(HistoryError):  # a locked history can still be read
             saved = self._history.load_alert_record(saved_scope) if self._history else None
         try:
-            self._open_spare().update_alert_record(
+            self._open_fallback().update_alert_record(
                 scope, lambda unsaved: update(_merge(saved or initial, unsaved or _EMPTY))
             )
         except HistoryError as error:
@@ -151,15 +151,15 @@ class RecordStore(contextlib.ExitStack):
 
     def _load_unsaved(self, scope: str) -> AlertRecord:
         with contextlib.suppress(HistoryError, OSError):
-            if self._spare_path and self._spare_path.exists():
-                return self._open_spare().load_alert_record(scope) or _EMPTY
+            if self._fallback_path and self._fallback_path.exists():
+                return self._open_fallback().load_alert_record(scope) or _EMPTY
         return _EMPTY
 
-    def _open_spare(self) -> SqliteHistory | PostgresHistory:
-        if self._spare_path is None:
+    def _open_fallback(self) -> SqliteHistory | PostgresHistory:
+        if self._fallback_path is None:
             raise HistoryError("--no-history keeps no record. Remove it.")
-        self._spare = self._spare or self._open(self._spare_path)
-        return self._spare
+        self._fallback = self._fallback or self._open(self._fallback_path)
+        return self._fallback
 
 
 def _merge(saved: AlertRecord, unsaved: AlertRecord) -> AlertRecord:

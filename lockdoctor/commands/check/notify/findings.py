@@ -20,7 +20,7 @@ from lockdoctor.commands.check.notify.blind_spots import list_blind_spots
 from lockdoctor.commands.check.notify.long_ttl import reword_long_ttl
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
-    UNJUDGED_SUBJECT,
+    UNKNOWN_KEYS_SUBJECT,
     UNLEASED_SUBJECT,
     Notification,
     incident_of,
@@ -104,7 +104,7 @@ def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Not
         notifications += _list_empty_elections(check)
         if audience.is_people:
             notifications = list(map(reword_long_ttl, notifications))
-            notifications += _list_unjudged_notes(check.report)
+            notifications += _list_skipped_key_notes(check.report)
         if audience.wants_events:
             notifications += _list_events(check.report)
     return _keep_worst_per_subject(notifications)
@@ -156,7 +156,7 @@ def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> N
     if audience.is_people and kind is VerdictKind.BLOCKED_QUEUE:
         kind = VerdictKind.LEAKED_LOCK
     subject, lock_name = _identify(kind, finding, report)
-    word, hold = status.verdict_status(verdict), _find_guilty_hold(finding)
+    word, hold = status.verdict_status(verdict), _find_causing_hold(finding)
     return Notification(
         subject=subject,
         incident=subject if lock_name is None else incident_of(kind, lock_name),
@@ -210,7 +210,7 @@ def _identify(kind: VerdictKind, finding: Finding, report: Report) -> tuple[str,
     return subject, group if is_under_prefix(group, prefix) else prefix
 
 
-def _find_guilty_hold(finding: Finding) -> Hold | None:
+def _find_causing_hold(finding: Finding) -> Hold | None:
     """Return the hold that causes a finding; None if the finding can outlast the current holder."""
     verdict, report = finding
     if report is None or report.lock.holder is None:
@@ -218,10 +218,10 @@ def _find_guilty_hold(finding: Finding) -> Hold | None:
     # A queue can also be blocked by a series of holders, none of which is the cause by itself.
     if verdict.kind is VerdictKind.BLOCKED_QUEUE:
         is_kept_out = any(isinstance(fact, KeptOut) for fact in verdict.evidence)
-        is_guilty = is_kept_out or report.leak or report.lock.foreign_holder
-        return report.lock.holder.hold if is_guilty else None
-    is_guilty = is_stuck(verdict.kind) and verdict.key == report.lock.holder.key
-    return report.lock.holder.hold if is_guilty else None
+        is_cause = is_kept_out or report.leak or report.lock.foreign_holder
+        return report.lock.holder.hold if is_cause else None
+    is_cause = is_stuck(verdict.kind) and verdict.key == report.lock.holder.key
+    return report.lock.holder.hold if is_cause else None
 
 
 def _list_notes(check: CheckResult) -> Iterator[Notification]:
@@ -244,14 +244,14 @@ def _list_notes(check: CheckResult) -> Iterator[Notification]:
             yield make_lost_history_note(note.text)
 
 
-def _list_unjudged_notes(report: Report) -> Iterator[Notification]:
+def _list_skipped_key_notes(report: Report) -> Iterator[Notification]:
     """Yield notes on the keys that this check skips because they are not known to be locks."""
     if report.unjudged:
         yield make_note(
             f"This check skips {describe_unjudged(report.unjudged)}.\n"
             "That is right for registrations. If a key is a lock, run `lockdoctor init` with its"
             " name, or its leaks go unreported.",
-            UNJUDGED_SUBJECT,
+            UNKNOWN_KEYS_SUBJECT,
         )
     if report.unleased_names:
         yield make_note(

@@ -24,7 +24,7 @@ from lockdoctor.core.report.user_flags import UserFlags
 FAILURE_SUBJECT = digest(b"unknown")
 """The ID of the notification for a check that failed or is incomplete."""
 
-UNJUDGED_SUBJECT = digest(b"unjudged")
+UNKNOWN_KEYS_SUBJECT = digest(b"unjudged")
 """The ID of the note on leased keys of unknown kind. A job sends this note only once."""
 
 UNLEASED_SUBJECT = digest(b"unleased")

@@ -52,7 +52,7 @@ from lockdoctor.output.status import verdict_status
 MAX_MISSING_S = HOUR_S
 """How long a finding stays open when checks no longer report it and cannot tell why."""
 
-MAX_UNCALLED_S = 7 * DAY_S
+MAX_WITHOUT_WAITER_S = 7 * DAY_S
 """
 How long the finding on a mutex that an unrelated key blocks stays open without any waiter.
 
@@ -127,7 +127,7 @@ class OutcomeFinder:
         _, queue_name = self._check.policy.recipes.match_key(self._remaining.by_hold[tracked.hold])
         if queue_name != tracked.lock_name:
             reason = "has had no caller for a week, but the key that blocked it still exists"
-            return not_reported(reason) if missing_s >= MAX_UNCALLED_S else None
+            return not_reported(reason) if missing_s >= MAX_WITHOUT_WAITER_S else None
         is_closed = is_overdue or self._is_healthy(tracked)
         return not_reported("is still held, but has no finding") if is_closed else None
 

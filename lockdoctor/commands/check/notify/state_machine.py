@@ -52,9 +52,9 @@ from lockdoctor.commands.check.notify.stalled_keys import follow_unknown_keys
 from lockdoctor.commands.check.notify.tracking import (
     MAX_UNSENT_S,
     Observation,
+    build_missing_change,
     mark_attempted,
     mark_notified,
-    recall_change,
     track_finding,
     track_notes,
 )
@@ -139,8 +139,8 @@ def rank_alert(alert: Alert) -> tuple[int, ...]:
         return (1,)
     # Sort recurring findings after new ones. The first alert is the mail's headline, and readers
     # learn to ignore the one about a nightly job, so they would miss a new leak listed under it.
-    is_familiar = find_recurrence(notification.finding) is not None and not notification.is_outlier
-    return 0, weight, is_familiar
+    is_recurring = find_recurrence(notification.finding) is not None and not notification.is_outlier
+    return 0, weight, is_recurring
 
 
 def record_notified(record: AlertRecord, alerts: Sequence[Alert], at: float) -> AlertRecord:
@@ -178,11 +178,11 @@ def _advance_findings(record: AlertRecord, seen: Observation) -> tuple[AlertReco
         findings.append(tracked)
         if outcome:
             event = outcome.event if tracked.told or outcome.event.is_end else Event.OPENED
-            changes.append(recall_change(tracked, event, outcome))
+            changes.append(build_missing_change(tracked, event, outcome))
         elif tracked.told and seen.audience.wants_repeats and seen.is_cluster_named:
             # Otherwise Alertmanager would resolve the alert during an outage.
             unknown = still_open("is not known to have ended")
-            changes.append(recall_change(tracked, Event.STILL_OPEN, unknown))
+            changes.append(build_missing_change(tracked, Event.STILL_OPEN, unknown))
     return replace(record, findings=tuple(findings)), changes
 
 
@@ -291,15 +291,15 @@ def _plan_by_incident(
         # itself, but is included in the next one.
         cause = planners.get(planner.findings[0].source)
         is_implied = cause is not None and cause.already_covers(planner)
-        (waiting if is_implied else alerts).extend(planner.list_news())
-    with_news = {alert.lead.notification.incident for alert in alerts if not alert.event.is_end}
+        (waiting if is_implied else alerts).extend(planner.list_due_alerts())
+    with_alerts = {alert.lead.notification.incident for alert in alerts if not alert.event.is_end}
     reminders = [
         (
             not _has_passed(planner.incident.told_at, at, repeat_s),
             planner.build_alert(Event.STILL_OPEN),
         )
         for name, planner in planners.items()
-        if planner.incident and planner.is_open and planner.present and name not in with_news
+        if planner.incident and planner.is_open and planner.present and name not in with_alerts
     ]
     reminders.sort(key=lambda pair: (pair[0], -pair[1].lead.severity.weight))
     not_due = [alert for _, alert in reminders]
@@ -389,9 +389,9 @@ class _IncidentPlanner:
         # include a lock that is still held.
         return self._is_over or (end.event is Event.NO_LONGER_REPORTED and end.notified is not None)
 
-    def list_news(self) -> Iterator[Alert]:
+    def list_due_alerts(self) -> Iterator[Alert]:
         """Yield the alerts to send for this incident now, other than reminders."""
-        if event := self._find_news():
+        if event := self._find_due_event():
             yield self.build_alert(event)
         incident = self.incident if self.is_open else None
         # If the problem keeps returning on other locks of the family, delay the RESOLVED until the
@@ -409,7 +409,7 @@ class _IncidentPlanner:
     def _named(self) -> tuple[bytes, ...]:
         return self.incident.named if self.incident else ()
 
-    def _find_news(self) -> Event | None:
+    def _find_due_event(self) -> Event | None:
         if not self.present or (lead := self.present[0]).event is Event.STILL_OPEN:
             return None
         if self.incident is None or not self.is_open:

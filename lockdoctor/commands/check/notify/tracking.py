@@ -12,7 +12,7 @@ from lockdoctor.commands.check.notify.findings import Audience
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     LOWEST_RANK,
-    UNJUDGED_SUBJECT,
+    UNKNOWN_KEYS_SUBJECT,
     UNLEASED_SUBJECT,
     Alert,
     Change,
@@ -111,7 +111,7 @@ def track_finding(
     )
 
 
-def recall_change(tracked: TrackedFinding, event: Event, outcome: Outcome) -> Change:
+def build_missing_change(tracked: TrackedFinding, event: Event, outcome: Outcome) -> Change:
     """Build a Change from the stored entry of a finding that this check does not report."""
     notified = tracked.told
     severity, stage = notified.rank if notified else LOWEST_RANK
@@ -143,7 +143,7 @@ def track_notes(record: AlertRecord, seen: Observation) -> tuple[AlertRecord, li
     current = {note.subject: note for note in seen.notifications if note.severity is Health.OK}
     lasting = [note for note in record.notes if note.is_lasting and note.is_told]
     lasting.sort(key=lambda note: -note.seen_at)
-    kept = {*current, UNJUDGED_SUBJECT, UNLEASED_SUBJECT}
+    kept = {*current, UNKNOWN_KEYS_SUBJECT, UNLEASED_SUBJECT}
     kept.update(note.subject for note in lasting[:MAX_LASTING_NOTES])
     notes = {
         note.subject: note

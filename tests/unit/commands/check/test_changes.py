@@ -141,7 +141,7 @@ def test_without_a_history_every_check_that_is_not_ok_prints(
     tmp_path: Path, capsys: pytest.CaptureFixture[str], *, is_broken: bool
 ) -> None:
     place = tmp_path if is_broken else None
-    cron = Cron(a_job(tmp_path, history=place, spare=place), capsys)
+    cron = Cron(a_job(tmp_path, history=place, fallback=place), capsys)
 
     assert cron.labels(LEAKED, LEAKED, FAILED, HEALTHY) == ["CRITICAL", "CRITICAL", "UNKNOWN", ""]
     assert NO_RECORD in cron.mail(LEAKED)

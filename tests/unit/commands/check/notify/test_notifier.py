@@ -35,7 +35,7 @@ def test_history_failure_is_reported_only_if_there_is_a_finding_to_send(tmp_path
     history = tmp_path / "history"
     history.mkdir()
     with http_sink() as sink:
-        sender = partial(notifier(sink).send, a_job(tmp_path, spare=history), cluster="ams1")
+        sender = partial(notifier(sink).send, a_job(tmp_path, fallback=history), cluster="ams1")
         assert sender(a_check_result(a_healthy_lock())) == []
         (problem,) = sender(a_check_result(a_leak()))
 
