@@ -203,8 +203,9 @@ def _make_trace_key(trace: RenewalTrace | None, held_since: float, renewal_count
     """
     Return a grouping key with the evidence on an ordinary lease; None for any other.
 
-    A lease is not ordinary if it is gone, shared by several keys, late or overdue, or has a TTL
-    increase that is not confirmed as a keepalive.
+    A lease is not ordinary if it is gone, shared by several keys, late or overdue, or if a new
+    etcd leader may explain all its TTL increases, or did cause one. A steady check does not wait to
+    confirm the increases of its last second, so those are ordinary beside a proven keepalive.
 
     Args:
         held_since: The time by which the hold had begun. Rules count the keepalives since then.
@@ -214,7 +215,7 @@ def _make_trace_key(trace: RenewalTrace | None, held_since: float, renewal_count
     if trace is None or not isinstance(last, LeaseSample) or trace.attached_keys[1:]:
         return None
     if (
-        trace.unconfirmed
+        (trace.unconfirmed and (trace.term_changed or not trace.renewals))
         or is_expired_unrevoked(last)
         or is_overdue(trace)
         or find_late_renewal(trace)
@@ -223,4 +224,4 @@ def _make_trace_key(trace: RenewalTrace | None, held_since: float, renewal_count
     renewals = trace.renewals and (describe_renewals(trace), trace.renewals_since(held_since))
     # What an undetermined verdict would say about this lease, if it came to that.
     unproven = explain_unproven_renewals(trace, needed_window_s(last, renewal_count))
-    return last.granted_ttl_s, last.raft_term, renewals, unproven
+    return last.granted_ttl_s, last.raft_term, renewals, trace.unconfirmed, unproven

@@ -34,7 +34,7 @@ from lockdoctor.scan.single_scan import scan
 from tests.support.eventually import run
 from tests.support.factories.output import page
 from tests.support.fakes.cluster import START, FakeClock, FakeCluster
-from tests.support.scan.repeated_scans import ONE_LOOK, looks
+from tests.support.scan.repeated_scans import ONE_LOOK, looks, nothing
 
 CLAIM = uuid.UUID("a3c9f1e0-a1b2-11f0-8000-0242ac120002").bytes
 """A python-etcd3 lock value: a UUID1, which embeds the client's time."""
@@ -272,3 +272,14 @@ def test_output_for_300_equivalent_locks_needs_only_three_reports(tmp_path: Path
     assert "all_locks" not in vars(report)  # no output has expanded the groups
     assert len(report.all_locks) == 300
     assert "all_locks" in vars(report)
+
+
+def test_steady_check_groups_the_leases_whose_last_reset_it_did_not_confirm(tmp_path: Path) -> None:
+    def begin(cluster: FakeCluster) -> None:
+        for number in range(30):
+            a_lock(cluster, b"/l/%d" % number)
+
+    *_, steady = looks(tmp_path, begin, nothing, nothing, every_s=90)
+
+    assert all(lock.holder_trace.unconfirmed for lock in steady.all_locks)
+    assert [group.lock_count for group in steady.lock_groups] == [1, 1, 28]

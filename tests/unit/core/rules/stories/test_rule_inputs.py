@@ -22,12 +22,13 @@ SAFE_FIELDS = {
     # In the grouping keys, and fixed for as long as the key and the settings are.
     *("recipe", "layout", "kind", "basis", "has_fixed_kind", "has_queue", "queue_is_whole"),
     *("seniority", "thresholds", "limit_source"),
+    "unconfirmed",  # in the grouping keys
     # The same for a whole run.
     *("was_cut_short", "unconfirmed_s", "is_densely_sampled"),
     # Empty or usual for a lock that is grouped or cached: it has one key, and nothing happens.
     *("waiters", "sharers", "foreign_holder", "foreign_kind", "foreign_basis", "renewal"),
     *("rewrites", "is_written_again", "is_new", "is_released", "dangling", "creator_ended"),
-    *("unread", "left_behind", "unconfirmed", "term_changed", "activity", "ended", "waited_s"),
+    *("unread", "left_behind", "term_changed", "activity", "ended", "waited_s"),
     *("has_live_waiter", "unrenewed_waiters", "blocking_for_s", "gave_up_earlier", "similar"),
     *("gave_up_recently", "unclosed", "gave_up_elsewhere", "expiring_waiter_runs"),
 }
