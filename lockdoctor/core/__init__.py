@@ -1,1 +1,1 @@
-"""Values and decisions, from keys and samples to a report. Nothing here does I/O."""
+"""The data types and logic that turn keys and lease samples into a report. No I/O happens here."""

@@ -34,7 +34,7 @@ Source: Unicode's Default_Ignorable_Code_Point property, plus the blank Braille 
 """
 
 WHOLE_MINUTES_FROM_S = 600
-"""From this length on, the seconds of a hold time are noise."""
+"""Hold times of at least this many seconds are shown in whole minutes."""
 
 MINUTES_FROM_S = 120.0
 """Durations shorter than this are shown in seconds (90s, not 1m30s), as TTLs usually are."""
@@ -80,7 +80,7 @@ def safe(text: str) -> str:
 
 
 def shorten_middle(text: str, width: int) -> str:
-    """Replace the middle of a text with an ellipsis if it is longer than `width` characters."""
+    """Replace the middle of a string with an ellipsis if it is longer than `width` characters."""
     if len(text) <= width:
         return text
     tail = (width - 1) // 2
@@ -143,7 +143,7 @@ def at_most(seconds: float) -> str:
 
 @contextmanager
 def local_times() -> Iterator[None]:
-    """Show times at the current local UTC offset, instead of in UTC, inside the `with` block."""
+    """Within the `with` block, format times at the current local offset instead of in UTC."""
     token = _ZONE.set(datetime.now(timezone.utc).astimezone().tzinfo or timezone.utc)
     try:
         yield
@@ -255,7 +255,7 @@ def _format_go_duration(seconds: float) -> str:
 
 
 def _is_printable_ascii(text: str) -> bool:
-    """Return whether a text is printable ASCII, as nearly all names are."""
+    """Return whether a string is printable ASCII, which is the fast path for nearly all names."""
     return text.isascii() and text.isprintable()
 
 

@@ -1,4 +1,4 @@
-"""The protocols through which a run reaches the outside: cluster, history, clock and progress."""
+"""The protocols through which a run uses the cluster, the history, the clock and the display."""
 
 from __future__ import annotations
 
@@ -41,9 +41,9 @@ class MemberStatus(Struct, frozen=True, kw_only=True):
     version: str
     """The etcd version; empty if this user may not read it."""
     alarms: tuple[ClusterAlarm, ...] | None
-    """The alarms of the cluster, the worst first; None if this user may not read them."""
+    """The cluster's alarms, worst first; None if this user may not read them."""
     raft_index: int | None = None
-    """The length of the member's raft log, which a restore resets; None if it may not be read."""
+    """The member's raft log index, which a restore resets; None if this user may not read it."""
 
 
 class LeaseList(Struct, frozen=True, kw_only=True):
@@ -75,8 +75,8 @@ class Cluster(Protocol):
 
         Args:
             prefix: b"" reads all keys.
-            may_matter: Tells from its name whether a key without a lease could be more than plain
-                data. If given, most plain keys are only counted. None returns every key.
+            may_matter: Decides from a key's name whether a key without a lease could be more than
+                plain data. If given, most plain keys are only counted. None returns every key.
         """
 
     async def count_keys(self, prefix: bytes, *, outside: bool = False) -> int:
@@ -153,7 +153,7 @@ class History(Protocol):
         ...
 
     def record(self, run: RunRecord) -> Sequence[PastHold]:
-        """Store one run, and return the holds that ended during it or since the run before."""
+        """Store one run, and return the holds that ended during it or since the previous run."""
 
     def prune(self) -> None:
         """Delete runs that are too old or exceed the size limit."""
@@ -167,32 +167,33 @@ ReadProgressPage: TypeAlias = "Callable[[str], Awaitable[PageSample]]"
 
 
 ReadExpiryState: TypeAlias = "Callable[[MemberStatus], Awaitable[str | None]]"
-"""Returns a text that changes whenever a lease in the cluster expires; None if that is unknown."""
+"""Returns a token that changes whenever any lease in the cluster expires; None if unavailable."""
 
 
 class SamplingProgress(NamedTuple):
-    """How far a run has got with the first sample of each lease."""
+    """A run's progress in taking the first sample of every lease."""
 
     sampled: int = 0
     total: int = 0
     remaining_s: float = 0.0
-    """How long the rest would take at the rate so far."""
+    """The estimated time to sample the remaining leases at the current rate."""
 
 
 class StopRequest:
     """
     Lets a signal, a timeout, an error or the user end a run early with the results so far.
 
-    `request` interrupts the run. `end_sampling` only closes the window, so the run is complete.
+    `request` interrupts the run. `end_sampling` only ends the sampling window early, and the run
+    still counts as complete.
     """
 
     def __init__(self) -> None:
         self.reason: str | None = None
-        """Why the run is to be interrupted; None unless that was requested."""
+        """The reason for the interruption; None until `request` is called."""
         self.stage = Stage.CONNECT
         """The run's current step, so that the report can say where it ended."""
         self.measure_sampling: Callable[[], SamplingProgress] = SamplingProgress
-        """The run's sampler replaces this, so that a timeout can say how far it got."""
+        """Returns the sampling progress, for a timeout's message. The run's sampler sets it."""
         self._stop_requested = asyncio.Event()
         self._sampling_ended = asyncio.Event()
 
@@ -203,7 +204,7 @@ class StopRequest:
         self._sampling_ended.set()
 
     def end_sampling(self) -> None:
-        """End the sampling as if the window were over. The run still takes its remaining steps."""
+        """End sampling as if the window had elapsed. The rest of the run continues normally."""
         self._sampling_ended.set()
 
     @property
@@ -285,7 +286,7 @@ class KeyWriter(Protocol):
         """
 
     async def delete(self, keys: Sequence[LockKey]) -> WriteResult:
-        """Delete keys in a guarded write. Their leases, and those leases' other keys, stay."""
+        """Delete keys in a guarded write. Their leases, and any other keys on them, remain."""
 
     async def move(self, keys: Sequence[LockKey], to: LeaseId) -> WriteResult:
         """
@@ -301,13 +302,13 @@ class KeyWriter(Protocol):
         """
         Grant a lease that nobody keeps alive. etcd may raise the TTL to its minimum.
 
-        Without `lease_id`, etcd chooses the ID. If no response arrives, this raises like any other
-        failure, and the lease, if it was granted, expires.
+        Without `lease_id`, etcd chooses the ID. If no response arrives, this raises an error as for
+        any other failure. etcd may have granted the lease anyway, in which case it just expires.
         """
 
     async def revoke(self, lease_id: LeaseId) -> WriteResult:
         """
         Revoke a lease, which deletes every key attached to it at that moment.
 
-        etcd offers no guard for this request.
+        Unlike the other writes, a revoke cannot be made conditional: etcd has no guard for it.
         """

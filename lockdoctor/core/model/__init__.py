@@ -1,1 +1,1 @@
-"""The values that the layers exchange: verdicts, and what the history stores and returns."""
+"""The data types shared between layers: verdicts, and the records of the history."""

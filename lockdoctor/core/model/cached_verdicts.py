@@ -16,8 +16,8 @@ class CachedVerdict(NamedTuple):
     """
     A lock's verdict from an earlier check, which cannot change before a known time.
 
-    Until then, checks do not sample the lease. The key shows that the lease still exists, and a
-    lease that outlives its last known expiry must have been renewed.
+    Until then, checks skip the lease. If the key still exists, so does its lease, and a lease that
+    outlives its last known expiry must have been renewed.
     """
 
     kind: Kind
@@ -37,25 +37,25 @@ CachedLock = tuple[LockKey, CachedVerdict]
 
 
 class StoredCache(Struct, frozen=True, kw_only=True):
-    """The verdict cache, as earlier checks with the same limits left it."""
+    """The verdict cache as stored by earlier checks with the same limits."""
 
     turn: int = 0
     """The number of checks that have updated the cache."""
     locks: Sequence[CachedLock] = ()
-    """The cached locks whose key has not been written since."""
+    """The cached locks whose key is unchanged since they were cached."""
     stale_keys: Sequence[bytes] = ()
-    """The keys of the cached locks that were rewritten or deleted since."""
+    """The keys that were rewritten or deleted after their lock was cached."""
     in_use: frozenset[LeaseId] = frozenset()
     """The cluster's leases that had keys outside the prefixes when last sampled."""
     lost: Sequence[bytes] = ()
-    """The names of the locks that an earlier run saw lost."""
+    """The names of the locks whose holder an earlier run saw lose its lease."""
 
 
 class CacheUpdate(Struct, frozen=True, kw_only=True):
     """The changes that one check makes to the verdict cache."""
 
     turn: int
-    """The `turn` of the cache when it was read, to detect an update by a concurrent check."""
+    """The `StoredCache.turn` that this check read, to detect an update by a concurrent check."""
     skipped: Sequence[CachedLock] = ()
     """The locks that the check skipped, and that stay cached."""
     dropped: Sequence[bytes] = ()

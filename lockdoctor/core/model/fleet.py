@@ -14,8 +14,9 @@ TREND_DAYS = 14
 
 MAX_CHECK_GAP_S = 86_400.0
 """
-A cluster that has had no check for this long counts as no longer monitored. Prefixes whose last
-check is this much older than the cluster's latest are omitted.
+A cluster with no check for this long counts as no longer monitored.
+
+Likewise, a prefix is omitted if its last check is this much older than the cluster's latest check.
 """
 
 
@@ -32,14 +33,11 @@ class FleetCluster(Struct, frozen=True, kw_only=True):
     """The worst severity among the latest checks of its prefixes."""
     checked_at: float
     findings: tuple[StoredFinding, ...]
-    """The findings of those checks, oldest first."""
+    """The findings of the latest checks, oldest first."""
     trend: tuple[int | None, ...]
-    """
-    The highest number of findings in any run, per day and ending today; None for a day without
-    runs.
-    """
+    """For each day up to today, the most findings in any run; None for a day without runs."""
     openers: tuple[StoredCreator, ...] = ()
-    """The places in its clients' code that left sessions open."""
+    """The places in client code that created sessions and never closed them."""
 
     @property
     def name(self) -> str:

@@ -17,7 +17,7 @@ class StoredRun(Struct, frozen=True, kw_only=True):
     number: int
     cluster_id: int
     lineage: int
-    """Increases when the cluster's state goes backward, as after restoring a snapshot."""
+    """The cluster's generation, which increases when its state goes back, as after a restore."""
     command: str
     prefixes: tuple[bytes, ...]
     started_at: float
@@ -31,11 +31,11 @@ class StoredRun(Struct, frozen=True, kw_only=True):
 
 
 class StoredScan(Struct, frozen=True, kw_only=True):
-    """What it takes to repeat a `scan`."""
+    """The settings of a stored `scan`, which are needed to repeat it."""
 
     prefixes: tuple[bytes, ...]
     limit_flags: Limits
-    """Empty if it had none, or if a version before 0.5.0 stored it."""
+    """The scan's limit flags; empty if it had none, or if a version before 0.5.0 stored it."""
     judged_by: str
     ended_at: float
 
@@ -53,9 +53,13 @@ class StoredSightings(Struct, frozen=True, kw_only=True):
     last_asked_at: float
     held_first_answered_at: float | None
     runs: int
-    """The number of runs that saw it."""
+    """The number of runs that saw the key."""
     ending: Ending | None = None
-    """None if it has not ended, never held the lock, or is no longer in its family's record."""
+    """
+    How the hold ended.
+
+    None if the key still exists, only ever waited, or was dropped from its family's record.
+    """
 
 
 class StoredUsualHold(Struct, frozen=True, kw_only=True):
@@ -80,7 +84,7 @@ class StoredLease(Struct, frozen=True, kw_only=True):
     lineage: int
     lease_id: LeaseId
     granted_ttl_s: int | None
-    """None if the lease was gone."""
+    """The lease's granted TTL; None if the lease was gone."""
     raft_term: int
     first_answered_at: float
     last_answered_at: float
@@ -89,14 +93,12 @@ class StoredLease(Struct, frozen=True, kw_only=True):
 
 
 class StoredFinding(Struct, frozen=True, kw_only=True):
-    """A finding in the history, spanning the consecutive runs that had it."""
+    """A stored finding. One row covers all the consecutive runs that reported it."""
 
     cluster_id: int
     lineage: int
     verdict: str
-    """
-    The verdict's name. It is not an enum, because another version may have stored other kinds.
-    """
+    """The verdict's name. Not an enum, because another version may have stored other verdicts."""
     lock_name: bytes | None
     recipe: str | None
     since_at: float
@@ -105,7 +107,7 @@ class StoredFinding(Struct, frozen=True, kw_only=True):
 
 
 class StoredCreator(Struct, frozen=True, kw_only=True):
-    """A place in a process's code that left sessions open, according to its last profile."""
+    """A place in a process's code that left sessions open, according to its latest profile."""
 
     process: str
     function: str
@@ -119,10 +121,10 @@ class Stored(Struct, frozen=True, kw_only=True):
     """Everything in the history about one lock name, key or lease."""
 
     holds: tuple[StoredSightings, ...] = ()
-    """Sorted by create revision within each cluster."""
+    """The matching keys, sorted by create revision within each cluster."""
     usual: tuple[StoredUsualHold, ...] = ()
     """The usual hold lengths, for each cluster."""
     leases: tuple[StoredLease, ...] = ()
-    """Oldest first for each lease."""
+    """The samples of each lease, oldest first."""
     findings: tuple[StoredFinding, ...] = ()
-    """Oldest first."""
+    """The findings, oldest first."""

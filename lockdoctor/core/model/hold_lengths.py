@@ -1,4 +1,4 @@
-"""The previous holds in a family of similarly named locks: how long each lasted, how it ended."""
+"""The previous holds of a family of similarly named locks: their lengths, and how they ended."""
 
 from __future__ import annotations
 
@@ -18,33 +18,41 @@ from lockdoctor.core.locks.durations import DAY_S, HOUR_S
 from lockdoctor.core.locks.locks import Hold, LockId
 
 MAX_WATCH_JITTER_S = 1.0
-"""How much the delivery delays of two events on one watch are assumed to differ, at most."""
+"""The assumed maximum difference between the delivery delays of two events on one watch."""
 
 MAX_BOUNDS_GAP_S = HOUR_S
-"""Bounds that are further apart than this measure the pauses between runs, not the hold."""
+"""
+A hold's length counts as unknown if its lower and upper bounds are further apart than this.
+
+Bounds that wide reflect the time between runs, and say little about the hold.
+"""
 
 MAX_HEALTHY_HOLD_S = 3 * HOUR_S
 """
-A longer hold does not count as healthy, even if it was released.
+A hold of this length or more never counts as healthy, even if it was released.
 
-A session that never unlocked often releases the lock by accident, days later, when it next uses it.
-So does a leader at each deploy. Jobs this long need a max_hold.
+A leaked lock is often released by accident days later, when its session next locks and unlocks it.
+A leader also releases its lock at each deploy. Jobs that really take this long need a max_hold.
 """
 
 MIN_HEALTHY_HOLDS = 3
-"""How many healthy holds show that a lock guards jobs. Fewer can be deploys or revoked leaks."""
+"""
+How many healthy holds are needed before their length is treated as normal for the lock.
+
+One or two could be leaks that were ended by a deploy or a manual revoke.
+"""
 
 USUAL_MAX_FACTOR = 2
-"""A hold that nobody waits for is usual up to this multiple of the third-longest healthy one."""
+"""A hold without waiters is normal up to this multiple of the third-longest healthy hold."""
 
 MAX_BRIEF_TURN_S = 5.0
-"""A hold that a watch timed at under this, and that was released, is a brief turn."""
+"""A hold counts as short if a watch timed it at less than this, and saw it released."""
 
 MIN_BRIEF_TURNS = 3
-"""How many brief turns show how a lock is used."""
+"""How many short holds are needed to conclude that a lock is normally held only briefly."""
 
 STANDS_OUT_AFTER_S = 15.0
-"""Beside brief turns, a hold stands out once it is proven to be older than this."""
+"""A lock that normally has short holds becomes suspect once a hold is proven older than this."""
 
 RECURRENCE_WINDOW_S = 7 * DAY_S
 """How far back the reported holds of a family are counted."""
@@ -59,7 +67,7 @@ KEPT_REPORTED = 50
 """How many of a family's latest reported holds are kept."""
 
 KEPT_HOURS = 5
-"""A release is kept from each of this many latest hours that had one."""
+"""The history keeps this many of a family's latest releases that are at least an hour apart."""
 
 _ID_PATTERN = re.compile(
     rb"""
@@ -93,30 +101,30 @@ class PastHold(Struct, frozen=True, kw_only=True):
     hold: Hold
     ending: Ending
     ended_at: float
-    """When a run found it gone."""
+    """When a run found that the key was gone."""
     at_least_s: float
     at_most_s: float | None
-    """None if it began before the history."""
+    """An upper bound on the length; None if the hold may have begun before the history did."""
     watch_revision: int = 0
-    """The revision of its deletion if a watch saw that; otherwise 0."""
+    """The revision at which a watch saw the key deleted; 0 if no watch saw that."""
     was_reported: bool = False
-    """It reached the point at which `check` warns, whichever command saw that."""
+    """Whether the hold reached the point at which `check` warns, as seen by any command."""
     count: int = 1
-    """How many holds it stands for: itself, and later ones like it that were not kept."""
+    """The number of holds that this entry represents: itself, plus later ones that were dropped."""
 
     @property
     def longest_s(self) -> float:
-        """Its greatest possible length, or as much of it as the history covers."""
+        """The upper bound on the hold's length, or the lower bound if there is no upper one."""
         return self.at_least_s if self.at_most_s is None else self.at_most_s
 
     @property
     def is_measured(self) -> bool:
-        """Whether both bounds are known, and close enough to tell its length."""
+        """Whether both bounds are known, and close enough together to give a useful length."""
         return self.at_most_s is not None and self.at_most_s - self.at_least_s <= MAX_BOUNDS_GAP_S
 
     @property
     def length_bounds_s(self) -> tuple[float, float]:
-        """The least and the greatest length to quote. A hold that a watch timed has only one."""
+        """The minimum and maximum length to show in reports; equal if a watch timed the hold."""
         if self.watch_revision and self.longest_s - self.at_least_s <= 2.001 * MAX_WATCH_JITTER_S:
             timed_s = max(self.at_least_s, self.longest_s - MAX_WATCH_JITTER_S)
             return timed_s, timed_s
@@ -124,27 +132,32 @@ class PastHold(Struct, frozen=True, kw_only=True):
 
     @property
     def is_healthy(self) -> bool:
-        """Whether it shows how long the lock's jobs take."""
-        # A reported hold may be a leak: a restart looks like Close, and `etcdctl del` like Unlock.
+        """Whether the hold looks like a normal job: released, not too long, and never reported."""
+        # A reported hold may have been a leak, even if it seems to have been released. A restart
+        # looks the same as Close, and `etcdctl del` looks the same as Unlock.
         is_short = self.at_most_s is not None and self.at_most_s < MAX_HEALTHY_HOLD_S
         return self.ending is Ending.RELEASED and is_short and not self.was_reported
 
     @property
     def is_brief_turn(self) -> bool:
-        """Whether a watch saw it released, at most a few seconds after it began."""
+        """Whether this was a short hold: a watch saw it begin and be released within seconds."""
         if not self.watch_revision or self.at_most_s is None:
             return False
         return self.ending is Ending.RELEASED and self.length_bounds_s[1] < MAX_BRIEF_TURN_S
 
     @property
     def cancels_turns(self) -> bool:
-        """Whether it shows that a longer hold is normal, too. One that was stuck does not."""
+        """
+        Whether this hold shows that longer holds are normal, which resets the count of short holds.
+
+        A hold that was reported or force-released was probably stuck, so it does not count.
+        """
         was_stuck = self.was_reported or self.ending is Ending.FORCE_RELEASED
         return not was_stuck and self.length_bounds_s[0] >= MAX_BRIEF_TURN_S
 
 
 class HoldBounds(Struct, frozen=True, kw_only=True):
-    """Bounds on the lengths of some previous holds."""
+    """The number of holds in a set of previous holds, and bounds on their lengths."""
 
     holds: int
     shortest_s: float
@@ -152,10 +165,10 @@ class HoldBounds(Struct, frozen=True, kw_only=True):
 
 
 class HoldRecord(Struct, frozen=True, dict=True):
-    """The previous holds of one lock family. Their number is bounded: see `select_kept_holds`."""
+    """The previous holds of one lock family. `select_kept_holds` limits how many are kept."""
 
     holds: tuple[PastHold, ...]
-    """Oldest first; never empty."""
+    """The holds, oldest first; never empty."""
 
     @cached_property
     def locks(self) -> frozenset[LockId]:
@@ -179,12 +192,12 @@ class HoldRecord(Struct, frozen=True, dict=True):
 
     @property
     def hours(self) -> int:
-        """The number of releases that lie an hour apart, at least."""
+        """The number of releases that are at least an hour apart from each other."""
         return len(_select_hourly(self._with_ending(Ending.RELEASED)))
 
     @cached_property
     def longest_s(self) -> float:
-        """An upper bound on the holds that were released, or may have been."""
+        """An upper bound on the length of the holds that were released, or may have been."""
         holds = self._with_ending(Ending.RELEASED, Ending.UNKNOWN)
         return max((past.longest_s for past in holds), default=0.0)
 
@@ -196,7 +209,7 @@ class HoldRecord(Struct, frozen=True, dict=True):
 
     @property
     def usual_max_s(self) -> float:
-        """The age up to which a hold without waiters is usual; 0 with too few healthy holds."""
+        """The age up to which a hold without waiters is normal; 0 with too few healthy holds."""
         has_enough = len(self.healthy_lengths_s) >= MIN_HEALTHY_HOLDS
         return (
             USUAL_MAX_FACTOR * self.healthy_lengths_s[MIN_HEALTHY_HOLDS - 1] if has_enough else 0.0
@@ -205,14 +218,15 @@ class HoldRecord(Struct, frozen=True, dict=True):
     @cached_property
     def usual(self) -> UsualLength | None:
         """Bounds on the median length of the latest healthy holds; None if too few were timed."""
-        # Only the latest holds are all kept. The older ones are the extremes of their weeks.
+        # Use only the latest holds. Of the older ones, the history keeps mainly each week's
+        # shortest and longest, which would distort the median.
         latest = [past for past in self.holds if past.is_healthy][-KEPT_LATEST:]
         if len(latest) < MIN_HEALTHY_HOLDS:
             return None
         least_s, greatest_s = zip(*(past.length_bounds_s for past in latest), strict=True)
         usual = UsualLength(median(least_s), median(greatest_s))
-        # A hold that one check saw for an instant is bounded only by the checks around it. That
-        # says how often cron runs, and nothing about the lock.
+        # If only one check saw a hold, its bounds are 0s and the time between the checks before and
+        # after it. That reflects the cron schedule, and says nothing about the lock.
         return usual if usual.at_least_s >= 1 or usual.at_least_s == usual.at_most_s else None
 
     @cached_property
@@ -222,12 +236,12 @@ class HoldRecord(Struct, frozen=True, dict=True):
 
     @cached_property
     def has_brief_turn(self) -> bool:
-        """Whether any of these holds was a brief turn."""
+        """Whether any of these holds was a short hold."""
         return any(past.is_brief_turn for past in self.holds)
 
     def count_recurrences(self, lock: LockId, held_s: float, now: float) -> ReportedBefore | None:
         """
-        Count how often the family was reported lately, including a lock's current hold.
+        Count how often the family was reported recently, including a lock's current hold.
 
         One fault can leak many locks of a family at once, so holds that overlap count once.
 
@@ -242,7 +256,8 @@ class HoldRecord(Struct, frozen=True, dict=True):
         for past in reversed(self.reported):
             if past.ended_at < now - RECURRENCE_WINDOW_S:
                 break
-            # `ended_at` is when a run found it gone, which may be after the lock's next hold began.
+            # Two holds of the same lock never overlap, even if their times suggest it: `ended_at`
+            # is when a run found the key gone, which can be after the next hold began.
             if past.ended_at <= began_at or past.lock == first_lock:
                 times += 1
                 began_at = math.inf
@@ -265,7 +280,7 @@ class HoldRecord(Struct, frozen=True, dict=True):
         )
 
     def measure(self, ending: Ending) -> HoldBounds | None:
-        """Return bounds on the measured holds with one ending; None if there are none."""
+        """Return bounds on the measured holds with the given ending; None if there are none."""
         measured = [past for past in self._with_ending(ending) if past.is_measured]
         if not measured:
             return None
@@ -281,10 +296,11 @@ class HoldRecord(Struct, frozen=True, dict=True):
 
 def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     """
-    Thin out a family's holds to those that a HoldRecord needs, oldest first.
+    Return the subset of a family's holds that the history must keep, oldest first.
 
-    These are the latest ones, and the extremes of each week, so that the record stays complete when
-    the history deletes its oldest runs. Each dropped hold adds to the `count` of an earlier one.
+    These are the latest holds, and the shortest and longest of each week. Keeping them per week
+    means that the remaining record is still accurate after the history deletes its oldest runs.
+    Each dropped hold is added to the `count` of an earlier hold that is kept.
     """
     record = HoldRecord(tuple(sorted(holds, key=order_by_end)))
     by_kind: dict[object, list[PastHold]] = defaultdict(list)
@@ -296,7 +312,8 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     released = [past for past in record.holds if past.ending is Ending.RELEASED]
     kept = [*record.reported[-KEPT_REPORTED:], *_select_hourly(released)[:KEPT_HOURS]]
     if record.has_brief_turn:
-        # Checks time no holds, and those that they see must not push out what a watch has shown.
+        # Only a watch can time a short hold. Keep the latest short holds, and the last longer hold
+        # that resets their count, or the many untimed holds from checks would displace them.
         kept += select_brief_turns(record.holds)[-MIN_BRIEF_TURNS:]
         kept += [past for past in record.holds if past.cancels_turns][-1:]
     for alike in by_kind.values():
@@ -315,7 +332,7 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
 
 
 def select_brief_turns(holds: Iterable[PastHold]) -> list[PastHold]:
-    """Return the brief turns since the last longer hold, given holds that are oldest first."""
+    """Return the short holds since the last longer hold. `holds` must be sorted oldest first."""
     turns: list[PastHold] = []
     for past in holds:
         if past.is_brief_turn:
@@ -326,12 +343,16 @@ def select_brief_turns(holds: Iterable[PastHold]) -> list[PastHold]:
 
 
 def order_by_end(past: PastHold) -> tuple[float, int]:
-    """Return the key that sorts holds from the first to end to the last."""
+    """Return a sort key that orders holds by the time at which they ended."""
     return past.ended_at, past.hold.create_revision
 
 
 def _select_hourly(holds: list[PastHold]) -> list[PastHold]:
-    """Return the first of the holds, given oldest first, and each an hour later; newest first."""
+    """
+    Return a subset of holds that ended at least an hour apart, newest first.
+
+    `holds` must be sorted oldest first.
+    """
     hourly: list[PastHold] = []
     for past in holds:
         if not hourly or past.ended_at >= hourly[-1].ended_at + HOUR_S:

@@ -1,7 +1,7 @@
 """
-What a job has told one destination, so that nothing is sent twice or left out.
+The record of what a job has sent to one destination, so that nothing is repeated or missed.
 
-All times are Unix timestamps on the wall clock, which hosts share.
+All times are Unix timestamps on the wall clock, because several hosts may share a record.
 """
 
 from __future__ import annotations
@@ -15,26 +15,26 @@ from lockdoctor.core.locks.locks import Hold
 
 
 class Told(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """What the messages so far have said about a finding."""
+    """What the notifications sent so far have said about a finding."""
 
     at: float
     severity: int
-    """The worst one told, so that a finding that flaps escalates only once."""
+    """The worst severity sent so far, so that a flapping finding escalates only once."""
     stage: int | None
-    """The stage that went with it; None if a `StoredNotification` is all there is."""
+    """The `AlertStage` sent with that severity; None if imported from a `StoredNotification`."""
     last_severity: int
     hold: Hold | None = None
     was_outlier: bool = False
-    """That hold was told to be unusually long."""
+    """Whether a notification has already described `hold` as unusually long."""
 
     @property
     def rank(self) -> tuple[int, int]:
-        """Return the key by which findings escalate."""
+        """The severity and stage. A finding escalates when it reaches a higher rank."""
         return self.severity, self.stage or 0
 
 
 class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """A finding, from the first check that has it until its end is told."""
+    """A finding, tracked from the first check that reports it until its resolution is sent."""
 
     subject: str
     incident: str
@@ -45,37 +45,37 @@ class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The status word of a verdict."""
     since_at: float
     cluster_id: int | None = None
-    """None for a failure of the check, and if a `StoredNotification` is all there is."""
+    """None if the finding is a failed check, or was imported from a `StoredNotification`."""
     hold: Hold | None = None
-    """The hold whose end resolves the finding; None if it is not about one."""
+    """The hold whose end resolves the finding; None if the finding is not about a hold."""
     held_s: float = 0.0
     members: frozenset[int] | None = None
     """
-    What can keep it open after the finding is gone; None in a record of 0.6.0.
+    The leases or keys that can keep this entry open after checks stop reporting the finding.
 
-    These are a session leak's lease IDs, or the create revisions of a pile-up's keys or of a hold's
-    waiters.
+    These are the lease IDs of a session leak, or the create revisions of a pile-up's keys or of a
+    hold's waiters. None in a record that 0.6.0 wrote.
     """
     settings: dict[str, str] = {}
-    """The settings that it was last seen with, by the name that the user writes."""
+    """The settings in effect when the finding was last seen, keyed by their user-facing names."""
     source: str = ""
     """For a session leak or a pile-up, the incident of the locks that cause it."""
     host: str = ""
-    """For a failure in a shared history, the host that last had it."""
+    """For a failed check in a shared history, the host on which it last failed."""
     missing_since_at: float | None = None
-    """Since when complete checks have not had it."""
+    """Since when complete checks have not reported the finding; None while it is still present."""
     told: Told | None = None
     attempted_severity: int = 0
-    """Its severity in a message that may or may not have arrived; 0 if there is none."""
+    """The severity in a notification whose delivery is unconfirmed; 0 if there is none."""
 
     @property
     def may_be_known(self) -> bool:
-        """Return whether a message about it may have arrived, so that its end is owed."""
+        """Whether a notification may have been delivered, so that a resolution must be sent too."""
         return self.told is not None or self.attempted_severity > 0
 
 
 class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """The findings of one lock family, of which people have been told."""
+    """The findings of one lock family, grouped so that people are notified of them together."""
 
     id: str
     since_at: float
@@ -83,31 +83,31 @@ class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
     rank: tuple[int, int]
     """The worst severity and stage in the last message."""
     worst_at: float
-    """When a check last had a finding of that rank."""
+    """When a check last reported a finding with that severity and stage."""
     urgent_count: int = 0
     """How many locks were worse than suspect in the last message."""
     further_messages: int = 0
-    """How many messages were about further locks."""
+    """How many messages announced that more locks of the family were affected."""
     outlier_messages: int = 0
     """How many messages since the last reminder were about an unusually long hold."""
     returns: int = 0
-    """How often in a row it came back on another lock, soon after it had resolved."""
+    """How many times in a row the incident reopened on another lock soon after it was resolved."""
     named: tuple[bytes, ...] = ()
-    """The last few locks that messages named."""
+    """The last few locks that were named in messages."""
     ended_count: int = 0
-    """How many of its findings ended while others remained."""
+    """How many of the incident's findings ended while others were still open."""
     closed_at: float | None = None
 
 
 class TrackedNote(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Something that is told once and never resolves, such as a write by --treat."""
+    """A one-time notification that is never resolved, such as a write by --treat."""
 
     subject: str
     text: str
     seen_at: float
     is_told: bool = False
     is_lasting: bool = False
-    """It is not told again, even after checks have long been without it."""
+    """Whether to never send the note again, even if it reappears after a long absence."""
 
 
 class FollowedKey(Struct, frozen=True, kw_only=True, omit_defaults=True):
@@ -118,28 +118,37 @@ class FollowedKey(Struct, frozen=True, kw_only=True, omit_defaults=True):
     held_s: float = 0.0
     seen_at: float
     rank: int
-    """Its place, from 1, among the new keys of its first check: fewest neighbors first."""
+    """
+    The key's position, from 1, among the new keys of the check that first saw it.
+
+    Keys with the fewest neighbors come first.
+    """
     handovers: int = 0
-    """How many times in a row a check found a new hold after a short one."""
+    """How many times in a row a check found the key re-created after it was held only briefly."""
 
 
 class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
-    """Everything that one job remembers about one destination."""
+    """The notification state of one job for one destination."""
 
     findings: tuple[TrackedFinding, ...] = ()
     incidents: tuple[Incident, ...] = ()
-    """Empty for a program, which is told of each finding."""
+    """Empty if the destination is a program, which is notified of each finding separately."""
     notes: tuple[TrackedNote, ...] = ()
     followed_keys: tuple[FollowedKey, ...] = ()
     revision: int = 0
     checked_at: float = 0.0
-    """The cluster's revision in the latest check, and that check's time."""
+    """The time of the latest check. `revision` is the cluster's revision in that check."""
     claimed_until: float = 0.0
-    """Until this time, another run is sending a message."""
+    """A run has claimed the record until this time, while it sends a message."""
     has_read_alarms: bool = False
-    """Some check of this job could read etcd's alarms, so losing them is worth a note."""
+    """Whether this job could ever read etcd's alarms. If so, losing that access causes a note."""
     kept_under: str = ""
-    """Set only in a job's pointer: the scope of the record that the job last used."""
+    """
+    The scope of the record that the job last used. Set only in a job's pointer record.
+
+    A record's scope depends on the endpoints. The pointer lets the job find its record again after
+    they are edited.
+    """
 
 
 UpdateAlertRecord: TypeAlias = Callable[[AlertRecord | None], AlertRecord]
@@ -147,13 +156,13 @@ UpdateAlertRecord: TypeAlias = Callable[[AlertRecord | None], AlertRecord]
 
 
 class StoredNotification(Struct, frozen=True, kw_only=True):
-    """A finding as lockdoctor 0.5.0 and earlier store it. A job's first record takes these over."""
+    """A finding as stored by 0.5.0 and earlier. It is imported into a job's first `AlertRecord`."""
 
     subject: str
     lock_name: bytes | None
     text: str
     severity: int
-    """The worst one sent; 0 for a note."""
+    """The worst severity sent so far; 0 for a note."""
     since_at: float
     sent_at: float | None
     claimed_until: float

@@ -1,8 +1,9 @@
 """
 What earlier runs against the same cluster saw, as the history returns it.
 
-All times are on the current run's clock. For runs since the same boot of the same machine, the
-history converts them through the steady clock, so a step of the wall clock adds no age.
+All times are on the current run's clock. If an earlier run was on the same machine and since the
+same boot, its times are converted through the steady clock. Setting the wall clock forward
+therefore cannot make a hold look older.
 """
 
 from __future__ import annotations
@@ -43,30 +44,31 @@ class HistoryQuery(Struct, frozen=True, kw_only=True):
 
     cluster_id: int
     addresses: Collection[str] = ()
-    """The endpoints of the run, which tell apart clusters with the same ID."""
+    """The run's endpoints, which distinguish clusters that have the same ID."""
     revision: int
-    """From a linearizable read. If it is below the last stored one, a snapshot was restored."""
+    """The current revision, read linearizably. If it has decreased, a snapshot was restored."""
     raft_term: int
-    """A term below the last stored one also means a restore."""
+    """The current raft term. If it has decreased, a snapshot was restored."""
     prefixes: Sequence[bytes]
     judged_by: str
-    """The settings that verdicts depend on. Findings are compared only if they are equal."""
+    """Identifies the settings that affect verdicts. Findings are compared only if these match."""
     keys: Sequence[LockKey]
     """The keys that exist now."""
     lease_ids: Sequence[LeaseId] = ()
-    """The leases whose earlier samples are wanted."""
+    """The leases whose earlier samples should be loaded."""
     other_lease_ids: Collection[LeaseId] = ()
     """The cluster's other leases, if the run has listed them."""
     wants_recent: bool = False
-    """Whether to load the facts of recent runs, which no alerting run uses."""
+    """Whether to load `PriorRuns.recent`. `check` and `serve` never use it."""
     uses_verdict_cache: bool = False
 
 
 class RevisionTime(Struct, frozen=True, kw_only=True):
     """
-    The cluster's revision at a known time. Together, these date the revisions in between.
+    The cluster's revision at a known time.
 
-    It must come from a linearizable read: a lagging member's status reports an old revision.
+    etcd stores no timestamps, but two of these bound the time of every revision between them. The
+    revision must come from a linearizable read, because a lagging member reports an old one.
     """
 
     asked_at: float
@@ -78,15 +80,13 @@ class KeySightings(Struct, frozen=True, kw_only=True):
     """When earlier runs saw one key, as a holder or a waiter."""
 
     first_answered_at: float
-    """The response time of the first snapshot with the key. It existed by then."""
+    """When the first snapshot that contained the key was received. The key existed by then."""
     last_asked_at: float
-    """The request time of the last snapshot with the key. It still existed then."""
+    """When the last snapshot that contained the key was requested. The key still existed then."""
     held_first_answered_at: float | None
-    """
-    The response time of the first snapshot in which it was the holder; None if it only waited.
-    """
+    """When the first snapshot with the key as holder was received; None if it has only waited."""
     waited_until_at: float = -math.inf
-    """For a holder: a time at which its hold had not begun yet, if a run saw that."""
+    """The latest time at which the key is known not to have held the lock yet, if any."""
 
 
 HoldT = TypeVar("HoldT", bound=KeySightings)
@@ -115,16 +115,16 @@ class PriorFinding(Struct, frozen=True, kw_only=True):
     """For a finding that is not about one lock, the leases that it named."""
     since_at: float
     runs: int
-    """The number of consecutive runs that had it, including the last one."""
+    """The number of consecutive runs that reported the finding, including the last run."""
     ended_at: float | None = None
-    """For a pending finding, when a run found that its hold had ended."""
+    """For a finding in `PriorRuns.pending`, when a run found that its hold had ended."""
 
 
 class ResolvedFinding(PriorFinding, frozen=True, kw_only=True):
-    """An earlier finding whose hold has ended, or all of whose leases."""
+    """An earlier finding that is over, because its hold or all of its leases have ended."""
 
     is_fixed: bool = False
-    """Later holds were released, and nothing suggests that the problem has come back."""
+    """Whether later holds were released, and nothing suggests that the problem has come back."""
     releases: int = 0
     """How many later holds of the lock's family were seen released."""
     force_released_at: float | None = None
@@ -138,13 +138,13 @@ class LeaseListDiff(Struct, frozen=True, kw_only=True):
     """
 
     at: float
-    """When the run began. A lease that it did not list was granted later."""
+    """When the run began. Any lease missing from its list was granted after this time."""
     new: frozenset[LeaseId]
     """The queried leases that were in no earlier list."""
     ended: int
-    """How many sessions disappeared from the list. Only those once renewed while keyless count."""
+    """How many sessions left the list. A lease counts only if it was ever renewed while keyless."""
     is_comparable: bool
-    """The run used the same prefixes and limits as the current one."""
+    """Whether the run used the same prefixes and limits as the current run."""
 
 
 class KeylessCount(NamedTuple):
@@ -162,47 +162,61 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     is_address_reused: bool = False
     """Whether an earlier run reached another cluster ID at this address."""
     is_address_shared: bool = False
-    """Whether two clusters with one ID take turns at the address, so that no earlier run counts."""
+    """
+    Whether this address alternates between two clusters that have the same ID.
+
+    If so, no earlier runs are loaded, because they may be from the other cluster.
+    """
     turn: int = 0
-    """The number of earlier runs like this one. Unlike `runs`, it includes the deleted ones."""
+    """
+    The number of earlier runs with the same prefixes and limits, used to rotate through locks.
+
+    Unlike `runs`, it does not decrease when old runs are deleted.
+    """
     revision_times: tuple[RevisionTime, ...] = ()
     """The stored revisions just before and after each queried key's creation, sorted."""
     latest_revision_times: tuple[RevisionTime, ...] = ()
     """The most recently stored revisions, unsorted."""
     holds: Mapping[Hold, KeySightings] = {}
     samples: Mapping[LeaseId, tuple[Sample, ...]] = {}
-    """Each lease's samples, oldest first. Intermediate ones that prove nothing more are omitted."""
+    """Each lease's samples, oldest first. Samples that add no evidence are omitted."""
     findings: tuple[PriorFinding, ...] = ()
     """The findings of the last run with the same prefixes and limits."""
     similar_prefixes: Mapping[bytes, bytes] = {}
-    """For a prefix under which no run has seen a key, one that had keys and is almost the same."""
+    """Maps an empty prefix that looks like a typo to a similar one under which runs saw keys."""
     emptied_prefixes: frozenset[bytes] = frozenset()
     """The prefixes that are empty now, but under which an earlier run saw keys."""
     pending: tuple[PriorFinding, ...] = ()
     """
-    What that run handed on, because it matters only if it recurs, or does not: recent losses,
-    expiring waiters, and findings that have ended but are not known to be fixed.
+    What the last comparable run passed on for later runs to keep tracking.
+
+    These are recently lost locks and queues with expiring waiters, which matter only if they recur,
+    and findings that have ended but are not yet known to be fixed.
     """
     losses: tuple[PriorFinding, ...] = ()
-    """The locks that runs with any prefixes and limits saw lost in the last LOSS_REPORTED_FOR_S."""
+    """The locks that any run saw lost in the last LOSS_REPORTED_FOR_S, whatever its settings."""
     listings: tuple[LeaseListDiff, ...] = ()
     """One entry per run, ending with the current one; empty if no earlier run listed leases."""
     keyless_counts: tuple[KeylessCount, ...] = ()
-    """The last count of each recent run, oldest first."""
+    """The last count of keyless leases from each recent run, oldest first."""
     records: Mapping[LockId, HoldRecord] = {}
-    """The previous holds, for each lock whose family has had one."""
+    """The previous holds of each lock's family, for the families that have any."""
     forced: frozenset[Hold] = frozenset()
-    """The holds in those records that lockdoctor force-released. A quarantined one still exists."""
+    """The holds in `records` that were force-released. A quarantined hold's key may still exist."""
     blocking_since: Mapping[Hold, float] = {}
     """For each current hold that has blocked waiters, when that was first seen."""
     queued_since: Mapping[Hold, Mapping[LeaseId, float]] = {}
-    """For those holds, when a run first saw each session behind it that still has some key."""
+    """
+    For each hold in `blocking_since`, when a run first saw each session queued behind it.
+
+    Only sessions that still have a key, on any lock, are included.
+    """
     flagged: frozenset[Hold] = frozenset()
     """The current holds that any earlier run showed as leaked, suspect or blocking."""
     reported: frozenset[Hold] = frozenset()
     """The current holds that have reached the point at which `check` warns."""
     once_leased: frozenset[Hold] = frozenset()
-    """The current keys that have no lease, although a run saw one on a key of that name."""
+    """The current keys that have no lease, although a run saw a key of that name with a lease."""
     force_released_at: Mapping[LockId, float] = {}
     """When lockdoctor last force-released each lock, as a Unix timestamp."""
     ownerships: tuple[OwnershipPeriod, ...] = ()
@@ -210,24 +224,26 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     disruptions: tuple[Disruption, ...] = ()
     """The disruptions of the last day, including one that this run is the first to detect."""
     recent: tuple[RecentRun, ...] = ()
-    """The sampling runs of the last ten minutes, newest first, if they were asked for."""
+    """The sampling runs of the last ten minutes, newest first; loaded only for `wants_recent`."""
     follow_up: FollowUp = NO_FOLLOW_UP
-    """What of that still holds. The run adds this once it has its own first samples."""
+    """The evidence from `recent` that is still valid. Set after this run's first samples."""
     shared: Mapping[Hold, SharedSession] = {}
-    """The holds whose session a run with --source showed to be shared."""
+    """The holds whose session is shared, according to an earlier run with --source."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
-    """The process that an earlier run found behind each current hold, by the hold's lease."""
+    """The process that an earlier run identified as each current holder, by lease."""
     probes: tuple[LeadershipProbe, ...] = ()
-    """The last response for each raft term and leader. These confirm the earlier samples."""
+    """The last response for each raft term and leader, to confirm the terms of stored samples."""
     keyless_since: Mapping[LeaseId, float] = {}
     """
-    For each lease that was keyless in its last sample, the response time of the first sample in
-    that keyless streak. The stored samples themselves do not include keys.
+    For each lease that was keyless in its last sample, since when its samples have been keyless.
+
+    This is stored separately because the stored samples do not include keys.
     """
     progress_unchanged_since: Mapping[tuple[str, str], float] = {}
     """
-    For each progress page and its latest content, when that content was first returned, counting
-    only consecutive responses.
+    When each progress page began to return its current content, by (URL digest, content digest).
+
+    The time starts over whenever the content changes.
     """
 
     def revision_times_around(

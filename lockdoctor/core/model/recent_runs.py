@@ -1,4 +1,4 @@
-"""What a sampling run leaves for the commands that follow it, so that they need not wait again."""
+"""The evidence that a scan stores so that follow-up commands need not sample for as long again."""
 
 from __future__ import annotations
 
@@ -12,58 +12,66 @@ from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Hold
 
 REUSED_FOR_S = 600.0
-"""How long a proven keepalive, and the facts of its run, spare later commands the wait."""
+"""How long later commands may reuse a proven keepalive, and the other facts from its run."""
 
 
 class HoldFacts(Struct, frozen=True, kw_only=True):
-    """What a run saw of one hold that a moment's look cannot see. The names are stored."""
+    """Facts about a hold that one sample cannot show. Field names are stored in the history."""
 
     hold: Hold
     gave_up: int
-    """How many waiters had given up behind this holder, at least."""
+    """A lower bound on the number of waiters that gave up behind this holder."""
     leaks_sessions: bool = False
     family_releases: int = 0
 
 
 class SessionFacts(Struct, frozen=True, kw_only=True):
-    """What a run saw of the keyless leases, whatever its settings were. The names are stored."""
+    """What a run saw of the keyless leases, regardless of its settings. Field names are stored."""
 
     first_count: tuple[float, int] | None = None
-    """How long after its start the run first counted them, and the count."""
+    """The run's first count of keyless leases, as (seconds since the run began, count)."""
     appeared: Mapping[LeaseId, int] = {}
-    """Those that were granted during the run, each with the phase of the run that listed it."""
+    """The leases granted during the run, each with the phase of the run in which it appeared."""
     closed: int = 0
-    """How many older sessions ended meanwhile."""
+    """How many sessions that existed when the run began ended during it."""
     gave_up_on: Mapping[LeaseId, bytes] = {}
-    """The lock on which each gave up waiting."""
+    """For each lease that gave up waiting, the name of the lock."""
     left_open: frozenset[LeaseId] = frozenset()
-    """Those that were renewed after they gave up, or after their key moved to another lease."""
+    """The leases that were renewed after giving up, or after their key moved to another lease."""
 
 
 class RunFacts(Struct, frozen=True, kw_only=True):
-    """What a run leaves for its follow-ups. It is stored as JSON, under these names."""
+    """The facts that a run stores for follow-up commands. Field names are stored as JSON keys."""
 
     options: frozenset[str] = frozenset()
     """For `scan`, a digest of each limit and process source on its command line."""
     views: frozenset[str] = frozenset()
-    """For `scan`, the flags on its command line that only show more of the report."""
+    """For `scan`, the flags it was given that only show more of the report, such as --all."""
     is_repeatable: bool = False
-    """Whether each finding on a lock is about a hold that lasted all the run, or in `long_ttl`."""
+    """
+    Whether a follow-up scan could show the same findings on locks without sampling again.
+
+    It can if each finding is about a hold that lasted the whole run, or about a lock in `long_ttl`.
+    """
     released: tuple[bytes, ...] = ()
-    """The names of the first locks that it saw released. A moment's look may find them free."""
+    """
+    The names of the locks that the run saw released, up to MAX_RELEASED_NAMES.
+
+    A follow-up reads the keys only once, and would miss such a lock if it is free at that moment.
+    """
     long_ttl: tuple[bytes, ...] = ()
-    """Those of them that it reported for their long TTL."""
+    """The locks in `released` whose only finding was a long TTL."""
     raft_index: int | None = None
-    """The length of the raft log when the run began; None if its user could not read that."""
+    """The raft log index when the run began; None if the etcd user could not read it."""
     holds: tuple[HoldFacts, ...] = ()
     sessions: SessionFacts | None = None
-    """None if the run did not list the leases."""
+    """The facts about keyless leases; None if the run did not list the leases."""
     leak_size: SessionLeak | None = None
-    """The size of the session leak that it reported. Only a run that lists no leases quotes it."""
+    """The size of the session leak that was reported, for follow-ups that do not list leases."""
     processes: tuple[tuple[ProcessId, frozenset[LeaseId]], ...] = ()
     """The local processes that the run found, each with the leases that it kept alive."""
     samples: Mapping[LeaseId, Sequence[LeaseSample]] = {}
-    """The TTL history of the holders on screen. The history otherwise keeps only its two ends."""
+    """The holders' samples, for showing their TTL history. Normally only the ends are stored."""
 
 
 class RecentRun(Struct, frozen=True, kw_only=True):
@@ -76,32 +84,36 @@ class RecentRun(Struct, frozen=True, kw_only=True):
 
 
 class SeenHolder(Struct, frozen=True, kw_only=True):
-    """The process that a run found to keep a hold alive."""
+    """The process that a run identified as keeping a hold's lease alive."""
 
     hold: Hold
     process: str
-    """Its name as reports show it, such as `orders (pid 4711)`."""
+    """The process's name as shown in reports, such as `orders (pid 4711)`."""
     host: str
     """The host on which the PID is valid; empty if the process was read over the network."""
     seen_at: float
     process_id: ProcessId | None = None
     exited_at: float | None = None
-    """When a run first found that it had exited; None if it runs, or that is unknown."""
+    """When a run first found that the process had exited; None if it is running or not known."""
 
 
 class FollowUp(Struct, frozen=True, kw_only=True):
-    """What a run need not wait for, because recent runs have proven it."""
+    """What recent runs have already proven, so that this run need not wait for it."""
 
     holds: Mapping[Hold, HoldFacts] = {}
     """The holds that are proven to be kept alive, with the latest facts on each."""
     leases: frozenset[LeaseId] = frozenset()
     """The leases that need no second sample."""
     exited: frozenset[LeaseId] = frozenset()
-    """Those of them whose process has exited."""
+    """The subset of `leases` whose process has exited."""
     settles_sessions: bool = False
-    """Whether more samples of the keyless leases could not change their verdict."""
+    """Whether the verdict on the keyless leases is final, so that more samples cannot change it."""
     released: Mapping[bytes, bool] = {}
-    """To show more of earlier scans: the locks that they saw released, and if the TTL was long."""
+    """
+    The locks that recent scans saw released, each mapped to whether it had a long-TTL finding.
+
+    Set only for a scan with a flag that shows more output, such as --all.
+    """
 
 
 NO_FOLLOW_UP = FollowUp()

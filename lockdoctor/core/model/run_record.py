@@ -36,7 +36,7 @@ class ForceReleasedHold(NamedTuple):
 
     hold: Hold
     lock: LockId | None
-    """The lock that was certainly released; None if the key only waited, or may still exist."""
+    """The lock, if it was definitely freed; None if the key was a waiter, or may still exist."""
 
 
 class FindingSeen(NamedTuple):
@@ -50,7 +50,7 @@ class FindingSeen(NamedTuple):
     leases: tuple[LeaseId, ...] = ()
     """For a finding that is not about one lock, the leases that it names."""
     is_accepted: bool = False
-    """The finding is accepted in lockdoctor.toml."""
+    """Whether the finding is accepted in lockdoctor.toml."""
     at: float | None = None
     """For a lost lock, when the run saw the hold expire."""
 
@@ -67,7 +67,7 @@ class ListedLeases(Struct, frozen=True, kw_only=True):
     not_in_use: Sequence[LeaseId] = ()
     """All other leases that were sampled."""
     counted_at: float | None = None
-    """When the run's count of keyless leases, `RunRecord.sessions`, was true."""
+    """When the keyless leases were counted for `RunRecord.sessions`."""
 
 
 class RunRecord(Struct, frozen=True, kw_only=True):
@@ -76,14 +76,14 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     command: str
     """`scan` or `check`."""
     judged_by: str
-    """The settings that verdicts depend on. Findings are compared only if they are equal."""
+    """Identifies the settings that affect verdicts. Findings are compared only if these match."""
     limit_flags: Limits | None = None
-    """Those of a `scan`, for a command that repeats it."""
+    """The limit flags of a `scan`, so that a suggested command can repeat them."""
     started_at: float
     ended_at: float
     cluster_id: int
     prefixes: tuple[bytes, ...]
-    """Trends compare runs over the same prefixes only."""
+    """The scanned prefixes. Trends only compare runs that have the same prefixes."""
     raft_term: int
     """The last term that the run saw."""
     revision_times: tuple[RevisionTime, ...]
@@ -98,35 +98,37 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     probes: tuple[LeadershipProbe, ...] = ()
     holds: Sequence[HoldSeen] = ()
     """
-    Every key that was read, once each. If a later run misses a key that must still exist, it treats
-    the cluster as a different one.
+    Every key that was read, listed once.
+
+    If a later run does not find a key that must still exist, it treats the cluster as a different
+    one.
     """
     ended: Sequence[PastHold] = ()
-    """The holds whose end the run's watch saw."""
+    """The holds that the run's watch saw end."""
     expiries_before: str | None = None
-    """The state of the leader's count of expired leases before the keys were read, if known."""
+    """A token for the leader's count of expired leases before the keys were read, if known."""
     expiries_after: str | None = None
-    """The same after they were read. If two states are equal, no lease expired in between."""
+    """The same token after the keys were read. If two tokens match, no lease expired in between."""
     blocking_since: Mapping[Hold, float] = {}
-    """For each hold that has blocked waiters, when it first did."""
+    """For each hold that has blocked waiters, when it began to block them."""
     reported: Collection[Hold] = ()
     """The holds that have reached the point at which `check` warns."""
     once_leased: Collection[Hold] = ()
-    """The keys that have no lease, although a run saw one on a key of that name."""
+    """The keys that have no lease, although a run saw a key of that name with a lease."""
     samples: Mapping[LeaseId, Sequence[Sample]] = {}
     """Each lease's samples, in the order in which they were requested."""
     reused_leases: frozenset[LeaseId] = frozenset()
-    """The leases from before the run that the watch saw get a key, which their samples can miss."""
+    """The pre-existing leases that the watch saw gain a key, which their samples may miss."""
     ownerships: Sequence[OwnershipPeriod] = ()
     disruptions: Sequence[Disruption] = ()
     progress_pages: Iterable[PageSample] = ()
     creators: Mapping[str, Sequence[CreatorPlace]] = {}
-    """By process name: where its sessions were created, if its profile shows that."""
+    """The places in the code that created each process's sessions, from its profile, by name."""
     findings: Sequence[FindingSeen] = ()
     facts: RunFacts | None = None
-    """What follow-up commands repeat; None unless a person had the run sample for a while."""
+    """The facts for follow-up commands; None for `check`, `serve` and single-snapshot runs."""
     holders: Sequence[tuple[LeaseId, SeenHolder]] = ()
-    """The holders whose process the run found, or found to have exited, with their leases."""
+    """The holders whose process the run identified, or found to have exited, with their leases."""
     pending: Sequence[PriorFinding] = ()
     sessions: int | None = None
     """The number of keyless leases; None if the run could not count them."""

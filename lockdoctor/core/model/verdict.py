@@ -35,9 +35,10 @@ _FIX_LOCK_ORDER = (
 @enum.unique
 class Advice(enum.Enum):
     """
-    What an operator can do about a verdict. Its rule chooses, because that depends on the evidence.
+    What an operator can do about a verdict.
 
-    `remedy_text` fills in {release} for the lock's client library.
+    The rule that reaches a verdict also chooses the advice, because the right advice depends on the
+    evidence. `remedy_text` fills in {release} for the lock's client library.
     """
 
     NOTHING = "No action needed."
@@ -195,7 +196,7 @@ Remedy = Advice | WatchLonger
 
 
 class UndeterminedReason(enum.Enum):
-    """Why the evidence is insufficient. The verdict's remedy says what would settle it."""
+    """Why the evidence is insufficient. The verdict's remedy says how to get more."""
 
     KIND_UNKNOWN = "kind-unknown"
     """Neither a recipe nor the policy gives the kind of the key."""
@@ -218,7 +219,7 @@ class UndeterminedReason(enum.Enum):
     BLOCKED_BY_OTHER_KIND = "blocked-by-other-kind"
     """The key that blocks the queue is kept alive, but is not known to be a lock."""
     LIMIT_NOT_PASSED = "limit-not-passed"
-    """The hold will last, and is not proven to be over or under its configured limit."""
+    """The hold is not about to expire, and is not proven to be over or under its limit."""
     NOT_OLD = "not-old"
     """In checks only: the hold is kept alive, not proven to be old, and has no configured limit."""
     FEW_RENEWALS = "few-renewals"
@@ -228,49 +229,52 @@ class UndeterminedReason(enum.Enum):
     TERM_UNCONFIRMED = "term-unconfirmed"
     """The TTL increased, but nothing confirmed that etcd kept its leader."""
     NO_RENEWAL_SEEN = "no-renewal-seen"
-    """The scan ended before a keepalive could be expected to show."""
+    """The scan ended before the lease's next keepalive was due to be visible."""
 
-    __hash__ = object.__hash__  # Enum's own is Python code, and runs for each lock of a report
+    # Enum.__hash__ is slow Python code, and would be called for every lock in a report.
+    __hash__ = object.__hash__
 
 
 class AlertStage(enum.IntEnum):
     """
-    How far a finding has gone. Reaching a later stage escalates it, even at one severity.
+    How serious a finding has become, for notifications.
 
-    The history stores these numbers.
+    Reaching a later stage escalates the finding, even if its severity stays the same. The history
+    stores these numbers.
     """
 
     NEVER = -1
     """The verdict is never a finding."""
     SUSPECT = 0
-    """Nobody is kept waiting."""
+    """The finding does not block any waiters."""
     BLOCKING = 1
     LEAKED = 2
 
 
 _IS_STATUS = "is {status}"
-"""The headline of a verdict whose status word says enough, or that names no single lock."""
+"""The default headline, for verdicts whose status is self-explanatory or that name no one lock."""
 
 
 class VerdictKind(enum.Enum):
     """
     What lockdoctor can conclude, worst first. docs/verdicts.md describes each kind.
 
-    Each declares its public name, which is its value, and then its status, headline and stage.
+    Each member is declared as (public name, status, headline, stage). The public name is its value.
     """
 
     _value_: str
     status: str
     """The word in the STATUS column. `verdict_status` refines it for suspects and healthy keys."""
     headline: str
-    """What follows the lock's name in a finding's first sentence, before the reason."""
+    """The text after the lock's name in a finding's first sentence, such as "has no leader"."""
     stage: AlertStage
-    """Its stage in notifications. `Verdict.stage` raises it for a suspect that has blocked."""
+    """The stage in notifications. `Verdict.stage` raises it if a suspect has blocked waiters."""
 
-    __hash__ = object.__hash__  # Enum's own is Python code: 2% of a scan in `make bench`
+    # Enum.__hash__ is slow Python code: it took 2% of a scan in `make bench`.
+    __hash__ = object.__hash__
 
     def __new__(cls, value: str, status: str, headline: str, stage: AlertStage) -> VerdictKind:  # noqa: PYI034 - an enum has no subclasses
-        """Declare a kind. Nothing has a default, so an incomplete one fails on import."""
+        """Create a member. There are no defaults, so a missing field fails at import time."""
         kind = object.__new__(cls)
         kind._value_, kind.status, kind.headline, kind.stage = value, status, headline, stage
         return kind
@@ -337,13 +341,13 @@ HARMLESS_VERDICTS = frozenset(kind for kind in VerdictKind if kind.stage is Aler
 """The verdicts that are never a finding."""
 
 LOCK_LEAKS = frozenset({VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK})
-"""The verdicts that a lock is leaked, or may be."""
+"""The verdicts for a lock that is leaked, or may be."""
 
 FLAGGING_VERDICTS = LOCK_LEAKS | {VerdictKind.BLOCKED_QUEUE}
 """The verdicts that flag a hold as a possible leak."""
 
 DEADLOCK_VERDICTS = frozenset({VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK})
-"""The verdicts that a client waits for a lock that it can never get."""
+"""The verdicts for a client that is waiting for a lock that it can never acquire."""
 
 STUCK_VERDICTS = frozenset(
     {
@@ -356,10 +360,10 @@ STUCK_VERDICTS = frozenset(
         VerdictKind.BLOCKED_QUEUE,
     }
 )
-"""The verdicts that a client does not release a lock. Later releases can show a fix."""
+"""The verdicts for a lock that is not being released. Later releases show that it is fixed."""
 
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
-"""The verdicts that sessions leak. They get evidence about which process holds the sessions."""
+"""The verdicts for session leaks. Evidence about the process that owns the sessions is added."""
 
 SESSION_VERDICTS = frozenset(
     {
@@ -395,9 +399,10 @@ class Confidence(enum.Enum):
 
     def cap_by_kind(self, known: KnownKind) -> Confidence:
         """
-        Lower PROVEN to LIKELY if the key's kind is itself only likely.
+        Lower PROVEN to LIKELY if the key's kind is a guess, such as a lock recognized by its name.
 
-        An unknown kind lowers nothing, because no verdict on such a key depends on its kind.
+        The confidence stays the same if the kind is unknown, because no verdict on such a key
+        depends on its kind.
         """
         is_too_sure = self is Confidence.PROVEN and known.basis.is_likely
         return Confidence.LIKELY if is_too_sure else self
@@ -407,7 +412,7 @@ class Accepted(Struct, frozen=True):
     """The operator's acceptance of a finding until a date, and the reason for it."""
 
     until: date
-    """The last day on which it is valid, in UTC."""
+    """The last day on which the acceptance is valid, in UTC."""
     reason: str
 
 
@@ -425,21 +430,25 @@ class Verdict(Struct, frozen=True, kw_only=True):
     """The leases that the verdict is about; empty if the key has no lease."""
     reason: Evidence | UndeterminedReason
     """
-    The piece of `evidence` that decided the verdict, or why there was too little. Messages read
-    this, and take only details from the rest. Whoever changes `kind` must set it too.
+    The piece of `evidence` that decided the verdict, or why there was too little evidence.
+
+    Messages are built from this, and use the other evidence only for details. Code that changes
+    `kind` must update this too.
     """
     evidence: tuple[Evidence, ...]
-    """Never empty, so that every output format can show why."""
+    """The supporting facts. Never empty, so that every output format can explain the verdict."""
     remedy: Remedy
     """What an operator can do next."""
     accepted: Accepted | None = None
     """Set if the operator has accepted the verdict, which is then not a finding."""
     has_blocked: bool = False
-    """The hold has blocked a waiter, in this run or before it; set for suspected leaks only."""
+    """Whether the hold has blocked a waiter, in this run or earlier; only for suspected leaks."""
     has_few_keepalives: bool = False
     """
-    No keepalive was seen, or too few to show an orphaned lease. The verdict rests only on the
-    hold's limit, or on the short holds of similar keys. Set for leaks only.
+    Whether too few keepalives were seen, or none, to show that the lease is orphaned.
+
+    The verdict is then based only on the hold's limit, or on the short holds of similar keys. Set
+    for leaks only.
     """
 
     @property
@@ -454,7 +463,7 @@ class Verdict(Struct, frozen=True, kw_only=True):
 
     @property
     def stage(self) -> AlertStage:
-        """How far the finding has gone, for notifications."""
+        """How serious the finding has become, for notifications."""
         is_blocking = self.kind is VerdictKind.SUSPECTED_LEAK and self.has_blocked
         return AlertStage.BLOCKING if is_blocking else self.kind.stage
 
@@ -464,6 +473,10 @@ class Verdict(Struct, frozen=True, kw_only=True):
 
 
 def first_evidence(verdicts: Sequence[Verdict], kind: type[E]) -> E | None:
-    """Return the first evidence of a type in any of the verdicts: a detail, not their reason."""
+    """
+    Return the first evidence of the given type in any of the verdicts, or None.
+
+    Use this for details only. To find out what decided a verdict, read `Verdict.reason`.
+    """
     facts = (fact for verdict in verdicts for fact in verdict.evidence)
     return next((fact for fact in facts if isinstance(fact, kind)), None)
