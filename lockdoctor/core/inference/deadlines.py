@@ -22,8 +22,8 @@ CLOCK_DRIFT = 200e-6
 """
 How much faster one clock can run than another, as a fraction.
 
-NTP slews by up to 500 us/s for short periods, and a free-running quartz stays below 100 ppm. The
-allowance keeps a long TTL from proving a renewal that never happened.
+NTP slews a clock by up to 500 us/s for short periods, and an unsynchronized quartz clock drifts by
+less than 100 ppm. Without this allowance, drift over a long TTL could look like a renewal.
 """
 
 
@@ -38,7 +38,7 @@ class Interval(Struct, frozen=True, gc=False):
         return Interval(self.earliest - seconds, self.latest - seconds)
 
     def intersect(self, other: Interval) -> Interval:
-        """Return the times that are in both intervals. Without any, it ends before it begins."""
+        """Return the overlap of two intervals. If there is none, `latest` is before `earliest`."""
         return Interval(max(self.earliest, other.earliest), min(self.latest, other.latest))
 
 
@@ -92,10 +92,10 @@ once, etcd 3.4 and 3.5 revoked the last of them three seconds late.
 
 def expired_for_s(samples: Sequence[Sample]) -> float | None:
     """
-    Return how long, at least, a lease has been expired without etcd revoking it.
+    Return a lower bound on how long a lease has been expired without etcd revoking it.
 
     Returns:
-        None unless two samples at least CONFIRM_AFTER_S apart show that.
+        None unless two samples at least CONFIRM_AFTER_S apart both show the lease expired.
     """
     if _confirmed_since(samples, is_expired_unrevoked) is None:
         return None

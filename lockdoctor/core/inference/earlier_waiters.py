@@ -18,34 +18,36 @@ from lockdoctor.core.locks.locks import Kind, LockKey
 from lockdoctor.core.model.prior_runs import RevisionTime
 
 MAX_LOCKS = 8
-"""The maximum number of locks of each group that one run searches: blocking, cached, other."""
+"""How many locks one run searches in each of three groups: blocking, cached, and all others."""
 
 REVISIONS_PER_ATTEMPT = 2
-"""An attempt that gave up took two revisions: one wrote its key, and one deleted it."""
+"""A waiter that gave up used two revisions: one to write its key, and one to delete it."""
 
 RECENT_S = 600.0
 """
-A give-up is recent for this long, or until the next run if that is later. Otherwise a leak whose
-callers try less often than `check` runs would be CRITICAL only now and then.
+A waiter counts as having given up recently for this long, or until the next run if that is later.
+
+Suppose that `check` runs every minute, and a leaked lock's callers try it every five. Without this
+period, the finding would be CRITICAL in only one check out of five.
 """
 
 EarlierWaiters: TypeAlias = Mapping[LockKey, int]
-"""The waiters that gave up behind one holder, each with the last revision that had its key."""
+"""The waiters that gave up behind one holder, each with the last revision at which it was seen."""
 
 
 def find_recent_revision(revision_times: Sequence[RevisionTime], now: float) -> int:
-    """Return the revision from which on a give-up is recent; 0 if no run has dated a revision."""
+    """Return the first revision that counts as recent; 0 if no revision has a known time."""
     oldest = min((timed.revision for timed in revision_times), default=0)
     old = (timed.revision for timed in revision_times if timed.answered_at <= now - RECENT_S)
     return max(old, default=oldest)
 
 
 class SearchTurn(NamedTuple):
-    """The holders that one run searches behind."""
+    """The holders for which one run searches old revisions for waiters that gave up."""
 
     chosen: Sequence[LockKey] = ()
     candidates: Sequence[LockKey] = ()
-    """The holders of all locks that may have had a waiter, chosen or not."""
+    """The holders of all locks that may have had a waiter, including those that were not chosen."""
 
 
 def count_postponed(turns: Sequence[SearchTurn]) -> int:
@@ -58,14 +60,16 @@ def choose_holders(
     holders: Iterable[tuple[LockKey, Kind]], present: Iterable[LockKey], revision: int, turn: int
 ) -> SearchTurn:
     """
-    Choose up to MAX_LOCKS holders behind which a waiter may have come and gone.
+    Choose up to MAX_LOCKS holders that may have had a waiter that gave up.
 
-    A give-up changes no leader's verdict, so leaders get only the room that locks leave.
+    Locks come first. Leaders only fill the remaining slots, because a waiter that gave up does not
+    change a leader's verdict.
 
     Args:
-        present: Keys that exist now. The revisions that wrote them belong to no such waiter.
+        present: The keys that exist now. The revisions that wrote them are accounted for, so they
+            cannot belong to a waiter that gave up.
         revision: The cluster's current revision.
-        turn: The number of this run. Each continues where the one before has stopped.
+        turn: The number of this run. Successive runs rotate through the holders.
     """
     explained = sorted({key.mod_revision for key in present})
 
@@ -86,7 +90,7 @@ def choose_holders(
 
 
 def _take_in_turn(holders: list[LockKey], number: int, turn: int) -> list[LockKey]:
-    # By age, so that new holds do not move the old ones from their turn.
+    # Sort by age, so that new holds go to the end and do not shift the older ones in the rotation.
     holders = sorted(holders, key=attrgetter("create_revision"))
     start = turn * number % len(holders) if holders else 0
     return (holders[start:] + holders[:start])[:number]
@@ -99,8 +103,8 @@ def choose_revisions(
     Choose at most `max_reads` revisions between the holder's creation and now, the newest first.
 
     Args:
-        recent_revision: Half of the reads go to revisions from this one on. Otherwise a hold that
-            has lasted for weeks would dilute the last few minutes.
+        recent_revision: Half of the reads are at or after this revision. Otherwise, if a hold has
+            lasted for weeks, hardly any read would fall in the last few minutes.
     """
     all_revisions = range(create_revision + 1, now_revision)
     if len(all_revisions) <= max_reads:
@@ -114,7 +118,7 @@ def choose_revisions(
 
 
 def find_waiters_behind(holder: LockKey, queue: Sequence[LockKey]) -> Iterator[LockKey]:
-    """Yield the waiters in an old state of the queue, if the holder already held the lock then."""
+    """Yield the waiters in a queue read at an old revision, if `holder` already held the lock."""
     if queue and queue[0].hold == holder.hold:
         # The lock's name is the key without its last path segment.
         name = holder.key.rpartition(b"/")[0]

@@ -1,4 +1,4 @@
-"""Decide how a hold ended. Every report, event and stored record takes its answer from here."""
+"""Decide how a hold ended. Reports, events and the history all use this one decision."""
 
 from __future__ import annotations
 
@@ -17,22 +17,24 @@ When 4,800 leases expired at once, etcd 3.4 and 3.5 revoked the last of them thr
 """
 
 MAX_EVENT_DELAY_S = 1.0
-"""How long a watch usually takes, at most, to deliver a deletion."""
+"""The longest that a watch normally takes to deliver a deletion."""
 
 MAX_BRIEF_HOLD_S = 1.0
 """
 A key that is deleted within this time of being written counts as released.
 
-etcd grants at least two seconds, and clients renew after a third of the TTL. So a brief hold needs
-no sample of its lease. Without one, this is wrong for a key that was written in the last second of
-a lease that is not kept alive.
+It is very unlikely to have expired: etcd's minimum TTL is two seconds, and clients renew after a
+third of the TTL. So such a hold can be classified without sampling its lease. The assumption is
+wrong only if the key was written in the last second of a lease that is not kept alive.
 """
 
 POLLERS_FOLLOW_WITHIN_S = 5.0
 """
-For this long after a longer hold, a brief hold of a lock without a queue proves no release.
+For this long after a longer hold ends, a very brief hold is not assumed to have been released.
 
-Its client may have polled behind that hold on a lease without keepalives that is about to expire.
+This applies to locks without a queue. A client may grant a lease, poll for the lock without sending
+keepalives, and acquire it just before the lease expires. Its key then disappears quickly, but
+because of the expiry.
 """
 
 
@@ -42,15 +44,15 @@ class EndFacts(NamedTuple):
     gone_at: float
     """When the key was found gone."""
     was_forced: bool = False
-    """lockdoctor force-released the hold."""
+    """Whether lockdoctor force-released the hold."""
     lease_lived_on: bool = False
-    """The lease still existed afterward, or the key had none."""
+    """Whether the lease still existed after the deletion, or the key had no lease."""
     with_others: bool = False
-    """The same write deleted keys of other leases, which a revoke or an expiry never does."""
+    """Whether the same write deleted keys of other leases. A revoke or expiry never does that."""
     no_lease_expired: bool = False
-    """The leader's count of expired leases stood still from before the deletion until after it."""
+    """Whether the leader's count of expired leases was the same before and after the deletion."""
     lived_s: float | None = None
-    """How long the key existed, unless its lease may have been about to expire."""
+    """How long the key existed; None if unknown, or if its lease may have been about to expire."""
     trace: RenewalTrace | None = None
     """The samples of the key's lease."""
 
@@ -59,13 +61,15 @@ def decide_ending(facts: EndFacts) -> EndingDetail:
     """
     Return how a hold ended.
 
-    To a watch, a key that a client deleted looks the same as one that etcd deleted with its lease.
-    The lease shows the difference: whether it still exists afterwards, or when it vanished.
+    To a watch, a key that a client deleted looks the same as a key that etcd deleted along with its
+    lease. To distinguish them, we check whether the lease still exists afterward, and if not,
+    whether it disappeared before its deadline.
 
     Source: LeaseRevoke in etcd's server/lease/lessor.go deletes a lease and its keys in one
     revision.
     """
-    if facts.was_forced:  # comes first, because it deletes the key just as a client does
+    # Check this first, because a force-release looks just like a client's own delete.
+    if facts.was_forced:
         return EndingDetail.FORCE_RELEASED
     if facts.with_others:
         return EndingDetail.DELETED_WITH_OTHERS
@@ -78,27 +82,29 @@ def decide_ending(facts: EndFacts) -> EndingDetail:
 
 
 def has_expired(trace: RenewalTrace | None, gone_at: float) -> bool:
-    """Return whether a lease's samples show that a key of it, even a waiter's, went by expiry."""
+    """Return whether a lease's samples show that a holder's or waiter's key on it expired."""
     return trace is not None and _read_samples(trace, gone_at) is EndingDetail.EXPIRED
 
 
 def _read_samples(trace: RenewalTrace, gone_at: float) -> EndingDetail | None:
-    """Return what a lease's samples show about the deletion of its key; None if nothing."""
+    """Return how a key was deleted according to its lease's samples; None if that is unclear."""
     last, refresh = trace.last, trace.last_refresh
     if last is None or refresh is None:
         return None
-    # `last` is the last sample that found the lease. One that has run out may be half revoked.
+    # If the lease still existed after the key was gone, a client deleted the key. A lease with a
+    # negative TTL does not count, because etcd may have been in the middle of revoking it.
     if last.asked_at > gone_at and last.remaining_ttl_s >= 0:
         return EndingDetail.DELETED
     missing = (sample for sample in trace.samples if isinstance(sample, LeaseNotFound))
     if any(gone_at - sample.answered_at > MAX_EVENT_DELAY_S for sample in missing):
         return EndingDetail.UNKNOWN  # the key outlived its lease, so etcd's data is corrupt
-    # The negative shift moves forward: the deadline is the last grant or renewal plus the TTL.
+    # The deadline is the last grant or renewal plus the TTL. (A negative shift moves forward.)
     deadline = refresh.shifted_back(-last.granted_ttl_s)
     if gone_at < deadline.earliest or trace.was_revoked:
         return EndingDetail.REVOKED if trace.was_revoked else EndingDetail.RELEASED
-    # A client that renewed on time might have renewed again after the last sample, and then
-    # released the lock just when the earlier TTL would have run out.
+    # Disappearing at the deadline is not enough: the keepalive must also have been overdue. A
+    # healthy client might have renewed after the last sample, and then released the lock just when
+    # the old TTL would have run out.
     was_overdue = last.remaining_ttl_s < 0 or is_overdue(trace)
     is_at_deadline = gone_at <= deadline.latest + MAX_REVOKE_DELAY_S
     return EndingDetail.EXPIRED if was_overdue and is_at_deadline else None

@@ -14,31 +14,29 @@ from lockdoctor.core.locks.recipes.registry import RecipeRegistry
 from lockdoctor.core.model.prior_runs import PriorRuns
 
 MIN_REVISIONS = 10
-"""The minimum number of revisions written in the window for an estimate to mean anything."""
+"""The write rate is used to estimate ages only if the run saw at least this many revisions."""
 
 MAX_GRANT_GAP_S = 3.0
-"""How long a client that grants a lease for each hold is assumed to take to write its key."""
+"""If a client grants a lease for each hold, it is assumed to write its key within this time."""
 
 
 class HoldAge(Struct, frozen=True, kw_only=True):
-    """What is known about the age of one hold: proven bounds, an estimate, the client's claim."""
+    """What is known about a hold's age: proven bounds, an estimate, and the client's timestamp."""
 
     at_least_s: float
-    """Proven: the hold was seen at both ends of this time, or its lease's TTL shows it."""
+    """A proven lower bound, from seeing the hold at two times or from its lease's TTL."""
     from_ttl_s: float | None = None
-    """How much of `at_least_s` only the TTL shows; None if the TTL cannot date this hold."""
+    """The part of `at_least_s` that comes only from the TTL; None if the TTL shows no age."""
     at_most_s: float | None = None
-    """Proven: the hold did not exist earlier. None if there is no upper bound."""
+    """A proven upper bound, from a time at which the hold had not begun; None if there is none."""
     estimated_s: float | None = None
-    """
-    An estimate from this run's write rate, for machine output. Bursts of writes make it wrong.
-    """
+    """An estimate from this run's write rate, for machine output. Bursts of writes distort it."""
     claimed_s: float | None = None
     """The time since the timestamp that the client wrote into the lock, by the client's clock."""
 
     @property
     def observed_s(self) -> float:
-        """The minimum age without the TTL's part. Only this age may justify a script's write."""
+        """The lower bound, ignoring the TTL. Scripts may free a lock based only on this age."""
         return self.at_least_s - (self.from_ttl_s or 0.0)
 
 
@@ -54,11 +52,11 @@ class HoldTimes(NamedTuple):
     """When the last read of the keys was requested. With only one read, it is also the last."""
     last_answered_at: float
     held_throughout: bool
-    """It was the holder at both reads. Otherwise it appeared, or became the holder, in between."""
+    """Whether the key was the holder at both reads. If not, it became the holder between them."""
     can_wait: bool
-    """The key might be older than the hold. Otherwise the age is that of the key itself."""
+    """Whether the key may have waited in a queue first, and so be older than the hold."""
     was_elsewhere: bool = False
-    """At the first read the key was in another queue, so it might have held this lock too."""
+    """Whether the first read put the key under another lock, so it may have been held already."""
     began_at: float | None = None
     """When the watch saw the hold begin; None if it did not."""
     began_after: float = -math.inf
@@ -69,9 +67,9 @@ def hold_age_bounds(times: HoldTimes, prior_runs: PriorRuns) -> tuple[float, flo
     """
     Return bounds on a hold's age, from this run, earlier runs and known revision times.
 
-    A key's create revision falls between two runs that recorded the cluster's revision, so even a
-    key that no run has scanned before has an age. But a key that can wait may be older than its
-    hold.
+    A key's create revision falls between two revisions whose times were recorded by earlier runs.
+    That gives an age even for a key that no run has scanned before. If the key may have waited in a
+    queue, its creation gives only an upper bound, because the hold may have begun later.
 
     Returns:
         The minimum and the maximum in seconds. The maximum is None if there is no upper bound.
@@ -105,7 +103,12 @@ def hold_age_bounds(times: HoldTimes, prior_runs: PriorRuns) -> tuple[float, flo
 
 
 def is_dated_by_ttl(lock: Lock, recipes: RecipeRegistry) -> bool:
-    """Return whether a hold began right after its lease was granted, unlike that of a session."""
+    """
+    Return whether a lease's TTL shows the age of a lock's hold.
+
+    It does if the client grants a new lease just before each hold. A session's lease, by contrast,
+    can be much older than the hold.
+    """
     if lock.has_queue or lock.holder is None:
         return False
     return recipes.by_name(lock.layout).has_new_lease(lock.holder)
@@ -113,7 +116,9 @@ def is_dated_by_ttl(lock: Lock, recipes: RecipeRegistry) -> bool:
 
 def infer_held_since(refreshed: Interval) -> float:
     """
-    Return a time by which such a hold had begun, given when its TTL was last full.
+    Return the latest time at which a hold can have begun, given when its TTL was last full.
+
+    This is valid only for a client that grants a new lease just before each hold.
 
     A lease of 1h that has 44m left was granted 16m ago, or earlier if a keepalive or a new etcd
     leader has reset it.
@@ -122,8 +127,9 @@ def infer_held_since(refreshed: Interval) -> float:
 
 
 def add_age_from_ttl(age: HoldAge, by_ttl_s: float) -> HoldAge:
-    """Return an age whose lower bound is at least the age that the TTL shows."""
-    # The hold was seen to begin later, so this client keeps its lease for longer than the others.
+    """Return the age with its lower bound raised to `by_ttl_s`, the age that the TTL shows."""
+    # The hold is known to be younger than the TTL suggests. So this client did not grant its lease
+    # just before the hold, and the TTL says nothing about the age.
     if age.at_most_s is not None and by_ttl_s > age.at_most_s:
         return age
     from_ttl_s = max(0.0, by_ttl_s - age.at_least_s)
@@ -137,8 +143,9 @@ def min_key_age_s(times: HoldTimes, prior_runs: PriorRuns) -> float:
 
 
 def find_aging_since(lock: Lock, prior_runs: PriorRuns, default: float) -> float:
-    """Return the earlier sighting from which a lock's age counts, or `default` without one."""
-    # A later key of a possible queue is stored as a waiter, and goes by its own age.
+    """Return when an earlier run first saw a lock's current hold, or `default` if none did."""
+    # If hand-made keys may form a queue, all but the oldest are stored as waiters. They have no
+    # time as a holder, so their age counts from when the key was first seen.
     is_later = lock.seniority is Seniority.LATER
     sightings = prior_runs.holds.get(lock.keys[0].hold) if is_later else None
     return sightings.first_answered_at if sightings else prior_runs.held_since(lock.holder, default)
@@ -150,7 +157,7 @@ def was_seen_waiting(hold: Hold, prior_runs: PriorRuns) -> bool:
     if sightings is None:
         return False
     held_at = sightings.held_first_answered_at
-    # No run saw it as the holder, or one saw the key before any saw it hold the lock.
+    # Either no run saw the key as the holder, or it was first seen before it became the holder.
     return held_at is None or held_at > sightings.first_answered_at
 
 

@@ -1,5 +1,5 @@
 """
-Work out how long a lock was held before, from reads at old revisions of etcd.
+Measure a lock's previous holds by reading its queue at old etcd revisions.
 
 New keys only join the back of a queue, so a key that is first at two revisions was first all the
 time in between. A few reads therefore bound every previous hold, even those that no read saw.
@@ -28,7 +28,7 @@ INITIAL_REACH = 16
 """How far to read back at first, as a multiple of the current hold's length."""
 
 REACH_GROWTH = 8
-"""The factor by which to read further back while no previous hold is found. Some jobs are rare."""
+"""How much further back to read each time no previous hold is found. Some jobs run rarely."""
 
 MIN_HOLD_TO_GAP_RATIO = 5
 """The search may stop once every gap between reads is this many times shorter than the hold."""
@@ -38,14 +38,14 @@ LATEST_HOLD_COUNT = 5
 
 
 class PreviousHoldsSearch:
-    """A search for one lock's previous holds. It picks the revisions; the caller reads them."""
+    """A search for one lock's previous holds. This class picks revisions for the caller to read."""
 
     def __init__(self, holder: Hold, name: bytes, first_seen: int, now: int) -> None:
         """
         Start from a holder that this run saw at two revisions.
 
         Args:
-            name: The lock's name. A key of another lock can block it, but is not a previous holder.
+            name: The lock's name. Keys of nested locks can block it, but do not count as holders.
             first_seen: The revision at which the run first saw the holder.
             now: The revision at which the run last saw the holder.
         """
@@ -63,8 +63,7 @@ class PreviousHoldsSearch:
 
     def note_still_held(self, now: int) -> None:
         """Record a later revision at which the current holder still holds the lock."""
-        # The new revision replaces the previous latest one, unless that also marks the hold's
-        # start.
+        # Drop the previous latest revision, unless it is also the start of the hold.
         if self.latest_revision != self.held_since_revision:
             self._first_key_at.pop(self.latest_revision, None)
         self.latest_revision = max(self.latest_revision, now)
@@ -75,14 +74,14 @@ class PreviousHoldsSearch:
         Yield the revisions to read. Call `add` after each one, unless it has been compacted.
 
         Args:
-            timed_revisions: The revisions whose times are known, sorted. Reading one from before a
-                hold bounds that hold in seconds.
+            timed_revisions: The revisions whose times are known, sorted. Reading one that precedes
+                a hold gives an upper bound on that hold's length in seconds.
         """
         yield from self._find_beginning()
         reach = INITIAL_REACH
         while True:
-            # `low` is the oldest revision to search, about `reach` lengths of the current hold
-            # back.
+            # `low` is the oldest revision to search: about `reach` times the current hold's length
+            # before the hold began.
             low = yield from self._reach_back(reach, timed_revisions)
             # Bisect the widest gap between reads first. Widths are negated, since heapq is a
             # min-heap.
@@ -94,7 +93,7 @@ class PreviousHoldsSearch:
                     continue
                 middle = (begin + end) // 2
                 yield middle
-                # `add` has recorded it by now, unless it was compacted.
+                # The caller has now read `middle` and called `add`, unless it was compacted.
                 if middle in self._first_key_at:
                     heapq.heappush(gaps, (begin - middle, begin, middle))
                     heapq.heappush(gaps, (middle - end, middle, end))
@@ -196,8 +195,8 @@ class PreviousHoldsSearch:
         """
         How many of the latest holds spanned at least as many revisions as the current one.
 
-        Older holds do not count: among many, some will always have coincided with a burst of
-        writes.
+        Older holds are ignored. In a long enough history, some hold will always have coincided with
+        a burst of writes, which makes it look long when measured in revisions.
         """
         # Compare the current hold's maximum length with each previous hold's minimum length.
         at_most = self.latest_revision - self._not_before
@@ -206,7 +205,7 @@ class PreviousHoldsSearch:
 
     def _find_beginning(self) -> Iterator[int]:
         """
-        Yield revisions that bisect for the current hold's start, to within a quarter of its length.
+        Yield revisions to bisect for the current hold's start, to within a quarter of its length.
 
         The caller reads each one and calls `add`, which records it in `_first_key_at`, and lowers
         `held_since_revision` if the holder already held the lock. A revision that is still missing
@@ -255,22 +254,24 @@ class PreviousHoldsSearch:
             longest_gap: The most revisions between two neighboring reads. An unseen hold could be
                 that long.
         """
-        # Coarse reads will do if several recent holds already proved as long as the current one.
+        # A few reads are enough if several recent holds are already known to be at least as long as
+        # the current one.
         if (
             longest_gap * 2 <= self.min_hold_revisions
             and self._comparable_count >= MIN_COMPARABLE_HOLDS
         ):
             return True
-        # Otherwise, any hold that hides in a gap must be much shorter than the current one.
+        # Otherwise, the gaps must be so small that any hold missed between two reads is much
+        # shorter than the current one.
         if longest_gap * MIN_HOLD_TO_GAP_RATIO > max(
             self.min_hold_revisions, MIN_MEANINGFUL_REVISIONS
         ):
             return False
-        # And enough previous holders must have been seen.
+        # The search must also have found enough previous holders.
         return len(self._spans) >= LATEST_HOLD_COUNT
 
     def _has_same_holder(self, low: int, high: int) -> bool:
-        """Return whether two reads saw the same holder, so that no other hold lies between."""
+        """Return whether two reads saw the same holder, which rules out any hold between them."""
         return (
             self._first_key_at[low] is not None
             and self._first_key_at[low] == self._first_key_at[high]

@@ -22,26 +22,26 @@ PROMOTION_VISIBLE_S = 5.0
 """
 How long after a leader's promotion a sample can still reveal it (see `shows_promotion`).
 
-It covers the election timeout and etcd's spreading of expiries. This is only a second check; the
-raft term is the first.
+It allows for the election timeout, and for etcd spreading out the expiry times of many leases. This
+test is only a backup: leader changes are mainly detected from the raft term.
 """
 
 
 class Leadership(Struct, frozen=True):
     """
-    The raft terms and leaders that a run saw, used to tell renewals from leader changes.
+    The raft terms and leaders that a run saw, used to distinguish renewals from leader changes.
 
     A new etcd leader resets the TTL of every lease, which looks like a renewal.
     """
 
     last_asked_by_term: dict[int, float]
-    """For each raft term, when the last request was sent whose response still carried it."""
+    """For each raft term, the send time of the last request that was answered in that term."""
     promotion_times: tuple[float, ...]
     """The response times of the samples that reveal a new leader by their TTL alone, sorted."""
     leaders_by_term: dict[int, set[int]]
-    """The leader IDs reported for each raft term. Two of them mean that a header's term lagged."""
+    """The leader IDs reported for each raft term. Two IDs mean that a response had a stale term."""
     assumes_confirmed: bool = False
-    """Treat every term as confirmed. Used for scheduling, before the confirmation can arrive."""
+    """Whether to treat every term as confirmed. The scheduler cannot wait for confirmations."""
 
     @classmethod
     def from_samples(
@@ -66,9 +66,9 @@ class Leadership(Struct, frozen=True):
 
     def is_steady(self, earlier: LeaseSample, later: LeaseSample) -> bool:
         """
-        Return whether the same leader led from before the earlier sample until after the later.
+        Return whether etcd kept the same leader from before one sample until after another.
 
-        Only then is an increase in the remaining TTL the work of a client.
+        Only then does an increase in the remaining TTL prove that a client renewed the lease.
         """
         return earlier.raft_term == later.raft_term and (
             self.assumes_confirmed or self._is_confirmed(earlier, later)
@@ -79,14 +79,16 @@ class Leadership(Struct, frozen=True):
         """
         The time up to which every TTL increase is known to be a renewal.
 
-        After any sign of a leader change it is minus infinity, and each lease needs its own check.
+        If there is any sign of a leader change, this is minus infinity, and the caller must check
+        each lease's samples with `is_steady`.
         """
         max_leaders_per_term = max(map(len, self.leaders_by_term.values()), default=1)
         # The signs: a second raft term, a TTL that only a new leader can have set
         # (`promotion_times`), or two leaders reported for one term.
         if len(self.last_asked_by_term) != 1 or self.promotion_times or max_leaders_per_term > 1:
             return -math.inf
-        # A response's term can lag behind a TTL reset, so it does not confirm the last moment.
+        # A new leader can reset TTLs just before responses show its term, so the last
+        # TERM_CONFIRM_DELAY_S is not confirmed yet.
         return max(self.last_asked_by_term.values()) - TERM_CONFIRM_DELAY_S
 
     def changed_after(self, raft_term: int) -> bool:
@@ -116,8 +118,8 @@ class Leadership(Struct, frozen=True):
         """
         Return whether a sample's TTL reveals a leader change that may fall between two times.
 
-        `promotion_times` has the sorted times of such samples. A change stays visible in the TTLs
-        for PROMOTION_VISIBLE_S, so a sample that much after `until` still counts.
+        `promotion_times` lists the times of such samples. A leader change stays visible in the TTLs
+        for PROMOTION_VISIBLE_S, so samples up to that long after `until` count too.
         """
         index = bisect_left(self.promotion_times, since)
         return (

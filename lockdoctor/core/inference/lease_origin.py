@@ -11,7 +11,7 @@ from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 
 MEMBER_BITS_MASK = 0x7FFF
-"""The mask for the member ID's low bits that a lease ID contains. etcd clears the sixteenth."""
+"""Selects the 15 low bits of a member ID, which lease IDs contain. etcd clears the 16th."""
 
 CYCLE_MS = 1 << 40
 """The timestamp in a lease ID wraps around after this many milliseconds, about 35 years."""
@@ -24,17 +24,18 @@ MAX_CLOCK_AHEAD_S = 86_400.0
 
 FREQUENT_SHARE = 0.5
 """
-A session counts as frequently renewed if its proven interval is at most this fraction of its TTL.
-Sessions are grouped by whether they are.
+A session counts as frequently renewed if it is renewed at least once per this fraction of its TTL.
+
+This is one of the properties by which sessions are grouped.
 """
 
 
 class LeaseOrigin(Struct, frozen=True):
-    """The member that granted a lease and the earliest time it can have, as the lease ID shows."""
+    """What a lease ID reveals: the member that granted the lease, and the earliest grant time."""
 
     member_bits: int
     member_id: int | None
-    """None if the members were not read, or two of them share these bits."""
+    """The full member ID; None if the members are unknown, or two of them match `member_bits`."""
     not_before_at: float
     """The lease was granted at this time or later, in POSIX seconds by the member's clock."""
 
@@ -43,7 +44,7 @@ def decode_lease_origin(
     lease_id: LeaseId, members: Collection[int], now: float
 ) -> LeaseOrigin | None:
     """
-    Decode which member granted a lease, and the earliest time it can have done so.
+    Decode a lease ID into the member that granted the lease, and the earliest possible grant time.
 
     Each member generates IDs from two bytes of its member ID, five bytes of the time in
     milliseconds at which its process started, and a counter that overflows into the time. So the
@@ -89,8 +90,8 @@ def period_at_most_s(trace: RenewalTrace) -> float | None:
     The time from the first sample's deadline to the next renewal does not count, because a new
     leader might have set that deadline.
     """
-    # Take the tightest bound: the one across all TTL increases, or one from a single increase that
-    # took several renewals.
+    # Take the tightest bound. There is one across all TTL increases, and one for each increase that
+    # needed several renewals.
     spans = [] if trace.at_most_every_s is None else [trace.at_most_every_s]
     spans += [
         (increase.last_renewal.latest - increase.asked_at) / (increase.renewals - 1)
@@ -131,7 +132,7 @@ def _summarize_group(group: list[tuple[RenewalTrace, LeaseOrigin | None]]) -> Se
         member=None if member_id is None else f"{member_id:x}",
         member_bits=f"{granted_by.member_bits:04x}" if granted_by else None,
         granted_ttl_s=first.granted_ttl_s or 0,
-        # The bound on the time between renewals holds for the group only if each lease has one.
+        # The group has a bound on the time between renewals only if every lease in it has one.
         every_at_most_s=max(periods) if len(periods) == len(group) else None,
         granted_after_at=min(earliest_grant_times, default=None),
     )

@@ -1,12 +1,12 @@
 """
-Recognize the keyless leases that a client leaves to expire, without waiting until they do.
+Recognize keyless leases that a client has left to expire, without waiting for them to expire.
 
-python-etcd3 and etcd3gw grant a lease for each attempt, and never revoke it. A young one looks like
-a leaked session whose first keepalive is not due yet. But each member numbers its leases in the
-order of their grants, so leases that nobody renews run out in the order of their IDs. A session
-that has been renewed is out of that order.
+python-etcd3 and etcd3gw grant a lease for each lock attempt, and never revoke it. At first, such a
+lease looks like a leaked session whose first keepalive is not due yet. But each member assigns
+lease IDs in increasing order, so leases with the same TTL that are never renewed also expire in the
+order of their IDs. A session that has been renewed breaks that order.
 
-This only spares a scan the wait. It decides no verdict.
+The result only lets a scan finish sooner. No verdict is based on it.
 """
 
 from __future__ import annotations
@@ -28,10 +28,13 @@ def find_leftover_leases(
     single_use: Iterable[LeaseId],
 ) -> set[LeaseId]:
     """
-    Return the keyless leases of each member and TTL among which no session leak is to be expected.
+    Return the keyless leases that were probably left to expire, so a scan need not wait for them.
+
+    Leases are grouped by granting member and TTL, and each group is included or excluded as a
+    whole.
 
     Args:
-        single_use: The leases that had a key of a client that grants one for each attempt.
+        single_use: Leases known to belong to a client that grants a new lease for each attempt.
     """
 
     def group(leases: Iterable[LeaseId]) -> dict[tuple[int, int], list[LeaseSample]]:
@@ -53,7 +56,12 @@ def find_leftover_leases(
 
 
 def _are_running_down(samples: Sequence[LeaseSample]) -> bool:
-    """Return whether most leases have missed a keepalive, and not just because it comes late."""
+    """
+    Return whether a group of leases with the same TTL appears to be expiring.
+
+    Most of them must have missed a keepalive. One must also be in the last third of its TTL, which
+    rules out a client that just renews late.
+    """
     granted_s = samples[0].granted_ttl_s
     unrenewed_s = sorted(granted_s - sample.remaining_ttl_s - 1 for sample in samples)
     is_most_overdue = unrenewed_s[(len(samples) - 1) // 2] > overdue_after_s(granted_s)
@@ -61,7 +69,11 @@ def _are_running_down(samples: Sequence[LeaseSample]) -> bool:
 
 
 def _count_out_of_order(samples: Sequence[LeaseSample]) -> int:
-    """Count the leases, sorted by ID, whose TTL was reset after a later one was granted."""
+    """
+    Count the leases that were renewed after a lease with a higher ID was granted.
+
+    `samples` must be sorted by lease ID.
+    """
     count, granted_by = 0, math.inf
     for refresh in map(infer_last_refresh, reversed(samples)):
         count += refresh.earliest > granted_by

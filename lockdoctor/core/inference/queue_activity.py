@@ -37,27 +37,27 @@ class HoldStart(NamedTuple):
 
 
 class Move(enum.Enum):
-    """What a key did in its queue."""
+    """A change in a key's position or state within its queue."""
 
     TOOK = enum.auto()
-    """It acquired the lock without waiting."""
+    """The key acquired the lock without waiting."""
     QUEUED = enum.auto()
     MOVED_UP = enum.auto()
-    """It became the holder after another one."""
+    """The key was waiting, and became the holder."""
     ENDED = enum.auto()
-    """It held the lock, and was deleted."""
+    """The key held the lock, and was deleted."""
     GAVE_UP = enum.auto()
     REWRITTEN = enum.auto()
 
 
 class KeyMove(NamedTuple):
-    """One thing that a key did in its queue."""
+    """A `Move`, with the key that made it and its queue."""
 
     move: Move
     queue: QueueId
     key: LockKey
     lasted_s: float | None = None
-    """How long it had been seen holding the lock, or waiting, until then."""
+    """How long the key had been seen holding the lock, or waiting for it, before the move."""
 
 
 class WatchedEnd(NamedTuple):
@@ -69,17 +69,17 @@ class WatchedEnd(NamedTuple):
     revision: int
     """The revision of the deletion."""
     how: EndingDetail = EndingDetail.UNKNOWN
-    """UNKNOWN until `Queues.decide_end` has decided."""
+    """How the hold ended; UNKNOWN until `Queues.decide_end` sets it."""
     lived_s: float | None = None
     """How long the key existed; None if it was created before the watch began."""
     held_s: float | None = None
-    """How long it held the lock; None if the hold began before the watch."""
+    """How long the key held the lock; None if the hold began before the watch."""
     blocked_s: float = 0.0
-    """How long it was seen to keep others waiting."""
+    """How long the hold was seen blocking waiters."""
     trace: RenewalTrace | None = None
-    """The samples of its lease. Set only in a `LockContext`, and only if there are any."""
+    """The samples of the key's lease, if there are any. Set only in a `LockContext`."""
     may_have_polled: bool = False
-    """Its client may have waited without a key, so its lease can be much older than the key."""
+    """Whether the client may have polled for the lock, making its lease much older than the key."""
 
     @property
     def is_released(self) -> bool:
@@ -99,28 +99,30 @@ class QueueState:
     ends: int = 0
     hand_overs: int = 0
     gave_up: int = 0
-    """Keys that left without having held the lock, including those whose lease expired."""
+    """The number of keys that left without acquiring the lock, including expired waiters."""
     gave_up_at: dict[LeaseId, float] = field(default_factory=dict)
     attempts: dict[LeaseId, list[Attempt]] = field(default_factory=dict)
     blocked_at: float | None = None
     long_hold_ended_at: float | None = None
-    """When the last hold ended that was not brief."""
+    """When the latest hold longer than MAX_BRIEF_HOLD_S ended."""
     joined_at: dict[bytes, float] = field(default_factory=dict)
     ended: dict[Hold, WatchedEnd] = field(default_factory=dict)
     began: dict[bytes, HoldStart] = field(default_factory=dict)
-    """How each current hold began, for those that began during the watch."""
+    """When each current hold began, if it began during the watch."""
     first_holders: frozenset[bytes] = frozenset()
     """The keys that held the lock when the queue was first read."""
     has_nested_keys: bool = False
     """
-    Whether other locks' keys were seen under its name. Go's Mutex also waits for the older of
-    those, so the first key of the queue might still be waiting.
+    Whether keys of other locks were seen under this lock's name, such as /a/b/<ID> under /a.
+
+    Go's Mutex also waits for any older key there, so the first key in this queue may still be
+    waiting.
     """
 
     def join(self, key: LockKey, seen_at: float) -> Move | None:
-        """Append a new key, and return what it did; None if it is unclear whether it holds."""
+        """Append a new key, and return its move; None if it may or may not hold the lock."""
         self.joined_at[key.key] = seen_at
-        # A hold ended earlier and the lock has been free since, so this key takes it over.
+        # The lock has been free since an earlier hold ended. That counts as a handover too.
         if not self.members and self.ends:
             self.hand_overs += 1
         self.members[key.key] = key
@@ -137,12 +139,12 @@ class QueueState:
         self, key: LockKey, seen_at: float, revision: int | None
     ) -> Iterator[tuple[Move, LockKey, float]]:
         """
-        Remove a key. Yield each resulting move, its key, and how long it had held or waited.
+        Remove a key, and yield (move, key, seconds spent holding or waiting) for each change.
 
-        A waiter gives up. A holder's hold ends, and the next keys move up to hold the lock. But if
-        other locks have keys under this lock's name (`has_nested_keys`), Go's Mutex waits for the
-        older of those too. The front of the queue may then still be waiting, so no hold is recorded
-        as beginning.
+        Removing a waiter counts as giving up. Removing a holder ends its hold, and the next keys
+        become holders. The exception is a lock with nested keys (`has_nested_keys`): Go's Mutex
+        also waits for older keys of nested locks, so the front of the queue may still be waiting,
+        and no new hold is recorded.
 
         Args:
             revision: The revision of the deletion. If None, the hold is not recorded in `ended`.
@@ -155,7 +157,7 @@ class QueueState:
         if key.key not in held:
             self.gave_up += 1
             attempts = self.attempts.setdefault(key.lease_id, [])
-            # A key that leaves at once only tried the lock, as Go's TryLock does.
+            # A key that leaves immediately, as with Go's TryLock, does not count as a wait.
             if waited_s >= MIN_WAIT_S:
                 self.gave_up_at[key.lease_id] = seen_at
                 attempts.append(Attempt(seen_at - waited_s, seen_at))
@@ -164,7 +166,8 @@ class QueueState:
         self.attempts.clear()
         began = self.began.pop(key.key, None)
         if began is None and key.key not in self.first_holders:
-            return  # it reached the front, but may have waited for a nested key all along
+            # The key reached the front, but may have been waiting for a nested key the whole time.
+            return
         self.ends += 1
         blocked_s = 0.0 if self.blocked_at is None else seen_at - self.blocked_at
         self.blocked_at = None
@@ -201,10 +204,10 @@ class QueueState:
 
 
 class Queues:
-    """The queues under a prefix, updated event by event. State is built only for touched queues."""
+    """The queues under a prefix, updated event by event. A queue's state is built on first use."""
 
     def __init__(self, locks: Iterable[Lock], since: float, registry: RecipeRegistry) -> None:
-        """Start from every lock of a prefix at one revision, and the time when they were read."""
+        """Start from a snapshot of all locks under a prefix, which was read at the time `since`."""
         self._since = since
         self._registry = registry
         self.states: dict[QueueId, QueueState] = {}
@@ -221,7 +224,7 @@ class Queues:
         self._blocked_by: dict[bytes, list[QueueId]] = {}
         """For each key that blocks a queue other than its own, the queues that it blocks."""
         self._parents: set[bytes] = set()
-        """The names that have other queues under them."""
+        """The lock names that have other queues nested under them."""
         for queue, lock in self._locks.items():
             self._add_parents(queue.name)
             contenders = list(lock.keys)
@@ -296,7 +299,8 @@ class Queues:
             lease_lived_on=is_reused or not key.has_lease,
             with_others=ended.revision in self._multi_lease_revisions,
             lived_s=None if ended.may_have_polled else ended.lived_s,
-            # A pooled session has thousands of holds, and only the last needs the costly trace.
+            # If the lease was reused, the ending is clear without the expensive trace. That matters
+            # for a pooled session, which can have thousands of holds.
             trace=None if is_reused else traces.get(key.lease_id),
         )
         return ended._replace(how=decide_ending(facts))
@@ -332,33 +336,33 @@ class QueueActivity(Struct, frozen=True, kw_only=True):
     """What happened in one queue while it was watched, up to the first gap in the watch."""
 
     watched_s: float = 0.0
-    """0 if the queue was not watched at all."""
+    """How long the queue was watched; 0 if it was not."""
     ends: int = 0
-    """Holds that ended, in any way."""
+    """The number of holds that ended, in any way."""
     releases: int = 0
-    """Of those, the holds that a client is known to have released."""
+    """The number of holds that a client is known to have released."""
     longest_hold_s: float | None = None
     """The longest released hold that was seen from start to end; None if there was none."""
     hand_overs: int = 0
-    """Holds that began after another had ended."""
+    """The number of holds that began after another hold had ended."""
     gave_up: int = 0
-    """Keys that left without having held the lock, unless their lease is known to have expired."""
+    """The number of keys that left without acquiring the lock, excluding `expired_waiters`."""
     expired_waiters: int = 0
-    """Keys whose lease expired while they waited."""
+    """The number of keys whose lease expired while they waited."""
     gave_up_at: Mapping[LeaseId, float] = {}
     """For each lease whose key gave up after waiting, when that last happened."""
     attempts: Mapping[LeaseId, Sequence[Attempt]] = {}
-    """The waits of each lease that gave up behind the current hold; none if it only polled."""
+    """For each lease, its failed attempts behind the current hold. TryLock polling is excluded."""
     blocked_at: float | None = None
-    """When the current hold was first seen to keep a key waiting, however briefly."""
+    """When the current hold was first seen blocking a waiter, however briefly."""
     ended: tuple[WatchedEnd, ...] = ()
     """The lock's own holds that ended, oldest first."""
     began: Mapping[Hold, HoldStart] = {}
-    """How each current hold began, for those that began during the watch."""
+    """When each current hold began, if it began during the watch."""
     joined_at: Mapping[Hold, float] = {}
-    """When each current key joined, for those that joined during the watch."""
+    """When each current key joined the queue, if it joined during the watch."""
     has_gap: bool = False
-    """The watch missed events, so the counts are lower bounds."""
+    """Whether the watch missed events, which makes the counts lower bounds."""
 
 
 class QueueActivityIndex(Struct, frozen=True, kw_only=True):
@@ -369,9 +373,9 @@ class QueueActivityIndex(Struct, frozen=True, kw_only=True):
     active: Mapping[QueueId, QueueActivity]
     """The activity of each queue that had events."""
     keys_created: Mapping[LeaseId, int] = {}
-    """How many keys each lease got. A session that makes one attempt after another gets many."""
+    """How many keys were created on each lease. A session that keeps retrying creates many."""
     used_at: Mapping[LeaseId, float] = {}
-    """When each lease last got or lost a key. Samples of the lease miss a key that is brief."""
+    """When each lease last gained or lost a key. Lease samples would miss short-lived keys."""
 
     def for_lock(self, lock: Lock) -> QueueActivity:
         """Return the activity of a lock's queue."""
@@ -433,7 +437,7 @@ def apply_event(queues: Queues, event: WatchEvent) -> Iterator[KeyMove]:
 
 
 def find_give_up_times(activity: QueueActivityIndex) -> Mapping[LeaseId, float]:
-    """Return when each lease gave up on a lock, unless the watch saw it get a second key."""
+    """Return when each lease gave up on a lock, unless several keys were created on the lease."""
     return {
         lease_id: at
         for queue in activity.active.values()
@@ -450,7 +454,7 @@ def _summarize_queue(
     *,
     has_gap: bool,
 ) -> QueueActivity:
-    """Freeze a queue's running state, and its holds that ended, into its activity."""
+    """Build a queue's immutable QueueActivity from its running state and its ended holds."""
     released = [end for end in ended if end.is_released]
     gave_up_at = {
         lease_id: at

@@ -1,9 +1,9 @@
 """
 Choose when to sample a lease next.
 
-Each sample costs etcd a request, so one is taken only when it can decide something: first when a
-client that renews every third of the TTL must have done so, then just before the lease's deadline,
-then just after it.
+Each sample costs etcd a request, so a lease is sampled only when the result could be informative.
+The first such time is when a client that renews every third of the TTL must have renewed. If it has
+not, the next times are just before the lease's deadline, and just after it.
 """
 
 from __future__ import annotations
@@ -26,8 +26,9 @@ ROUND_TRIP_S = 0.25
 
 BATCH_WINDOW_S = 0.05
 """
-Samples that are due within this time are sent together, so some are this much early. The schedule
-has more slack than that.
+Samples that are due within this time of each other are sent in one batch.
+
+Some of them are therefore slightly early, which the schedule has enough slack to allow.
 """
 
 KEEP_ALIVE_LOOP_S = 0.5
@@ -48,7 +49,8 @@ LATE_RENEWAL_FRACTION = 1 / 6
 """
 A renewal is late if less than this fraction of the TTL remains.
 
-Clients that renew every TTL/3 have two thirds remaining. Here, half of the last third has passed.
+A client that renews every TTL/3 normally has two thirds left. A sixth means that it has missed two
+keepalives, and is halfway from the second to the expiry.
 """
 
 USUAL_REVOKE_DELAY_S = 2
@@ -68,7 +70,7 @@ def overdue_after_s(granted_ttl_s: int, renewed_after_s: float = 0.0) -> float:
     Return how long a client may go without a renewal before it counts as overdue.
 
     Most clients renew after a third of the TTL, some after a half or two thirds, and a few just
-    before the lease expires. Each is held to the interval that it has shown.
+    before the lease expires. So a client that has been seen to renew late is allowed more time.
 
     Args:
         renewed_after_s: The longest gap after which this client was seen to renew.
@@ -84,10 +86,11 @@ def overdue_after_s(granted_ttl_s: int, renewed_after_s: float = 0.0) -> float:
 
 def is_overdue(renewal_trace: RenewalTrace) -> bool:
     """Return whether a lease's renewal is overdue, given how late its client usually renews."""
-    if renewal_trace.has_client_exited:  # no keepalive is coming, whenever it is due
+    # The process has exited, so there is no point in waiting until its keepalive is due.
+    if renewal_trace.has_client_exited:
         return True
     granted_s = renewal_trace.granted_ttl_s
-    # A check takes too few samples to tell a stopped client from one that renews late.
+    # A check takes too few samples to distinguish a stopped client from one that renews late.
     if granted_s is None or not renewal_trace.is_densely_sampled:
         return False
     if renewal_trace.unrenewed_for_s <= overdue_after_s(granted_s):
@@ -102,16 +105,16 @@ def next_sample_at(
     samples: Sequence[Sample], needed: int, builder: TraceBuilder | None = None
 ) -> float | None:
     """
-    Return when the next sample of a lease can decide something.
+    Return the next time at which sampling a lease could give new evidence.
 
     Args:
-        samples: Its samples so far, in order; at least one.
-        needed: The number of proven renewals that decide the lease.
-        builder: A builder that has already processed these samples, to save replaying them.
+        samples: The lease's samples so far, in order; at least one.
+        needed: How many renewals must be proven before sampling can stop.
+        builder: A builder that has already processed these samples, to avoid replaying them.
 
     Returns:
-        A time on the samples' clock; None if the lease is decided: renewed often enough, gone, or
-            confirmed to be expired without being revoked.
+        A time on the samples' clock. None if no more samples are needed: the lease was renewed
+            often enough, is gone, or is confirmed to be expired without being revoked.
     """
     last = samples[-1]
     if isinstance(last, LeaseNotFound):
@@ -124,7 +127,7 @@ def next_sample_at(
 
 def _next_sample_if_expired(samples: Sequence[Sample], last: LeaseSample) -> float | None:
     """Return when to resample an expired, unrevoked lease: soon at first, then once to confirm."""
-    # Two samples already confirm that etcd has not revoked it, so the lease is decided.
+    # Two samples already confirm that etcd has not revoked the lease, so no more are needed.
     if expired_for_s(samples) is not None:
         return None
     # The TTL is negative here. Just after the deadline, etcd is probably about to revoke the lease.
@@ -153,14 +156,14 @@ def _next_sample_if_live(refreshed: Interval | None, last: LeaseSample) -> float
     # lease is certain not to have expired by then.
     if renewal_visible_at < nearly_expired_at < refreshed.earliest + granted_s:
         candidates.insert(1, nearly_expired_at)
-    # A sample that was sent slightly early, in a batch, already covers the time it was due at.
+    # Batching can send a sample slightly early. Count it as taken at its scheduled time.
     covered_until = max(last.answered_at, last.asked_at + BATCH_WINDOW_S)
     return next((at for at in candidates if at > covered_until), last.answered_at + 1.0)
 
 
 def estimate_decided_at(samples: Sequence[Sample], needed: int) -> float:
     """
-    Estimate when a lease will be decided, assuming that a Go client keeps it alive.
+    Estimate when sampling of a lease can stop, assuming that a Go client keeps it alive.
 
     A lease that is already overdue is expected to expire.
     """

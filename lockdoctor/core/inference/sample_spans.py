@@ -1,4 +1,4 @@
-"""Thin out a lease's samples for storage, keeping only those that prove something."""
+"""Reduce a lease's samples for storage, keeping only those that add evidence."""
 
 from __future__ import annotations
 
@@ -33,7 +33,11 @@ class SpanKey(NamedTuple):
     """GONE_TTL_S if the lease was gone."""
     raft_term: int
     is_promoted: bool
-    """The sample reveals a new leader. It invalidates its neighbors, so it must not be dropped."""
+    """
+    Whether the sample's TTL reveals a new etcd leader.
+
+    Such a sample must be kept, because it shows that nearby TTL increases may not be renewals.
+    """
 
 
 class SampleSpan(Struct, frozen=True):
@@ -44,19 +48,19 @@ class SampleSpan(Struct, frozen=True):
     prove, except the number of renewals. The last two are needed because a leader change can
     invalidate the very last one. A sample that shows a late renewal is kept as well.
 
-    The kept samples never prove more renewals than happened. They can prove fewer than all samples
-    would, which changes a check's verdict only if a second of rounding decides it.
-    tests/unit/core/inference/test_sample_spans.py verifies that.
+    The kept samples never prove more renewals than really happened. They can prove fewer than the
+    full series would, but that changes a check's verdict only in borderline cases, within one
+    second of rounding. tests/unit/core/inference/test_sample_spans.py verifies this.
     """
 
     first: Sample
     last: Sample
     samples: int = 1
-    """How many samples were folded into it."""
+    """How many samples the span represents."""
     is_opening: bool = True
-    """It is the first span with its key. Such a span keeps the first two samples, and no more."""
+    """Whether this is the first span with its `span_key`. That span takes only two samples."""
     renewed_after_s: float = 0.0
-    """The longest gap after which the client renewed, according to the earlier spans."""
+    """The longest time that the client went without renewing, according to the earlier spans."""
 
     @property
     def span_key(self) -> SpanKey:
@@ -94,10 +98,11 @@ class SampleSpan(Struct, frozen=True):
         if not (isinstance(first, LeaseSample) and isinstance(last, LeaseSample)):
             return False
         granted_s = first.granted_ttl_s
-        # The longest that the lease can have gone without a renewal at the first sample.
+        # An upper bound on the time since the last renewal, as of the first sample.
         at_most_s = first.answered_at - infer_last_refresh(first).earliest
         usual_s = overdue_after_s(granted_s, self.renewed_after_s)
-        # It is not late if that is usual for this client, and the lease was not about to expire.
+        # The renewal is not late if that delay is normal for this client, and the lease was not
+        # about to expire.
         if at_most_s <= min(usual_s, granted_s * (1 - LATE_RENEWAL_FRACTION)):
             return False
         return count_min_renewals(infer_deadline(first), infer_deadline(last), granted_s) > 0
@@ -124,7 +129,8 @@ def fold_into_spans(
     Fold one lease's samples, given in request order, into spans.
 
     Args:
-        previous: The span before them, which they may extend. It is then the first one returned.
+        previous: The last existing span, which the samples may extend. If given, it is the first
+            span in the result.
     """
     spans = [previous] if previous else []
     for sample in samples:
@@ -141,7 +147,7 @@ def fold_into_spans(
 
 def compact_samples(samples: Sequence[Sample]) -> tuple[Sample, ...]:
     """
-    Drop the samples that prove nothing more, and those older than the last MAX_SPANS spans.
+    Drop the samples that add no evidence, and those older than the last MAX_SPANS spans.
 
     The trailing samples that found no keys on the lease are folded separately, so that the first of
     them is kept: it shows since when the lease has been keyless.

@@ -18,10 +18,10 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.prior_runs import KeylessCount, LeaseListDiff
 
 MIN_NEW_SESSIONS = 3
-"""The minimum number of new sessions for growth. Fewer might be one worker or one slow request."""
+"""How many new sessions count as growth. Fewer could be one worker or one slow request."""
 
 MIN_RUNS = 3
-"""The minimum number of consecutive runs with growth. Fewer might be a service starting up."""
+"""How many consecutive runs must show growth. Fewer could be a service starting up."""
 
 MIN_RATE_WINDOW_S = 10.0
 """The minimum time between two counts of keyless leases for them to show a trend."""
@@ -33,8 +33,9 @@ def choose_earlier_count(
     """
     Return the count to compare the current one with, or `now` itself if there is none.
 
-    That is the latest count that is old enough to show a trend. A slow leak may add too little
-    since then, and is measured from where its growth began.
+    Normally this is the latest count that is old enough to show a trend. But a slow leak may have
+    added too few sessions since then, so it is compared with the first count after its growth
+    began.
 
     Args:
         counts: The earlier counts, oldest first.
@@ -49,7 +50,12 @@ def choose_earlier_count(
 def find_previous_count(
     earlier_runs: Sequence[KeylessCount], first: KeylessCount | None, now: float
 ) -> KeylessCount | None:
-    """Return the last run's count that is old enough to show a trend, or else this run's first."""
+    """
+    Return the latest count that is old enough to show a trend, preferring earlier runs' counts.
+
+    If no earlier run has one, fall back to this run's `first` count. None if that is too recent
+    too.
+    """
     counts = (*reversed(earlier_runs), *filter(None, [first]))
     return next((count for count in counts if now - count.at >= MIN_RATE_WINDOW_S), None)
 
@@ -61,9 +67,9 @@ class Growth(Struct, frozen=True, kw_only=True):
     """The new leases that are keyless and kept alive. No earlier lease list contained them."""
     ended: int
     since_at: float
-    """They were granted after this time."""
+    """A time before any of the new leases was granted."""
     steps: int
-    """The number of runs, or parts of one run's window, in which more appeared than ended."""
+    """The number of runs, or phases of one run, in which more sessions appeared than ended."""
     is_over_runs: bool = False
 
     @property
@@ -78,10 +84,12 @@ def find_growth_over_runs(
     """
     Return the growth, if it spans MIN_RUNS consecutive runs and MIN_NEW_SESSIONS sessions.
 
-    All runs are searched first. Then only those with the current run's prefixes and limits are,
-    with a skipped run's changes added to the next one, so that neither a manual run in between nor
-    checks of another prefix hide it. The growth reaches back until sessions decreased, or until
-    MIN_RUNS consecutive runs added none.
+    The first attempt uses all runs. If it finds no growth, the second uses only the runs with the
+    current prefixes and limits, and adds each skipped run's changes to the next run. That way, a
+    manual scan or a check of another prefix cannot hide the growth by breaking the streak.
+
+    Going back in time, the growth ends at a run in which sessions decreased, or at MIN_RUNS
+    consecutive runs that added none.
 
     Args:
         listings: What each run's lease list added, in order, with the current run last.
@@ -116,7 +124,8 @@ def _measure_growth(
         elif net_increase + unproven_count < 0:
             break
         elif not unproven_count:
-            # No growth. A run with unproven leases may yet show some, so it keeps the streak.
+            # No growth in this run, so the streak ends. (A run with unproven leases does not end
+            # the streak, because those may still turn out to be kept alive.)
             streak, quiet_runs = 0, quiet_runs + 1
             if quiet_runs == MIN_RUNS:
                 break

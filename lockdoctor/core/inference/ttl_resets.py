@@ -10,8 +10,8 @@ interval. For a lease of 60s:
     4s          41s         between 45s and 46s    the same, so the lease is just running out
     8s          57s         between 65s and 66s    later, so the TTL was reset
 
-A deadline that must have moved was moved by a client, unless a new etcd leader moved it: that
-resets every lease. So a reset counts as a renewal only if the leader stayed the same.
+If the deadline has moved, either a client renewed the lease, or a new etcd leader reset every
+lease. So a reset counts as a renewal only if the leader stayed the same.
 
 Start at `build_trace`. `core/rules/orphaned_leases.py` decides what the renewals mean for a lock.
 
@@ -39,14 +39,14 @@ from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sa
 
 
 class TtlIncrease(Struct, frozen=True, gc=False):
-    """A move of a lease's deadline that only renewals can explain."""
+    """An increase in a lease's remaining TTL that only renewals can explain."""
 
     asked_at: float
     """The request time of the latest sample that provably came before the increase."""
     last_renewal: Interval
     """When the last of the renewals happened."""
     renewals: int
-    """The minimum number of renewals that explain it."""
+    """The minimum number of renewals needed to explain the increase."""
     remaining_s: float
     """An upper bound on the remaining TTL at `asked_at`."""
 
@@ -61,25 +61,26 @@ class RenewalTrace(Struct, frozen=True, kw_only=True):
     increases: tuple[TtlIncrease, ...] = ()
     closely_renewed_at: float | None = None
     """
-    The request time of the last sample that proves a renewal within less than one granted TTL.
+    When a renewal was last proven by two samples less than one granted TTL apart; None if never.
 
-    None if no sample does. Over a longer gap, a renewal is only inferred from the lease's survival,
-    which assumes that etcd's clock kept running. That of a suspended machine does not.
+    This is the request time of the later sample. Over a longer gap, a renewal is only inferred from
+    the fact that the lease survived. That assumes that etcd's clock kept running, which is false if
+    its machine was suspended.
     """
     last_refresh: Interval | None = None
     """When the deadline at the last sample was set, by a grant, a renewal or a new leader."""
     unconfirmed: int = 0
-    """The number of TTL increases that might be the work of a new leader."""
+    """The number of TTL increases that a new etcd leader may have caused."""
     term_changed: bool = False
     """Whether the raft term changed around one of the unconfirmed increases."""
     is_densely_sampled: bool = True
     """
-    Whether the samples are frequent enough to tell a stopped client from one that renews late.
+    Whether there are enough samples to distinguish a stopped client from one that renews late.
 
     False in a check, which samples a lease at most once and so rarely sees a low TTL.
     """
     has_client_exited: bool = False
-    """The process that kept the lease alive is proven to be gone, and no keepalive came since."""
+    """Whether the lease's process is proven to have exited, with no keepalive since."""
 
     @property
     def last(self) -> LeaseSample | None:
@@ -129,11 +130,12 @@ class RenewalTrace(Struct, frozen=True, kw_only=True):
             if increase.asked_at >= since:
                 count += increase.renewals
             elif increase.last_renewal.earliest >= since:
-                count += 1  # only the last of its renewals is known to be late enough
+                # Of this increase's renewals, only the last is known to be after `since`.
+                count += 1
         return count
 
     def may_be_renewed_since(self, since: float) -> bool:
-        """Return whether a client reset the TTL after `since`, even if that is not confirmed."""
+        """Return whether a client may have reset the TTL after `since`, even if unconfirmed."""
         is_reset = self.last_refresh is not None and self.last_refresh.earliest >= since
         return self.renewals_since(since) > 0 or (is_reset and not self.term_changed)
 
@@ -154,9 +156,10 @@ class RenewalTrace(Struct, frozen=True, kw_only=True):
 
     @property
     def renewed_within_s(self) -> float | None:
-        """The shortest time within which a renewal provably came; None without a TTL increase."""
+        """An upper bound on the shortest time between renewals; None without a TTL increase."""
         if self.unconfirmed and self.increases:
-            # A new leader may have reset the TTL, which then does not date the renewal before.
+            # A new leader may have reset the TTL, so the TTL that was used up does not show when
+            # the client's previous renewal was.
             return self.at_most_every_s or math.inf
         granted_s = self.granted_ttl_s or 0
         # The TTL that was used up by the last sample before an increase, plus the time since then.
@@ -207,8 +210,9 @@ def build_trace(
     """
     Return what one lease's samples, given in request order, prove about its renewals.
 
-    The current deadline is the intersection of all intervals that overlap. The first sample that
-    cannot overlap proves that it moved. This greedy method finds the minimum number of moves.
+    Each sample gives an interval for the deadline. While these intervals overlap, their
+    intersection is taken as the current deadline. The first interval that falls outside it proves
+    that the deadline moved. This greedy method finds the minimum number of moves.
     """
     first = samples[0] if len(samples) == 1 else None
     # Fast path for a single sample, which is all that a snapshot has (see `make bench`).
@@ -237,7 +241,7 @@ class Traces(Mapping[LeaseId, RenewalTrace]):
     """
     The renewal trace of each lease, computed on access.
 
-    Storing them for 100,000 leases would take as much memory as all their samples.
+    Storing the traces of 100,000 leases would take as much memory again as their samples.
     """
 
     def __init__(
@@ -252,7 +256,7 @@ class Traces(Mapping[LeaseId, RenewalTrace]):
         Store the samples; no trace is built yet.
 
         Args:
-            has_client_exited: Decides whether the process behind a lease has exited.
+            has_client_exited: Returns whether the process that kept a lease alive has exited.
         """
         self._samples = samples
         self._has_client_exited = has_client_exited
@@ -262,8 +266,8 @@ class Traces(Mapping[LeaseId, RenewalTrace]):
         self._last: RenewalTrace | None = None
 
     def __getitem__(self, lease_id: LeaseId) -> RenewalTrace:
-        """Return the trace of one lease; the last one is cached."""
-        last = self._last  # another thread can replace it
+        """Return the trace of one lease. The most recently requested trace is cached."""
+        last = self._last  # read once, because another thread may replace it
         if last is None or last.lease_id != lease_id:
             last = self._trace(lease_id, self._samples[lease_id])
             if self._has_client_exited and self._has_client_exited(last):
@@ -313,7 +317,9 @@ class TraceBuilder:
         self._was_gone = False
         self._superseded: tuple[Interval, LeaseSample] | None = None
         """
-        An earlier deadline and its bounding sample, if it has moved too little to prove a renewal.
+        The deadline, and its bounding sample, from before moves that were too small to count.
+
+        Several such moves can add up to a proven renewal: see `_merge_sample`.
         """
         for sample in samples:
             self.add(sample)
@@ -351,8 +357,8 @@ class TraceBuilder:
             self._merge_sample(previous, sample, current, sampled)
         # Update the latest time at which the current deadline can have been set.
         refreshed_by = sampled.latest - sample.granted_ttl_s
-        # A renewal since the previous sample can hide in the rounding. If this sample allows for
-        # one, the earlier bound no longer holds.
+        # etcd rounds the TTL, which can hide a renewal since the previous sample. If this sample
+        # leaves room for such a renewal, discard the earlier bound.
         if previous is None or refreshed_by > previous.asked_at:
             self._refreshed_by = refreshed_by
         else:
@@ -420,6 +426,6 @@ class TraceBuilder:
             infer_deadline(previous), sampled, previous.granted_ttl_s
         ):
             return previous
-        # Fall back to the sample that gave the old deadline its upper bound. It is set from the
-        # first usable sample on; `or previous` only satisfies the type.
+        # Fall back to the sample that gave the old deadline its upper bound. That is always set by
+        # now; `or previous` is only there for the type checker.
         return self._bounding_sample or previous

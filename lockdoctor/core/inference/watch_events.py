@@ -43,7 +43,7 @@ class WatchGap(Struct, frozen=True, kw_only=True):
 
     seen_at: float
     why: GapReason | str
-    """A string is an error message."""
+    """The reason for the gap: a known cause, or the text of an error."""
 
 
 class WatchProgress(Struct, frozen=True, kw_only=True):
