@@ -43,7 +43,7 @@ class Acceptance(Struct, frozen=True, kw_only=True):
 
     verdict: VerdictKind
     until: date
-    """The last day on which it is valid, in UTC."""
+    """The last day on which the acceptance is valid, in UTC."""
     reason: str
     where: str
     """The file and line of the entry, for messages."""
@@ -145,7 +145,7 @@ def _find_ineffective_acceptances(
     for acceptance in acceptances:
         has_match = any(map(acceptance.matches, verdicts))
         has_expired = not acceptance.is_valid_on(today)
-        # An expiry is not worth a note in a run that scanned some other part of the cluster.
+        # Mention an expired acceptance only if it matches a finding, or this run scanned its locks.
         is_expiry_relevant = has_expired and (has_match or acceptance.is_covered_by(report))
         if is_expiry_relevant or (not has_match and _has_seen_enough(report, acceptance)):
             yield AcceptanceWithoutEffect(

@@ -64,7 +64,7 @@ class _LockAnalysis(NamedTuple):
     group_verdicts: list[Verdict]
     ownerships: tuple[OwnershipPeriod, ...]
     losses: list[PriorFinding]
-    """The losses that count toward an alert; empty unless the run is alerting."""
+    """The lost locks that count toward an alert; empty except in `check` and `serve`."""
     unknown_turns: tuple[PastHold, ...]
 
 
@@ -195,7 +195,7 @@ def _list_lock_names(data: ScanData, reports: Iterable[LockReport]) -> Iterator[
 
 
 def _map_cluster(data: ScanData, reports: Iterable[LockReport]) -> tuple[Instance, ...]:
-    """Build the cluster map. It is empty unless the run scanned the whole cluster, uncached."""
+    """Build the cluster map; empty unless the run scanned the whole cluster without the cache."""
     # `data.locks` is keyed by scanned prefix; "" and "/" stand for the whole cluster.
     if data.cached is not None or not data.locks.keys() & WHOLE_CLUSTER_PREFIXES:
         return ()

@@ -1,9 +1,10 @@
 """
-Find the locks that take brief turns: a watch timed three holds at under 5s, each released.
+Find the locks that normally have short holds: three holds timed at under 5s, each released.
 
-Beside such turns, a hold that stays stands out, whatever its name is and whether or not it is kept
-alive. A stuck lock takes no turns of its own, so those of its *peers* count too: the keys with the
-same directory and recipe, as with one lock for each tenant.
+If such a lock stays held for much longer, it is suspect, whatever its name is and whether or not
+its lease is kept alive. A lock that is already stuck has no holds to time, so the holds of *similar
+keys* count too. These are the keys with the same directory and recipe. For example, if /jobs/alice
+and /jobs/bob are each held for 0.3s at a time, a 20s hold of /jobs/carol is suspect.
 """
 
 from __future__ import annotations
@@ -33,14 +34,18 @@ from lockdoctor.core.model.hold_lengths import (
 )
 
 MIN_UNKNOWN_PEERS = 2
-"""How many peers of unknown kind must take turns. One may be a replica in a crash loop."""
+"""
+How many similar keys must have short holds before a key of unknown kind is treated as a lock.
+
+A single key that keeps coming and going could be the registration of a replica in a crash loop.
+"""
 
 MAX_STORED_UNKNOWN_KEYS = 100
-"""For how many keys of unknown kind under a prefix one run stores the turns."""
+"""One run stores the short holds of at most this many keys of unknown kind per prefix."""
 
 
 def peer_prefix_of(name: bytes) -> bytes:
-    """Return what peers have in common: a name up to its last slash, or else its last colon."""
+    """Return the prefix that similar keys share: up to the last slash, or else the last colon."""
     return name[: name.rfind(b"/" if b"/" in name else b":") + 1]
 
 
@@ -49,21 +54,29 @@ def _peer_group(lock: LockId) -> LockId:
 
 
 class _Peers(NamedTuple):
-    """How the locks of one directory behave. Those with too few holds to tell are left out."""
+    """
+    The locks of one directory, split by whether they have short holds.
+
+    A lock with too few holds to classify is in neither set.
+    """
 
     brief: frozenset[LockId]
     others: frozenset[LockId]
-    """Those that have stayed held, or whose last hold was long, whatever their TTL is."""
+    """The locks that stayed held throughout the run, or whose last hold was long, with any TTL."""
     brief_by_ttl: Counter[int | None]
     turns_by_ttl: Counter[int | None]
-    """The brief locks, and their turns, by TTL. Most holds end unsampled, and are under None."""
+    """
+    The number of short holds per granted TTL. `brief_by_ttl` counts their locks in the same way.
+
+    Most short holds end before their lease is sampled, and are counted under None.
+    """
     turns: BriefTurns | None
     last_revision: int
-    """The create revision of the latest turn."""
+    """The create revision of the latest short hold."""
 
 
 class TurnFinder:
-    """Finds the brief turns that apply to each lock under a prefix, in this run and stored ones."""
+    """Finds the short holds to compare each lock with, from this run's watch and the history."""
 
     def __init__(self, data: ScanData, prefix: PrefixData, activity: QueueActivityIndex) -> None:
         self._data = data
@@ -74,26 +87,36 @@ class TurnFinder:
         self._peers: dict[tuple[LockId, bytes, int], _Peers] = {}
 
     def find(self, lock: Lock) -> BriefTurns | None:
-        """Return the brief turns of a held lock, or of a key that may be one; None without any."""
+        """
+        Return the short holds to compare a lock's current hold with; None if too few.
+
+        This also accepts a key of unknown kind, which the short holds may show to be a lock.
+        """
         if not self._holds:
             return None
         holder, policy = lock.holder, self._data.policy
         if holder is None or lock.foreign_holder or lock.kind not in (Kind.LOCK, Kind.UNKNOWN):
             return None
-        # A presence key whose client reconnected three times looks the same, and so does a key that
-        # suppresses duplicates after three failed attempts. So no alert rests on their turns.
+        # Other keys can look like a lock with short holds: a presence key whose client reconnected
+        # three times, or a deduplication key after three failed attempts. So if the key may not be
+        # a lock, `check` and `serve` use short holds only if it has its own limit.
         if _may_be_no_lock(lock) and policy.is_alerting and not policy.has_own_limit(lock.name):
             return None
         turns = self._find_own(lock, holder)
         if turns is None and not policy.is_alerting:
             turns = self._find_among_peers(lock, holder)
         if turns and lock.kind is Kind.UNKNOWN:
-            is_guarded = lock.name in self._queue_names  # the data that a mutex protects
+            # A key with the same name as a mutex is the data that the mutex protects.
+            is_guarded = lock.name in self._queue_names
             return turns if may_be_unnamed_lock(lock, holder) and not is_guarded else None
         return turns
 
     def list_turns_to_store(self) -> Iterator[PastHold]:
-        """Yield this run's last turns of the keys of unknown kind, which get no report."""
+        """
+        Yield the latest short holds of keys of unknown kind, for the history.
+
+        These keys have no LockReport, so their holds would not be stored otherwise.
+        """
         turns: dict[LockId, list[PastHold]] = {}
         for queue, activity in self._activity.active.items():
             if activity.releases >= MIN_BRIEF_TURNS:
@@ -104,20 +127,23 @@ class TurnFinder:
                     turns[lock.id] = select_brief_turns(holds)[-MIN_BRIEF_TURNS:]
 
         def rank(lock: LockId) -> tuple[bool, bytes]:
-            """Put first the peers of a key that stayed: `show` and `revoke` of it need them."""
+            """Prefer keys similar to one that stayed held, which `show` and `revoke` will need."""
             return _peer_group(lock) not in self._standing, lock.name
 
         for lock_id in heapq.nsmallest(MAX_STORED_UNKNOWN_KEYS, turns, key=rank):
             yield from turns[lock_id]
 
     def _find_own(self, lock: Lock, holder: LockKey) -> BriefTurns | None:
-        """Return the turns of the lock itself, or of its family if it is known to be a lock."""
+        """Return a lock's own short holds, or those of its family if it is known to be a lock."""
         if _may_be_queued(lock):
             return None
-        # Keys that suppress duplicates, or announce visitors, form families too.
+        # If the key may not be a lock, use only its own holds. Deduplication keys and presence keys
+        # also have names that differ only in an ID, so their family proves nothing.
         if _may_be_no_lock(lock):
             return _summarize(select_brief_turns(self._holds.get(lock.id, ())), is_own=True)
-        # A finding stays when another stuck hold of its family ends.
+        # A longer hold normally resets the family's count of short holds. If this hold is already
+        # flagged, ignore longer holds that ended after it began. Otherwise its finding would
+        # disappear when another stuck lock of the family is released.
         prior_runs, family = self._data.prior_runs, family_of(lock.id)
         is_flagged = holder.hold in prior_runs.flagged
         until = prior_runs.held_since(holder, math.inf) if is_flagged else math.inf
@@ -128,17 +154,18 @@ class TurnFinder:
         return self._family_turns[family, until]
 
     def _find_among_peers(self, lock: Lock, holder: LockKey) -> BriefTurns | None:
-        """Return the turns of a lock's peers, if most of those have them."""
+        """Return the short holds of the keys similar to a lock, if most of those keys have them."""
         group = _peer_group(lock.id)
         if group not in self._locks_by_group:
             return None
-        # An earlier run has weighed the peers of a finding. `show` and `revoke` read only this key,
-        # and the history keeps only some of the turns, so they cannot do that again.
+        # If an earlier run flagged this hold, it has already compared the similar keys, so the
+        # conditions are relaxed. `show` and `revoke` could not repeat the comparison: they read
+        # only this key, and the history keeps only some of the short holds.
         is_flagged = holder.hold in self._data.prior_runs.flagged
         needs_several = lock.kind is Kind.UNKNOWN and not is_flagged
         prefix = b"" if is_flagged else self._prefix.prefix
         peers = self._survey(group, prefix, MIN_BRIEF_TURNS if needs_several else 1)
-        # Turns on another TTL are those of another program, and say nothing about this lock.
+        # Keys with a different TTL probably belong to another program, so their holds do not count.
         ttl_s = self._find_ttl_s(holder)
         if _count_alike(peers.turns_by_ttl, ttl_s) < MIN_BRIEF_TURNS:
             return None
@@ -146,13 +173,14 @@ class TurnFinder:
         others = len(peers.others) - (lock.id in peers.others)
         if (brief <= others and not is_flagged) or (needs_several and brief < MIN_UNKNOWN_PEERS):
             return None
-        # In a queue, no later key would have had its turn before this one.
+        # These keys may be one queue, with this key waiting in it. Rule that out by requiring that
+        # a newer key has already completed a hold, which a queue would not allow.
         if _may_be_queued(lock) and peers.last_revision < holder.create_revision:
             return None
         return peers.turns
 
     def _survey(self, group: LockId, prefix: bytes, min_turns: int) -> _Peers:
-        """Sort a directory's locks under a prefix by whether they took `min_turns` brief turns."""
+        """Split a directory's locks under `prefix` by whether they had enough short holds."""
         if known := self._peers.get((group, prefix, min_turns)):
             return known
         brief, others, turns = set[LockId](), set[LockId](), list[PastHold]()
@@ -178,7 +206,11 @@ class TurnFinder:
 
     @cached_property
     def _holds(self) -> dict[LockId, list[PastHold]]:
-        """Each lock's brief turns and longer holds, oldest first; empty if no watch saw any."""
+        """
+        Each lock's short holds, and the longer holds that reset their count, oldest first.
+
+        Empty if this run's watch saw no events and the history has no short holds.
+        """
         records = self._data.prior_runs.records.values()
         if not (self._activity.active or any(record.has_brief_turn for record in records)):
             return {}
@@ -207,7 +239,7 @@ class TurnFinder:
 
     @cached_property
     def _standing(self) -> dict[LockId, set[LockId]]:
-        """The locks whose holder's key has existed throughout the run, by their group of peers."""
+        """The locks whose holder's key existed throughout the run, by group of similar keys."""
         revision = self._prefix.first.revision
         return _group_peers(
             lock.id
@@ -217,7 +249,7 @@ class TurnFinder:
 
     @cached_property
     def _ttls_s(self) -> dict[LockId, int]:
-        """The TTL of each lock that had a hold end, if this run sampled a holder's lease."""
+        """The granted TTL of each lock with an ended hold, if this run sampled a holder's lease."""
         queues = self._activity.active.items()
         keys = [(LockId(*queue), end.key) for queue, activity in queues for end in activity.ended]
         current = (lock for lock in self._current_locks if lock.id in self._holds)
@@ -238,7 +270,7 @@ class TurnFinder:
         return next((sample.granted_ttl_s for sample in found), None)
 
     def _measure(self, lock: LockId, end: WatchedEnd) -> PastHold:
-        """Return a hold that this run's watch saw end, in the form in which it would be stored."""
+        """Convert a hold that this run's watch saw end to a PastHold, as the history stores it."""
         prior_runs, held_s = self._data.prior_runs, end.held_s
         if held_s is None:  # it began before the watch
             held_s = end.seen_at - prior_runs.held_since(end.key, self._prefix.first.answered_at)
@@ -264,7 +296,7 @@ def _may_be_queued(lock: Lock) -> bool:
 
 
 def _count_alike(by_ttl: Counter[int | None], ttl_s: int | None) -> int:
-    """Add up the counts whose TTL is not known to differ from this one."""
+    """Sum the counts for `ttl_s` and for unknown TTLs, or all counts if `ttl_s` is unknown."""
     return by_ttl.total() if ttl_s is None else by_ttl[ttl_s] + by_ttl[None]
 
 

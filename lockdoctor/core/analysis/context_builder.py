@@ -54,9 +54,9 @@ def count_needed_renewals(lock: Lock, thresholds: Thresholds) -> int:
     """
     Return how many keepalives of the holder's lease must be proven to classify a lock.
 
-    One is enough if a limit is configured, because the hold's age then decides, and for keys that
-    are held by design. None is needed from clients that renew after hours or never: no run waits
-    that long.
+    One is enough if a limit is configured, because the verdict then depends on the hold's age. One
+    is also enough for keys that are meant to stay, such as elections. No keepalive is required from
+    clients that renew hours apart or never, because no run waits that long.
     """
     if lock.renewal is not Renewal.USUAL:  # USUAL is about every third of the TTL
         return 0
@@ -96,7 +96,7 @@ class LockContextBuilder:
         """
         For each lock family, its releases during the run, and its longest complete hold.
 
-        A family is left out if a key that was created during the run expired.
+        A family is omitted if any of its keys was created and then expired during the run.
         """
         families: dict[LockId, list[QueueActivity]] = {}
         for queue, activity in self.activity.active.items():
@@ -114,7 +114,12 @@ class LockContextBuilder:
         return releases
 
     def build(self, lock: Lock, *, is_released: bool) -> LockContext:
-        """Gather everything that the run knows about one lock, or a key that behaves like one."""
+        """
+        Gather everything that the run knows about one lock.
+
+        A key of unknown kind is treated as a lock if its hold is much longer than the short holds
+        that it is compared with, and its lease is not about to expire.
+        """
         turns = None if is_released else self.turns.find(lock)
         if turns and lock.kind is Kind.UNKNOWN:
             likely_lock = replace(lock, kind=Kind.LOCK, basis=Basis.TURNS)
@@ -152,7 +157,7 @@ class LockContextBuilder:
             unread=self._get_read_failure(lease_id),
             was_cut_short=self.data.interrupted is not None,
             needed_window_s=needed_window_s(last_sample, renewal_count) if last_sample else 0.0,
-            # Old leases of a client that takes a new lease for each write instead of renewing.
+            # The leases abandoned by a client that grants a new one per write instead of renewing.
             left_behind=self._find_leases_left_behind(lock, thresholds),
         )
 
@@ -169,11 +174,13 @@ class LockContextBuilder:
         age = None if is_released else self._compute_age(lock, trace)
         lease_id = lock.holder.lease_id if lock.holder else NO_LEASE
         held_since = self.prefix.latest.asked_at - age.at_least_s if age else math.inf
-        # While the watch has yet to confirm the keys, that time can precede the hold. A shared
-        # session's keepalives from then say nothing about it.
+        # Until the watch has confirmed the latest snapshot, `held_since` can be earlier than the
+        # real start of the hold. Use the start that the watch saw, so that a shared session's
+        # earlier keepalives do not count toward this hold.
         if lock.holder and (began := self.activity.for_lock(lock).began.get(lock.holder.hold)):
             held_since = max(held_since, began.seen_at)
-        # The end of its creator means nothing for a session that other code has gone on using.
+        # If the session gained or lost a key during this hold, other code is still using it. It is
+        # then irrelevant that the goroutine that created it has exited.
         is_in_use = self.activity.used_at.get(lease_id, -math.inf) > held_since
         exited_creators = summarize_exited_creators([lease_id], self.data.creators)
         is_moved = lock.kind is Kind.LOCK and self._was_moved_between_runs(lock, trace, age)
@@ -182,7 +189,7 @@ class LockContextBuilder:
             renewals=trace.renewals_since(held_since) if trace else 0,
             # Some clients keep a hold alive by rewriting its key on a fresh lease.
             rewrites=self._count_rewrites(lock) or int(is_moved),
-            # An election's or registration's key was rewritten since a run first saw it.
+            # Whether an election's or registration's key was rewritten since it was first seen.
             is_written_again=lock.kind in HELD_BY_DESIGN and self.hold_ages.was_rewritten(lock),
             is_new=not is_released and self.hold_ages.is_new(lock),
             unconfirmed_s=self.prefix.latest.answered_at - self.prefix.latest.asked_at,
@@ -193,10 +200,11 @@ class LockContextBuilder:
         )
 
     def _compute_age(self, lock: Lock, trace: RenewalTrace | None) -> HoldAge | None:
-        """Return the age of a hold as runs have seen it, or as its TTL shows if that is more."""
+        """Return a hold's age from when runs saw it, or from its lease's TTL if that is greater."""
         age = self.hold_ages.compute_age(lock)
-        # After a reset that was sampled, the TTL shows no more than the runs have seen. So no
-        # verdict on a lease that is kept alive, which a script may act on, rests on the TTL.
+        # If a TTL reset was sampled, the TTL cannot show a greater age than the runs have seen, so
+        # ignore it. This also ensures that verdicts on kept-alive leases, which scripts may act on,
+        # never depend on an age from the TTL.
         if not (age and trace and trace.last_refresh) or trace.renewals or trace.unconfirmed:
             return age
         if not is_dated_by_ttl(lock, self.data.policy.recipes):
@@ -213,7 +221,8 @@ class LockContextBuilder:
             # Waiters that gave up behind this holder before the run, from old revisions.
             gave_up = self.data.earlier_waiters.get(lock.holder.hold, {})
             recent = self.data.recent_facts.get(lock.holder.hold)
-        # The lock has no release of its own to go by, so those of its family stand in (`similar`).
+        # If this is the lock's first hold in the run, it has no releases of its own to compare
+        # with. Those of its family are used instead (`similar`).
         is_first_hold = hold.is_new and not activity.ends
         last_ends = {ended.key.lease_id: ended for ended in activity.ended}
         waiters = assess_waiters(lock, self.data.traces, is_alerting=self.data.policy.is_alerting)
@@ -253,7 +262,7 @@ class LockContextBuilder:
         )
 
     def _build_progress_context(self, thresholds: Thresholds) -> ProgressContext:
-        """Return how long the holder's progress URL, or else its progress keys, has stalled."""
+        """Return how long the holder's progress URL, or else its progress keys, went unchanged."""
         if page := self.data.progress_pages.get(thresholds.progress_url or ""):
             return ProgressContext(page, self.data.measure_page_stall_s(page))
         return ProgressContext(None, self.data.stalled_s.get(thresholds.progress or b"", 0.0))
@@ -269,7 +278,7 @@ class LockContextBuilder:
         ):
             return None
         holder = lock.holder
-        if holder is None or not holder.has_lease:  # a restored key has no lease
+        if holder is None or not holder.has_lease:  # a key restored from the journal has no lease
             return None
         record = self.data.prior_runs.records.get(lock.id)
         forced = [
@@ -287,7 +296,7 @@ class LockContextBuilder:
         gave_up_earlier: EarlierWaiters,
     ) -> float:
         """
-        Return how long ago the current hold first blocked a waiter, at least; 0 if it never did.
+        Return a lower bound on the time since the hold first blocked a waiter; 0 if it never did.
 
         The time keeps running while the queue is empty, because waiters come and give up between
         runs.
@@ -303,8 +312,8 @@ class LockContextBuilder:
         if activity.blocked_at is not None:
             bounds_s.append(min(now - activity.blocked_at, held_s))
         if gave_up_earlier:
-            # Old revisions have no timestamps, but a response with the first waiter's revision,
-            # or a later one, came after that waiter arrived.
+            # Old revisions have no timestamps. But if an earlier run saw the first waiter's create
+            # revision, or a later one, the waiter had arrived by the time of that run.
             first_revision = min(key.create_revision for key in gave_up_earlier)
             bounds_s += [
                 min(now - prior.answered_at, held_s)
@@ -344,8 +353,8 @@ class LockContextBuilder:
         """
         Return why a lease could not be sampled, or None.
 
-        KEYS_HIDDEN (this etcd user may not see the lease's keys) is no failure for a lock's lease:
-        it only matters when looking for keyless leases.
+        KEYS_HIDDEN means that this etcd user may not see the lease's keys. That only matters when
+        looking for keyless leases, so it does not count as a failure here.
         """
         reason = self.data.unread.get(lease_id)
         return None if reason is NoSampleReason.KEYS_HIDDEN else reason
@@ -364,7 +373,7 @@ class LockContextBuilder:
         """
         Return whether the holder's key was moved to a fresh lease since an earlier run saw it.
 
-        A key that was only updated on its old lease does not count: that lease still runs out.
+        Rewriting the key on the same lease does not count, because that does not extend the hold.
         """
         if age is None or trace is None or trace.last_refresh is None:
             return False
@@ -378,7 +387,7 @@ class LockContextBuilder:
 
     def _find_leases_left_behind(self, lock: Lock, limits: Thresholds) -> LeasesLeftBehind | None:
         """
-        Count the leases abandoned by a client that takes a new lease for each write.
+        Count the leases abandoned by a client that grants a new lease for each write.
 
         These are the keyless leases with the holder's TTL and no keepalive. Returns None if the
         holder's key was not seen to change its lease, or the TTL is unknown.
@@ -392,9 +401,10 @@ class LockContextBuilder:
             return LeasesLeftBehind(
                 rewrites, watched_s, granted_s, self._unrenewed_counts[granted_s]
             )
-        # A check has no watch, so it compares with earlier runs. Other clients leave leases too: it
-        # blames no key for a usual TTL, which many share, or for more leases than its directory
-        # had rewrites.
+        # No rewrite was seen during this run, as is normal for a check, so compare with earlier
+        # runs. The leases could also belong to other clients. To avoid blaming the wrong key,
+        # require an unusually long TTL, and count no more leases than there were rewrites in the
+        # key's directory.
         if first_key.version == 1 or granted_s <= limits.max_ttl_s:
             return None
         if not self._was_moved_between_runs(lock, trace, self.hold_ages.compute_age(lock)):

@@ -1,8 +1,8 @@
 """
 Group locks that differ only in their names, so that only one per group needs to be analyzed.
 
-Nearly all locks in a large cluster have one key, on a lease of its own, and nothing happens to
-them. The grouping keys contain everything else that a rule reads about such a lock.
+In a large cluster, nearly every lock has a single key on its own lease, and does not change during
+a run. The grouping keys contain everything except the name that a rule reads about such a lock.
 tests/unit/core/rules/stories/test_rule_inputs.py fails if a rule reads anything more, and
 tests/unit/core/analysis/test_equivalence.py compares the result with analyzing every lock.
 
@@ -32,14 +32,15 @@ from lockdoctor.core.rules.renewal_evidence import (
 )
 
 MIN_LATENCY_S, MAX_LATENCY_S = 2e-5, 0.099
-"""Within this range, the latency of a single sample is rounded away and changes no evidence."""
+"""A sample's latency in this range is lost in rounding, so it does not affect any evidence."""
 
 
 def group_equivalent_locks(
     locks: Iterable[Lock], contexts: LockContextBuilder
 ) -> Iterator[list[Lock]]:
     """Partition the locks into groups that will get the same verdicts, keeping their order."""
-    # Group by hold, then split by lease. In both steps, the locks under None have no equivalent.
+    # Group by hold, then split by lease. In both steps, the key None collects the locks that must
+    # be analyzed individually.
     by_hold = _group_by_hold(locks, contexts)
     yield from ([lock] for lock in by_hold.pop(None, ()))
     for candidates in by_hold.values():
@@ -54,7 +55,7 @@ def _group_by_hold(
     """
     Group locks by everything that the rules read about them, except their names and leases.
 
-    The locks under None each need their own analysis.
+    The locks that must be analyzed individually are returned under the key None.
     """
     policy, prior_runs = contexts.data.policy, contexts.data.prior_runs
     needs_own_analysis = _SpecialCases(contexts).needs_own_analysis
@@ -67,7 +68,8 @@ def _group_by_hold(
     groups: dict[Hashable, list[Lock]] = defaultdict(list)
     for lock in locks:
         key, turns = lock.holder, contexts.turns.find(lock)
-        # Turns can change the kind of a key, which a report does not pass on to its equivalents.
+        # Short holds can turn a key of unknown kind into a lock. A report does not copy that change
+        # to its equivalent locks, so analyze such a key individually.
         if key is None or needs_own_analysis(lock, key) or (turns and lock.kind is Kind.UNKNOWN):
             groups[None].append(lock)
             continue
@@ -88,7 +90,7 @@ def _group_by_hold(
             bisect_left(revisions, key.create_revision),
             # What earlier runs know about the lock; a constant if there were none.
             prior_runs is NO_PRIOR_RUNS or _make_history_key(lock.id, key.hold, prior_runs),
-            # If the run saw a lock of its family released, it is no leader.
+            # A release in the lock's family shows that the lock is not used as a leader election.
             family if family and family.name in released else None,
         )
         groups[equivalence].append(lock)
@@ -96,14 +98,14 @@ def _group_by_hold(
 
 
 class _SpecialCases:
-    """Finds the locks about which the run knows more than a grouping key can express."""
+    """Finds the locks that must be analyzed individually, because the run knows more about them."""
 
     def __init__(self, contexts: LockContextBuilder) -> None:
         """Collect the leases and the lock names that rule out sharing an analysis."""
         data, prior_runs = contexts.data, contexts.data.prior_runs
         contended = (lock for _, last in data.locks.values() for lock in last if lock.waiters)
-        # Leases that are in a queue with waiters, gave up waiting, are unread, or have a known
-        # creator.
+        # Leases that are in a queue with waiters, gave up waiting, could not be sampled, or whose
+        # creating goroutine is known.
         self._leases = {key.lease_id for lock in contended for key in lock.keys}
         self._leases.update(contexts.abandoned_queues, data.unread, data.creators)
         # Locks with watch events, with previous holds in old revisions, or once force-released.
@@ -120,7 +122,7 @@ class _SpecialCases:
         self._names.update(finding.lock.name for finding in followed if finding.lock)
         with_waits = (*data.earlier_waiters, *prior_runs.queued_since, *data.awaited_readers)
         self._names.update(hold.key.rpartition(b"/")[0] for hold in with_waits)
-        # A session that was queued for one of those locks may be stuck while it holds another.
+        # A session that queued for one of those locks may hold another lock while it is stuck.
         self._leases.update(key.lease_id for keys in data.earlier_waiters.values() for key in keys)
         self._leases.update(*prior_runs.queued_since.values())
         with_give_ups = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
@@ -150,7 +152,8 @@ def _make_history_key(lock: LockId, hold: Hold, prior_runs: PriorRuns) -> Hashab
         prior_runs.blocking_since.get(hold),
         hold in prior_runs.reported,
         id(record),
-        record and lock in record.locks and lock,  # recurrences are counted by its name
+        # The count of recurrences depends on the lock's own name, if the record contains it.
+        record and lock in record.locks and lock,
     )
 
 
@@ -158,9 +161,9 @@ def _group_by_lease(locks: list[Lock], contexts: LockContextBuilder) -> dict[Has
     """
     Split locks with equivalent holds by what their lease samples prove.
 
-    Those under None each need their own analysis.
+    The locks that must be analyzed individually are returned under the key None.
     """
-    # These locks have the same age bounds and limits, so the first stands for all.
+    # These locks have the same age bounds and limits, so compute those from the first lock.
     data, age = contexts.data, contexts.hold_ages.compute_age(locks[0])
     held_since = contexts.prefix.latest.asked_at - (age.at_least_s if age else 0.0)
     thresholds = data.policy.thresholds_for(locks[0].name)
@@ -177,7 +180,8 @@ def _group_by_lease(locks: list[Lock], contexts: LockContextBuilder) -> dict[Has
         if sample_key is None or sample_key not in by_sample:
             trace = data.traces.get(lease_id)
             trace_key = _make_trace_key(trace, held_since, renewal_count)
-            # The verdict on a stuck hold without keepalives says when its own lease expires.
+            # The verdict on a stuck hold without keepalives includes the time at which its lease
+            # expires. That differs for each lock, so these cannot be grouped.
             is_unrenewed = may_be_stuck and trace and not trace.renewals
             if trace and is_unrenewed and (trace.granted_ttl_s or 0) > SLOW_EXPIRY_S:
                 trace_key = None
@@ -222,6 +226,6 @@ def _make_trace_key(trace: RenewalTrace | None, held_since: float, renewal_count
     ):
         return None
     renewals = trace.renewals and (describe_renewals(trace), trace.renewals_since(held_since))
-    # What an undetermined verdict would say about this lease, if it came to that.
+    # The explanation that this lease would get if its verdict were undetermined.
     unproven = explain_unproven_renewals(trace, needed_window_s(last, renewal_count))
     return last.granted_ttl_s, last.raft_term, renewals, trace.unconfirmed, unproven

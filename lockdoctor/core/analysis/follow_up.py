@@ -1,10 +1,10 @@
 """
-Reuse what recent runs proved, so that nobody waits twice for the same keepalive.
+Reuse the evidence from recent runs, so that `revoke` after `scan` need not wait for keepalives.
 
-A *follow-up* takes one sample of each lease. If an earlier run saw the same hold kept alive, and
-this sample shows that its next keepalive is not overdue, the hold is decided. Any other is sampled
-as usual. Only samples and observations come from earlier runs, never a verdict: the usual rules
-judge them again, under this run's settings.
+A *follow-up* run takes one sample of each lease. A hold needs no more samples if an earlier run saw
+it kept alive, and this sample shows that its next keepalive is not overdue. All other holds are
+sampled as usual. Only samples and observations are reused, never verdicts: the usual rules are
+applied again, with this run's settings.
 """
 
 from __future__ import annotations
@@ -34,19 +34,24 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.session_context import SessionContext
 
 MIN_STILL_ALIVE = 0.9
-"""The share of the sessions once kept alive that must not be overdue, or they are sampled anew."""
+"""The fraction of previously kept-alive sessions that must still be alive to skip resampling."""
 
 MAX_FOLDED_SAMPLES, MAX_STORED_SAMPLES = 4, 120
-"""The history keeps a series up to the first length anyway. Longer ones are cut to the second."""
+"""
+Limits on the length of a lease's sample series in `RunFacts.samples`.
+
+A series of up to MAX_FOLDED_SAMPLES is not stored there, because the history keeps that many
+anyway. A longer series is cut to its last MAX_STORED_SAMPLES.
+"""
 
 MAX_RELEASED_NAMES = 200
-"""How many released locks a run stores by name. A program can use a new name for each job."""
+"""The maximum number of released locks whose names a run stores. Each job may use a new name."""
 
 RESTORED_TERM = 2
-"""The raft term of a cluster after its first election, which a restored one starts over with."""
+"""The raft term after a cluster's first election. A restored cluster starts again at this term."""
 
 SAME_SAMPLE_S = 1e-3
-"""Two stored copies of a sample differ by less than this, from rounding."""
+"""Two stored copies of the same sample can have times that differ by this much, due to rounding."""
 
 
 def adds_options(
@@ -55,7 +60,8 @@ def adds_options(
     """
     Return whether a scan has a limit or a process source that no recent scan had.
 
-    Any other scan is a repetition, which is how people confirm that a restart has helped.
+    Such a scan may reuse earlier evidence. A scan that adds nothing must sample again, because
+    people repeat a scan to confirm that a restart has helped.
     """
     tried = (run.facts.options for run in recent if run.prefixes == prefixes)
     return bool(recent and options.difference(*tried))
@@ -64,24 +70,32 @@ def adds_options(
 def shows_more(
     views: frozenset[str], prefixes: tuple[bytes, ...], recent: Sequence[RecentRun]
 ) -> bool:
-    """Return whether a scan adds a flag such as --all to the last, and can repeat its findings."""
+    """
+    Return whether a scan only needs to show more of the previous scan's results.
+
+    That is the case if it adds a flag such as --all, and the previous findings can be reused.
+    """
     last = next((run.facts for run in recent if run.prefixes == prefixes), None)
     return last is not None and last.is_repeatable and bool(views - last.views)
 
 
 def list_released(prefixes: tuple[bytes, ...], recent: Sequence[RecentRun]) -> dict[bytes, bool]:
-    """Return the locks that scans of these prefixes saw released, and if the TTL was long."""
+    """Map each lock that scans of these prefixes saw released to whether its TTL was too long."""
     scans = (run.facts for run in reversed(recent) if run.prefixes == prefixes)
     return {name: name in facts.long_ttl for facts in scans for name in facts.released}
 
 
 def find_log_continuous_since(raft_index: int | None, recent: Sequence[RecentRun]) -> float | None:
     """
-    Return since when the raft log is known to have only grown; infinity if no run shows that.
+    Return the time since which the cluster is known not to have been restored from a snapshot.
 
-    None means that it is shorter than it was. A snapshot restore can keep the cluster ID, the
-    revision and the raft term, and it resets every TTL as a keepalive does. Only the log starts
-    over. A member that lags far behind looks the same, which just costs new samples.
+    A restore can keep the cluster ID, the revision and the raft term, and it resets every TTL,
+    which looks like a keepalive. The only sign is that the raft log starts over. A member that lags
+    far behind looks the same, but the only cost of that mistake is sampling again.
+
+    Returns:
+        None if the raft log is shorter than in a recent run. Infinity if there is no raft index to
+            compare.
     """
     known = [(run.started_at, index) for run in recent if (index := run.facts.raft_index)]
     if raft_index is None or not known:
@@ -92,13 +106,18 @@ def find_log_continuous_since(raft_index: int | None, recent: Sequence[RecentRun
 def restore_samples(
     stored: Mapping[LeaseId, Sequence[Sample]], recent: Sequence[RecentRun]
 ) -> Mapping[LeaseId, Sequence[Sample]]:
-    """Return the history's samples, with each lease's last full series in place of its two ends."""
+    """
+    Return the stored samples, with the full series from recent runs merged back in.
+
+    The history normally keeps only the ends of a series, which is too little to show a TTL history.
+    """
     samples = dict(stored)
     latest = dict(item for run in reversed(recent) for item in run.facts.samples.items())
     for lease_id, series in latest.items():
         known = samples.get(lease_id, ())
         since_at, until_at = series[0].asked_at - SAME_SAMPLE_S, series[-1].asked_at + SAME_SAMPLE_S
-        # The history drops the samples from before a lease ID was granted again.
+        # If a lease ID was granted again, the history has dropped the old lease's samples. Do not
+        # bring them back.
         if known and known[0].asked_at <= until_at:
             before = (sample for sample in known if sample.asked_at < since_at)
             after = (sample for sample in known if sample.asked_at > until_at)
@@ -108,7 +127,7 @@ def restore_samples(
 
 def find_follow_up(data: ScanData, continuous_since: float) -> FollowUp:
     """
-    Return what a run need not wait for, given its first sample of each lease.
+    Return the evidence that a run can reuse, given its first sample of each lease.
 
     Args:
         continuous_since: Since when the cluster is known not to have been restored.
@@ -122,13 +141,14 @@ def find_follow_up(data: ScanData, continuous_since: float) -> FollowUp:
         ):
             hold = lock.holder.hold
             holds[hold] = data.recent_facts.get(hold) or HoldFacts(hold=hold, gave_up=0)
-            # Behind a holder that has exited, no waiter's keepalive changes the verdict.
+            # If the holder has exited, the waiters' keepalives cannot change the verdict.
             leases.update(
                 key.lease_id
                 for key in lock.keys
                 if lock.holder.lease_id in exited or _is_alive(key.lease_id, data)
             )
-    if data.sessions.was_listed:  # then this run decides itself which locks leak sessions
+    # This run listed the leases, so it can work out for itself which locks leak sessions.
+    if data.sessions.was_listed:
         holds = {hold: replace(seen, leaks_sessions=False) for hold, seen in holds.items()}
     settles_sessions = any(run.facts.sessions for run in recent) and _are_sessions_decided(data)
     return FollowUp(
@@ -148,7 +168,8 @@ def _are_sessions_decided(data: ScanData) -> bool:
     proven = sum(
         bool(_trace_before_run(session.trace.lease_id, data).renewals) for session in alive
     )
-    # The first overdue keepalives may be those of a process that has stopped.
+    # Count the sessions that were kept alive, but are now overdue. Their process may have stopped,
+    # in which case more will follow and the sessions must be sampled again.
     stopped = sum(
         not (context.is_alive or context.trace.is_gone or context.trace.has_client_exited)
         for context in contexts
@@ -160,17 +181,18 @@ def _are_sessions_decided(data: ScanData) -> bool:
     if _may_pass_idle_limit(alive, limits.max_idle_session_s, data.window_s):
         return False
     if proven >= MIN_NEW_SESSIONS and first_evidence(verdicts, SessionsGrew):
-        return True  # the newest sessions only add to a growth that is known
+        return True  # Growth is already proven, and the newest sessions could only add to it.
     possible = len(alive) - _count_left_to_expire(contexts, data.window_s)
     return possible - proven < MIN_NEW_SESSIONS and not proven < limits.pile_up <= possible
 
 
 def _count_left_to_expire(contexts: Sequence[SessionContext], window_s: float) -> int:
     """
-    Count the young leases whose keepalive is not worth a second wait, like python-etcd3's.
+    Count the young keyless leases that are not worth waiting for, such as python-etcd3's leftovers.
 
-    Of the leases with their TTL, more ran down unrenewed than were kept alive. Or none was kept
-    alive, and a keepalive would take longer than the window.
+    A lease counts if, among the leases with the same TTL, more are expiring without a renewal than
+    are kept alive. It also counts if none of them is kept alive, and the window is too short to see
+    a keepalive.
     """
     kept = Counter(context.trace.granted_ttl_s for context in contexts if context.trace.renewals)
     unrenewed = [context for context in contexts if not context.trace.renewals]
@@ -194,12 +216,13 @@ def _may_pass_idle_limit(
 
 
 def _is_hold_proven(lock: Lock, data: ScanData, continuous_since: float) -> bool:
-    """Return whether a recent run saw this hold kept alive, and it has enough keepalives by now."""
+    """Return whether a recent run saw this hold kept alive, and enough keepalives are proven."""
     lease_id = lock.keys[0].lease_id
     held_since = find_aging_since(lock, data.prior_runs, math.inf)
     if held_since > data.started_at or not _is_alive(lease_id, data):
         return False
-    # Its process has exited, so only a new keepalive shows that another has taken it over.
+    # The holder's process has exited. Only a later keepalive would show that another process has
+    # taken over the lease.
     exited_at = data.exited_at.get(lease_id)
     if exited_at is not None and not data.traces[lease_id].may_be_renewed_since(exited_at):
         return False
@@ -207,7 +230,9 @@ def _is_hold_proven(lock: Lock, data: ScanData, continuous_since: float) -> bool
     earlier = _trace_before_run(lease_id, data)
     since = max(held_since, data.started_at - REUSED_FOR_S)
     if data.cluster.raft_term <= RESTORED_TERM:
-        # That the lease has outlived an old proof may be the work of a restore.
+        # At such a low term, the cluster may have been restored, which would also explain why the
+        # lease has survived. So accept only a keepalive within the last TTL, or from the period in
+        # which a restore is ruled out.
         since = max(since, min(continuous_since, data.started_at - (earlier.granted_ttl_s or 0)))
     if not earlier.renewals_since(since):
         return False
@@ -226,7 +251,8 @@ def _trace_before_run(lease_id: LeaseId, data: ScanData) -> RenewalTrace:
     """
     Return what the earlier samples of a lease prove, in the current raft term.
 
-    A new etcd leader resets every TTL, so a full one then says nothing about the client.
+    Earlier terms are ignored because a new etcd leader resets every TTL. After that, a high TTL
+    does not show that the client is still alive.
     """
     samples = data.samples[lease_id]
     term = samples[-1].raft_term
@@ -239,7 +265,7 @@ def _trace_before_run(lease_id: LeaseId, data: ScanData) -> RenewalTrace:
 
 
 def repeat_lock_facts(reports: Iterable[LockReport], follow_up: FollowUp) -> Iterable[LockReport]:
-    """Return the reports, with what a recent run knew about each leak's sessions and family."""
+    """Add recent runs' facts to each leak: whether it leaks sessions, and its family's releases."""
 
     def add_facts(report: LockReport) -> LockReport:
         facts = follow_up.holds.get(report.lock.holder.hold) if report.lock.holder else None
@@ -257,7 +283,7 @@ def repeat_lock_facts(reports: Iterable[LockReport], follow_up: FollowUp) -> Ite
 def describe_reuse(
     locks: Sequence[LockReport], leaks: Collection[Verdict], data: ScanData
 ) -> Iterator[SamplesReused]:
-    """Yield a note that dates what the report repeats; nothing if the run saw all of it itself."""
+    """Yield a note that says when the reused evidence was gathered; nothing if none was reused."""
     follow_up, recent = data.prior_runs.follow_up, data.prior_runs.recent
     holders = (lock.holder for lock in expand_locks(locks)) if follow_up.holds else ()
     reused = {
@@ -267,7 +293,8 @@ def describe_reuse(
         if (trace := data.traces[holder.lease_id]).increases
         if not trace.renewals_since(data.started_at)
     }
-    # The oldest fact dates them all. Samples that only checks took belong to no recent run.
+    # Collect when each piece of evidence was sampled; the note gives the oldest period. Samples
+    # that were taken by checks are not part of any recent run.
     sampled = [_find_sampling_span(trace, data) for trace in reused.values()]
     size = None
     if listed := next((run for run in recent if run.facts.sessions), None):
@@ -307,8 +334,9 @@ def _find_sampling_span(trace: RenewalTrace, data: ScanData) -> tuple[float, flo
 
 
 def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -> RunFacts:
-    """Return what the commands that follow this run will repeat."""
-    # Only behind a holder that was the same all along are the give-ups known to be its own.
+    """Return the facts from this run that follow-up commands can reuse."""
+    # Use only holds that lasted the whole run. If the holder changed, the waiters may have given up
+    # behind the previous holder.
     holders = (lock.holder for first, _ in data.locks.values() for lock in first)
     sampled = {holder.hold: holder.lease_id for holder in holders if holder}
     holds = (
@@ -335,7 +363,9 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
             (lasting if is_held else passing).add(lock.lock.name)
     return RunFacts(
         options=options,
-        # A note can repeat a long TTL, but only a lasting finding keeps the exit status the same.
+        # A follow-up can miss a lock that is no longer held. It can still mention that lock's long
+        # TTL in a note, but a note does not affect the exit status. So there must also be a finding
+        # on a hold that lasted the whole run.
         is_repeatable=passing.issubset(long_ttl) and (bool(lasting) or not passing),
         released=tuple(lock.lock.name for lock in released),
         long_ttl=long_ttl,

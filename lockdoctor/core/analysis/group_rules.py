@@ -23,7 +23,7 @@ from lockdoctor.core.rules.renewal_evidence import is_renewed
 from lockdoctor.core.rules.session_rules import build_leases_verdict
 
 MIN_ARRIVALS = 5
-"""How many locks of a family must be acquired after its first ones to make a pile-up."""
+"""How many more locks a family must acquire after its first burst to count as a pile-up."""
 
 MIN_BURSTS = 3
 """How many separate bursts the locks must arrive in. Fewer could be a service starting up."""
@@ -35,7 +35,11 @@ MIN_KEPT_ALIVE = 3
 """The minimum number of piled-up locks whose keepalives are proven."""
 
 MIN_REGISTRATIONS = 3
-"""How many keys make a duplicate. Two can be a restarted process whose old lease is still alive."""
+"""
+How many keys with one address count as duplicates.
+
+Two could be a process that has restarted, and whose old lease has not expired yet.
+"""
 
 _NOT_CLEARED = frozenset({VerdictKind.SUSPECTED_LEAK, VerdictKind.UNDETERMINED})
 
@@ -62,29 +66,30 @@ def detect_lock_pile_ups(
     """
     Find families of locks that grow while none of their locks is released.
 
-    A family is the locks whose names differ only in an ID, such as /orders/17 and /orders/18. Its
-    locks must have arrived in several bursts (groups of arrivals within BURST_S), because one or
-    two bursts could be a service starting up.
+    A family is a set of locks whose names differ only in an ID, such as /orders/17 and /orders/18.
+    Its locks must have arrived in several bursts (groups of arrivals within BURST_S), because one
+    or two bursts could be a service starting up.
 
     Returns:
         One verdict per family, and the reports. A lock in a pile-up is no longer a finding of its
             own, unless it blocks others or is likely leaked.
     """
-    # Only a hold whose age has an upper bound counts as an arrival. A first scan finds none.
+    # A hold counts as an arrival only if its age has an upper bound. Holds that already existed
+    # when the first scan began have none.
     has_dated_hold = any(report.age and report.age.at_most_s is not None for report in reports)
     uncleared = list(_find_uncleared_locks(reports, data)) if has_dated_hold or data.cached else []
     if _count_bursts({lock.since_at for lock in uncleared}) < MIN_BURSTS:
-        return [], list(reports)  # spares the costly grouping by name
+        return [], list(reports)  # skip the expensive grouping by name
     families: dict[LockId, list[_UnclearedLock]] = defaultdict(list)
     for candidate in uncleared:
         families[family_of(candidate.lock_id)].append(candidate)
-    # A single hold that ends during the run shows that the family's locks are not just piling up.
+    # If any of a family's holds ended during the run, its locks are not just piling up.
     for report in reports:
         if report.is_released or report.activity.ends:
             families.pop(family_of(report.lock.id), None)
     verdicts, piled_up = [], set[Hold]()
     for family, members in families.items():
-        # Holds from before the family's last release say nothing about a leak since then.
+        # Count only the holds that began after the family's last recorded hold ended.
         record = data.prior_runs.records.get(family)
         pile = [lock for lock in members if not record or lock.since_at > record.last_ended_at]
         if evidence := _measure_pile_up(family, pile, data.ended_at):
@@ -120,8 +125,7 @@ def _find_uncleared_locks(
     # Add the locks that a check skipped because their verdict is cached.
     for key, cached in data.cached.skipped if data.cached else ():
         if cached.kind is Kind.LOCK and cached.verdict is VerdictKind.SUSPECTED_LEAK:
-            # Go's Mutex is the only lock recipe that is cached. Its keys are `<lock name>/<lease
-            # ID>`.
+            # Go's Mutex is the only cached lock recipe. Its keys are `<lock name>/<lease ID>`.
             lock_id = LockId(key.key.rpartition(b"/")[0], Recipe.GO_MUTEX)
             yield _UnclearedLock(
                 cached.held_since, cached.not_before, lock_id, key, is_kept_alive=True
@@ -144,8 +148,9 @@ def _measure_pile_up(
     if sum(lock.is_kept_alive for lock in pile) < MIN_KEPT_ALIVE:
         return None
     first_at = min(lock.since_at for lock in pile)
-    # The first burst is the baseline; only the locks after it count as growth. A lock that may be
-    # of any age is none either: earlier runs may have scanned another prefix.
+    # The first burst is the baseline, and only later locks count as growth. A lock whose age has no
+    # upper bound does not count either: it may be old, and only look new because earlier runs
+    # scanned another prefix.
     arrivals = [
         lock for lock in pile if lock.since_at - first_at >= BURST_S and lock.not_before > -math.inf
     ]
@@ -177,8 +182,8 @@ def detect_duplicate_registrations(
     """
     Yield a verdict for each address that is registered repeatedly in one directory.
 
-    Only keys that are kept alive count. A process in a crash loop leaves duplicates too, but nobody
-    renews those.
+    Only keys that are kept alive count. A process in a crash loop also leaves duplicates, but their
+    leases are not renewed.
     """
     # (directory, value) -> one key per lease. Duplicates have the same value on different leases.
     keys_by_value: dict[tuple[bytes, bytes], dict[LeaseId, LockKey]] = defaultdict(dict)
@@ -203,8 +208,8 @@ def extract_process_address(value: bytes) -> str | None:
     """
     Return the IP address and port in a registration's value, if they identify one process.
 
-    Host names (of a load balancer, say), wildcard and loopback addresses do not: all replicas may
-    register the same one.
+    Return None for a host name (which could be a load balancer), a wildcard address or a loopback
+    address, because every replica may register the same one.
     """
     match = _ADDRESS.search(value)
     if match is None:

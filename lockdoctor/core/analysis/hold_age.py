@@ -23,8 +23,10 @@ from lockdoctor.core.locks.recipes.pattern import looks_like_lease_id
 
 MAX_NEW_HOLD_AGE_S = 300.0
 """
-How long a hold that began during the run counts as new. A new hold can show that the lock changes
-hands; after this time, its age decides.
+How long a hold that began during the run counts as new.
+
+A new hold can be evidence that the lock is changing hands. After this time, it is classified by its
+age like any other hold.
 """
 
 
@@ -53,7 +55,7 @@ class HoldAgeCalculator:
         return ends
 
     def find_holder_at_start(self, lock: Lock) -> LockKey | None:
-        """Return the current holder's key from the first snapshot; None if it did not hold then."""
+        """Return the holder's key as of the first snapshot; None if it was not the holder then."""
         if self.last_locks is self.first_locks:  # the keys were read only once
             return lock.holder
         first_lock = self._first_by_id.get(lock.id)
@@ -73,7 +75,8 @@ class HoldAgeCalculator:
         sightings = prior_runs.holds.get(key.hold)
         if sightings is None:
             return False
-        # Look for a time after that sighting at which the key's last write was still to come.
+        # The key was rewritten if, after it was first seen, the cluster was still at a revision
+        # before the key's last write.
         return any(
             prior.answered_at >= sightings.first_answered_at and prior.revision < key.mod_revision
             for prior in prior_runs.revision_times
@@ -81,7 +84,7 @@ class HoldAgeCalculator:
 
     def is_new(self, lock: Lock) -> bool:
         """Return whether the hold began during the run, less than MAX_NEW_HOLD_AGE_S ago."""
-        if self.find_holder_at_start(lock) is not None:  # the current holder held it already
+        if self.find_holder_at_start(lock) is not None:  # the hold predates the run
             return False
         began = self._find_beginning(lock.holder, lock) if lock.holder else None
         # If the watch missed the beginning, the hold counts as new.
@@ -113,19 +116,19 @@ class HoldAgeCalculator:
         return HoldAge(
             at_least_s=at_least_s,
             at_most_s=at_most_s,
-            # A guess, not a bound: the revisions since the key's creation, at the current write
-            # rate.
+            # Only an estimate: the revisions since the key's creation, divided by the write rate.
             estimated_s=self.write_rate.age_s(lock.holder.create_revision),
             claimed_s=self.data.ended_at - written_at if written_at is not None else None,
         )
 
     def measure_key_age_s(self, key: LockKey, lock: Lock) -> float:
-        """Return how long a key has existed, at least; 0 if it is new and the watch missed it."""
+        """Return a lower bound on a key's age; 0 if the key is new and the watch missed it."""
         # The keys were read twice, and this one was created in between.
         if self.last_locks is not self.first_locks and key.hold not in self._first_keys_by_hold:
             created_at = self.activity.for_lock(lock).joined_at.get(key.hold)
             return 0.0 if created_at is None else max(0.0, self.prefix.latest.asked_at - created_at)
-        # The key was in the first snapshot. Only its existence matters here, not whether it held.
+        # The key was in the first snapshot. Only its existence matters here, not whether it was the
+        # holder.
         times = self._collect_times(key, lock, held_throughout=True)
         return min_key_age_s(times, self.data.prior_runs)
 
@@ -153,21 +156,22 @@ class HoldAgeCalculator:
             can_wait=self.can_have_waited(key, lock),
             was_elsewhere=not held_throughout and self._was_in_other_lock(key, lock),
             began_at=began.seen_at if began else None,
-            # The watch reports a beginning late, so `began_at` is the latest time and this the
-            # earliest.
+            # Watch events arrive with a delay, so the hold began between this time and `began_at`.
             began_after=self._find_last_time_before(began.revision) if began else -math.inf,
         )
 
     def _was_in_other_lock(self, key: LockKey, lock: Lock) -> bool:
-        """Return whether the first snapshot had the key, but as part of another lock."""
+        """Return whether the first snapshot contained the key, but as part of another lock."""
         return lock.id not in self._first_by_id and key.hold in self._first_keys_by_hold
 
     def _find_beginning(self, key: LockKey, lock: Lock) -> HoldStart | None:
         """Return when and at which revision the hold began, if the watch saw that."""
-        # It may have waited until the last older key went. If it was the oldest from the start,
-        # the older keys in its directory are no part of its queue.
+        # This hand-made key may be part of a queue, and became the oldest key during the run. Its
+        # hold then began when the last older key was deleted. (If it was the oldest from the start,
+        # the older keys in its directory are not part of its queue.)
         if lock.seniority is Seniority.OLDEST and self.find_holder_at_start(lock) is None:
-            if self.activity.idle.has_gap:  # that key may have gone while the watch missed events
+            # The watch may have missed the deletion of the last older key.
+            if self.activity.idle.has_gap:
                 return None
             handovers = (
                 HoldStart(end.seen_at, end.revision)
@@ -190,8 +194,10 @@ class HoldAgeCalculator:
         """
         Return whether a key may have waited in a queue, and so be older than its hold.
 
-        A key that ends in a lease ID may have, whatever its recipe: the keys ahead of it are gone.
-        So may the oldest key of a possible queue. A later one has no hold, and goes by its own age.
+        That is possible for any key that ends in a lease ID, whatever its recipe: it may have been
+        behind keys that are now gone. It is also possible for the oldest of several hand-made keys
+        that may form a queue. The newer keys of such a queue have no known hold, so their age is
+        simply the age of the key.
         """
         if lock.seniority is not Seniority.NONE:
             return lock.seniority is Seniority.OLDEST

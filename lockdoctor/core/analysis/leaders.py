@@ -72,7 +72,7 @@ class _OwnershipTracker:
         self._cached_holds = cached_holds
 
     def apply_snapshot(self, snapshot: KeySnapshot, current: Iterable[Lock]) -> None:
-        """Extend the periods of keys in a snapshot, close those of missing keys, open new ones."""
+        """Apply a snapshot: extend the periods of its keys, close missing ones, open new ones."""
         # Keys with a cached verdict exist, but were removed from the snapshot.
         present = {key.hold for key in snapshot.keys}.union(self._cached_holds)
         for hold, period in list(self.open_periods.items()):
@@ -80,14 +80,15 @@ class _OwnershipTracker:
                 self.open_periods[hold] = replace(
                     period, last_at=max(period.last_at, snapshot.asked_at)
                 )
-            elif hold.create_revision <= snapshot.revision:  # else it is newer than the snapshot
+            # A key that is newer than the snapshot is missing from it without having ended.
+            elif hold.create_revision <= snapshot.revision:
                 self.ended.append(
                     replace(self.open_periods.pop(hold), ended_at=snapshot.answered_at)
                 )
         for lock in current:
             # Every key of a registration counts; in an election, only the leader does.
             owners = lock.contenders if lock.kind is Kind.REGISTRATION else lock.owners
-            # Behind a foreign holder, none of the lock's own keys holds it.
+            # If another lock's key blocks the queue, none of this lock's own keys is the holder.
             for key in () if lock.foreign_holder else owners:
                 self._open_period(lock, key, snapshot.asked_at)
 
@@ -115,7 +116,7 @@ class _OwnershipTracker:
         for event in events:
             at = event.seen_at
             for move, queue, key, _ in apply_event(queues, event):
-                # The key became the holder, either at once or after waiting.
+                # The key became the holder, either immediately or after waiting.
                 if move in {Move.TOOK, Move.MOVED_UP}:
                     if queue not in lock_by_queue:
                         # The queue is not a known election or registration, so classify its key.
@@ -137,7 +138,8 @@ class _OwnershipTracker:
         is_tracked = lock.kind in HELD_BY_DESIGN and lock.queue_is_whole
         if is_tracked and key.has_lease and key.hold not in self.open_periods:
             product_key = self._policy.recipes.product_key(lock, key)
-            # Some locks have a registration's layout, and their unlocks are no loss of a service.
+            # Some locks have the same key layout as a registration. Track only keys that really
+            # look like a service, or every unlock would be reported as a service going away.
             is_known = product_key or lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
             if lock.kind is Kind.REGISTRATION and not (is_known or looks_like_registration(key)):
                 return
@@ -164,7 +166,7 @@ def add_missing_leaders(
     """
     missing = _build_no_leader_reports(reports, data)
     if missing:
-        # These elections are named after their leader key, so that key exists if they have a
+        # Each of these elections is named after its leader key. If that key exists, it has a
         # leader.
         has_leader = {key.key for prefix in data.prefixes for key in prefix.latest.keys}
         # A leader that left only moments ago may be a normal handover.
@@ -192,8 +194,8 @@ def _build_no_leader_reports(
     """
     Build a no-leader report for each election with live candidates, by election name.
 
-    In products such as Patroni, each candidate registers a member key, from which the name of the
-    leader key follows. The caller discards the elections that do have a leader.
+    In products such as Patroni, each candidate registers a member key, and the name of the leader
+    key can be derived from it. The caller discards the elections that do have a leader.
     """
     registry, elections = data.policy.recipes, {}
     # The number of live candidates by (leader key, product name, scanned prefix).
@@ -210,7 +212,7 @@ def _build_no_leader_reports(
         # A leader key outside the scanned prefix was not read, so it may well exist.
         if election_recipe is None or not name.startswith(prefix):
             continue
-        # A lock without any keys stands in for the missing leader.
+        # There is no leader key, so attach the verdict to a lock without keys.
         lock = build_released_lock(QueueId(name, election_recipe.recipe), data.policy)
         vacancy = NoLeader(candidate_count, _describe_consequence(lock, election_recipe, data))
         verdict = Verdict(

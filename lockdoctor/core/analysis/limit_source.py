@@ -1,4 +1,4 @@
-"""Find the setting that gives a lock its hold limit, and the limit that lost to it."""
+"""Find the setting that gives a lock its hold limit, and any limit that it overrides."""
 
 from __future__ import annotations
 
@@ -10,8 +10,9 @@ def find_limit_source(policy: Policy, name: bytes) -> LimitSource | None:
     """
     Return which setting gives a lock its hold limit; None if it has no limit.
 
-    It names the longest limit that lost, since by that one the hold may be healthy. A table's
-    shorter limit is left out if it lost to another table: that is what a [[lock]] is for.
+    The result also names the longest overridden limit, because the hold may be healthy by that
+    limit. A shorter limit in a less specific table is not mentioned, because overriding such a
+    limit is the purpose of a [[lock]] table.
     """
     settings = policy.settings_for(name)
     limit_s = settings.thresholds.configured_limit_s
@@ -25,7 +26,8 @@ def find_limit_source(policy: Policy, name: bytes) -> LimitSource | None:
     flag = "--max-hold" if "max_hold_s" in policy.overrides else "--critical-hold"
     flag_s = Thresholds(**policy.overrides).configured_limit_s
     flags = [] if flag_s is None else [(flag, flag_s)]
-    # The most specific table competes with the flag. The others matter only if they allow more.
+    # The limit comes from the most specific table or from the flag. Less specific tables are worth
+    # mentioning only if their limit is at least as long.
     candidates = [*tables[:1], *flags, *(table for table in tables[1:] if table[1] >= limit_s)]
     winner = next((setting for setting, own_s in candidates if own_s == limit_s), None)
     if winner is None:

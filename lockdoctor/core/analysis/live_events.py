@@ -80,11 +80,11 @@ class LockEvent(Struct, frozen=True, kw_only=True):
     """The key whose position in the queue changed."""
     lease_id: LeaseId = NO_LEASE
     held_s: float | None = None
-    """For a hold that ended: how long it lasted, at least."""
+    """For a hold that ended: a lower bound on how long it lasted."""
     has_expired: bool = False
-    """For a waiter that left: its lease expired, so it did not choose to."""
+    """For a waiter that left the queue: whether it left because its lease expired."""
     waited_s: float | None = None
-    """For a waiter that acquired the lock or gave up: how long it waited, at least."""
+    """For a waiter that acquired the lock or gave up: a lower bound on how long it waited."""
     change: ClusterChange | None = None
     """For a cluster event: the change of leader, the ended registrations, or the disruption."""
 
@@ -101,7 +101,7 @@ class ScanHealth(Struct, frozen=True, kw_only=True):
     lag_s: float = 0.0
     """The time since that confirmation."""
     error: str | None = None
-    """A message that says why etcd cannot be read now; None while it can."""
+    """Why etcd cannot be read at the moment; None if it can."""
 
 
 class LiveState(Struct, frozen=True, kw_only=True):
@@ -109,7 +109,7 @@ class LiveState(Struct, frozen=True, kw_only=True):
 
     at: float
     report: Report | None
-    """None until the first report is ready. While etcd cannot be read, the last report."""
+    """The latest report, which is stale while etcd cannot be read; None until one is ready."""
     events: tuple[LockEvent, ...] = ()
     """The events since the previous state."""
     health: ScanHealth
@@ -206,7 +206,7 @@ def _build_event(
     sightings: KeySightings | None,
 ) -> LockEvent:
     """Build a LockEvent. Its duration counts from when an earlier run saw the key, if one did."""
-    # Only a holder's move is ENDED. lasted_s is how long the key was seen holding or waiting.
+    # Only a holder's move can be ENDED. `lasted_s` is how long the key was seen holding or waiting.
     was_holder, lasted_s = move.move is Move.ENDED, move.lasted_s
     if sightings is not None and lasted_s is not None:
         # When an earlier run first saw the key as the holder, or first saw it at all.
@@ -244,8 +244,8 @@ class ChangeEventEmitter:
                     # A change's JSON name is also the value of its event kind.
                     kind=EventKind(change.json_name()),
                     key=change.before.key if isinstance(change, LeaderEnded) else b"",
-                    # `effects` counts the changes listed after it in a report, but an event stands
-                    # alone.
+                    # `effects` counts the related changes that follow this one in a report. An
+                    # event is shown on its own, so reset the count.
                     change=replace(change, effects=0) if isinstance(change, Disruption) else change,
                 )
 
@@ -256,6 +256,6 @@ def _is_complete(change: ClusterChange, now: float) -> bool:
         # A new raft term is never emitted here, because it gets a LEADER_CHANGED event.
         return change.kind is not DisruptionKind.NEW_TERM
     has_successor = isinstance(change, LeaderEnded) and change.next is not None
-    # Without a successor, wait: the leases of clients that stopped together expire at different
-    # times.
+    # If there is no successor, wait for more changes. Clients that stopped at the same moment have
+    # leases that expire at different times.
     return has_successor or now - change.by_at > SIMULTANEOUS_WITHIN_S

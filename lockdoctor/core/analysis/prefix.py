@@ -27,10 +27,10 @@ _COVERAGE_GAP_REASONS = {
 }
 
 MAX_NAMED_PER_GROUP = 3
-"""How many locks of an equivalent group get their own report. No output line names more."""
+"""How many locks in a group of equivalent locks get their own report. No output names more."""
 
 MAX_PLAIN_KEYS = 10
-"""With more keys than this that have no lease and match no recipe, all of them count as data."""
+"""If more than this many keys have no lease and match no recipe, they are all treated as data."""
 
 
 class PrefixAnalyzer:
@@ -75,7 +75,7 @@ class PrefixAnalyzer:
         A queue that was only blocked by a foreign key was never held, so it is not included: its
         waiters gave up.
         """
-        # They are the same list if the keys were read only once.
+        # `last_locks` and `first_locks` are the same list if the keys were read only once.
         if self.last_locks is not self.first_locks:
             current_ids = {lock.id for lock in self.last_locks}
             held = (lock for lock in self.first_locks if not lock.foreign_holder)
@@ -89,7 +89,7 @@ class PrefixAnalyzer:
 
     def _find_transient_locks(self) -> Iterator[Lock]:
         """Yield the locks that only the watch saw: acquired and released between the snapshots."""
-        # `active` has only the queues that had watch events.
+        # `active` contains only the queues that had watch events.
         if not self.activity.active:
             return
         snapshot_queues = {queue_of(lock) for lock in chain(self.first_locks, self.last_locks)}
@@ -104,8 +104,7 @@ class PrefixAnalyzer:
         ignored = sum(lock.kind is Kind.IGNORE for lock in self.last_locks)
         if ignored:
             yield CoverageGap(what=Part.KEYS, count=ignored, why=CoverageGapReason.IGNORED)
-        # Count the skipped data in two parts: keys of a known product such as Patroni, and the
-        # rest.
+        # Count the skipped data keys separately for known products, such as Patroni, and the rest.
         product_data = self._product_data_ids if self._data_ids else frozenset()
         for lock_ids, reason in (
             (self._data_ids & product_data, CoverageGapReason.DATA_BESIDE_LOCKS),
@@ -119,7 +118,7 @@ class PrefixAnalyzer:
                 yield CoverageGap(what=Part.KEYS_WITHOUT_LEASE, count=count, why=reason)
         for event in self.prefix.events:
             if isinstance(event, WatchGap):
-                # Translate a watch's own reason into a coverage reason; pass any other through.
+                # Convert a GapReason to a coverage reason. An error message is used as it is.
                 gap = (
                     _COVERAGE_GAP_REASONS[event.why]
                     if isinstance(event.why, GapReason)
@@ -145,9 +144,9 @@ class PrefixAnalyzer:
         """
         The IDs of the "locks" that are probably plain data, and so get no verdict.
 
-        A plain key is known data, or has neither a known kind nor a lease. All of them count as
-        data if there are many, or if the whole keyspace was scanned. Otherwise only those of a
-        known product, such as Patroni, do.
+        A key is plain if it is known to be data, or has neither a known kind nor a lease. If there
+        are many plain keys, or the whole keyspace was scanned, they are all treated as data.
+        Otherwise, only those that belong to a known product such as Patroni are.
         """
         plain = [lock for lock in self.last_locks if is_plain(lock)]
         are_many = sum(len(lock.contenders) for lock in plain) > MAX_PLAIN_KEYS
@@ -156,7 +155,12 @@ class PrefixAnalyzer:
         return self._product_data_ids if plain else frozenset()
 
     def _analyze_group(self, group: list[Lock]) -> Iterator[LockReport]:
-        """Analyze one lock of an equivalent group. The first few get a report of their own."""
+        """
+        Analyze one lock of a group of equivalent locks, and yield reports for the whole group.
+
+        Without a finding, only the first few locks get their own report. The rest are listed in the
+        last report's `equivalents`.
+        """
         report = self.analyze_lock(group[0])
         if len(group) == 1:
             yield report

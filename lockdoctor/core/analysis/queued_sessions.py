@@ -1,4 +1,4 @@
-"""Gather which sessions have queued behind each current hold, under whatever keys."""
+"""Find the sessions that have queued behind each current hold, even if they used several keys."""
 
 from __future__ import annotations
 
@@ -13,7 +13,11 @@ from lockdoctor.core.rules.deadlock_rules import QueuedSessions
 
 
 def find_queued_sessions(reports: Iterable[LockReport], data: ScanData) -> QueuedSessions:
-    """Return the sessions that the keys, the watch, old revisions or the history show queued."""
+    """
+    For each blocking lock, return the sessions that queued for it, and how long each has retried.
+
+    The sessions come from the current keys, the watch, old revisions and the history.
+    """
     read_at = {prefix.prefix: prefix.latest.asked_at for prefix in data.prefixes}
     return {
         report.lock.id: _measure_retries(report, data, read_at[report.prefix])

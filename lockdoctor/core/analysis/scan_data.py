@@ -68,7 +68,7 @@ class SessionData(Struct, frozen=True, kw_only=True):
     first_listed_at: Mapping[LeaseId, float] = {}
     """When each lease first appeared in a list."""
     at_start: frozenset[LeaseId] = frozenset()
-    """The leases of the first list that may have been keyless, and any that were requested."""
+    """The possibly keyless leases in the first list, plus any that were explicitly requested."""
     was_listed: bool = True
     """Whether the leases were listed, so that the keyless ones can be counted."""
     listed: Sequence[LeaseId] = ()
@@ -76,15 +76,13 @@ class SessionData(Struct, frozen=True, kw_only=True):
     keyless: frozenset[LeaseId] = frozenset()
     """The leases that were tracked because a sample found no keys attached."""
     still_listed: Mapping[LeaseId, float] = {}
-    """
-    For leases that a sample found gone: the request time of the last list that contained them.
-    """
+    """For each lease that a sample found gone, when the last list containing it was requested."""
     in_use: frozenset[LeaseId] = frozenset()
     """The leases that have keys, but had none under the prefixes when the run began."""
     first_count: KeylessCount | None = None
-    """The keyless leases in the first list; None until all of its leases are sampled."""
+    """The number of keyless leases in the first list; None until all its leases are sampled."""
     last_listed_at: float | None = None
-    """The time of the latest list, and so of the report's count of keyless leases."""
+    """When the leases were last listed. The report's count of keyless leases is as of this time."""
 
 
 class ScanData(Struct, frozen=True, kw_only=True, dict=True):
@@ -110,7 +108,7 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     sessions: SessionData
     coverage_gaps: tuple[CoverageGap, ...]
     blocking_keys: Sequence[LockKey] = ()
-    """The plain keys that once blocked a mutex and still exist, which the snapshots dropped."""
+    """Plain keys that once blocked a mutex and still exist, but are omitted from the snapshots."""
     progress: Mapping[bytes, ProgressSample] = {}
     """The samples of the configured progress keys, by their prefix."""
     progress_pages: Mapping[str, PageSample] = {}
@@ -118,11 +116,11 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each lease's session, for the processes that were profiled."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
-    """The process that was last found behind each hold that existed when the run began."""
+    """The process last identified as the holder, for each hold that existed when the run began."""
     alive_at: Mapping[LeaseId, float] = {}
-    """When the process behind a lease was last seen running."""
+    """When the process that keeps each lease alive was last seen running."""
     exited_at: Mapping[LeaseId, float] = {}
-    """For each lease whose process has exited, when a run first found that."""
+    """For each lease whose process has exited, when a run first noticed the exit."""
     cached: CacheUpdate | None = None
     """The locks that were skipped because their verdict is cached; None if no cache is in use."""
     previous_holds: Mapping[LockId, Evidence] = {}
@@ -130,9 +128,13 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     earlier_waiters: Mapping[Hold, EarlierWaiters] = {}
     """The waiters that gave up behind each hold before the run, as far as old revisions show."""
     confirmed_waits: frozenset[tuple[Hold, LeaseId]] = frozenset()
-    """The sessions of `PriorRuns.queued_since` that were seen to wait behind those holds again."""
+    """The (hold, session) pairs in `PriorRuns.queued_since` that this run saw still waiting."""
     awaited_readers: Mapping[Hold, bytes] = {}
-    """For a writer that holds only its mutex so far: the key of the reader that it waits for."""
+    """
+    For each writer of a read-write lock that is waiting for readers, the oldest reader's key.
+
+    Such a writer already holds the lock's mutex, so it looks like a holder.
+    """
     previous_leaders: Mapping[LockId, LockKey] = {}
     """For some elections, the key of a previous leader in etcd's old revisions."""
 
@@ -173,7 +175,7 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def current_holders(self) -> dict[LeaseId, SeenHolder]:
-        """The `seen_holders` whose hold still exists, and has not passed to another process."""
+        """The `seen_holders` whose hold still exists, and was not taken over by another process."""
         keys = (key for prefix in self.prefixes for key in prefix.latest.keys)
         return {
             key.lease_id: holder
@@ -183,17 +185,18 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         }
 
     def _is_exit_proven(self, trace: RenewalTrace) -> bool:
-        """Return whether a lease's process has exited, and no other can be keeping it alive."""
+        """Return whether a lease's process has exited, and no other process is keeping it alive."""
         exited_at = self.exited_at.get(trace.lease_id)
         # Another process can take a lease over, as Go's concurrency.WithLease does.
         if exited_at is None or trace.may_be_renewed_since(exited_at):
             return False
-        # A keepalive since the process was last seen may be its own last one, or its successor's.
+        # A keepalive after the process was last seen could be its final one, or could come from a
+        # process that took the lease over. In that case, wait until the lease is overdue or gone.
         alive_at = self.alive_at.get(trace.lease_id, exited_at)
         return not trace.may_be_renewed_since(alive_at) or trace.is_gone or is_overdue(trace)
 
     def without_exits(self, leases: Container[LeaseId]) -> ScanData:
-        """Return the data without the exited processes behind these leases."""
+        """Return a copy of the data that ignores any recorded process exits for these leases."""
         exited_at = {lease: at for lease, at in self.exited_at.items() if lease not in leases}
         return replace(self, exited_at=exited_at)
 
@@ -204,7 +207,7 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def locks(self) -> dict[bytes, tuple[list[Lock], list[Lock]]]:
-        """Each prefix's locks in the first and the last snapshot; the same list if read once."""
+        """Each prefix's locks in the first and last snapshots; one list twice if read only once."""
         recognize = partial(recognize_unleased, policy=self.policy, once_leased=self.once_leased)
         locks = {}
         for prefix in self.prefixes:
@@ -236,7 +239,7 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
 
     def _group_locks(self, prefix_data: PrefixData) -> tuple[list[Lock], list[Lock]]:
         """Return a prefix's locks in its first and last snapshot, grouping the last if needed."""
-        # The keys were read only once. Callers recognize that by getting the same list twice.
+        # The keys were read only once. Callers detect this by comparing the two lists with `is`.
         if prefix_data.last is None or prefix_data.last is prefix_data.first:
             return prefix_data.first_locks, prefix_data.first_locks
         if prefix_data.last_locks is not None:
@@ -263,7 +266,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         For each progress prefix, a lower bound on the time since its last write.
 
         A holder writes under its configured progress prefix while it works. etcd stores no
-        timestamps, but the write preceded every response with its revision or a later one.
+        timestamps, but the write must have happened before any response that had its revision or a
+        later one.
         """
         responses = [(data.first.revision, data.first.answered_at) for data in self.prefixes]
         responses += [

@@ -21,7 +21,7 @@ from lockdoctor.core.rules.session_growth import count_closed
 from lockdoctor.core.rules.session_rules import analyze_sessions, find_replaced_leases
 
 MAX_ORIGIN_GROUPS = 3
-"""How many groups of leaked sessions, by origin, a verdict lists at most."""
+"""A verdict groups leaked sessions by origin, and lists at most this many groups."""
 
 
 class SessionAnalysis(NamedTuple):
@@ -30,7 +30,7 @@ class SessionAnalysis(NamedTuple):
     contexts: list[SessionContext]
     verdicts: list[Verdict]
     facts: SessionFacts | None
-    """What the run leaves for later ones; None if it listed no leases, or is an alerting one."""
+    """The facts to store for follow-ups; None in `check` and `serve`, or without a lease list."""
 
 
 def analyze_keyless_leases(
@@ -75,10 +75,11 @@ def _find_single_uses(
     data: ScanData, analyzers: Collection[PrefixAnalyzer]
 ) -> dict[LeaseId, float]:
     """
-    Return when each session that was opened for one attempt lost its key, without a release.
+    Return when each single-use session lost its key, by giving up or by moving it to a new lease.
 
-    Only a session that was granted during the run can be known as such. An older one may serve a
-    goroutine or a whole process, which gives up now and tries again later.
+    A single-use session is one that was created for one lock attempt. Only sessions granted during
+    the run can be recognized as single-use. An older session may belong to a long-lived goroutine
+    or a whole process, which gives up now and tries again later.
     """
     # Events that the watch missed may show that a session was used again after it lost its key.
     if any(analyzer.activity.idle.has_gap for analyzer in analyzers):
@@ -112,12 +113,13 @@ def _build_session_contexts(
         last, first = trace.last, next(iter(data.get_own_samples(lease_id)), None)
         if last is None or last.attached_keys:
             continue
-        # It was last sampled for a lock's key, and may have been closed along with that key.
+        # The lease was last sampled as a lock's lease, without asking for its keys. The client may
+        # have closed it along with that key, so it is not known to be keyless.
         if last.attached_keys is None and not trace.is_gone:
             continue
         keyless_samples = trailing_keyless_samples(trace.samples)
         keyless_at = keyless_samples[0].asked_at if keyless_samples else math.inf
-        # Keyless since this run's first sample of the lease, or longer.
+        # Whether the lease has been keyless at least since this run first sampled it.
         is_sampled_keyless = first is not None and keyless_at <= first.asked_at
         keyless_s = (
             _measure_keyless_s(data, last, keyless_samples[0]) if is_sampled_keyless else 0.0
@@ -130,11 +132,13 @@ def _build_session_contexts(
             is_new=lease_id not in data.sessions.at_start,
             was_keyless=was_keyless,
             keyless_s=min(keyless_s, max(0.0, last.asked_at - used_at.get(lease_id, -math.inf))),
-            # Kept alive while keyless. Until that is seen, its client may be about to close it.
+            # Whether the lease was kept alive while keyless. Until that is seen, its client may
+            # just be about to close it.
             is_kept=was_keyless_before_run or trace.renewals_since(keyless_at) > 0,
             gave_up=lease_id in gave_up,
             gave_up_on=gave_up_on.get(lease_id),
-            # Its client still renewed the lease after losing the key, instead of closing it.
+            # Whether the client kept renewing the lease after losing its key, instead of closing
+            # it.
             is_left_open=trace.renewals_since(lost_key_at.get(lease_id, math.inf)) > 0
             or (was_keyless_before_run and lease_id in left_open),
             needed_window_s=needed_window_s(last, needed=1),  # to prove one keepalive
@@ -150,7 +154,12 @@ def _measure_keyless_s(data: ScanData, last: LeaseSample, first_keyless: Sample)
 def _collect_facts(
     contexts: Sequence[SessionContext], window: ScanWindow, data: ScanData
 ) -> SessionFacts | None:
-    """Return what the run saw itself. What it recalled keeps its own run's time, and lapses."""
+    """
+    Return the session facts to store for follow-up runs.
+
+    Facts that were reused from earlier runs are left out. Storing them again would renew their
+    timestamp, and they would never expire.
+    """
     if data.policy.is_alerting or not data.sessions.was_listed:
         return None
     live = {context.trace.lease_id: context for context in contexts if context.is_alive}
@@ -178,7 +187,7 @@ def _collect_facts(
 
 
 def _recall_give_ups(data: ScanData) -> tuple[dict[LeaseId, bytes], set[LeaseId]]:
-    """Return the lock on which recent runs saw each lease give up, and the leases left open."""
+    """Return, from recent runs, the lock that each lease gave up on, and the leases left open."""
     gave_up_on, left_open = dict[LeaseId, bytes](), set[LeaseId]()
     for facts in filter(None, (run.facts.sessions for run in reversed(data.prior_runs.recent))):
         gave_up_on |= facts.gave_up_on

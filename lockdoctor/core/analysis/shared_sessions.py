@@ -1,9 +1,9 @@
 """
-Decide whether a holder's session is known to serve more than its current hold.
+Decide whether a holder's session is known to be used for more than its current hold.
 
-Many programs open one session for the whole process. Revoking its lease makes every later Lock of
-that process fail, so such a hold is better released by deleting its key. A session that is not
-known to be shared may still be.
+Many programs create one session for the whole process. Revoking its lease makes every later Lock in
+that process fail, so it is better to free such a lock by deleting its key. The evidence only works
+one way: a session may be shared even if nothing here shows it.
 """
 
 from __future__ import annotations
@@ -32,15 +32,20 @@ _NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
 
 
 KEYS_PER_SESSION_IN_CYCLE = 2
-"""One that holds a lock, and one that waits for the next."""
+"""A session in a deadlock needs two keys: one holds a lock, and one waits for the next lock."""
 
 
 def is_session_shared(lock: LockReport, key: LockKey | None = None) -> bool:
-    """Return whether the holder's session is shared and worth keeping; False for any other key."""
+    """
+    Return whether the holder's session is shared, and so should not be revoked.
+
+    If `key` is given and is not the holder's key, the result is False.
+    """
     holder = lock.lock.holder
     if holder is None or (key or holder) != holder or _must_end_session(lock):
         return False
-    # A writer's intent is part of its hold, and would go on blocking readers.
+    # In Scalingo's read-write lock, a writer also has an intent key on its lease. That key is part
+    # of the same hold, and would keep blocking readers if it were left behind.
     intent = OtherKeys(1, (name_intent_key(holder),))
     facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
     return any(isinstance(fact, _SHARING) and fact != intent for fact in facts)
@@ -48,17 +53,20 @@ def is_session_shared(lock: LockReport, key: LockKey | None = None) -> bool:
 
 def is_breaker_shared(cycle: WaitCycle, breaker: CheapestBreak) -> bool:
     """
-    Return whether the cheapest session of a deadlock serves more, and one key alone breaks it.
+    Return whether to break a deadlock by deleting one key, instead of revoking a session.
 
-    Revoking that session would end healthy holds or registrations, so `revoke` would refuse. It
-    would also refuse a session that retries, whose keys change before the plan is confirmed.
+    That is the case if the cheapest session to revoke has other keys too, and the deadlock is a
+    simple cycle. Revoking the session would end healthy holds or registrations, so `revoke` would
+    refuse. `revoke` would also refuse a session that retries, because its keys change before the
+    plan is confirmed.
     """
-    is_one_ring = 1 < len(cycle.ring) == cycle.sessions  # else it waits for itself, or they overlap
+    # False if a session waits for itself, or if several cycles overlap.
+    is_one_ring = 1 < len(cycle.ring) == cycle.sessions
     return cycle.has_retries or (is_one_ring and breaker.keys > KEYS_PER_SESSION_IN_CYCLE)
 
 
 def _may_be_freed(lock: LockReport, policy: Policy) -> bool:
-    """Return whether a lock has a finding, or `revoke` names it: --force needs no finding."""
+    """Return whether a lock has a finding, or was named in `revoke`, which may force-release it."""
     if lock.verdict.severity:
         return True
     holder = lock.lock.holder
@@ -68,7 +76,12 @@ def _may_be_freed(lock: LockReport, policy: Policy) -> bool:
 
 
 def find_holder_to_trace(lock: LockReport, policy: Policy) -> LockKey | None:
-    """Return the holder's key if the lock may have to be released, and no sharing is known yet."""
+    """
+    Return the holder's key if it is worth checking whether its session is shared.
+
+    That is the case if the lock may have to be freed, and the session is not already known to be
+    shared.
+    """
     holder = lock.lock.holder
     if not _may_be_freed(lock, policy) or holder is None or not holder.has_lease:
         return None
@@ -80,16 +93,17 @@ def find_holder_to_trace(lock: LockReport, policy: Policy) -> LockKey | None:
 
 
 def _must_end_session(lock: LockReport) -> bool:
-    # Ending a session is what breaks a deadlock. If it lost only one key, its pending Lock would
-    # succeed, and it would go on as if it held both locks. But no guarded revoke can end a session
-    # that retries: its keys change while a person reads the plan.
+    # To break a deadlock, the whole session must end. If we deleted only the key that it holds, its
+    # pending Lock would succeed, and it would continue as if it held both locks. The exception is a
+    # session that retries: its keys change while the user reads the plan, so `revoke` would refuse
+    # to end it.
     cycle = lock.verdict.reason
     has_retries = isinstance(cycle, WaitCycle) and cycle.has_retries
     return lock.verdict.kind in DEADLOCK_VERDICTS and not has_retries
 
 
 def list_shown_sharing(locks: Iterable[LockReport]) -> Iterator[tuple[Hold, SharedSession]]:
-    """Yield the holds whose session the source shows to be shared, for later runs to recall."""
+    """Yield the holds whose session is shared according to --source, to store for later runs."""
     for lock in locks:
         if lock.lock.holder and (fact := first_evidence(lock.verdicts, SharedSession)):
             yield lock.lock.holder.hold, fact
@@ -98,7 +112,7 @@ def list_shown_sharing(locks: Iterable[LockReport]) -> Iterator[tuple[Hold, Shar
 def recall_sharing(
     locks: list[LockReport], shown: Mapping[Hold, SharedSession]
 ) -> list[LockReport]:
-    """Add the evidence that an earlier run with --source had for the same holds."""
+    """Add the evidence of shared sessions that an earlier run with --source stored."""
 
     def mark(lock: LockReport) -> LockReport:
         fact = shown.get(lock.lock.holder.hold) if lock.lock.holder else None
@@ -113,10 +127,10 @@ def mark_reused_leases(
     locks: Sequence[LockReport], uses: Iterable[tuple[LeaseId, Hold]], policy: Policy
 ) -> list[LockReport]:
     """
-    Add evidence to each lock that may be freed, if its holder's lease had another key.
+    Add LeaseReused evidence to each lock that may be freed, if its lease ever had another key.
 
     Args:
-        uses: Keys that existed at some time, each with its lease. Only read if a lock needs them.
+        uses: Current and past keys, each with its lease. Consumed only if a lock may be freed.
     """
     holders = [lock.lock.holder if _may_be_freed(lock, policy) else None for lock in locks]
     leases = {key.lease_id for key in holders if key}
@@ -146,7 +160,7 @@ def list_lease_uses(data: ScanData) -> Iterator[tuple[LeaseId, Hold]]:
     """Yield the keys that the history records or the run saw, each with its lease."""
     for record in data.prior_runs.records.values():
         for past in record.holds:
-            # The record has no lease, but Go's clients name the key <lock name>/<lease ID in hex>.
+            # A PastHold has no lease ID, but Go's keys are `<lock name>/<lease ID in hex>`.
             suffix = past.hold.key.rpartition(b"/")[2].decode("latin-1")
             if past.lock.recipe in _NAMED_AFTER_LEASE and (lease := try_parse_lease_id(suffix)):
                 yield lease, past.hold

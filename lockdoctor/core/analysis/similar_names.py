@@ -11,10 +11,10 @@ from functools import cached_property
 from itertools import zip_longest
 
 MIN_TYPO_WORD_LENGTH = 4
-"""In a shorter word, one letter tells locks apart: /shard-a and /shard-b, /eu and /us."""
+"""Shorter words are not checked for typos: /shard-a and /shard-b are different locks."""
 
 MAX_PLAIN_SEARCHES = 8
-"""Indexing a column costs about as much as comparing all of its segments this many times."""
+"""A column is searched linearly this many times before it is indexed, which costs about as much."""
 
 _INDEXED_LETTERS = 24
 _GRAM = 3
@@ -25,7 +25,7 @@ Words = tuple[str, ...]
 
 
 class NameIndex:
-    """Lock names, arranged so that thousands of tables can each be compared with them."""
+    """An index of lock names, for finding the near misses of thousands of config tables quickly."""
 
     def __init__(self, names: Iterable[bytes]) -> None:
         self._by_depth: dict[int, list[bytes]] = defaultdict(list)
@@ -55,7 +55,7 @@ class NameIndex:
 
 
 class _Column:
-    """The path segments at one position, of the names with one number of segments."""
+    """The path segments at one position, across all names with the same number of segments."""
 
     def __init__(self) -> None:
         self.names: dict[bytes, list[bytes]] = defaultdict(list)
@@ -71,7 +71,12 @@ class _Column:
         return self._found[segment]
 
     def _list_candidates(self, words: Words) -> Iterable[bytes]:
-        """Return segments that include all similar ones: those for each half of `are_similar`."""
+        """
+        Use the index to return a superset of the segments that are similar to `words`.
+
+        `are_similar` has two tests: the same letters ignoring punctuation, or the same words except
+        for typos. This combines the candidates for each test.
+        """
         joined = "".join(words)
         runs = joined.split("*")
         by_letters = (
@@ -85,7 +90,12 @@ class _Column:
         return {*self._look_up_rarest(by_letters), *self._look_up_rarest(by_word)}
 
     def _look_up_rarest(self, conditions: Iterable[Iterable[Hashable]]) -> Iterable[bytes]:
-        """Return the segments that meet the rarest condition, each of which is a choice of keys."""
+        """
+        Return the segments that meet the most selective of several conditions.
+
+        Each condition is a list of index keys, and a segment meets it by having any of those keys.
+        Without conditions, all segments are returned.
+        """
         buckets = [[self._index.get(key, ()) for key in keys] for keys in conditions]
         if not buckets:
             return self.names
@@ -111,7 +121,11 @@ def _list_grams(text: str) -> Iterator[str]:
 
 
 def _list_variants(word: str) -> set[str]:
-    """Return a word, and the word without each letter. Two that are a typo apart share one."""
+    """
+    Return a word, and every variant of it with one letter removed.
+
+    Two words that differ by one typo have a variant in common: "lock" and "lcok" share "lok".
+    """
     head = word[: _INDEXED_LETTERS + 1]
     shorter = (head[:at] + head[at + 1 :] for at in range(len(head))) if word.isalpha() else ()
     return {head[:_INDEXED_LETTERS], *shorter}
@@ -123,13 +137,14 @@ def _split_path(name: bytes) -> list[bytes]:
 
 def split_words(segment: bytes) -> Words:
     """Return the words, numbers and wildcards of a path segment, in lowercase without accents."""
-    # An accent can be part of its letter or follow it, as in macOS's file names. Both look alike.
+    # Unicode can encode an accent as part of its letter, or as a separate character (as macOS does
+    # in file names). Decompose the text first, so that both forms are removed.
     text = unicodedata.normalize("NFD", segment.decode("utf-8", "replace"))
     return tuple(_WORD.findall(unicodedata.normalize("NFC", _ACCENT.sub("", text)).casefold()))
 
 
 def are_similar(written: Words, actual: Words) -> bool:
-    """Return whether two path segments are the same but for punctuation, or for typos."""
+    """Return whether two path segments are the same except for punctuation or typos."""
     if written and fnmatchcase("".join(actual), "".join(written)):
         return True
     return 0 < len(written) == len(actual) and all(
@@ -139,7 +154,7 @@ def are_similar(written: Words, actual: Words) -> bool:
 
 
 def _is_typo(word: str, other: str) -> bool:
-    """Return whether two different words are one letter, or one swap of two letters, apart."""
+    """Return whether two different words differ by one letter, or by swapping adjacent letters."""
     if not (word + other).isalpha() or max(len(word), len(other)) < MIN_TYPO_WORD_LENGTH:
         return False
     same = next(index for index, (x, y) in enumerate(zip_longest(word, other)) if x != y)

@@ -1,7 +1,8 @@
 """
 Recognize locks whose key has no lease, and so never expires.
 
-Data has no lease either, so a name alone accuses no key, and nothing deletes one without a person.
+Ordinary data has no lease either. So a name that looks like a lock is not enough to report a key,
+and such a key is never deleted without a person's confirmation.
 """
 
 from __future__ import annotations
@@ -21,7 +22,7 @@ def recognize_unleased(
     locks: list[Lock], policy: Policy, once_leased: Container[Hold]
 ) -> list[Lock]:
     """
-    Return the locks, with a kind for each key that has no lease but is known to be a lock.
+    Return the locks, with the kind set to LOCK for unleased keys that are known to be locks.
 
     Args:
         once_leased: The keys that have no lease now, but were seen with one.
@@ -46,19 +47,24 @@ def recognize_unleased(
 def note_lock_names(
     scanned: Iterable[Sequence[Lock]], policy: Policy
 ) -> Iterator[UnleasedLockNames]:
-    """Yield a note on the other keys that have a lock's name, given the locks of each prefix."""
+    """
+    Yield a note about unleased keys that are named like locks, but not known to be locks.
+
+    Args:
+        scanned: The locks under each prefix.
+    """
     unleased = (lock for locks in scanned for lock in _find_unleased(locks, policy))
     if named := [lock for lock in unleased if is_lock_by_name(lock.name, policy)]:
         yield UnleasedLockNames(named[0], len(named))
 
 
 def _find_unleased(locks: Sequence[Lock], policy: Policy) -> list[Lock]:
-    """Return the keys without a lease that are not known to be anything but a lock."""
+    """Return the unleased keys that could be locks, because nothing identifies them otherwise."""
     unleased = [lock for lock in locks if lock.kind is Kind.UNKNOWN and is_plain(lock)]
     if not unleased:
         return []
     data_ids = find_product_data(locks, policy.recipes)
-    # A queue under a key's name guards that key, as Terraform's lock does its state.
+    # A key with the same name as a mutex is the data that it protects, such as Terraform's state.
     guarded = {lock.name for lock in locks if lock.has_queue}
     return [
         lock

@@ -1,8 +1,9 @@
 """
-Find the [[lock]] tables that miss the lock they were written for.
+Find [[lock]] tables that fail to match the intended lock, for example because of a typo.
 
 A lock has no keys while it is free, so a table that matches nothing is usually fine. It is reported
-only if a scanned lock has almost its name, or if hardly any lock could have that name.
+only if a scanned lock has a very similar name, or if the name is implausible for a lock (it is
+empty, or contains a wildcard).
 """
 
 from __future__ import annotations
@@ -26,7 +27,8 @@ def find_unmatched_tables(names: Iterable[bytes], policy: Policy) -> Iterator[Un
     tables = [table for table in tables if id(table) not in matched]
     index = NameIndex(scanned if tables else ())
     for table in tables:
-        meant = LEASE_ID_SUFFIX.sub(b"", table.prefix)  # a key, pasted as a name
+        # The user may have pasted a whole key, so strip any lease ID from the end.
+        meant = LEASE_ID_SUFFIX.sub(b"", table.prefix)
         missed = sorted(
             name
             for name in index.find_similar(meant)
@@ -38,7 +40,7 @@ def find_unmatched_tables(names: Iterable[bytes], policy: Policy) -> Iterator[Un
 
 
 def find_missed_locks(notes: Iterable[Note]) -> dict[bytes, bytes]:
-    """Return the nearly matched locks of a report, each with its table's name or pattern."""
+    """Map each lock that a table almost matched to that table's name or pattern."""
     tables = (note for note in notes if isinstance(note, UnmatchedTable))
     return {name: table.written for table in tables for name in table.missed}
 
@@ -50,8 +52,9 @@ def is_misspelling(written: bytes, actual: bytes) -> bool:
 
 
 def _is_another_lock(name: bytes, table: ConfigTable, own_tables: Collection[ConfigTable]) -> bool:
-    """Return whether a similar name is known not to be the one that a table was meant for."""
-    # Whoever wrote a table for this lock, or one for each spelling, knows them apart.
+    """Return whether a similar name is clearly not the lock that a table was meant for."""
+    # If the user wrote a separate table for this lock, or a pattern for each spelling, the
+    # difference between the names is intentional.
     if any(own.scope is Scope.NAME for own in own_tables):
         return True
     if table.scope is Scope.PATTERN:

@@ -1,1 +1,1 @@
-"""What one run hands on to the next, and how its findings relate to earlier ones."""
+"""What one run passes on to the next, and how its findings relate to earlier ones."""

@@ -57,8 +57,8 @@ def build_run_record(data: ScanData, report: Report, command: str, judged_by: st
         ownerships=tuple(merge_ownerships(data.prior_runs.ownerships, report.ownerships).values()),
         disruptions=data.disruptions,
         progress_pages=data.progress_pages.values(),
-        # Per profiled process: where sessions were created by goroutines that have since exited,
-        # and how many (`site.ended`).
+        # For each profiled process, the places where goroutines that have since exited created
+        # sessions, and how many they created (`site.ended`).
         creators={
             process.name: [
                 CreatorPlace(site.frame.function, site.frame.place, site.ended)
@@ -83,7 +83,7 @@ def list_reported_holds(report: Report) -> frozenset[Hold]:
 
 
 def _list_ended_holds(data: ScanData, report: Report) -> Iterator[PastHold]:
-    """Yield the holds of locks and elections whose end the watch saw."""
+    """Yield the holds of locks and elections that the watch saw end."""
     first_reads = {prefix.prefix: prefix.first for prefix in data.prefixes}
     for group in report.lock_groups:
         for ended in group.activity.ended if group.lock.kind in CONTENDED_KINDS else ():
@@ -101,7 +101,7 @@ def _list_ended_holds(data: ScanData, report: Report) -> Iterator[PastHold]:
 
 
 def _was_reported(ended: WatchedEnd, held_s: float, lock: Lock, data: ScanData) -> bool:
-    """Return whether a hold reached the point at which `check` warns, even unseen by any report."""
+    """Return whether a hold reached the point at which `check` warns, even between reports."""
     prior_runs, hold = data.prior_runs, ended.key.hold
     if hold in prior_runs.reported:
         return True
@@ -110,7 +110,7 @@ def _was_reported(ended: WatchedEnd, held_s: float, lock: Lock, data: ScanData) 
     record = prior_runs.records.get(lock.id)
     usual_max_s = record.usual_max_s if record else 0.0
     blocking_since = prior_runs.blocking_since.get(hold, ended.seen_at)
-    # A pooled session has thousands of brief holds, which need no costly trace.
+    # Skip the expensive trace for very brief holds. A pooled session can have thousands of them.
     trace = data.traces.get(ended.key.lease_id) if held_s > MAX_BRIEF_HOLD_S else None
     is_kept_alive = trace is not None and trace.renewals_since(ended.seen_at - held_s) > 0
     return is_past_warning_age(
@@ -124,7 +124,7 @@ def _was_reported(ended: WatchedEnd, held_s: float, lock: Lock, data: ScanData) 
 def _bound_length(
     ended: WatchedEnd, first: KeySnapshot, prior_runs: PriorRuns
 ) -> tuple[float, float | None]:
-    """Return the least and the greatest possible length of a hold that the watch saw end."""
+    """Return the minimum and maximum possible length of a hold that the watch saw end."""
     if ended.held_s is not None:
         return max(0.0, ended.held_s - MAX_WATCH_JITTER_S), ended.held_s + MAX_WATCH_JITTER_S
     times = HoldTimes(
@@ -142,7 +142,8 @@ def _bound_length(
 def _find_blocking_holds(data: ScanData, report: Report) -> Iterator[tuple[Hold, float]]:
     """Yield each hold that has blocked waiters, with the time when it first did."""
     for group in report.lock_groups:
-        # After a hold has ended, those who gave up may have done so behind the previous holder.
+        # If a hold ended during the run, the waiters that gave up may have been blocked by that
+        # hold instead of the current one.
         is_about_current_hold = (
             group.lock.waiters or group.blocking_for_s or not group.activity.ends
         )
@@ -189,7 +190,8 @@ def _list_holds(data: ScanData, report: Report) -> Iterator[HoldSeen]:
         for hold, beginning in group.activity.began.items()
         if group.lock.seniority is Seniority.NONE
     }
-    # In a possible queue, a key's creation may be the start of a wait. Its age leaves that out.
+    # If hand-made keys may form a queue, the oldest key may have waited before it held the lock. So
+    # use the hold's computed age, which excludes the wait, instead of the key's creation time.
     queue_ages_s = {
         group.lock.holder.hold: group.held_s
         for group in report.lock_groups
@@ -205,7 +207,8 @@ def _list_holds(data: ScanData, report: Report) -> Iterator[HoldSeen]:
         if group.activity.began or group.lock.holder.hold in queue_ages_s
     }
     for seen in _merge_snapshot_holds(data):
-        # The next interval of a continuous scan would otherwise date it to the one before.
+        # Record when the hold had not begun yet. Without this, the next interval of a continuous
+        # scan would only know that the hold began at some time in the previous interval.
         if (max_age_s := max_ages_s.get(seen.hold)) is not None:
             seen = replace(seen, waited_until_at=seen.last_asked_at - max_age_s)  # noqa: PLW2901
         began_at, created_at = began.get(seen.hold), created.get(seen.hold)
@@ -215,13 +218,14 @@ def _list_holds(data: ScanData, report: Report) -> Iterator[HoldSeen]:
             yield seen
             continue
         times = (at for at in (began_at, created_at, seen.first_answered_at) if at is not None)
-        # `first_answered_at` is the first sighting of the key; `held_...` the first as the holder.
+        # `first_answered_at` is when the key was first seen, and `held_first_answered_at` is when
+        # it was first seen as the holder.
         held_at = seen.held_first_answered_at if began_at is None else began_at
         yield replace(seen, first_answered_at=min(times), held_first_answered_at=held_at)
 
 
 def _merge_snapshot_holds(data: ScanData) -> Iterator[HoldSeen]:
-    """Yield each key in the first or last snapshot once, with the times of both if in both."""
+    """Yield each key in the first or last snapshot once, merging its times if it is in both."""
     for prefix in data.prefixes:
         first, last = data.locks[prefix.prefix]
         first_holds = (

@@ -33,12 +33,12 @@ def merge_intervals(previous: ScanData, current: ScanData) -> ScanData:
         probes=(*previous.probes, *current.probes),
         revision_snapshots=(*previous.revision_snapshots, *current.revision_snapshots),
         prefixes=tuple(map(_merge_prefix_data, previous.prefixes, current.prefixes)),
-        # Replacing loses nothing: a lease's current samples begin with its carried-over ones.
+        # Overwriting is safe: a lease's current samples already include the carried-over ones.
         samples={**previous.samples, **current.samples},
         unread={**unread, **current.unread},
         leadership=current.leadership.merge(previous.leadership),
         sessions=_merge_session_data(previous, current),
-        # "Earlier" means before the merged run, which begins with the previous interval.
+        # These are the waiters from before the merged run, which starts at the previous interval.
         earlier_waiters=previous.earlier_waiters,
     )
 
@@ -58,16 +58,16 @@ def _merge_session_data(previous: ScanData, current: ScanData) -> SessionData:
     Merge what two consecutive intervals learned about leases, as if they were one run.
 
     A lease is either `keyless` or `in_use` (it has keys outside the scanned prefixes). The later
-    interval decides which. A lease that it did not classify keeps its earlier state while etcd
-    still lists it.
+    interval's classification wins. If it did not classify a lease, the earlier state is kept for as
+    long as etcd lists the lease.
     """
     earlier, later = previous.sessions, current.sessions
     listed = frozenset(later.listed)
     keyless = later.keyless | (earlier.keyless & listed - later.in_use)
     return replace(
         later,
-        # Later entries win, so the earlier interval's time is kept. A lease that was first listed
-        # between the two dates from the start of the current one.
+        # Later dict entries win, so the earlier interval's times take precedence. A lease that
+        # appeared between the two intervals gets the start time of the current one.
         first_listed_at={
             **dict.fromkeys(listed.difference(earlier.listed), current.started_at),
             **later.first_listed_at,
@@ -94,8 +94,8 @@ def compact_for_next_interval(previous: ScanData | None, current: ScanData) -> S
     previous_samples = previous.samples if previous else {}
     kept = {lease: previous_samples[lease] for lease in live_leases & previous_samples.keys()}
     compacted = {lease: compact_samples(samples) for lease, samples in current.samples.items()}
-    # Replacing loses nothing: a lease's current samples begin with its carried-over ones. So `kept`
-    # only adds the leases that this interval did not sample.
+    # Overwriting is safe: a lease's current samples already include the carried-over ones. So
+    # `kept` only adds the leases that this interval did not sample.
     samples = {**kept, **compacted}
     leadership = Leadership.from_samples(chain.from_iterable(samples.values()), current.probes)
     return replace(current, samples=samples, leadership=leadership)
@@ -142,7 +142,7 @@ def backdate_holds(run: RunRecord, sightings: Mapping[Hold, KeySightings]) -> Ru
 
 def merge_prior_runs(stored: PriorRuns, in_memory: PriorRuns) -> PriorRuns:
     """Combine what the history has stored with what a continuous scan remembers in memory."""
-    # For a hold that both know, take the earliest first sighting and the latest last one.
+    # For a hold that is in both, take the earliest first sighting and the latest last sighting.
     holds = {
         hold: merge_sightings(known, stored.holds.get(hold, known))
         for hold, known in in_memory.holds.items()
@@ -156,6 +156,6 @@ def merge_prior_runs(stored: PriorRuns, in_memory: PriorRuns) -> PriorRuns:
         once_leased=stored.once_leased | in_memory.once_leased,
         blocking_since={**in_memory.blocking_since, **stored.blocking_since},
         ownerships=tuple(merge_ownerships(in_memory.ownerships, stored.ownerships).values()),
-        # Concatenate, dropping those that both know.
+        # Concatenate, removing duplicates.
         disruptions=tuple(dict.fromkeys((*in_memory.disruptions, *stored.disruptions))),
     )

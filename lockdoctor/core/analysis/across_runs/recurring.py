@@ -33,7 +33,7 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
     # The finding may be about a key that is gone by now, so include the holds that ended.
     keys = (*report.lock.keys, *(ended.key for ended in report.activity.ended))
     subject, holder = verdict.key, report.lock.holder
-    # This evidence says that the holder blocks others, so identify the finding by the holder.
+    # These findings are about the holder's effect on its queue, so identify them by the holder.
     is_about_queue = verdict.kind is VerdictKind.EXPIRING_WAITERS
     if holder and (
         is_about_queue
@@ -45,19 +45,22 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
 
 
 def add_family_history(report: LockReport, now: float) -> LockReport:
-    """Add to a possible leak how long its family's holds usually are, and how often it recurred."""
+    """Add to a possible leak its family's usual hold length, and how often the leak recurred."""
     record = report.record
     if record is None or not any(verdict.kind in FLAGGING_VERDICTS for verdict in report.verdicts):
         return report
     holder = report.lock.holder
     if holder and any(past.hold == holder.hold for past in record.reported):
-        # A quarantine is recorded as the end of the hold, but --undo lets the same hold go on.
+        # A quarantine is recorded as the end of the hold, but --undo lets the same hold continue.
+        # Do not count the current hold as one of its own previous holds.
         record = HoldRecord(tuple(past for past in record.holds if past.hold != holder.hold))
-    # A hold within today's limit was a job, even if it was reported before that limit was set.
+    # Ignore previous holds within the current limit. They were normal jobs, even if they were
+    # reported before the limit was set.
     limit_s = report.max_hold_s or 0.0
     too_long = HoldRecord(tuple(past for past in record.reported if past.at_least_s >= limit_s))
     turns = first_evidence(report.verdicts, BriefTurns)
-    usual = None if turns and turns.is_own else record.usual  # those turns say the same
+    # If the evidence already gives the lock's own short holds, the usual length would be redundant.
+    usual = None if turns and turns.is_own else record.usual
     facts = too_long.count_recurrences(report.lock.id, report.held_s, now), usual
 
     def add_facts(verdict: Verdict) -> Verdict:
@@ -73,10 +76,10 @@ def add_family_history(report: LockReport, now: float) -> LockReport:
 
 def add_ended_holds(report: Report, ended: Sequence[PastHold]) -> Report:
     """
-    Return the report with the holds that storing its run found to have ended.
+    Update a report with the ended holds that the history discovered while storing this run.
 
-    The analysis could not count them: after a restart, the first run sees the leak again while the
-    history still has the previous hold as open.
+    The analysis could not count these holds. For example, after a restart the next run sees a new
+    leak, but the history does not mark the previous leaked hold as ended until that run is stored.
     """
     families: dict[LockId, dict[Hold, PastHold]] = defaultdict(dict)
     for past in ended:
@@ -99,7 +102,7 @@ def add_ended_holds(report: Report, ended: Sequence[PastHold]) -> Report:
 
 
 def count_runs_with_expiring_waiters(prior_runs: PriorRuns, lock: LockId) -> int:
-    """Return how many of the latest runs in a row found a lock's waiters not kept alive."""
+    """Return how many consecutive runs, up to the last, found a lock's waiters not kept alive."""
     return sum(
         found.runs
         for found in prior_runs.pending
@@ -114,14 +117,14 @@ class RecurringFindings(Struct, frozen=True, dict=True):
     now: float
 
     def add_durations(self, report: LockReport) -> LockReport:
-        """Add to each of a lock's findings how long it has persisted."""
+        """Add evidence of how long each of a lock's findings has persisted."""
         if not (self.prior_runs.findings and report.has_finding):
             return report
         verdicts = tuple(self.add_duration(verdict, report) for verdict in report.verdicts)
         return replace(report, verdicts=verdicts)
 
     def add_duration(self, verdict: Verdict, report: LockReport | None = None) -> Verdict:
-        """Add how long a finding has persisted, if the previous run had it too."""
+        """Add evidence of how long a finding has persisted, if the previous run reported it too."""
         prior = self._find_prior(identify_finding(verdict, report)) if verdict.is_finding else None
         if prior is None:
             return verdict
@@ -133,7 +136,7 @@ class RecurringFindings(Struct, frozen=True, dict=True):
         return verdict.with_evidence(duration)
 
     def follow_expiring_waiters(self, reports: Iterable[LockReport]) -> Iterator[PriorFinding]:
-        """Yield a pending finding for each queue of expiring waiters, with its consecutive runs."""
+        """Yield a pending finding, with its run count, for each lock with expiring waiters."""
         for report in (report for report in reports if report.lock.waiters):
             if any(verdict.kind is VerdictKind.EXPIRING_WAITERS for verdict in report.verdicts):
                 yield PriorFinding(
@@ -155,7 +158,7 @@ class RecurringFindings(Struct, frozen=True, dict=True):
     def _prior_by_identity(
         self,
     ) -> dict[tuple[VerdictKind, LockId | None, Hold | None], list[PriorFinding]]:
-        """The previous run's findings by (kind, lock, hold); those on leases have only a kind."""
+        """The previous run's findings by (kind, lock, hold), or (kind, None, None) for leases."""
         index: dict[tuple[VerdictKind, LockId | None, Hold | None], list[PriorFinding]] = {}
         for finding in self.prior_runs.findings:
             index.setdefault((finding.kind, finding.lock, finding.hold), []).append(finding)

@@ -1,8 +1,8 @@
 """
 Decide when lost locks are worth an alert.
 
-A service that is restarted without closing its sessions loses every lock that it holds. So `check`
-and `serve` warn only about a lock that is lost again and again.
+A service that is restarted without closing its sessions loses every lock that it holds, so a single
+loss is normal. `check` and `serve` warn only about a lock that is lost repeatedly.
 """
 
 from __future__ import annotations
@@ -26,7 +26,7 @@ ONE_EVENT_S = 600.0
 """Losses of one lock within this time are one event, such as a rolling restart."""
 
 MIN_EVENTS = 3
-"""How many such events within LOSS_REPORTED_FOR_S raise an alert."""
+"""How many separate events within LOSS_REPORTED_FOR_S raise an alert."""
 
 
 def list_recent_losses(reports: Iterable[LockReport], data: ScanData) -> list[PriorFinding]:
@@ -59,7 +59,11 @@ def _own_losses(reports: Iterable[LockReport]) -> Iterator[PriorFinding]:
 
 
 def count_events(times: Iterable[float]) -> int:
-    """Count the events among losses, given their times in order. Each lasts ONE_EVENT_S."""
+    """
+    Count the separate events in a sorted series of loss times.
+
+    A loss within ONE_EVENT_S of an event's first loss belongs to that event.
+    """
     events, began_at = 0, -math.inf
     for at in times:
         if at - began_at > ONE_EVENT_S:
@@ -102,8 +106,8 @@ def _find_prefix(lock: LockId, data: ScanData) -> bytes | None:
 
 
 def _add_warning(report: LockReport, latest: PriorFinding, events: int, now: float) -> LockReport:
-    """Raise the run's own lost-lock verdict to a warning, or else add one for the latest loss."""
-    # Only a lock or an election can be lost; its kind depends on the current configuration.
+    """Raise this run's lost-lock verdict to a warning, or add a warning for the latest loss."""
+    # Only a lock or an election can be lost, and the config may have changed the key's kind since.
     if report.lock.kind not in CONTENDED_KINDS:
         return report
     loss = LossSeenBefore(latest.since_at, max(0.0, now - latest.since_at))

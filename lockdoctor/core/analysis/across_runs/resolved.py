@@ -1,9 +1,9 @@
 """
 Decide which earlier findings have ended, and which of those are fixed.
 
-A hold also ends when it is revoked or its process is restarted, and the same code then leaks again.
-So a finding is fixed only once later holds were released. Until then, runs hand it on as a
-pending finding.
+A leaked hold also ends when it is revoked or its process is restarted, but the same code will then
+leak again. So a finding counts as fixed only after later holds have been released. Until then, each
+run passes it on to the next as a pending finding.
 """
 
 from __future__ import annotations
@@ -29,20 +29,20 @@ from lockdoctor.core.model.verdict import STUCK_VERDICTS, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport, expand_locks
 
 FOLLOWED_FOR_S = 86_400.0
-"""How long after a finding has ended later releases still count as its fix."""
+"""How long an ended finding stays pending, waiting for releases that show it is fixed."""
 
 MIN_STORED_RELEASES = 2
-"""How many releases from earlier runs show a fix. A single one may have been a deploy."""
+"""How many releases stored by earlier runs show a fix. A single release may have been a deploy."""
 
 
 class RemainingKeys:
-    """Decides, for reports and notifications alike, whether the hold of a finding has ended."""
+    """Decides whether a finding's hold has ended. Reports and notifications both use this."""
 
     def __init__(self, keys: Iterable[LockKey]) -> None:
         self._keys = keys
 
     def has_ended(self, hold: Hold) -> bool:
-        """Return whether a hold's key is gone. A different verdict alone resolves nothing."""
+        """Return whether a hold's key is gone. A change of verdict alone does not end a hold."""
         return hold not in self.by_hold
 
     @cached_property
@@ -58,13 +58,13 @@ class FindingResolver:
         self, reports: Sequence[LockReport], other_verdicts: Sequence[Verdict], data: ScanData
     ) -> None:
         """
-        Decide the outcome of each.
+        Sort the previous run's findings into `resolved` and `pending`.
 
         Args:
             other_verdicts: This run's verdicts that are not about one lock.
         """
         self.resolved: list[ResolvedFinding] = []
-        """The findings that this run is the first to see ended, or fixed."""
+        """The findings that this run is the first to see as ended, or as fixed."""
         self.pending: list[PriorFinding] = []
         """The findings that are gone, but not known to be fixed."""
         self._reports, self._data = reports, data
@@ -79,7 +79,7 @@ class FindingResolver:
             if finding.lock is None:
                 if not self._other_findings and self._have_leases_ended(finding):
                     self.resolved.append(ResolvedFinding(**asdict(finding)))
-            # A new finding on the same lock takes the place of the old one.
+            # If the lock has a new finding, that replaces the old one.
             elif finding.hold is not None and finding.lock not in self._locks_with_findings:
                 self._resolve(finding, finding.lock, finding.hold)
 
@@ -87,8 +87,9 @@ class FindingResolver:
         """Add a finding on a lock to `resolved`, to `pending`, to both or to neither."""
         now, can_be_fixed = self._data.ended_at, finding.kind in STUCK_VERDICTS
         if not self._remaining.has_ended(hold):
-            # An expiring hold is about to end.
-            # A key without a lease that blocked a mutex will block its next caller too.
+            # The key still exists, but keep tracking the finding in two cases. An expiring hold is
+            # about to end. And a key without a lease that blocked a mutex will also block the next
+            # caller.
             is_eternal = finding.kind is VerdictKind.ETERNAL_LOCK
             if is_eternal or (can_be_fixed and lock in self._expiring_locks):
                 self.pending.append(finding)
@@ -125,10 +126,11 @@ class FindingResolver:
     def _count_stored_releases(
         self, finding: PriorFinding, own: PastHold | None, lock: LockId, hold: Hold
     ) -> int:
-        """Count the later releases that earlier runs stored; `own` is the hold's own record."""
-        # A release that no watch saw is dated by the run that missed its key. It is certain to have
-        # come later only if a run had already missed the reported hold. A watched release of the
-        # same lock always did: the lock has one holder at a time.
+        """Count the releases after `hold` that earlier runs stored. `own` is its stored record."""
+        # Count a release only if it definitely came after the reported hold ended. If no watch saw
+        # the release, its time is that of the run that found its key gone, so an earlier run must
+        # already have found the reported hold gone. A watched release of the same lock always
+        # counts, because a lock has only one holder at a time.
         missed_at = finding.ended_at or math.inf
         ended_at = min(own.ended_at, missed_at) if own else missed_at
         return sum(
@@ -142,9 +144,10 @@ class FindingResolver:
         )
 
     def _may_have_recurred(self, lock: LockId) -> bool:
-        """Return whether the family has a finding or an undecided hold, or leaks sessions."""
+        """Return whether the lock's family has a finding or an unproven hold, or leaks sessions."""
         family = family_of(lock)
-        stem = family.name.partition(b"#")[0]  # spares most names the regular expression
+        # Compare the fixed start of the name first, to skip the regular expression for most names.
+        stem = family.name.partition(b"#")[0]
         return any(
             name.startswith(stem) and family_of(lock._replace(name=name)) == family
             for name in self._doubtful_names
@@ -152,7 +155,7 @@ class FindingResolver:
 
     @cached_property
     def _doubtful_names(self) -> set[bytes]:
-        """The locks with a finding or a holder that is not proven healthy, or leaked sessions."""
+        """The names of locks that have a finding, are not proven healthy, or leak sessions."""
         reports = (
             report
             for report in self._reports
@@ -199,7 +202,8 @@ class FindingResolver:
             return False
         # A lease that etcd no longer lists is gone. The others need a sample.
         listed = set(finding.leases).intersection(sessions.listed)
-        # These two findings are about dead leases that stay.
+        # These findings are about leases that are already dead but still listed, so they end only
+        # when the leases leave the list.
         if finding.kind in {VerdictKind.OVERDUE, VerdictKind.GHOST_LEASE}:
             return not listed
         return all(map(self._is_dead, listed))
@@ -210,5 +214,6 @@ class FindingResolver:
             return False
         if trace.is_gone or trace.has_client_exited:
             return True
-        # Overdue is a guess. Between sparse samples, its client may have renewed this late before.
+        # `is_overdue` is a heuristic. With few samples, it may have missed that this client always
+        # renews late. So also require a longer gap than the one in which it is known to renew.
         return is_overdue(trace) and trace.unrenewed_for_s > (trace.renewed_within_s or 0.0)

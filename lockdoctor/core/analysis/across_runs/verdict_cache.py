@@ -1,13 +1,17 @@
 """
 Decide which verdicts can be cached, so that later checks can skip those locks.
 
-A verdict can be cached if it is not a finding, the lock has one key, and only the age of the hold
-can change it: the lease was seen to be renewed, and a check does not analyze the timing of
-keepalives. While the key exists, so does its lease, because etcd deletes both together. A finding
-is never reported from the cache: the lease is sampled again before the verdict can change.
-tests/unit/core/rules/stories/test_rule_inputs.py fails if a rule reads what this overlooks.
+A verdict can be cached if it is not a finding, the lock has one key, and only the hold's age can
+change it. The last condition is met once the lease has been seen renewed, because a check does not
+analyze the timing of keepalives. As long as the key exists, its lease exists too, because etcd
+deletes them together.
 
-This saves etcd 49 of 50 TimeToLive requests. `make bench` measures a first check and the next.
+A finding is never reported from the cache: the lease is sampled again before the verdict can
+change. tests/unit/core/rules/stories/test_rule_inputs.py fails if a rule reads an input that this
+module does not account for.
+
+The cache avoids 49 of every 50 TimeToLive requests. `make bench` compares a first check with the
+next.
 """
 
 from __future__ import annotations
@@ -53,8 +57,9 @@ client's keys remain, and only a sample reveals that.
 
 MIN_KEEPALIVE_WAIT_S = 600.0
 """
-A lock without a proven keepalive is cached only if none can show for at least this long. Sampling
-the long leases of jobs that take hours would be wasted.
+A lock without a proven keepalive is cached only if no keepalive is expected for this long.
+
+Jobs that take hours use leases with long TTLs, and sampling those in every check would be wasteful.
 """
 
 CACHEABLE_RECIPES = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
@@ -116,7 +121,7 @@ def _build_group_entry(
 
 
 def _has_one_key(lock: Lock) -> bool:
-    """Return whether a lock is a fully scanned Go mutex or election with only its own holder."""
+    """Return whether a lock is a fully scanned Go mutex or election with a single key."""
     is_alone = not (lock.waiters or lock.foreign_holder)
     return is_alone and lock.queue_is_whole and lock.recipe in CACHEABLE_RECIPES
 
@@ -136,22 +141,25 @@ def _build_entry(
         verdict.kind, verdict.undetermined_reason
     ):
         return None
-    # An entry has no place for waiters that gave up. And a suspect that is old enough to warn is OK
-    # only while a pile-up reports it instead, which can change at any time.
+    # Do not cache a blocking lock, because an entry cannot record waiters that gave up. Do not
+    # cache a suspect that is old enough to warn either. It is OK only because a pile-up is reported
+    # in its place, and that can change at any time.
     is_old = age.at_least_s >= compute_suspect_warning_age_s(limits, report.usual_max_s)
     awaits_keepalive = verdict.kind is VerdictKind.UNDETERMINED and report.max_hold_s is not None
     if report.is_blocking or (is_old and report.lock.kind is Kind.LOCK and not awaits_keepalive):
         return None
-    # An entry has no place for the excuse, which still delays this suspect's warning.
+    # This suspect's warning is being delayed because its previous holds were as long. An entry
+    # cannot record that delay.
     if verdict.kind is VerdictKind.SUSPECTED_LEAK and age.at_least_s < report.usual_max_s:
         return None
     held_since = prefix.latest.asked_at - age.at_least_s
     # The future times at which the verdict could change. The entry is valid until the first.
     change_times = list(_list_change_times(age, limits, report, prefix.latest))
-    # Without a proven keepalive in this hold, the first one can change the verdict too. Cache the
-    # lock only if none can show for a long time, as with a lease of several hours.
+    # If no keepalive has been proven during this hold, the first one can change the verdict too.
+    # Cache the lock only if that keepalive is a long way off, as with a TTL of several hours.
     if not trace.renewals_since(held_since):
-        if report.record and report.record.has_brief_turn:  # it stands out, or soon will
+        # The lock normally has short holds, so this hold is suspect already or soon will be.
+        if report.record and report.record.has_brief_turn:
             return None
         renewal_shows_at = next_sample_at(trace.samples, trace.renewals + 1)
         if (
@@ -169,7 +177,7 @@ def _build_entry(
         if age.at_most_s is None
         else prefix.latest.answered_at - age.at_most_s,
         valid_until=min(change_times, default=math.inf),
-        # The latest expiry without another keepalive, rounded so that locks share entries.
+        # The latest expiry without another keepalive, rounded so that locks can share an entry.
         expires_by=math.ceil(infer_deadline(trace.last).latest),
         raft_term=trace.last.raft_term,
     )
@@ -189,7 +197,7 @@ def _list_change_times(
     thresholds_s = [
         limits.limit_s,  # the configured maximum hold, or the default
         limits.critical_hold_s,
-        # When a suspect warns, or exceeds its history.
+        # The ages at which a suspect starts to warn, or becomes longer than its previous holds.
         *list_verdict_change_ages_s(limits, report.record, report.usual_max_s),
     ]
     for limit_s in thresholds_s:
@@ -219,8 +227,8 @@ def select_skippable_locks(
     Args:
         keys: All keys that the check has read, sorted.
         listed: The cluster's leases; None if they could not be listed.
-        policy: Its recipes decide which keys share a queue.
-        searched: The holders whose turn it is to be searched for waiters that came and went.
+        policy: Provides the recipes, which determine which keys share a queue.
+        searched: The holders that this check will search for waiters that gave up.
     """
     skipped = {
         lock[0].key: lock
@@ -237,7 +245,7 @@ def select_skippable_locks(
 
 
 def is_refresh_due(lease_id: LeaseId, check_number: int) -> bool:
-    """Return whether it is a lease's turn for its periodic refresh in a given check."""
+    """Return whether a lease's periodic refresh is due in the given check."""
     # Hash the ID, because lease IDs are not evenly spread and each check should refresh a similar
     # share.
     return ((lease_id * _HASH_MULTIPLIER >> 32) + check_number) % REFRESH_RUNS == 0
@@ -250,11 +258,11 @@ def _find_related_keys(
     policy: Policy,
 ) -> set[bytes]:
     """
-    Return the skipped keys that must be analyzed after all, along with `analyzed_keys`.
+    Return the cached keys that cannot be skipped, because they are related to `analyzed_keys`.
 
-    These are the keys in the same queues, the keys under the same lock names (Go's Mutex waits for
-    any older one), and the keys on the same leases. The locks named in `lost`, which an earlier run
-    saw lost, are analyzed too.
+    These are the keys in the same queues, the keys nested under the same lock names (Go's Mutex
+    waits for any older key there), and the keys on the same leases. The keys of the locks named in
+    `lost`, which an earlier run saw lost, are also returned.
     """
     if not (analyzed_keys or lost):
         return set()
@@ -321,7 +329,8 @@ def summarize_cached_locks(
     for (kind, verdict), examples in groups.items():
         key, entry = min(examples, key=lambda lock: lock[1].held_since)
         oldest = group_into_locks([key], prefix, policy)[0]  # rebuild the lock from its only key
-        warns_at_s = math.inf  # the age at which a check warns about it; only a suspect has one
+        # The age at which `check` warns about the oldest lock. This applies only to suspects.
+        warns_at_s = math.inf
         if verdict is VerdictKind.SUSPECTED_LEAK:
             warns_at_s = policy.thresholds_for(oldest.name).suspect_after_s
         yield CachedLocks(
@@ -338,7 +347,7 @@ def summarize_cached_locks(
 
 
 def _derive_current_verdict(entry: CachedVerdict, raft_term: int, now: float) -> VerdictKind:
-    """Return a cached lock's verdict now: an election is healthy once its lease was renewed."""
+    """Return a cached lock's current verdict. An election is healthy once it was renewed."""
     if entry.kind in HELD_BY_DESIGN and has_outlived_expiry(entry, raft_term, now):
         return VerdictKind.HEALTHY
     return entry.verdict
