@@ -112,7 +112,7 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
         unknown_turns=tuple(
             past
             for analyzer in analyzers.values()
-            for past in analyzer.context_builder.turns.list_turns_to_store()
+            for past in analyzer.context_builder.turns.list_holds_to_store()
         ),
     )
 

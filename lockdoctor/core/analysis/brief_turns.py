@@ -26,11 +26,11 @@ from lockdoctor.core.locks.leases import LeaseSample
 from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, LockId, LockKey
 from lockdoctor.core.model.hold_lengths import (
     MAX_WATCH_JITTER_S,
-    MIN_BRIEF_TURNS,
+    MIN_SHORT_HOLDS,
     PastHold,
     family_of,
     order_by_end,
-    select_brief_turns,
+    select_short_holds,
 )
 
 MIN_UNKNOWN_PEERS = 2
@@ -49,33 +49,33 @@ def peer_prefix_of(name: bytes) -> bytes:
     return name[: name.rfind(b"/" if b"/" in name else b":") + 1]
 
 
-def _peer_group(lock: LockId) -> LockId:
+def _group_of(lock: LockId) -> LockId:
     return LockId(peer_prefix_of(lock.name), lock.recipe)
 
 
-class _Peers(NamedTuple):
+class _SimilarKeys(NamedTuple):
     """
     The locks of one directory, split by whether they have short holds.
 
     A lock with too few holds to classify is in neither set.
     """
 
-    brief: frozenset[LockId]
+    short: frozenset[LockId]
     others: frozenset[LockId]
     """The locks that stayed held throughout the run, or whose last hold was long, with any TTL."""
-    brief_by_ttl: Counter[int | None]
-    turns_by_ttl: Counter[int | None]
+    locks_by_ttl: Counter[int | None]
+    holds_by_ttl: Counter[int | None]
     """
-    The number of short holds per granted TTL. `brief_by_ttl` counts their locks in the same way.
+    The number of short holds per granted TTL. `locks_by_ttl` counts their locks in the same way.
 
     Most short holds end before their lease is sampled, and are counted under None.
     """
-    turns: BriefTurns | None
+    short_holds: BriefTurns | None
     last_revision: int
     """The create revision of the latest short hold."""
 
 
-class TurnFinder:
+class ShortHoldFinder:
     """Finds the short holds to compare each lock with, from this run's watch and the history."""
 
     def __init__(self, data: ScanData, prefix: PrefixData, activity: QueueActivityIndex) -> None:
@@ -83,8 +83,8 @@ class TurnFinder:
         self._prefix = prefix
         self._activity = activity
         # Thousands of locks can share a family or a directory, so each is evaluated once.
-        self._family_turns: dict[tuple[LockId, float], BriefTurns | None] = {}
-        self._peers: dict[tuple[LockId, bytes, int], _Peers] = {}
+        self._family_holds: dict[tuple[LockId, float], BriefTurns | None] = {}
+        self._similar: dict[tuple[LockId, bytes, int], _SimilarKeys] = {}
 
     def find(self, lock: Lock) -> BriefTurns | None:
         """
@@ -102,36 +102,36 @@ class TurnFinder:
         # a lock, `check` and `serve` use short holds only if it has its own limit.
         if _may_be_no_lock(lock) and policy.is_alerting and not policy.has_own_limit(lock.name):
             return None
-        turns = self._find_own(lock, holder)
-        if turns is None and not policy.is_alerting:
-            turns = self._find_among_peers(lock, holder)
-        if turns and lock.kind is Kind.UNKNOWN:
+        short_holds = self._find_own(lock, holder)
+        if short_holds is None and not policy.is_alerting:
+            short_holds = self._find_among_similar(lock, holder)
+        if short_holds and lock.kind is Kind.UNKNOWN:
             # A key with the same name as a mutex is the data that the mutex protects.
             is_guarded = lock.name in self._queue_names
-            return turns if may_be_unnamed_lock(lock, holder) and not is_guarded else None
-        return turns
+            return short_holds if may_be_unnamed_lock(lock, holder) and not is_guarded else None
+        return short_holds
 
-    def list_turns_to_store(self) -> Iterator[PastHold]:
+    def list_holds_to_store(self) -> Iterator[PastHold]:
         """
         Yield the latest short holds of keys of unknown kind, for the history.
 
         These keys have no LockReport, so their holds would not be stored otherwise.
         """
-        turns: dict[LockId, list[PastHold]] = {}
+        short_holds: dict[LockId, list[PastHold]] = {}
         for queue, activity in self._activity.active.items():
-            if activity.releases >= MIN_BRIEF_TURNS:
+            if activity.releases >= MIN_SHORT_HOLDS:
                 key = activity.ended[-1].key
                 lock = build_released_lock(queue, self._data.policy, key)
                 if may_be_unnamed_lock(lock, key):
                     holds = (self._measure(lock.id, end) for end in activity.ended)
-                    turns[lock.id] = select_brief_turns(holds)[-MIN_BRIEF_TURNS:]
+                    short_holds[lock.id] = select_short_holds(holds)[-MIN_SHORT_HOLDS:]
 
         def rank(lock: LockId) -> tuple[bool, bytes]:
             """Prefer keys similar to one that stayed held, which `show` and `revoke` will need."""
-            return _peer_group(lock) not in self._standing, lock.name
+            return _group_of(lock) not in self._held_throughout, lock.name
 
-        for lock_id in heapq.nsmallest(MAX_STORED_UNKNOWN_KEYS, turns, key=rank):
-            yield from turns[lock_id]
+        for lock_id in heapq.nsmallest(MAX_STORED_UNKNOWN_KEYS, short_holds, key=rank):
+            yield from short_holds[lock_id]
 
     def _find_own(self, lock: Lock, holder: LockKey) -> BriefTurns | None:
         """Return a lock's own short holds, or those of its family if it is known to be a lock."""
@@ -140,22 +140,22 @@ class TurnFinder:
         # If the key may not be a lock, use only its own holds. Deduplication keys and presence keys
         # also have names that differ only in an ID, so their family proves nothing.
         if _may_be_no_lock(lock):
-            return _summarize(select_brief_turns(self._holds.get(lock.id, ())), is_own=True)
+            return _summarize(select_short_holds(self._holds.get(lock.id, ())), is_own=True)
         # A longer hold normally resets the family's count of short holds. If this hold is already
         # flagged, ignore longer holds that ended after it began. Otherwise its finding would
         # disappear when another stuck lock of the family is released.
         prior_runs, family = self._data.prior_runs, family_of(lock.id)
         is_flagged = holder.hold in prior_runs.flagged
         until = prior_runs.held_since(holder, math.inf) if is_flagged else math.inf
-        if (family, until) not in self._family_turns:
+        if (family, until) not in self._family_holds:
             holds = self._holds_by_family.get(family, ())
-            counted = (past for past in holds if past.is_brief_turn or past.ended_at <= until)
-            self._family_turns[family, until] = _summarize(select_brief_turns(counted), is_own=True)
-        return self._family_turns[family, until]
+            counted = (past for past in holds if past.is_short_hold or past.ended_at <= until)
+            self._family_holds[family, until] = _summarize(select_short_holds(counted), is_own=True)
+        return self._family_holds[family, until]
 
-    def _find_among_peers(self, lock: Lock, holder: LockKey) -> BriefTurns | None:
+    def _find_among_similar(self, lock: Lock, holder: LockKey) -> BriefTurns | None:
         """Return the short holds of the keys similar to a lock, if most of those keys have them."""
-        group = _peer_group(lock.id)
+        group = _group_of(lock.id)
         if group not in self._locks_by_group:
             return None
         # If an earlier run flagged this hold, it has already compared the similar keys, so the
@@ -164,45 +164,45 @@ class TurnFinder:
         is_flagged = holder.hold in self._data.prior_runs.flagged
         needs_several = lock.kind is Kind.UNKNOWN and not is_flagged
         prefix = b"" if is_flagged else self._prefix.prefix
-        peers = self._survey(group, prefix, MIN_BRIEF_TURNS if needs_several else 1)
+        similar = self._survey(group, prefix, MIN_SHORT_HOLDS if needs_several else 1)
         # Keys with a different TTL probably belong to another program, so their holds do not count.
         ttl_s = self._find_ttl_s(holder)
-        if _count_alike(peers.turns_by_ttl, ttl_s) < MIN_BRIEF_TURNS:
+        if _count_alike(similar.holds_by_ttl, ttl_s) < MIN_SHORT_HOLDS:
             return None
-        brief = _count_alike(peers.brief_by_ttl, ttl_s) - (lock.id in peers.brief)
-        others = len(peers.others) - (lock.id in peers.others)
-        if (brief <= others and not is_flagged) or (needs_several and brief < MIN_UNKNOWN_PEERS):
+        short = _count_alike(similar.locks_by_ttl, ttl_s) - (lock.id in similar.short)
+        others = len(similar.others) - (lock.id in similar.others)
+        if (short <= others and not is_flagged) or (needs_several and short < MIN_UNKNOWN_PEERS):
             return None
         # These keys may be one queue, with this key waiting in it. Rule that out by requiring that
         # a newer key has already completed a hold, which a queue would not allow.
-        if _may_be_queued(lock) and peers.last_revision < holder.create_revision:
+        if _may_be_queued(lock) and similar.last_revision < holder.create_revision:
             return None
-        return peers.turns
+        return similar.short_holds
 
-    def _survey(self, group: LockId, prefix: bytes, min_turns: int) -> _Peers:
+    def _survey(self, group: LockId, prefix: bytes, min_holds: int) -> _SimilarKeys:
         """Split a directory's locks under `prefix` by whether they had enough short holds."""
-        if known := self._peers.get((group, prefix, min_turns)):
+        if known := self._similar.get((group, prefix, min_holds)):
             return known
-        brief, others, turns = set[LockId](), set[LockId](), list[PastHold]()
-        standing = self._standing.get(group, set())
-        for peer in standing.union(self._locks_by_group[group]):
-            if not peer.name.startswith(prefix):
+        short, others, short_holds = set[LockId](), set[LockId](), list[PastHold]()
+        held_throughout = self._held_throughout.get(group, set())
+        for lock in held_throughout.union(self._locks_by_group[group]):
+            if not lock.name.startswith(prefix):
                 continue
-            taken = select_brief_turns(self._holds.get(peer, ()))
-            if len(taken) >= min_turns:
-                brief.add(peer)
-                turns += taken
-            elif peer in standing or not taken:
-                others.add(peer)
-        peers = self._peers[group, prefix, min_turns] = _Peers(
-            brief=frozenset(brief),
+            own_holds = select_short_holds(self._holds.get(lock, ()))
+            if len(own_holds) >= min_holds:
+                short.add(lock)
+                short_holds += own_holds
+            elif lock in held_throughout or not own_holds:
+                others.add(lock)
+        similar = self._similar[group, prefix, min_holds] = _SimilarKeys(
+            short=frozenset(short),
             others=frozenset(others),
-            brief_by_ttl=Counter(map(self._ttls_s.get, brief)),
-            turns_by_ttl=Counter(self._ttls_s.get(past.lock) for past in turns),
-            turns=_summarize(turns, is_own=False),
-            last_revision=max((past.hold.create_revision for past in turns), default=0),
+            locks_by_ttl=Counter(map(self._ttls_s.get, short)),
+            holds_by_ttl=Counter(self._ttls_s.get(past.lock) for past in short_holds),
+            short_holds=_summarize(short_holds, is_own=False),
+            last_revision=max((past.hold.create_revision for past in short_holds), default=0),
         )
-        return peers
+        return similar
 
     @cached_property
     def _holds(self) -> dict[LockId, list[PastHold]]:
@@ -222,7 +222,7 @@ class TurnFinder:
             holds.update((past.hold, past) for past in record.holds)
         by_lock = defaultdict(list)
         for past in sorted(holds.values(), key=order_by_end):
-            if past.is_brief_turn or past.cancels_turns:
+            if past.is_short_hold or past.resets_short_holds:
                 by_lock[past.lock].append(past)
         return by_lock
 
@@ -235,13 +235,13 @@ class TurnFinder:
 
     @cached_property
     def _locks_by_group(self) -> dict[LockId, set[LockId]]:
-        return _group_peers(self._holds)
+        return _group_similar(self._holds)
 
     @cached_property
-    def _standing(self) -> dict[LockId, set[LockId]]:
+    def _held_throughout(self) -> dict[LockId, set[LockId]]:
         """The locks whose holder's key existed throughout the run, by group of similar keys."""
         revision = self._prefix.first.revision
-        return _group_peers(
+        return _group_similar(
             lock.id
             for lock in self._current_locks
             if lock.holder and lock.holder.create_revision <= revision
@@ -300,14 +300,16 @@ def _count_alike(by_ttl: Counter[int | None], ttl_s: int | None) -> int:
     return by_ttl.total() if ttl_s is None else by_ttl[ttl_s] + by_ttl[None]
 
 
-def _group_peers(locks: Iterable[LockId]) -> dict[LockId, set[LockId]]:
+def _group_similar(locks: Iterable[LockId]) -> dict[LockId, set[LockId]]:
     groups = defaultdict(set)
     for lock in locks:
-        groups[_peer_group(lock)].add(lock)
+        groups[_group_of(lock)].add(lock)
     return groups
 
 
-def _summarize(turns: Sequence[PastHold], *, is_own: bool) -> BriefTurns | None:
-    if len(turns) < MIN_BRIEF_TURNS:
+def _summarize(short_holds: Sequence[PastHold], *, is_own: bool) -> BriefTurns | None:
+    if len(short_holds) < MIN_SHORT_HOLDS:
         return None
-    return BriefTurns(len(turns), median(past.length_bounds_s[0] for past in turns), is_own)
+    return BriefTurns(
+        len(short_holds), median(past.length_bounds_s[0] for past in short_holds), is_own
+    )

@@ -9,7 +9,7 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.across_runs.recurring import count_runs_with_expiring_waiters
-from lockdoctor.core.analysis.brief_turns import TurnFinder
+from lockdoctor.core.analysis.brief_turns import ShortHoldFinder
 from lockdoctor.core.analysis.hold_age import HoldAgeCalculator
 from lockdoctor.core.analysis.limit_source import find_limit_source
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
@@ -75,7 +75,7 @@ class LockContextBuilder:
         self.prefix = prefix
         self.activity = activity
         self.hold_ages = HoldAgeCalculator(data, prefix, activity)
-        self.turns = TurnFinder(data, prefix, activity)
+        self.turns = ShortHoldFinder(data, prefix, activity)
 
     @cached_property
     def abandoned_queues(self) -> dict[LeaseId, set[QueueId]]:

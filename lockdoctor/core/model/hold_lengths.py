@@ -48,7 +48,7 @@ USUAL_MAX_FACTOR = 2
 MAX_BRIEF_TURN_S = 5.0
 """A hold counts as short if a watch timed it at less than this, and saw it released."""
 
-MIN_BRIEF_TURNS = 3
+MIN_SHORT_HOLDS = 3
 """How many short holds are needed to conclude that a lock is normally held only briefly."""
 
 STANDS_OUT_AFTER_S = 15.0
@@ -139,14 +139,14 @@ class PastHold(Struct, frozen=True, kw_only=True):
         return self.ending is Ending.RELEASED and is_short and not self.was_reported
 
     @property
-    def is_brief_turn(self) -> bool:
+    def is_short_hold(self) -> bool:
         """Whether this was a short hold: a watch saw it begin and be released within seconds."""
         if not self.watch_revision or self.at_most_s is None:
             return False
         return self.ending is Ending.RELEASED and self.length_bounds_s[1] < MAX_BRIEF_TURN_S
 
     @property
-    def cancels_turns(self) -> bool:
+    def resets_short_holds(self) -> bool:
         """
         Whether this hold shows that longer holds are normal, which resets the count of short holds.
 
@@ -237,7 +237,7 @@ class HoldRecord(Struct, frozen=True, dict=True):
     @cached_property
     def has_brief_turn(self) -> bool:
         """Whether any of these holds was a short hold."""
-        return any(past.is_brief_turn for past in self.holds)
+        return any(past.is_short_hold for past in self.holds)
 
     def count_recurrences(self, lock: LockId, held_s: float, now: float) -> ReportedBefore | None:
         """
@@ -314,8 +314,8 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     if record.has_brief_turn:
         # Only a watch can time a short hold. Keep the latest short holds, and the last longer hold
         # that resets their count, or the many untimed holds from checks would displace them.
-        kept += select_brief_turns(record.holds)[-MIN_BRIEF_TURNS:]
-        kept += [past for past in record.holds if past.cancels_turns][-1:]
+        kept += select_short_holds(record.holds)[-MIN_SHORT_HOLDS:]
+        kept += [past for past in record.holds if past.resets_short_holds][-1:]
     for alike in by_kind.values():
         kept += alike[-KEPT_LATEST:]
     for alike in by_week.values():
@@ -331,13 +331,13 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     return [replace(past, count=counts[past.hold]) for past in record.holds if past.hold in counts]
 
 
-def select_brief_turns(holds: Iterable[PastHold]) -> list[PastHold]:
+def select_short_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     """Return the short holds since the last longer hold. `holds` must be sorted oldest first."""
     turns: list[PastHold] = []
     for past in holds:
-        if past.is_brief_turn:
+        if past.is_short_hold:
             turns.append(past)
-        elif past.cancels_turns:
+        elif past.resets_short_holds:
             turns.clear()
     return turns
 

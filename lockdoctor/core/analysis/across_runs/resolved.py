@@ -150,11 +150,11 @@ class FindingResolver:
         stem = family.name.partition(b"#")[0]
         return any(
             name.startswith(stem) and family_of(lock._replace(name=name)) == family
-            for name in self._doubtful_names
+            for name in self._unproven_names
         )
 
     @cached_property
-    def _doubtful_names(self) -> set[bytes]:
+    def _unproven_names(self) -> set[bytes]:
         """The names of locks that have a finding, are not proven healthy, or leak sessions."""
         reports = (
             report

@@ -5,7 +5,7 @@ from random import Random
 import pytest
 
 from lockdoctor.core.evidence.queue import Ending
-from lockdoctor.core.model.hold_lengths import select_brief_turns, select_kept_holds
+from lockdoctor.core.model.hold_lengths import select_kept_holds, select_short_holds
 from tests.support.factories.past_holds import a_past_hold
 
 
@@ -28,7 +28,7 @@ def timed(number, length_s, **fields):
     ],
 )
 def test_next_hold_adds_a_turn_cancels_them_or_says_nothing(length_s, fields, turns):
-    assert len(select_brief_turns([timed(0, 0.3), timed(1, length_s, **fields)])) == turns
+    assert len(select_short_holds([timed(0, 0.3), timed(1, length_s, **fields)])) == turns
 
 
 @pytest.mark.parametrize("seed", range(20))
@@ -39,4 +39,4 @@ def test_thinning_out_neither_loses_turns_nor_revives_canceled_ones(seed):
         every += random.choices(choices, weights=(3, 1, 20))
         kept = select_kept_holds([*kept, every[-1]])
 
-        assert min(3, len(select_brief_turns(kept))) == min(3, len(select_brief_turns(every)))
+        assert min(3, len(select_short_holds(kept))) == min(3, len(select_short_holds(every)))
