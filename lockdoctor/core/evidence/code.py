@@ -96,7 +96,7 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
     """
 
     @property
-    def ends_doubt(self) -> bool:
+    def rules_out_normal_use(self) -> bool:
         """Whether this rules out both a running job and a lock deliberately held until exit."""
         return self.creator is CreatorState.RETURNED and not self.may_be_for_life
 

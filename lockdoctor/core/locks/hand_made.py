@@ -17,7 +17,9 @@ from msgspec.structs import replace
 from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, LockKey, Seniority
 from lockdoctor.core.locks.policy import Policy
 
-_OPEN_LAYOUTS = frozenset({"leased-key", "single-key-empty", "single-key-uuid", "go-zero-other"})
+_AMBIGUOUS_LAYOUTS = frozenset(
+    {"leased-key", "single-key-empty", "single-key-uuid", "go-zero-other"}
+)
 """The layouts that both locks and registrations use, so that the layout does not prove a kind."""
 
 _LOCK_WORDS = frozenset(
@@ -119,7 +121,7 @@ def is_named_like_leader(name: bytes) -> bool:
     return all(word in _LOCK_WORDS or word in _REGISTRY_WORDS for word in _split_words(rest))
 
 
-def has_leader_word(name: bytes, *, takes_turns: bool = False) -> bool:
+def has_leader_word(name: bytes, *, has_short_holds: bool = False) -> bool:
     """
     Return whether a name contains a word such as "leader", "election" or "master".
 
@@ -127,10 +129,10 @@ def has_leader_word(name: bytes, *, takes_turns: bool = False) -> bool:
     by not suggesting a revoke, but never to hide a finding.
 
     Args:
-        takes_turns: The lock has short holds of its own. "master" is then ignored.
+        has_short_holds: The lock has short holds of its own. "master" is then ignored.
     """
     words = _split_words(name)
-    return not _LEADER_WORDS.isdisjoint(words) or (_MASTER in words and not takes_turns)
+    return not _LEADER_WORDS.isdisjoint(words) or (_MASTER in words and not has_short_holds)
 
 
 def looks_like_registration(key: LockKey) -> bool:
@@ -167,14 +169,14 @@ def is_lock_by_name(name: bytes, policy: Policy) -> bool:
 
 def may_be_unnamed_lock(lock: Lock, key: LockKey) -> bool:
     """Return whether a key of unknown kind could be recognized as a lock by its short holds."""
-    if lock.kind is not Kind.UNKNOWN or lock.layout not in _OPEN_LAYOUTS:
+    if lock.kind is not Kind.UNKNOWN or lock.layout not in _AMBIGUOUS_LAYOUTS:
         return False
     return not (looks_like_registration(key) or is_named_like_leader(lock.name))
 
 
 def with_kind_from_name(lock: Lock, policy: Policy) -> Lock:
     """Classify a key as a lock by its name, unless its layout or the config determines its kind."""
-    is_open = lock.layout in _OPEN_LAYOUTS and lock.basis is not Basis.POLICY
+    is_open = lock.layout in _AMBIGUOUS_LAYOUTS and lock.basis is not Basis.POLICY
     if is_open and is_lock_by_name(lock.name, policy):
         return replace(lock, kind=Kind.LOCK, basis=Basis.NAME)
     return lock
@@ -199,7 +201,7 @@ def recognize_hand_made(
     result = list(locks)
     queues: dict[bytes, list[tuple[int, int]]] = {}
     for index, lock in enumerate(locks):
-        if lock.layout not in _OPEN_LAYOUTS:
+        if lock.layout not in _AMBIGUOUS_LAYOUTS:
             continue
         named = with_kind_from_name(lock, policy)
         if named.kind is not Kind.LOCK or named.holder is None or is_excluded(lock.name):

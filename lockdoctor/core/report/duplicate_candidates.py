@@ -57,7 +57,7 @@ def is_value_shared_by_all(lock: Lock) -> bool:
     return 1 < len(find_duplicates(lock)) == len(lock.waiters)
 
 
-def doubt_repeated_value(report: LockReport) -> LockReport:
+def mark_repeated_value(report: LockReport) -> LockReport:
     """Lower a healthy election's confidence to likely, if a waiter has the leader's value."""
     first, *others = report.verdicts
     if first.kind is not VerdictKind.HEALTHY or not find_duplicates(report.lock):
@@ -70,7 +70,7 @@ def doubt_repeated_value(report: LockReport) -> LockReport:
 
 
 def find_repeated_values(reports: Iterable[LockReport]) -> list[RepeatedValue]:
-    """Return a note for the first few healthy elections that `doubt_repeated_value` marked."""
+    """Return a note for the first few healthy elections that `mark_repeated_value` marked."""
     notes = (
         RepeatedValue(report.lock.name, _decode_if_safe(key.value))
         for report in reports

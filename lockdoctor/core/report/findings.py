@@ -176,15 +176,15 @@ class LockReport(Struct, frozen=True, kw_only=True):
         if leak is None or leak.kind is not VerdictKind.SUSPECTED_LEAK or self.is_declared_job:
             return False
         is_declared = self.lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
-        takes_turns = self.turns is not None and self.turns.is_own
-        return not is_declared and has_leader_word(self.lock.name, takes_turns=takes_turns)
+        has_short_holds = self.turns is not None and self.turns.is_own
+        return not is_declared and has_leader_word(self.lock.name, has_short_holds=has_short_holds)
 
     @property
     def has_own_proof(self) -> bool:
         """Whether the lock's own sessions or source code show a leak, and not a job or a leader."""
         facts = (fact for verdict in self.verdicts for fact in verdict.evidence)
         code = (fact for fact in facts if isinstance(fact, LeakingCode))
-        return self.leaks_sessions or any(fact.ends_doubt for fact in code)
+        return self.leaks_sessions or any(fact.rules_out_normal_use for fact in code)
 
     @property
     def is_undetermined(self) -> bool:

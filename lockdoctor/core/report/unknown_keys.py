@@ -83,7 +83,9 @@ def group_unknown_keys(locks: Iterable[LockReport]) -> tuple[UnknownGroup, ...]:
 
 def count_leased_keys(locks: Iterable[LockReport]) -> Counter[bytes]:
     """Count the leased keys of unknown kind by directory."""
-    return Counter(directory_of(lock.name) for lock in expand_locks(filter(_is_unjudged, locks)))
+    return Counter(
+        directory_of(lock.name) for lock in expand_locks(filter(_is_unclassified, locks))
+    )
 
 
 def rank_leased_keys(locks: Iterable[LockReport]) -> list[list[UnjudgedKey]]:
@@ -95,7 +97,7 @@ def rank_leased_keys(locks: Iterable[LockReport]) -> list[list[UnjudgedKey]]:
     the key, so close neighbors weigh more.
     """
     by_directory: dict[bytes, list[UnjudgedKey]] = defaultdict(list)
-    for report in filter(_is_unjudged, locks):
+    for report in filter(_is_unclassified, locks):
         for lock in expand_locks([report]):
             by_directory[directory_of(lock.name)].append(UnjudgedKey(lock, report.held_s))
     keys_under: Counter[bytes] = Counter()
@@ -136,7 +138,7 @@ def select_unknown_rows(reports: Iterable[LockReport]) -> tuple[LockReport, ...]
     """Return reports for the likeliest locks among the unknown keys that lasted the whole run."""
     steady = [
         report
-        for report in filter(_is_unjudged, reports)
+        for report in filter(_is_unclassified, reports)
         if not (report.activity.ends or report.activity.began)
     ]
     return tuple(
@@ -171,7 +173,7 @@ def pick_key_to_declare(locks: Iterable[Lock]) -> Lock | None:
     return leader
 
 
-def _is_unjudged(report: LockReport) -> bool:
+def _is_unclassified(report: LockReport) -> bool:
     if not is_unknown_kind(report) or report.is_released:
         return False
     return any(key.has_lease for key in report.lock.contenders)

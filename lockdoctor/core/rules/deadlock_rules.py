@@ -35,7 +35,7 @@ from lockdoctor.core.model.verdict import (
     first_evidence,
 )
 from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
-from lockdoctor.core.report.duplicate_candidates import doubt_repeated_value
+from lockdoctor.core.report.duplicate_candidates import mark_repeated_value
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.rules.wait_graph import (
@@ -120,7 +120,7 @@ def analyze_waits(
     roots = {row.lock for row in rows if not row.level}  # the locks at the top of the tree
     # The tree omits waits in queues that keep moving, because no single hold blocks them. But such
     # a wait can still explain why the waiting session has held another lock for so long.
-    queued_for = map_awaited_locks(recent.contended, recent.has_stood)
+    queued_for = map_awaited_locks(recent.contended, recent.has_lasted)
 
     def adjust(report: LockReport) -> LockReport:
         """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
@@ -131,7 +131,7 @@ def analyze_waits(
             return _add_deadlock(report, deadlocks[lock_id])
         if report.verdict.kind is VerdictKind.LOST_LOCK:
             return report  # the verdict is about a previous holder
-        report = doubt_repeated_value(report)
+        report = mark_repeated_value(report)
         if lock_id in tree.waits:
             return _adjust_blocked(report, analyzer.describe_wait(tree.waits[lock_id][0]))
         if lock_id in roots:
@@ -212,7 +212,7 @@ class _WaitAnalyzer:
             for waiter, waited_s in zip(report.lock.waiters, report.waited_s, strict=True)
         }
 
-    def has_stood(self, lock: Lock, key: LockKey) -> bool:
+    def has_lasted(self, lock: Lock, key: LockKey) -> bool:
         """Return whether a key has held a lock, or waited for it, for at least `min_stood_s`."""
         stood_s = self.reports[lock.id].held_s if key is lock.holder else self.waited_s[key.key]
         return stood_s >= self.min_stood_s
@@ -220,15 +220,15 @@ class _WaitAnalyzer:
     @cached_property
     def tree(self) -> BlockingTree:
         """The tree of locks that block other locks, counting only long enough holds and waits."""
-        stuck = [lock for lock in self.contended if self.has_stood(lock, lock.keys[0])]
-        return BlockingTree(self.locks, map_awaited_locks(stuck, self.has_stood))
+        stuck = [lock for lock in self.contended if self.has_lasted(lock, lock.keys[0])]
+        return BlockingTree(self.locks, map_awaited_locks(stuck, self.has_lasted))
 
     def find_retried_deadlocks(self, known: Collection[LockId]) -> _Cycles:
         """Return the additional deadlocks that appear if a session's retries count as one wait."""
         locks = [lock for lock in self.locks if lock.id not in known]
         retrying = {}
         for lock in locks:
-            steady = {key.lease_id for key in lock.keys if self.has_stood(lock, key)}
+            steady = {key.lease_id for key in lock.keys if self.has_lasted(lock, key)}
             retrying[lock.id] = [
                 session
                 for session, retrying_s in self.queued.get(lock.id, {}).items()
@@ -268,7 +268,7 @@ class _WaitAnalyzer:
         because those jobs may still finish.
         """
         # The graph uses key counts to choose the session that is cheapest to revoke.
-        graph = WaitGraph(among, self.count_keys, self.has_stood, retrying)
+        graph = WaitGraph(among, self.count_keys, self.has_lasted, retrying)
         deadlocks, excused = {}, []
         for cycle in self._find_lasting_cycles(graph):
             locks = graph.find_involved_locks(cycle)

@@ -103,10 +103,10 @@ def detect_suspected_leak(context: LockContext) -> Verdict | None:
     its limit is normally handled by `detect_leaked_lock`. It reaches this rule only if its key
     could be either a waiter or a separate lock (see `Seniority`).
     """
-    return judge_suspect(context) if _is_never_released(context) else None
+    return classify_suspect(context) if _is_never_released(context) else None
 
 
-def judge_suspect(context: LockContext) -> Verdict | None:
+def classify_suspect(context: LockContext) -> Verdict | None:
     """Return the verdict on a suspected leak; None if it is under its limit and blocks nobody."""
     thresholds = context.thresholds
     awaits_limit = thresholds.configured_limit_s is not None and not is_over_limit(context)

@@ -68,10 +68,10 @@ def _measure_growth_in_run(contexts: Sequence[SessionContext], window: ScanWindo
         for context in contexts
         if context.is_new
     }
-    return _judge_arrivals(contexts, phases, count_closed(contexts), window.started_at)
+    return _measure_arrivals(contexts, phases, count_closed(contexts), window.started_at)
 
 
-def _judge_arrivals(
+def _measure_arrivals(
     contexts: Iterable[SessionContext], phases: Mapping[LeaseId, int], closed: int, since_at: float
 ) -> Growth | None:
     """
@@ -106,7 +106,7 @@ def _measure_growth_since(
     prefixes the earlier run scanned.
     """
     facts = run.facts.sessions
-    seen = facts and _judge_arrivals(contexts, facts.appeared, facts.closed, run.started_at)
+    seen = facts and _measure_arrivals(contexts, facts.appeared, facts.closed, run.started_at)
     if not seen:
         return None
     idle = {context.trace.lease_id for context in contexts if context.is_idle and context.is_unused}

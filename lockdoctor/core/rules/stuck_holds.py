@@ -22,8 +22,8 @@ from lockdoctor.core.model.verdict import Advice, UndeterminedReason, Verdict, V
 from lockdoctor.core.rules.lock_context import LockContext
 from lockdoctor.core.rules.orphaned_leases import (
     build_leaked_verdict,
+    classify_suspect,
     is_over_limit,
-    judge_suspect,
 )
 from lockdoctor.core.rules.outlier_rules import outlasts_age
 from lockdoctor.core.rules.renewal_evidence import describe_missing_renewal
@@ -53,7 +53,7 @@ def detect_unrenewed_hold(context: LockContext) -> Verdict | None:
     expiry = context.slow_expiry if is_leaked or context.stands_out or _is_old(context) else None
     if expiry is None:
         return None
-    verdict = build_leaked_verdict(context) if is_leaked else judge_suspect(context)
+    verdict = build_leaked_verdict(context) if is_leaked else classify_suspect(context)
     if verdict is None:
         return None
     verdict = verdict.with_evidence(expiry)
@@ -109,5 +109,5 @@ def detect_standout(context: LockContext) -> Verdict | None:
     """
     if not (context.stands_out and context.is_kept_alive and context.can_leak_by_age):
         return None
-    verdict = None if is_over_limit(context) else judge_suspect(context)
+    verdict = None if is_over_limit(context) else classify_suspect(context)
     return replace(verdict, has_few_keepalives=True) if verdict else None

@@ -83,7 +83,7 @@ FIFO_RECIPES = frozenset({Recipe.GO_MUTEX, Recipe.VITESS})
 KeyCounter = Callable[[LeaseId], int]
 """A function that returns the number of keys attached to a lease, among those that were read."""
 
-HasStood = Callable[[Lock, LockKey], bool]
+HasLasted = Callable[[Lock, LockKey], bool]
 """A function that returns whether a key has held a lock, or waited for it, for long enough."""
 
 
@@ -141,12 +141,12 @@ def list_links(locks: Iterable[Lock]) -> list[Link]:
     return [link for link in links.values() if link.waits]
 
 
-def map_awaited_locks(locks: Sequence[Lock], has_stood: HasStood) -> dict[LockId, list[LockId]]:
+def map_awaited_locks(locks: Sequence[Lock], has_lasted: HasLasted) -> dict[LockId, list[LockId]]:
     """Map each lock whose holder itself waits to the other locks that it waits for, in order."""
     waits: dict[LeaseId, dict[LockId, None]] = {}
     for lock in locks:
         for key in lock.waiters:
-            if key.has_lease and has_stood(lock, key):
+            if key.has_lease and has_lasted(lock, key):
                 waits.setdefault(key.lease_id, {})[lock.id] = None
     return {
         lock.id: awaited
@@ -168,7 +168,7 @@ class WaitGraph:
         self,
         locks: Iterable[Lock],
         keys_on: KeyCounter | None = None,
-        has_stood: HasStood = lambda _lock, _key: True,
+        has_lasted: HasLasted = lambda _lock, _key: True,
         retrying: Mapping[LockId, Collection[LeaseId]] = MappingProxyType({}),
     ) -> None:
         """
@@ -177,13 +177,13 @@ class WaitGraph:
         Args:
             keys_on: Counts the keys that revoking a lease would delete. By default, only the
                 lease's keys in these queues are counted.
-            has_stood: Selects the holders and waiters that have lasted long enough to count. The
+            has_lasted: Selects the holders and waiters that have lasted long enough to count. The
                 others are dropped before the search, because a short-lived cycle of busy locks
                 could otherwise hide a real deadlock between the same sessions.
             retrying: For each lock, additional sessions that wait for it by retrying. They are
                 placed at the end of the queue, as each new attempt is.
         """
-        held = (lock for lock in locks if can_deadlock(lock) and has_stood(lock, lock.keys[0]))
+        held = (lock for lock in locks if can_deadlock(lock) and has_lasted(lock, lock.keys[0]))
         contended = (lock for lock in held if lock.waiters or lock.id in retrying)
         self._locks = sorted(contended, key=lambda lock: lock.name)
         # Give each key without a lease its own node. Real lease IDs have 64 bits, so these fake IDs
@@ -194,7 +194,7 @@ class WaitGraph:
             [
                 key.lease_id if key.has_lease else LeaseId(next(fake_ids))
                 for key in lock.keys
-                if has_stood(lock, key)
+                if has_lasted(lock, key)
             ]
             + sorted(retrying.get(lock.id, ()))
             for lock in self._locks

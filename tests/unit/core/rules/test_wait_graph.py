@@ -79,11 +79,11 @@ def test_breaker_is_not_one_whose_successor_closes_another_cycle() -> None:
 
 @pytest.mark.parametrize("young", [1, 3])
 def test_young_hold_or_wait_neither_hides_a_cycle_nor_changes_its_breaker(young: int) -> None:
-    def has_stood(lock: Lock, key: LockKey) -> bool:
+    def has_lasted(lock: Lock, key: LockKey) -> bool:
         return not (lock.name.startswith(b"busy") and key.lease_id == young)
 
     locks = mutexes({"x": [1, 2], "y": [2, 1], "busy-a": [1, 3], "busy-b": [3, 1]})
-    graph = WaitGraph(locks, lambda lease: -lease, has_stood)
+    graph = WaitGraph(locks, lambda lease: -lease, has_lasted)
     (cycle,) = graph.find_cycles()
 
     assert (cycle.sessions, cycle.breaker) == ({1, 2}, 2)
