@@ -26,14 +26,15 @@ from lockdoctor.scan.request import ScanRequest
 
 MAX_RECHECKED_LEASES = 500
 """
-Up to this many leases with keys outside the prefixes are sampled by every check.
+If at most this many leases have keys outside the prefixes, every check samples all of them.
 
-Any of them may have lost its keys, and is missing from the count of keyless leases until sampled.
+Any such lease may have lost its keys since the last check, and it is not counted as keyless until
+it is sampled again. Larger numbers are sampled in rotation.
 """
 
 
 class VerdictCache:
-    """One check's use of the verdict cache: what was stored, and which locks it skips."""
+    """Loads the verdict cache for one check, and decides which locks the check can skip."""
 
     def __init__(self, cluster: Cluster, request: ScanRequest, history: RunHistory) -> None:
         self.lookup_count = 0
@@ -44,7 +45,7 @@ class VerdictCache:
         self.listed: LeaseList | None = None
         """The cluster's lease list, if the run also scans keyless leases."""
         self.search = SearchTurn()
-        """The cached locks whose turn it is to be searched for waiters that gave up."""
+        """The cached locks that this check searches for waiters that gave up, in rotation."""
         self._cluster = cluster
         self._request = request
         self._history = history
@@ -61,7 +62,7 @@ class VerdictCache:
         one that expired but was not revoked, nothing is skipped.
         """
         if self._request.scans_sessions:
-            with contextlib.suppress(ClusterError):  # the next request for the list reports it
+            with contextlib.suppress(ClusterError):  # `list_leases` retries, and reports it
                 self.listed = await self._cluster.leases()
         self._stored = stored = self._history.load_cached_verdicts(status, snapshots)
         now = min(snapshot.asked_at for snapshot in snapshots)
@@ -77,8 +78,8 @@ class VerdictCache:
         if await self._fails_spot_check(spot_checks):
             return list(snapshots)
         self._skipped = skippable
-        # Skipped locks' leases need no sample. Many leases with keys outside the prefixes are
-        # rechecked in rotation, a few per check (`turn` counts the checks).
+        # The leases of skipped locks need no sample. If many leases have keys outside the prefixes,
+        # each check samples only some of them, in rotation (`turn` counts the checks).
         rotated = stored.in_use if len(stored.in_use) > MAX_RECHECKED_LEASES else ()
         elsewhere = (lease for lease in rotated if not is_refresh_due(lease, stored.turn))
         self.leases = frozenset(chain((key.lease_id for key, _ in skippable), elsewhere))
@@ -100,7 +101,7 @@ class VerdictCache:
         )
 
     async def _fails_spot_check(self, lease_ids: Iterable[LeaseId]) -> bool:
-        """Sample leases, and return whether one has expired unrevoked or could not be read."""
+        """Sample the leases. Return True if any is unreadable, or has expired but still exists."""
         chosen = list(lease_ids)
         if not chosen:
             return False

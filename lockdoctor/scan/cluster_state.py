@@ -30,7 +30,11 @@ class ClusterState:
         self._probes.append(LeadershipProbe(status.asked_at, status.raft_term, status.leader_id))
 
     async def read_members(self) -> None:
-        """Read the member IDs, which lease IDs refer to. Not every role may, so errors are fine."""
+        """
+        Read the member IDs, which identify the member that granted a lease.
+
+        Errors are ignored, because not every etcd role is allowed to list the members.
+        """
         with contextlib.suppress(ClusterError):
             self.members = await self._cluster.members()
 
@@ -45,7 +49,7 @@ class ClusterState:
 
     @property
     def probes(self) -> tuple[LeadershipProbe, ...]:
-        """The responses that show a raft term, with only the last checkpoint of each term."""
+        """The raft terms seen so far, from all status and key reads and one checkpoint per term."""
         last_by_term = {
             checkpoint.raft_term: _to_probe(checkpoint) for checkpoint in self.checkpoints
         }

@@ -1,4 +1,4 @@
-"""The outside world of a scan: cluster, clock, history and other data sources."""
+"""The external dependencies of a scan: the cluster, clock, history and other data sources."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from lockdoctor.processes.source_types import ProcessSource
 
 
 class ScanEnvironment(Struct, frozen=True):
-    """The open connections and devices of one scan. Only the cluster and the clock are required."""
+    """A scan's connections, data sources and display. Only `cluster` and `clock` are required."""
 
     cluster: Cluster
     clock: Clock
@@ -32,12 +32,14 @@ class ScanEnvironment(Struct, frozen=True):
     history: History | None = None
     """Supplies earlier runs and stores this one. If it fails, the report says so."""
     sources: Sequence[ProcessSource] = ()
-    """Profiles, metrics and captures, read at both ends of the window. They never fail a scan."""
+    """
+    Profiles, metrics and captures, read at the start and end of the scan. Errors are not fatal.
+    """
     read_page: ReadProgressPage | None = None
     """Fetches the URL in a lock's `progress` setting."""
     read_expiry_state: ReadExpiryState | None = None
-    """Set for `check`, which has no watch to show how a hold ended."""
+    """Reads etcd's count of expired leases, which shows how holds ended when there is no watch."""
     add_code: Callable[[Report], Report] | None = None
-    """Adds what --source shows, before the run is stored."""
+    """Adds the code locations from --source to the report, before the run is stored."""
     has_exited: Callable[[ProcessId], bool] = liveness.has_exited
-    """Checks a process that was found behind a lease."""
+    """Returns whether a process that was found to own a lease has since exited."""

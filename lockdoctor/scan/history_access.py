@@ -66,17 +66,17 @@ class RunHistory:
         Prepare access without reading anything yet.
 
         Args:
-            history: None neither reads nor stores anything.
-            earlier_intervals: What the previous intervals of a continuous scan saw. The history
-                may not have stored it.
+            history: If None, nothing is loaded or stored.
+            earlier_intervals: What the previous intervals of a continuous scan saw. It is passed in
+                memory, because storing it may have failed.
         """
         self.prior_runs = earlier_intervals
         """What earlier runs saw, without their samples; None if it has not been loaded."""
         self.expiries_before: str | None = None
         self.expiries_after: str | None = None
-        """The states of the leader's count of expired leases around the read of the keys."""
+        """The etcd leader's count of expired leases, before and after the keys were read."""
         self.continuous_since = math.inf
-        """Since when the raft log shows that the cluster was not restored."""
+        """The time since which the raft log has only grown, which rules out a snapshot restore."""
         self._raft_index: int | None = None
         self._history = history
         self._request = request
@@ -86,7 +86,7 @@ class RunHistory:
 
     @property
     def is_follow_up(self) -> bool:
-        """Whether the run may reuse what earlier runs proved. False until they are loaded."""
+        """Whether the run may reuse evidence from recent runs. False until those are loaded."""
         request, prior_runs = self._request, self.prior_runs
         if not (request.may_follow_up and prior_runs and (prior_runs.holds or prior_runs.recent)):
             return False
@@ -128,8 +128,8 @@ class RunHistory:
             other_lease_ids=others,
             wants_recent=not self._request.policy.is_alerting,
         )
-        # In a continuous scan, `prior_runs` already has what the previous intervals saw. Keep their
-        # holds apart, so that this run is stored with the time when each was first seen.
+        # In a continuous scan, `prior_runs` already contains what the previous intervals saw. Save
+        # their holds separately, so that this run stores each hold with the time it was first seen.
         earlier_intervals = self.prior_runs or NO_PRIOR_RUNS
         self._carried_holds = earlier_intervals.holds
         try:
@@ -142,7 +142,9 @@ class RunHistory:
         self.prior_runs = merge_prior_runs(replace(stored, samples={}), earlier_intervals)
         self._raft_index = status.raft_index
         continuous_since = find_log_continuous_since(status.raft_index, stored.recent)
-        if continuous_since is None:  # beside older samples, the reset TTLs would prove keepalives
+        # The cluster may have been restored, which resets every TTL. Compared with older samples,
+        # those resets would look like keepalives, so discard the samples.
+        if continuous_since is None:
             return {}
         self.continuous_since = continuous_since
         if self.is_follow_up:
@@ -152,7 +154,7 @@ class RunHistory:
     def load_cached_verdicts(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot]
     ) -> StoredCache:
-        """Load the cached verdicts. On failure return none; `load_prior_runs` reports the error."""
+        """Load the cached verdicts, or an empty cache on error (`load_prior_runs` reports it)."""
         if self._history is None:
             return StoredCache()
         keys = [key for snapshot in snapshots for key in snapshot.keys]
@@ -163,7 +165,7 @@ class RunHistory:
     def _build_query(
         self, status: MemberStatus, snapshots: Collection[KeySnapshot], keys: Sequence[LockKey]
     ) -> HistoryQuery:
-        """Build the query that identifies this cluster, its state and the keys to the history."""
+        """Build the query that tells the history which cluster, revision and keys this run sees."""
         # The status can lag behind the keys. In a continuous scan it can also be newer, because the
         # keys come from the previous interval. So take the highest revision and term.
         return HistoryQuery(
@@ -178,13 +180,14 @@ class RunHistory:
         )
 
     def note_flagged(self, report: Report) -> None:
-        """Remember the holds that an interim report flagged: they may end before it is stored."""
+        """Remember the holds that an interim report flagged, in case they end during the run."""
         prior_runs = self.prior_runs or NO_PRIOR_RUNS
         holders = (
             lock.lock.holder
             for lock in report.lock_groups
             if any(found.severity and found.kind in FLAGGING_VERDICTS for found in lock.verdicts)
-            # Unless it is remembered, a hold without keepalives is no finding in its last minute.
+            # A hold without keepalives stops being a finding in the last minute of its TTL, unless
+            # it is remembered as flagged.
             if self._request.policy.is_alerting or lock.slow_expiry
         )
         flagged = prior_runs.flagged.union(holder.hold for holder in holders if holder)
@@ -195,7 +198,8 @@ class RunHistory:
     def prior_runs_after(self, data: ScanData, report: Report) -> PriorRuns:
         """Return what the next interval of a continuous scan needs to know about this one."""
         prior_runs = self.prior_runs or NO_PRIOR_RUNS
-        # The next interval's reports cover this one too, with the holds that ended in it.
+        # The next interval's reports also cover this interval, so keep the marks of all holds seen
+        # here, including those that have ended.
         keys = [key for prefix in data.prefixes for key in prefix.first.keys]
         events = (event for prefix in data.prefixes for event in prefix.events)
         keys += (event.key for event in events if isinstance(event, KeyPut))
@@ -244,7 +248,8 @@ class RunHistory:
             facts = collect_run_facts(data, report, request.options)
             facts = replace(facts, views=request.views, raft_index=self._raft_index)
             record = replace(record, facts=facts)
-        # The time of an exit is stored, because only a keepalive after it shows a new owner.
+        # Store when each process exited. If its lease gets a keepalive after that time, a later run
+        # knows that another process has taken the lease over.
         exited = {
             lease_id: holder
             for lease_id, holder in data.current_holders.items()
@@ -253,14 +258,16 @@ class RunHistory:
         record = replace(record, holders=tuple((exited | dict(list_found_holders(report))).items()))
         if request.mode is ScanMode.SCAN:
             record = replace(record, limit_flags=request.policy.overrides)
-        # A hold that previous intervals of a continuous scan saw keeps its earlier first sighting.
+        # If a previous interval of a continuous scan saw a hold, store that earlier first-seen
+        # time.
         return backdate_holds(record, self._carried_holds)
 
     def _report_failures(self, report: Report) -> Iterator[CoverageGap]:
         """
         Yield the history's errors as coverage gaps.
 
-        Failing to read the history is harmless if this run's own samples decided everything.
+        Failing to read the history is harmless if this run's own samples were enough for every
+        verdict.
         """
         sessions = (session.verdict.undetermined_reason for session in report.sessions)
         is_undecided = bool(self._failures and (report.undetermined_groups or any(sessions)))

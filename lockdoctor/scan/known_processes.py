@@ -1,4 +1,4 @@
-"""Keep track of the processes that this run or an earlier one found behind leases."""
+"""Keep track of which processes own which leases, as found by this run or an earlier one."""
 
 from __future__ import annotations
 
@@ -16,15 +16,15 @@ from lockdoctor.core.report.report import Report
 
 
 class KnownProcesses:
-    """The processes last found behind each lease, and whether they have exited since."""
+    """The processes that were last found to own each lease, and whether they have exited since."""
 
     def __init__(self, has_exited: Callable[[ProcessId], bool]) -> None:
         self._has_exited = has_exited
         self._holders: dict[LeaseId, SeenHolder] = {}
         self._processes_by_lease: dict[LeaseId, set[ProcessId]] = {}
-        """While one process takes a lease over from another, a search finds both."""
+        """A lease can have two processes, while one is taking it over from the other."""
         self.alive_at: dict[LeaseId, float] = {}
-        """When a process behind each lease was last seen running."""
+        """For each lease, when one of its processes was last seen running."""
         self._exited_at: dict[ProcessId, float] = {}
 
     def recall(self, prior_runs: PriorRuns) -> None:
@@ -43,7 +43,7 @@ class KnownProcesses:
                 self._exited_at[holder.process_id] = holder.exited_at
 
     def add_found(self, report: Report) -> None:
-        """Add the processes that this run found, in place of any others behind the same leases."""
+        """Add the processes that this run found, replacing earlier owners of the same leases."""
         found = (
             (process.process_id, process.leases)
             for process in report.local_processes or ()
@@ -53,7 +53,7 @@ class KnownProcesses:
         self._holders.update(list_found_holders(report))
 
     def _replace(self, found: Iterable[tuple[ProcessId, Iterable[LeaseId]]], at: float) -> None:
-        """Put the result of one search in place of what was known about its leases."""
+        """Replace the known processes of each lease with the ones that a search found at `at`."""
         by_lease: dict[LeaseId, set[ProcessId]] = {}
         for process, leases in found:
             for lease_id in leases:
@@ -62,7 +62,7 @@ class KnownProcesses:
         self.alive_at.update(dict.fromkeys(by_lease, at))
 
     def find_exits(self, now: float) -> Mapping[LeaseId, float]:
-        """Check each process. For each lease with none left, return when that was first found."""
+        """Return the leases whose processes have all exited, with when that was first noticed."""
         known = set[ProcessId]().union(*self._processes_by_lease.values())
         unchecked = known.difference(self._exited_at)
         self._exited_at.update(dict.fromkeys(filter(self._has_exited, unchecked), now))
@@ -76,7 +76,7 @@ class KnownProcesses:
 
     @property
     def holders(self) -> Mapping[LeaseId, SeenHolder]:
-        """The process behind each hold, as of the last `find_exits`, by the hold's lease."""
+        """The process of each holder, keyed by lease. Exits are as of the last `find_exits`."""
         return {
             lease_id: replace(holder, exited_at=self._exited_at.get(holder.process_id))
             if holder.process_id
@@ -86,7 +86,11 @@ class KnownProcesses:
 
 
 def list_found_holders(report: Report) -> Iterator[tuple[LeaseId, SeenHolder]]:
-    """Yield each holder whose process this run found. A saved dump has no time, and is left out."""
+    """
+    Yield the lease and process of each holder that this run identified.
+
+    Saved goroutine dumps are ignored, because it is not known when they were taken.
+    """
     live_dumps = tuple(dump for dump in report.processes if not dump.is_saved)
     if not (report.local_processes or live_dumps):
         return
@@ -96,7 +100,8 @@ def list_found_holders(report: Report) -> Iterator[tuple[LeaseId, SeenHolder]]:
     held = (lock for lock in report.lock_groups if not lock.is_released)
     for key in filter(None, (lock.holder for lock in expand_locks(held))):
         if client := next((client for client in clients if key.lease_id in client.leases), None):
-            # A process that only received the replies may be a proxy, whose exit proves nothing.
+            # A process that was identified only by the keepalive replies it received may be a
+            # proxy. A proxy's exit says nothing about the holder, so do not record its process ID.
             owner = client.local if client.local and key.lease_id in client.local.leases else None
             holder = SeenHolder(
                 hold=key.hold,

@@ -1,4 +1,4 @@
-"""Repeat this cluster's last scan, for a `revoke` that a person runs without a target."""
+"""Repeat this cluster's last scan, for an interactive `revoke` that was given no target."""
 
 from __future__ import annotations
 
@@ -31,9 +31,9 @@ _Flags = TypeVar("_Flags", bound="SetupFlags")
 
 def repeat_last_scan(run: Run[_Flags]) -> Run[_Flags] | None:
     """
-    Return the run with the prefixes and limit flags of this cluster's last scan, and say so.
+    Give the run the prefixes and limit flags of this cluster's last scan, and tell the user.
 
-    A limit flag that is given now wins over that scan's.
+    A limit flag on the current command line overrides the stored one.
 
     Returns:
         None if the history has no scan of this cluster.
@@ -52,7 +52,8 @@ def repeat_last_scan(run: Run[_Flags]) -> Run[_Flags] | None:
     if kept_flags := format_limit_flags(LimitFlags(**kept)):
         scope += f" with {' '.join(kept_flags)}"
     text = f"Rescanning {scope}, as in the last scan ({format_datetime(scan.ended_at)})."
-    # The history has only a digest of the config file, and of the flags of earlier versions.
+    # The config file cannot be restored, because the history stores only a digest of it. The same
+    # goes for the flags of scans that earlier versions stored. So just warn if the digest differs.
     if not scan.judged_by.endswith(policy_digest(run.config.build_policy(scan.limit_flags))):
         text += " That scan had other settings, such as a different config file."
     print_message(text)

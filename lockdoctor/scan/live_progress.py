@@ -23,13 +23,13 @@ MAX_LEASES_IN_ESTIMATE = 50
 
 
 class LiveProgress:
-    """Feeds a scan's progress display, if it has one."""
+    """Updates a scan's progress display, if there is one."""
 
     def __init__(
         self, collector: Collector, environment: ScanEnvironment, poll: ProcessPoll
     ) -> None:
         self.min_end_at = 0.0
-        """The bar runs at least until then, such as the last hold limit that the scan waits for."""
+        """The earliest end time for the bar, such as when the last hold will reach its limit."""
         self._collector = collector
         self._environment = environment
         self._poll = poll
@@ -62,14 +62,14 @@ class LiveProgress:
             collector.with_notes(analyze(data)), environment.cluster, environment.has_exited
         )
         if report.local_processes and not self._has_previewed_processes:
-            # If one of them exits before the scan ends, the report can then say so.
+            # Record the processes now, so that the report can say if one exits during the scan.
             collector.processes.add_found(report)
             self._has_previewed_processes = True
         return report
 
 
 def _estimate_decided_at(sampler: LeaseSampler, now: float) -> float | None:
-    """Estimate when the awaited leases will be decided; None if only a list is awaited."""
+    """Estimate when the awaited leases will be decided; None if only a lease list is awaited."""
     if not sampler.awaited and sampler.lists.is_awaited:
         return None
     per_lookup_s = (now - sampler.began_at) / max(1, sampler.lookup_count)
@@ -77,7 +77,8 @@ def _estimate_decided_at(sampler: LeaseSampler, now: float) -> float | None:
     sampled = [lease_id for lease_id in subset if lease_id in sampler.samples]
     # Extrapolate from the subset how many leases still need their first sample.
     unsampled_count = len(sampler.awaited) * (1 - len(sampled) / max(1, len(subset)))
-    # A scan goes on to await a few new sessions, if there are enough for a leak.
+    # If there are enough new sessions for a leak, the scan will also wait for the first
+    # MIN_NEW_SESSIONS of them to be decided.
     new = islice(filter(sampler.exists, sampler.new_sessions), MAX_LEASES_IN_ESTIMATE)
     new_at = sorted(sampler.estimate_decided_at(n) if sampler.is_scheduled(n) else now for n in new)
     leak_at = new_at[MIN_NEW_SESSIONS - 1] if len(new_at) >= MIN_NEW_SESSIONS else now

@@ -1,4 +1,4 @@
-"""Follow the holds whose verdict more time could change, as the input of the wait rules."""
+"""Track the holds whose verdict could still change with time. The wait rules use this as input."""
 
 from __future__ import annotations
 
@@ -29,7 +29,7 @@ def renewals_can_decide(lock: Lock) -> bool:
 
 
 def find_hold_limits(collector: Collector, policy: Policy) -> Iterator[tuple[Lock, float]]:
-    """Yield each held lock whose hold limit is reached within the window, and when."""
+    """Yield each held lock that will reach its limit within the window, with the time it does."""
     for reader in collector.readers:
         for lock in reader.locks:
             if not (lock.kind is Kind.LOCK and lock.holder and renewals_can_decide(lock)):
@@ -45,9 +45,10 @@ def find_hold_limits(collector: Collector, policy: Policy) -> Iterator[tuple[Loc
 
 class OpenHolds:
     """
-    The holds that are worth a wait once their leases are decided.
+    The holds that may be worth waiting for even after their leases are decided.
 
-    They are chosen once, from the first read of the keys, so a busy prefix cannot add more.
+    They are chosen once, from the first read of the keys. Otherwise new holds on a busy prefix
+    would keep extending the scan.
     """
 
     def __init__(self, collector: Collector, request: ScanRequest) -> None:
@@ -61,17 +62,19 @@ class OpenHolds:
         self._suspects = self._find_suspect_leases() if request.full_window else []
         self._missed = next(self._find_missed_holders(), None)
         min_stood_s = compute_min_stood_s(request.window_s, request.policy)
-        # A write without a question never acts on a cycle of retries, so it need not wait for one.
+        # An unattended `revoke` never acts on a deadlock between clients that retry, so it does not
+        # need to wait for proof of one.
         with_retries = request.awaits_stuck_holds
         self._waits = PendingWaits(
             collector.readers, collector.prior_runs, min_stood_s, with_retries=with_retries
         )
 
     def build_outlook(self, now: float) -> Outlook:
-        """Return which of the holds are still open."""
+        """Return the current state of these holds, for the wait rules."""
         has_lost_keys, window_ends_at = self._sampler.has_lost_keys, self._sampler.window_ends_at
         rewrites = self._count_rewrites() if self._has_rewrites else {}
-        # A holder that rewrites its key has left its first lease, but not the lock.
+        # A holder that rewrote its key on a new lease has no key on its first lease any more, but
+        # it still holds the lock.
         limits = (
             at
             for lock, at in self._limits
@@ -91,7 +94,12 @@ class OpenHolds:
         )
 
     def _find_live_limits(self, rewrites: dict[LockId, int]) -> list[tuple[Lock, float]]:
-        """Return the limits of the holders that will stay: by keepalives, rewrites or a TTL."""
+        """
+        Return the holds that can be expected to reach their limit, with the time they will.
+
+        The holder must be keeping the lock through keepalives, by rewriting its key, or with a long
+        TTL.
+        """
         leadership, samples = self._collector.leadership(), self._sampler.samples
         exited = self._collector.prior_runs.follow_up.exited
         return [
@@ -104,7 +112,11 @@ class OpenHolds:
         ]
 
     def _find_missed_holders(self) -> Iterator[tuple[PrefixReader, LockKey]]:
-        """Yield the single-key holds whose lease ended unsampled, which shows no release."""
+        """
+        Yield the holders of single-key locks whose lease ended before it could be sampled.
+
+        Without a sample, it is unknown whether such a lock was released or expired.
+        """
         for reader in self._collector.readers:
             for lock in reader.locks:
                 if lock.kind is Kind.LOCK and lock.holder and not lock.has_queue:
@@ -122,7 +134,11 @@ class OpenHolds:
         }
 
     def _find_suspect_leases(self) -> list[LeaseId]:
-        """Return the holders' leases of the locks that only a release could clear of suspicion."""
+        """
+        Return the holders' leases of the locks that have no limit.
+
+        Such a lock stays suspect unless the scan sees it released.
+        """
         return [
             lock.holder.lease_id
             for reader in self._collector.readers

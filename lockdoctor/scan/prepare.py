@@ -66,9 +66,9 @@ class Run(Generic[_Flags_co]):
     flags: _Flags_co
     mode: ScanMode
     config: Config
-    """The config file, with the [[lock]] tables of this cluster."""
+    """The config, with only the [[lock]] tables that apply to this cluster."""
     whole_config: Config
-    """The config file, with the tables of all its clusters."""
+    """The config, with the tables of all clusters."""
     policy: Policy
     settings: ConnectionSettings
 
@@ -77,12 +77,14 @@ class Run(Generic[_Flags_co]):
         """
         Where the history is; None with --no-history. Raises if the file is not a history.
 
-        It is found on first use, because `revoke --undo` and `--from-plan` must work without it.
+        It is resolved lazily, because `revoke --undo` and `--from-plan` must work without it.
         """
         try:
             return resolve_scan_history(self.flags, os.environ, self.config)
         except FileRefusedError as error:
-            # A mail's command names the monitor's config, and is run on the holder's host.
+            # The commands in a notification name the monitor's config, but are run on the holder's
+            # host, where the config's history may be unusable. Let read-only commands go on without
+            # it.
             is_own = self.flags.history or os.environ.get("LOCKDOCTOR_HISTORY")
             if is_own or self.config.history is None or not self.mode.is_inspection:
                 raise
@@ -91,11 +93,16 @@ class Run(Generic[_Flags_co]):
 
     @cached_property
     def history_addresses(self) -> tuple[str, ...]:
-        """The endpoints, as the history knows them."""
+        """The endpoint addresses under which the history stores this cluster."""
         return self.qualify({"endpoints": self.settings.endpoints})
 
     def qualify(self, connection: ConnectionValues) -> tuple[str, ...]:
-        """Return a connection's addresses. Hosts that share a history each have a loopback."""
+        """
+        Return a connection's addresses for the history.
+
+        Several hosts can share a database, and 127.0.0.1 is a different etcd on each of them. So in
+        a shared history, loopback addresses are prefixed with the host name.
+        """
         host = f"{socket.gethostname()}/" if isinstance(self.history, DatabaseAddress) else ""
         return tuple(
             host + address if address.startswith(("127.", "::1:")) else address
@@ -108,7 +115,8 @@ class Run(Generic[_Flags_co]):
         flags = self.flags
         repeated = build_user_flags(flags, self.settings, os.environ)
         repeated = with_config_flags(repeated, flags, self.config, os.environ)
-        # They repeat the command line's prefixes, but not the config file's.
+        # Suggested commands repeat the prefixes from the command line, but not those from the
+        # config.
         prefixes: tuple[bytes, ...] = ()
         if isinstance(flags, PrefixFlags) and flags.selects_keys:
             prefixes = select_prefixes(flags, ())
@@ -126,12 +134,12 @@ class Run(Generic[_Flags_co]):
 
     @property
     def may_follow_up(self) -> bool:
-        """Whether the scan may reuse what recent runs proved. With --window, it samples afresh."""
+        """Whether the scan may reuse evidence from recent runs. --window forces new samples."""
         return self.mode.may_follow_up and getattr(self.flags, "window", None) is None
 
     @property
     def shows_progress(self) -> bool:
-        """Whether a terminal gets a progress bar. Parallel scans would draw over each other."""
+        """Whether to show a progress bar. Parallel scans do not, as their bars would overlap."""
         if isinstance(self.flags, SamplingFlags):
             return not self.flags.quiet
         return not (self.mode is ScanMode.LIST or getattr(self.flags, "all_clusters", False))
@@ -146,7 +154,9 @@ class Run(Generic[_Flags_co]):
         today = datetime.fromtimestamp(at, timezone.utc).date()
         report = apply_acceptances(report, self.config.acceptances, today)
         user_flags = self.user_flags
-        # Only the history shows this doubt. A command that names the file would overrule it.
+        # If the history saw another cluster at this address, an auto-discovered config may be for
+        # that cluster. Leave --config out of suggested commands, because naming the file explicitly
+        # would make lockdoctor trust it.
         is_reused = report.is_address_reused
         if is_reused and find_file_doubt(self.config, self.flags, os.environ, is_reused=True):
             user_flags = replace(user_flags, config=None, configured=())
@@ -206,10 +216,11 @@ def prepare_interactive_run(
     flags: _LockFlags, mode: ScanMode, config: Config, verb: str
 ) -> Run[_LockFlags]:
     """
-    Prepare a run that shows locks to a person, and choose its keys if nothing selects any.
+    Prepare a run that displays locks, defaulting to all keys if no prefix is given.
 
-    Without a prefix here or in the config, a table shows all keys, even in a pipe. JSON and CSV
-    get a usage error: a script may act on them, and must not do so because a variable was empty.
+    The default applies only to table output, even when piped. With JSON or CSV, a missing prefix is
+    a usage error: a script may act on the result, and an empty shell variable must not make it act
+    on the whole cluster.
     """
     is_table = getattr(flags, "format", None) == OutputFormat.TABLE
     if flags.selects_keys or list_configured_prefixes(config.tables) or not is_table:
@@ -233,7 +244,8 @@ def build_scan_request(run: Run[LockFlags]) -> ScanRequest:
         # An explicit --window always samples, and keeps sampling suspect locks until it ends.
         full_window=window_s is not None,
         may_follow_up=run.may_follow_up,
-        # `fleet` lists the runs that alert, by their cluster's name and without accepted findings.
+        # `fleet` shows the stored runs of `check` and `serve`. It needs the cluster's name, and
+        # must not count accepted findings.
         cluster_name=flags.cluster or "" if mode.is_alerting else "",
         acceptances=run.config.acceptances if mode.is_alerting else (),
     )
@@ -307,7 +319,7 @@ def list_connection_sources(
 def _format_addresses(settings: ConnectionSettings) -> str:
     """Return the endpoints' addresses as a label for an unnamed cluster; "" if one is invalid."""
     try:
-        # Only the host and port are used, so whether an endpoint without a scheme uses TLS is moot.
+        # Only the host and port are used, so the value of `bare_uses_tls` does not matter.
         members = [parse_endpoint(text, bare_uses_tls=False) for text in settings.endpoints]
     except ConfigError:  # an invalid endpoint might contain a password
         return ""

@@ -1,8 +1,10 @@
 """
-Keep a scan going for the holds that only brief turns could show to be stuck.
+Keep a scan running long enough to compare a hold with the short holds of similar keys.
 
-These are keys of unknown kind, and locks whose TTL is too long for a keepalive to show. Nothing
-else makes a scan wait for them, so it would end before any peer has taken a turn.
+If three tenants' locks are each held for 0.3s at a time and a fourth has been held for 15s, the
+fourth is suspect. For keys of unknown kind, and for locks whose TTL is too long to see a keepalive,
+this comparison is the only evidence. Nothing else makes a scan wait for those keys, so it would end
+before any similar key had been acquired and released.
 """
 
 from __future__ import annotations
@@ -25,31 +27,35 @@ from lockdoctor.scan.keys.prefix_reader import PrefixReader
 from lockdoctor.scan.request import ScanRequest
 
 TURN_BEGUN_WITHIN_S = (MAX_BRIEF_TURN_S, 8.0)
-"""By when a peer must have begun its first and its second turn, to take three in time."""
+"""
+The deadlines, in seconds into the scan, for a similar key's first and second acquisition.
+
+A key that misses them is unlikely to complete three short holds in time, so waiting is pointless.
+"""
 
 MAX_FOLLOWED_KEYS = 100
-"""How many keys of unknown kind that stand out are sampled for a keepalive, oldest first."""
+"""The maximum number of long-held keys of unknown kind to sample for a keepalive, oldest first."""
 
 
 class Standouts:
-    """The holds of a prefix's first read that may yet stand out."""
+    """The holds in a prefix's first read that may turn out much longer than the usual holds."""
 
     def __init__(self, collector: Collector, reader: PrefixReader, request: ScanRequest) -> None:
         self._collector = collector
         self._reader = reader
         self._request = request
         self._turns_due = 0
-        """How many of the times in TURN_BEGUN_WITHIN_S have passed."""
+        """How many of the deadlines in TURN_BEGUN_WITHIN_S have passed."""
         self._compared: list[Lock] = []
-        """The holds whose peers may yet show brief turns."""
+        """The holds for which the scan is waiting to see short holds of similar keys."""
         self._aging: list[tuple[float, Lock]] = []
-        """The holds that only need to get older, each with that time, latest last."""
+        """The holds that need no comparison, only more age. Sorted by when they are old enough."""
         for lock in filter(self._is_candidate, reader.locks):
             self._add(lock)
         self._aging.sort(key=lambda aging: aging[0])
 
     def find_decided_at(self, now: float) -> float:
-        """Return how long the scan must go on, given the watch's events so far; 0 if not at all."""
+        """Return the time until which the scan must continue for these holds; 0 if it can stop."""
         if self._compared and self._turns_due < len(TURN_BEGUN_WITHIN_S) and now >= self._next_at:
             self._turns_due += 1
             self._compared = self._select_with_busy_peers()
@@ -63,7 +69,7 @@ class Standouts:
 
     @property
     def _next_at(self) -> float:
-        """When the peers' next turn is due, or after the last, when the holds are old enough."""
+        """The next deadline for similar keys or, after the last, when the holds are old enough."""
         after_s = (*TURN_BEGUN_WITHIN_S, STANDS_OUT_AFTER_S)[self._turns_due]
         return self._reader.first.answered_at + after_s
 
@@ -76,34 +82,40 @@ class Standouts:
         return bool(samples and lock.queue_is_whole and expires_slowly(samples[-1]))
 
     def _add(self, lock: Lock) -> None:
-        """Wait for a hold to be old enough, and for signs of turns, as far as either can help."""
+        """Register a hold to wait for: until it is old enough, for a comparison, or for both."""
         prior_runs, first = self._collector.prior_runs, self._reader.first
         holder = lock.keys[0]
         dated_at = self._collector.date_by_ttl(lock)
-        is_old = first.asked_at - dated_at > SUSPECT_AFTER_S  # which needs no comparison
+        is_old = first.asked_at - dated_at > SUSPECT_AFTER_S  # suspect by its age alone
         if is_old or holder.lease_id in prior_runs.follow_up.exited:
             return
         record = prior_runs.records.get(lock.id)
         held_since = prior_runs.held_since(holder, first.answered_at)
         if lock.waiters or (record and record.has_brief_turn):
             self._aging.append((min(held_since, dated_at) + STANDS_OUT_AFTER_S, lock))
-        # Nobody waits twice: a recent run that saw this hold has stored the turns beside it.
+        # If a recent run saw this hold, it already stored the short holds of similar keys. Do not
+        # make the user wait for them again.
         was_watched = self._collector.history.is_follow_up and any(
             self._reader.prefix.startswith(run.prefixes) and held_since <= run.ended_at
             for run in prior_runs.recent
         )
-        is_alone = self._reader.prefix == holder.key  # so the watch sees no peer and no waiter
+        is_alone = self._reader.prefix == holder.key  # the watch then sees no other keys
         if not (was_watched or is_alone) and self._may_have_deletions:
             self._compared.append(lock)
 
     @cached_property
     def _may_have_deletions(self) -> bool:
-        """Whether a key may ever have been deleted. In a new etcd, its keys explain every write."""
+        """
+        Whether any key may ever have been deleted from this cluster.
+
+        If the existing keys account for every revision, no lock has ever been released, so there is
+        no point in waiting for short holds.
+        """
         first = self._reader.first
         return first.revision != 1 + first.dropped_count + sum(key.version for key in first.keys)
 
     def _select_with_busy_peers(self) -> list[Lock]:
-        """Return the compared holds whose peers are on course to take enough brief turns."""
+        """Return the holds whose similar keys are acquired often enough to be worth waiting for."""
         reader, recipes = self._reader, self._request.policy.recipes
         written = (event.key for event in reader.events if isinstance(event, KeyPut))
         begun = Counter(
@@ -118,17 +130,18 @@ class Standouts:
             directory = peer_prefix_of(lock.name)
             if lock.kind is Kind.UNKNOWN:
                 return regular[directory] >= max(MIN_UNKNOWN_PEERS, steady[directory])
-            # The turns of a known lock's own family count however many holds stay beside them.
+            # For a known lock, one acquisition in the directory is enough, however many other holds
+            # last. A key that only looks like a lock needs as many acquired keys as lasting holds.
             return once[directory] >= (steady[directory] if lock.basis.is_hint else 1)
 
         return list(filter(is_on_course, staying))
 
 
 def find_unknown_standouts(collector: Collector, now: float) -> list[LockKey]:
-    """Return the keys of unknown kind that have stayed beside brief turns since the first read."""
+    """Return the keys of unknown kind whose hold is much longer than the usual short holds."""
     locks = (lock for reader in collector.readers for lock in reader.locks)
     if not any(lock.holder and may_be_unnamed_lock(lock, lock.holder) for lock in locks):
-        return []  # spares replaying the watch's events
+        return []  # avoids replaying the watch's events
     data, keys = collector.build_data(as_of=now), list[LockKey]()
     for reader, prefix in zip(collector.readers, data.prefixes, strict=True):
         turns = PrefixAnalyzer(data, prefix).context_builder.turns

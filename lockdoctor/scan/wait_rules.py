@@ -1,8 +1,8 @@
 """
-Why a scan keeps sampling although every lease is decided: more time could change a verdict.
+The reasons to keep sampling after every lease is decided, when more time could change a verdict.
 
-The rules change nothing and do no I/O, and the time is a field of their argument. The scan stops
-when none of `WAIT_RULES` gives a reason, or when its window ends.
+Each rule is a pure function of an `Outlook`, which includes the current time. The scan stops when
+none of `WAIT_RULES` returns a reason, or when its window ends.
 """
 
 from __future__ import annotations
@@ -23,7 +23,7 @@ WHOLE_HOLD_WAIT_S = 10.0
 
 
 class Outlook(Struct, frozen=True, kw_only=True):
-    """What is still open at one moment of a scan. It is all that the rules may read."""
+    """The state of a scan's unresolved holds at one moment. This is the only input of the rules."""
 
     now: float
     started_at: float
@@ -31,11 +31,11 @@ class Outlook(Struct, frozen=True, kw_only=True):
     policy: Policy
     readers: Sequence[PrefixReader] = ()
     has_suspect: bool = False
-    """With an explicit --window: a lock that only a release could clear is still held."""
+    """Whether a lock without a limit is still held. Only set with an explicit --window."""
     limit_at: float = 0.0
     """When the last live holder reaches its limit; 0 if none does within the window."""
     stood_at: float = 0.0
-    """When the holders that wait for other locks will have stood long enough; 0 if none waits."""
+    """When the holders that wait for other locks will have waited long enough; 0 if none waits."""
     missed: tuple[PrefixReader, LockKey] | None = None
     """A single-key hold whose lease ended before its first sample, and the reader of its prefix."""
     rewrites: Mapping[LockId, int] = {}
@@ -43,12 +43,12 @@ class Outlook(Struct, frozen=True, kw_only=True):
 
     @property
     def is_early(self) -> bool:
-        """Whether the scan may still wait for a hold that has not begun or ended yet."""
+        """Whether the scan is young enough to keep waiting for a hold to begin or end."""
         return self.now - self.started_at < WHOLE_HOLD_WAIT_S
 
     @property
     def expected_end_at(self) -> float:
-        """How long the wait lasts if no key changes, as far as that is known."""
+        """The expected end of the wait, assuming that no key changes."""
         return self.window_ends_at if self.has_suspect else max(self.limit_at, self.stood_at)
 
 
@@ -58,26 +58,35 @@ def expect_release(outlook: Outlook) -> str | None:
 
 
 def expect_limit(outlook: Outlook) -> str | None:
-    """Wait for a hold to outlast --max-hold, which proves a leak."""
+    """Wait for a hold to exceed --max-hold, which proves a leak."""
     is_ahead = outlook.now < outlook.limit_at + ROUND_TRIP_S
     return "a hold is about to reach its limit" if is_ahead else None
 
 
 def expect_deadlock(outlook: Outlook) -> str | None:
-    """Wait for a cycle of waits to stand long enough to be a deadlock."""
+    """Wait until a cycle of waiting holders has lasted long enough to be a deadlock."""
     is_ahead = outlook.now < outlook.stood_at + ROUND_TRIP_S
     return "a holder is waiting for another lock" if is_ahead else None
 
 
 def expect_whole_hold(outlook: Outlook) -> str | None:
-    """With one lock per job, only a complete hold shows that the new locks are short-lived too."""
+    """
+    Wait for a newly acquired lock to be released.
+
+    If each job uses a new lock name, seeing old locks go is not enough. Only a hold that is seen
+    from start to end shows that the new locks are short-lived too.
+    """
     if outlook.is_early and any(reader.awaits_whole_hold() for reader in outlook.readers):
         return "no new lock has been released yet"
     return None
 
 
 def expect_next_hold(outlook: Outlook) -> str | None:
-    """Wait for a key's next hold if the last ended unsampled, which shows no release."""
+    """
+    Wait for a key's next hold if the previous one ended before its lease was sampled.
+
+    Without a sample, the scan cannot tell whether that hold was released or expired.
+    """
     if outlook.is_early and outlook.missed:
         reader, key = outlook.missed
         if reader.awaits_next_hold(key):
@@ -86,7 +95,11 @@ def expect_next_hold(outlook: Outlook) -> str | None:
 
 
 def expect_rewrites(outlook: Outlook) -> str | None:
-    """Wait for rewrites by a client that takes a new lease each time, and so resets no TTL."""
+    """
+    Wait for more rewrites by a client that renews its lock by moving the key to a new lease.
+
+    Such a client never resets a TTL, so its rewrites take the place of keepalives.
+    """
     is_short = any(
         count < MIN_RENEWALS_TO_SUSPECT and not outlook.policy.has_limit(lock_id.name)
         for lock_id, count in outlook.rewrites.items()
@@ -100,7 +113,7 @@ WAIT_RULES: tuple[WaitRule, ...] = (
     expect_release,
     expect_limit,
     expect_deadlock,
-    # These come last, because they go through the watch's events or the locks.
+    # These come last because they are more expensive: they iterate over the events or the locks.
     expect_whole_hold,
     expect_next_hold,
     expect_rewrites,

@@ -26,7 +26,7 @@ from lockdoctor.scan.request import ScanMode, ScanRequest
 
 
 def run_scan(flags: ScanFlags) -> ExitStatus:
-    """Run a scan, which collects, analyzes and stores, and render its report."""
+    """Run a scan, print its report, and return the exit status."""
     _check_format(flags)
     config = load_config(flags)
     if flags.html:
@@ -57,8 +57,9 @@ def run_list(flags: ListFlags) -> ExitStatus:
 def _build_request(run: Run[ScanFlags], flags: ScanFlags) -> ScanRequest:
     return replace(
         build_scan_request(run),
-        # A process, log or capture can be tied to a single session, so each needs a verdict. etcd's
-        # metrics, which a sampling run reads by default, do not count (`is_sampling=False`).
+        # Evidence from a process, log or capture can point to a single session, so every session
+        # then needs a verdict. That is not true of etcd's metrics, which are read by default, so
+        # `is_sampling=False` leaves them out.
         decides_all_sessions=flags.has_sources(is_sampling=False),
         options=_digest_options(run.flags),
         views=_list_views(flags),
@@ -76,16 +77,21 @@ def _render(report: Report, flags: ScanFlags) -> None:
 
 
 def _digest_options(flags: ScanFlags) -> frozenset[str]:
-    """Return a digest of each limit and process source. A URL among them may contain a secret."""
+    """
+    Return a digest of each limit and process source flag, for the history.
+
+    The values themselves are not stored, because a URL may contain a password.
+    """
     sources = ("local", "pid", "pprof", "pprof_file", "source", "pcap", "etcd_log")
     given = {name: getattr(flags, name) for name in sources if getattr(flags, name)}
     texts = (f"{name}={value!a}" for name, value in {**flags.limits(), **given}.items())
-    # Four digits tell a few commands apart, and are too few to confirm a guessed password.
+    # Four hex digits are enough to tell a few commands apart, but too few to verify a guessed
+    # password.
     return frozenset(hashlib.sha256(text.encode()).hexdigest()[:4] for text in texts)
 
 
 def _list_views(flags: ScanFlags) -> frozenset[str]:
-    """Return the flags that show a person more. JSON and CSV always list everything."""
+    """Return the given flags that add output to the table. JSON and CSV always list everything."""
     if flags.format != OutputFormat.TABLE:
         return frozenset()
     names = ("shows_all", "details", "leases", "html")

@@ -30,7 +30,7 @@ MAX_DATA_DIRECTORIES = 1000
 
 
 class KeyWatcher:
-    """Watches a prefix from a snapshot on, collecting events and keeping the keys up to date."""
+    """Watches a prefix starting from a snapshot, collecting events and keeping the keys current."""
 
     def __init__(
         self,
@@ -45,10 +45,10 @@ class KeyWatcher:
         Start the watch.
 
         Args:
-            may_matter: Returns whether a key without a lease could be a lock. Events on other such
-                keys are dropped.
+            may_matter: Returns whether a key without a lease could be a lock. If it could not, its
+                events are dropped.
             on_last_key_deleted: Called with a lease when it loses its last key under the prefix.
-            stop: Requested if a different cluster responds, so that the run ends at once.
+            stop: Used to end the run immediately if a different cluster responds.
         """
         self.has_gap = False
         """Whether events were missed: the keys are then unknown until they are read again."""
@@ -71,7 +71,7 @@ class KeyWatcher:
         self._stop = stop
         self._first = snapshot
         self._checkpoint: KeySnapshot | None = None
-        """A revision read that the watch has not reached yet."""
+        """A read of the cluster's revision that the watch has not caught up with yet."""
         self._asked_at = snapshot.asked_at
         """Every current key either existed at this time, or was seen to be created later."""
         self._keys = {key.key: key for key in snapshot.keys}
@@ -104,7 +104,7 @@ class KeyWatcher:
         return lease_id in self._key_counts
 
     def has_hold(self, hold: Hold) -> bool:
-        """Return whether a key exists and was not created again, after all events so far."""
+        """Return whether a hold's key still exists with the same create revision."""
         current = self._keys.get(hold.key)
         return current is not None and current.hold == hold
 
@@ -118,8 +118,8 @@ class KeyWatcher:
         # Compare with the snapshot, not the watch's revision: events can overtake the checkpoint.
         if checkpoint.revision < self._first.revision:
             raise WrongClusterError.for_replaced_data()
-        # Keep a pending checkpoint. On a busy cluster, a lagging watch might never reach the
-        # newest.
+        # Do not replace a pending checkpoint. On a busy cluster, a lagging watch might never catch
+        # up with a target that keeps moving.
         self._checkpoint = self._checkpoint or checkpoint
 
     def snapshot(self, now: float) -> KeySnapshot:
@@ -148,7 +148,7 @@ class KeyWatcher:
 
     def _has_caught_up(self, last: KeySnapshot) -> bool:
         """
-        Return whether the events so far lead to the keys of a later read.
+        Return whether applying the events so far gives the same keys as a later read.
 
         The revision alone does not show that: behind a proxy, another member may have reported it
         while an event was still in flight.
@@ -201,8 +201,8 @@ class KeyWatcher:
         else:
             self.revision = max(self.revision, event.revision)
         if self._is_plain_data(event):
-            # No verdict needs this key, so record only how far the watch has come. More events of
-            # the same revision may follow, so claim one revision less.
+            # No verdict needs this key, so record only the watch's progress. More events with the
+            # same revision may follow, so only the previous revision is known to be complete.
             event = WatchProgress(seen_at=event.seen_at, revision=self.revision - 1)
         if isinstance(event, WatchProgress) and self._events:
             self._drop_older_progress()
@@ -221,12 +221,12 @@ class KeyWatcher:
         """
         Return whether an event concerns plain data: a key without a lease that cannot be a lock.
 
-        No verdict needs those. The first new key of each directory is the exception: Go's Mutex
-        waits for older keys under its name, so that key can block a queue.
+        No verdict needs such keys, except for the first new one in each directory. Go's Mutex waits
+        for all older keys under its name, so that key can block a queue.
         """
         if isinstance(event, KeyPut):
             key = event.key
-            # `may_matter` tells from the name whether a key without a lease could be a lock.
+            # `may_matter` uses the name to decide whether a key without a lease could be a lock.
             if key.has_lease or key.key in self._keys or self._may_matter(key.key):
                 return False
             # Version 1 is a newly created key; a higher one is a rewrite.
@@ -256,14 +256,14 @@ class KeyWatcher:
             self._detach_key(previous.lease_id)
 
     def _delete(self, key: bytes) -> None:
-        """Remove a key, if it is known, and count one key less on its lease."""
+        """Remove a key if it is known, and decrement its lease's key count."""
         previous = self._keys.pop(key, None)
         if previous is not None:
             self._sorted = None  # `snapshot` has to sort the keys again
             self._detach_key(previous.lease_id)
 
     def _detach_key(self, lease_id: LeaseId) -> None:
-        """Count one key less on a lease, and call back if that was its last."""
+        """Decrement a lease's key count, and call `on_last_key_deleted` if it reaches zero."""
         self._key_counts[lease_id] -= 1
         if not self._key_counts[lease_id]:
             del self._key_counts[lease_id]

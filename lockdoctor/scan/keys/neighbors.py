@@ -57,7 +57,7 @@ async def _neighbor_exists(cluster: Cluster, neighbor: Neighbor, registry: Recip
 
 
 async def read_awaited_readers(cluster: Cluster, locks: Iterable[Lock]) -> dict[Hold, bytes]:
-    """Return the reader that each writer of a go-etcd-lock waits for, if the user may read it."""
+    """Return the reader key that each go-etcd-lock writer waits for; empty if access is denied."""
     if writers := [lock.keys[0] for lock in locks if lock.name.startswith(WRITERS_PREFIX)]:
         with contextlib.suppress(AccessDeniedError):
             return match_readers(writers, (await cluster.keys(READERS_PREFIX)).keys)
@@ -68,10 +68,10 @@ async def read_later_keys(
     cluster: Cluster, scanned: Mapping[bytes, Iterable[Lock]], policy: Policy
 ) -> frozenset[bytes]:
     """
-    Return the keys that may be waiting, in each possible queue that a prefix cuts through.
+    Return the keys that may be waiters in a queue that a prefix covers only in part.
 
-    On its own, any key of a hand-made queue looks like the oldest. A directory that the user may
-    not read is skipped.
+    Seen in isolation, any key of a hand-made queue looks like the oldest, and thus like the holder.
+    So this reads the whole directory, unless the etcd user may not read it.
     """
     directories = {
         prefix[: prefix.rfind(b"/") + 1]
@@ -85,9 +85,10 @@ async def read_later_keys(
             keys = (await cluster.keys(directory, policy.may_matter)).keys
             locks = group_into_locks(keys, directory, policy)
             later.update(lock.name for lock in locks if lock.seniority is Seniority.LATER)
-            # Beside its siblings, a key may turn out to be in a mutex's queue.
+            # Once its siblings are visible, a key may turn out to be a waiter in a mutex's queue.
             later.update(key.key for lock in locks for key in lock.waiters)
-            # A kind that is configured for one host's prefix leaves the other hosts' keys unknown.
+            # If the config declares only one host's prefix as locks, the other hosts' keys are of
+            # unknown kind. An older one among them may still be the real holder.
             by_prefix = (lock for lock in locks if policy.specific_kind_of(lock.name) is None)
             later |= find_keys_behind(locks, by_prefix)
     return frozenset(later)

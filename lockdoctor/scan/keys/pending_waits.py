@@ -1,4 +1,4 @@
-"""Follow the holders that wait for other locks, until their waits have stood or ended."""
+"""Track holders that wait for other locks, until each wait ends or has lasted long enough."""
 
 from __future__ import annotations
 
@@ -14,9 +14,9 @@ from lockdoctor.scan.keys.prefix_reader import PrefixReader
 
 class PendingWaits:
     """
-    The waits of the first read that could turn out to be a deadlock, or to block another lock.
+    The waits in the first read that could turn out to be a deadlock, or to block another lock.
 
-    Between healthy replicas they end within a moment, and cost the scan no time.
+    Between healthy replicas such waits end almost immediately, so they do not prolong the scan.
     """
 
     def __init__(
@@ -35,12 +35,12 @@ class PendingWaits:
         self._retry_cycles = list(self._find_retry_cycles()) if with_retries else []
 
     def find_decided_at(self) -> float:
-        """Return when all that are still there will have stood; 0 if none is."""
+        """Return when all remaining waits will be old enough to report; 0 if none remain."""
         retried = (at for holders, at in self._retry_cycles if all(map(self._exists, holders)))
         return max((*map(self._find_stood_at, self._links), *retried), default=0.0)
 
     def _find_retry_cycles(self) -> Iterator[tuple[list[LockKey], float]]:
-        """Yield the holders of each cycle whose waiters may retry, and when it will have stood."""
+        """Yield the holders of each cycle of retrying waiters, and when it counts as a deadlock."""
         waits: list[WaitEdge] = []
         since: dict[tuple[LockId, LeaseId], float] = {}
         for reader in self._readers:
@@ -55,7 +55,7 @@ class PendingWaits:
             yield [wait.lock.keys[0] for wait in cycle], began_at + self._min_stood_s
 
     def _list_attempts(self, reader: PrefixReader) -> Iterator[tuple[Lock, LeaseId, float]]:
-        """Yield who has waited behind the holds that are still there, and since when."""
+        """Yield (lock, session, start time) for each attempt to acquire a still-held lock."""
         activities = reader.replay()
         puts = (event.key for event in reader.events if isinstance(event, KeyPut))
         lease_of = {key.hold: key.lease_id for key in puts}
@@ -70,12 +70,12 @@ class PendingWaits:
                     yield lock, lease_of[hold], joined_at
 
     def _find_stood_at(self, link: Link) -> float:
-        """Return when a link's remaining keys will have stood; 0 if it has ended."""
+        """Return when a link's holds and waits will have lasted long enough; 0 if it has ended."""
         holds = list(filter(self._exists, link.holds))
         waits = [keys for keys in link.waits if all(map(self._exists, keys))]
         if not (holds and waits):
             return 0.0
-        # Nobody waits twice: what an earlier run saw of the same keys counts too.
+        # Count from when an earlier run first saw these keys, so that the user need not wait again.
         holders = (*holds, *(holder for _, holder in waits))
         held_since = max(self._prior_runs.held_since(key, self._read_at) for key in holders)
         sightings = (self._prior_runs.holds.get(waiter.hold) for waiter, _ in waits)

@@ -11,7 +11,11 @@ from lockdoctor.core.report.notes import EmptyPrefix, KeysOutside, SimilarPrefix
 from lockdoctor.errors import AccessDeniedError
 
 MAX_KEYS_TO_COMPLETE = 10_000
-"""To find the oldest key under a prefix, etcd loads all of them."""
+"""
+The maximum number of keys under a suggested prefix for its oldest key to be looked up.
+
+etcd has to load all keys under a prefix to find the oldest.
+"""
 
 
 async def check_empty_prefix(
@@ -35,7 +39,7 @@ async def check_empty_prefix(
 
 
 async def _try_suggestion(prefix: bytes, similar: bytes, cluster: Cluster) -> SimilarPrefix | None:
-    """Return a note if the similar prefix has keys, and they are not those of `prefix` itself."""
+    """Return a note if the similar prefix has keys, other than keys under `prefix` itself."""
     note = SimilarPrefix(prefix=prefix, similar=similar, keys=await cluster.count_keys(similar))
     if not note.keys:
         return None
@@ -44,8 +48,9 @@ async def _try_suggestion(prefix: bytes, similar: bytes, cluster: Cluster) -> Si
         return note
     revision = (await cluster.read_revision(similar)).revision
     oldest = await cluster.oldest_keys(similar, revision)
-    # The count of /locks includes any lock under /locks/ that was held at that moment. So only
-    # the name of another key shows a typo there, and no difference between two counts does.
+    # Suppose the user gave /locks/, which was empty, and `similar` is /locks. Its count also
+    # includes any lock under /locks/ that was acquired in the meantime. So counts cannot prove a
+    # typo. Only finding a key outside /locks/ can.
     if oldest is None or not oldest.keys:
         return None if includes_prefix else note
     key = oldest.keys[0].key

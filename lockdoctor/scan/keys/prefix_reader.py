@@ -43,7 +43,7 @@ class PrefixReader:
         self._watch: KeyWatcher | None = None
 
     def set_later_keys(self, later_keys: frozenset[bytes]) -> None:
-        """Group the keys again if others now wait behind a key outside the prefix."""
+        """Set which keys may be waiting behind a key outside the prefix, and regroup if needed."""
         if later_keys == self._outside.later_keys:
             return
         self._outside = self._outside._replace(later_keys=later_keys)
@@ -79,7 +79,7 @@ class PrefixReader:
         self, policy: Policy, on_last_key_deleted: Callable[[LeaseId], None], stop: StopRequest
     ) -> PrefixReader | None:
         """
-        Return a reader whose first read is this one's last, and hand it the running watch.
+        Return a new reader that starts from this reader's last read and takes over its watch.
 
         Returns None if there is no watch, or the keys were not read a second time.
         """
@@ -91,7 +91,7 @@ class PrefixReader:
         return successor
 
     def add_checkpoint(self, checkpoint: KeySnapshot) -> None:
-        """Give the watch a freshly read revision: the keys are current once it gets there."""
+        """Pass a freshly read revision to the watch. The keys are current once it catches up."""
         if self._watch is not None:
             self._watch.add_checkpoint(checkpoint)
 
@@ -156,7 +156,7 @@ class PrefixReader:
 
     @property
     def single_use_leases(self) -> set[LeaseId]:
-        """Some leases of the clients that grant one for each attempt, going by the first keys."""
+        """The leases of clients that grant a new lease per attempt, from a sample of the keys."""
         written = (
             event.key for event in self.events[:MAX_EXAMPLE_KEYS] if isinstance(event, KeyPut)
         )
@@ -167,7 +167,7 @@ class PrefixReader:
         return {key.lease_id for key in keys if match_key(key)[0].has_new_lease(key)}
 
     def still_has(self, key: LockKey) -> bool:
-        """Return whether a key is under this prefix, and the watch has not seen it go."""
+        """Return whether a key is under this prefix, and the watch has not seen it deleted."""
         return self._watch is not None and self._watch.has_hold(key.hold)
 
     def has_seen_lock(self) -> bool:
@@ -184,7 +184,7 @@ class PrefixReader:
         return set(filter(None, self.leases.difference(current)))  # 0 means no lease
 
     def find_leases_missing_from_watch(self) -> set[LeaseId]:
-        """Return the leases of the first read whose last key the watch has seen go."""
+        """Return the first read's leases that have since lost all their keys under the prefix."""
         if self._watch is None:
             return set()
         leases = (key.lease_id for key in self.first.keys if key.has_lease)
@@ -195,7 +195,7 @@ class PrefixReader:
         return replay_events(self.locks, self.events, self.first.answered_at, self._policy.recipes)
 
     def find_abandoned_leases(self) -> Iterator[LeaseId]:
-        """Yield the leases that lost their key by giving up on a lock, or to another lease."""
+        """Yield the leases of waiters that gave up, and those whose key moved to another lease."""
         if any(isinstance(event, KeyDeleted) for event in self.events):
             yield from find_give_up_times(self.replay())
         yield from find_replaced_leases(self.first.keys, self.events)
@@ -228,7 +228,7 @@ class PrefixReader:
         return rewrites
 
     def find_moving_queues(self, now: float) -> Iterator[Lock]:
-        """Yield the current locks that have waiters, or another holder than at the first read."""
+        """Yield the locks that now have waiters, or whose holder changed since the first read."""
         if self._watch is None:
             return
         if (keys := self._watch.snapshot(now).keys) is self.first.keys:
@@ -259,7 +259,12 @@ class PrefixReader:
         )
 
     def awaits_next_hold(self, key: LockKey) -> bool:
-        """Return whether a key that is known to be gone may be back, and has not gone again."""
+        """
+        Return whether the scan has yet to see a deleted key's next hold end.
+
+        This is True until the watch reports the first deletion, and again while the key is
+        recreated but not yet deleted a second time.
+        """
         deleted = [event.key for event in self.events if isinstance(event, KeyDeleted)].count(
             key.key
         )
@@ -306,7 +311,7 @@ class PrefixReader:
 
 
 def _is_data_replaced(first: KeySnapshot, last: KeySnapshot) -> bool:
-    """Return whether two reads cannot be of the same data, as after a restore or a rebuild."""
+    """Return whether two reads show different data sets, as after a restore or a rebuild."""
     # Moving a key to another lease is a write, so it would have changed the mod revision.
     leases = {(key.key, key.mod_revision): key.lease_id for key in first.keys}
     return last.revision < first.revision or any(

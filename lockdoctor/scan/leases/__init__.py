@@ -1,1 +1,1 @@
-"""Sample the TTL of leases: which ones, when, and until when."""
+"""Sample the TTL of leases, and decide which to sample, how often, and for how long."""

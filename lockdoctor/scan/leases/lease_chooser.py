@@ -27,7 +27,7 @@ from lockdoctor.scan.leases.next_holders import NextHolders, find_keys_near_dead
 from lockdoctor.scan.request import ScanRequest
 
 MAX_FOLLOWED_WAITERS = 3
-"""How many waiters of each lock are sampled until a keepalive. One that is alive is enough."""
+"""How many waiters of each lock to sample for a keepalive. Finding one live waiter is enough."""
 
 
 class LeaseChooser:
@@ -42,10 +42,10 @@ class LeaseChooser:
         stop: StopRequest,
     ) -> None:
         """
-        Start without any lease.
+        Start with no tracked leases.
 
         Args:
-            readers: The collector's own list, which it fills later.
+            readers: The collector's list of readers. It is still empty, and is filled in later.
         """
         self._sampler = sampler
         self._readers = readers
@@ -74,8 +74,8 @@ class LeaseChooser:
     ) -> None:
         """Track the leases of the first read's locks, then catch up with the watch."""
         self.track(self.scanned_locks(), needs_renewals, wait=wait)
-        # A watch that was handed over may have seen some of those keys go. Their leases would stay
-        # tracked for a lock, and be missing from the keyless leases.
+        # A watch that was handed over may already have seen some of those keys deleted. Without
+        # this, their leases would stay tracked as locks, and would not be counted as keyless.
         for reader in self._readers:
             for lease_id in reader.find_leases_missing_from_watch():
                 self.on_key_deleted(lease_id)
@@ -120,17 +120,17 @@ class LeaseChooser:
         self._sampler.chart([lock.keys[0].lease_id for lock in on_screen])
 
     def chart_more(self, locks: Sequence[Lock]) -> None:
-        """Record the TTL history of these holders too, since they may get a row."""
+        """Also record the TTL history of these locks' holders, since the table may show them."""
         if locks and self._request.shows_ttl_history:
             leases = (lock.keys[0].lease_id for lock in locks)
             self._sampler.chart_more(leases, self._request.max_charted_holders)
 
     def track_waiters(self, locks: Iterable[Lock]) -> list[Lock]:
         """
-        Sample the first waiters of each lock until a keepalive, without making the run wait.
+        Sample the first waiters of each lock until they send a keepalive. The run does not wait.
 
         Returns:
-            The locks, cut down to those waiters.
+            Copies of the locks that list only those waiters.
         """
         followed = []
         for lock in locks:
@@ -175,24 +175,26 @@ class LeaseChooser:
         else:
             self._sampler.stop_tracking(lease_id)
         now, samples = self._clock.now(), self._sampler.samples.get(lease_id, ())
-        # The watch reports deletions during every step, but only the sampling step can follow up.
+        # The watch reports deletions during every step, but the next holder can be sampled only
+        # during the sampling step.
         is_sampling = self._stop.stage is Stage.READ_LEASES and now < self._sampler.window_ends_at
         if is_sampling:
             for lock in self._next_holders.find_after_expiry(lease_id, samples, self._readers, now):
                 holder, thresholds = lock.keys[0], self._request.policy.thresholds_for(lock.name)
                 self._sampler.track(holder, count_needed_renewals(lock, thresholds), wait=True)
-                # Renewals from while it was waiting prove nothing about its hold.
+                # Renewals that the new holder sent while it was still waiting prove nothing about
+                # its hold.
                 self._sampler.count_from(holder.lease_id, now)
                 self._sampler.replace_charted(lease_id, holder.lease_id)
 
     def sample_moving_queues(self, now: float) -> None:
-        """Sample the leases of queues that may move, to tell later why each key went."""
+        """Sample the leases of contended locks, so that a release can be told from an expiry."""
         for key in find_keys_near_deadline(self._readers, self._sampler.samples, now):
             self._sampler.sample_once(key)
 
     async def sample_lost_in_gap(self, reader: PrefixReader) -> None:
-        """Sample the leases that a prefix's second read found without their keys, as sessions."""
-        # After a gap in the watch, only that read shows which leases have lost their keys.
+        """Sample the leases that lost their keys during a gap in the watch. They may be leaked."""
+        # The watch missed these deletions, so only the second read of the keys reveals them.
         if reader.has_gap and self._follows_sessions and not self._stop.reason:
             lost = reader.find_leases_missing_from_last_read() - self._sampler.unread.keys()
             await self._sampler.sample_as_sessions(set(filterfalse(self._sampler.is_session, lost)))

@@ -11,7 +11,9 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.prior_runs import KeylessCount
 
 MAX_LISTED_PER_S = 10_000
-"""The list is read again after one second per this many leases, and at most once a second."""
+"""
+Limits how often the list is reread: 30,000 leases every 3s, and never more than once a second.
+"""
 
 QUIET_SLOWDOWN = 5
 """
@@ -30,10 +32,11 @@ class LeaseLists:
         self.first_listed_at: dict[LeaseId, float] = {}
         """When each lease that was granted during the run first appeared in a list."""
         self.latest_new: frozenset[LeaseId] = frozenset()
-        """Those of them that the latest list has."""
+        """The leases granted during the run that are still in the latest list."""
         self.still_listed: dict[LeaseId, float] = {}
         """
-        For each lease that TimeToLive cannot find: when the last list containing it was requested.
+        The leases that TimeToLive cannot find but a list still contains, with the time of that
+        list.
         """
         self.first_missing_at: dict[LeaseId, float] = {}
         """When TimeToLive first failed to find each lease."""
@@ -50,7 +53,7 @@ class LeaseLists:
         self._quiet_interval_s = 1.0
         self._has_keyless = False
         self._unlisted: frozenset[LeaseId] = frozenset()
-        """The leases of the first list that the latest one lacks."""
+        """The leases that were in the first list but are not in the latest."""
 
     @property
     def next_at(self) -> float:
@@ -60,7 +63,7 @@ class LeaseLists:
 
     @property
     def span_s(self) -> float:
-        """The time from the first list to the latest; infinity if no other will be read."""
+        """The time from the first list to the latest; infinity if no more lists will be read."""
         return math.inf if math.isinf(self._listed_at) else self._listed_at - self._first_list_at
 
     def note_denied(self, reason: str) -> None:
@@ -69,7 +72,7 @@ class LeaseLists:
         self._listed_at = math.inf
 
     def add(self, listed: LeaseList) -> frozenset[LeaseId]:
-        """Record a list, schedule the next one, and return the leases that no earlier list had."""
+        """Record a list, schedule the next one, and return the newly listed leases."""
         since_start = listed.lease_ids - self.at_start
         new = since_start - self.first_listed_at.keys()
         # A longer list costs more to read, so it is read less often.
@@ -85,7 +88,7 @@ class LeaseLists:
             self.first_listed_at.update(dict.fromkeys(new, listed.answered_at))
         else:
             self.at_start, self._first_list_at = listed.lease_ids, listed.answered_at
-            # Without any lease, no sample will follow.
+            # If the cluster has no leases, no sample will trigger the first count, so set it now.
             self._first_count = None if new else KeylessCount(listed.answered_at, 0)
         self.has_first_list, self.has_second_list = True, self.has_first_list
         return new
@@ -96,14 +99,15 @@ class LeaseLists:
         self.is_awaited = self.is_awaited or not self.has_second_list
 
     def note_all_sampled(self, keyless: set[LeaseId]) -> None:
-        """Count the keyless leases of the first list, the first time that all have a sample."""
+        """Record how many leases of the first list are keyless, once all have been sampled."""
         if self._first_count is None and self.has_first_list:
             self._first_count = KeylessCount(self._first_list_at, len(keyless & self.at_start))
 
     def note_gone(self, lease_id: LeaseId, at: float) -> float:
         """Record that TimeToLive did not find a lease, and return when that first happened."""
-        # If the lists have had the lease all along, wait for the next: it shows whether it is still
-        # listed. Beside many leases that expire, each list would otherwise call for another.
+        # If every list so far contained this lease, wait for the next list to see whether it is
+        # still there. Other leases do not extend the wait, or a cluster where leases expire all the
+        # time would always need one more list.
         self.is_awaited |= lease_id in self.at_start and lease_id not in self._unlisted
         return self.first_missing_at.setdefault(lease_id, at)
 
@@ -112,8 +116,8 @@ class LeaseLists:
         Record which missing leases a list still contains.
 
         Returns:
-            For each such lease that was not returned before, when TimeToLive first failed to find
-                it.
+            The leases that are newly found to be missing but listed, each with the time when
+            TimeToLive first failed to find it.
         """
         self.is_awaited = False  # this is the list that the run was waiting for
         # A list requested before the lease went missing may rightly contain it.
@@ -124,7 +128,7 @@ class LeaseLists:
         return {lease_id: self.first_missing_at[lease_id] for lease_id in new}
 
     def pop_unlisted(self, listed: LeaseList) -> Collection[LeaseId]:
-        """Forget and return the missing leases that have now left the list too."""
+        """Remove and return the missing leases that are now gone from the list as well."""
         ended = self.still_listed.keys() - listed.lease_ids
         for lease_id in ended:
             del self.still_listed[lease_id]
@@ -133,7 +137,7 @@ class LeaseLists:
     def build_data(
         self, keyless: set[LeaseId], in_use: Iterable[LeaseId], requested: Iterable[LeaseId]
     ) -> SessionData:
-        """Return what the lists show. Requested leases count as listed at the start."""
+        """Return the session data. Leases that the user named count as listed from the start."""
         return SessionData(
             first_listed_at=self.first_listed_at,
             at_start=(self.at_start & keyless).union(requested),

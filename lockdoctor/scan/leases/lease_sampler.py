@@ -56,7 +56,7 @@ CHART_INTERVAL_S = 1.0
 
 class LeaseSampler:
     """
-    Schedules lease samples, collects them, and tells whether an awaited lease is undecided.
+    Schedules and collects lease samples, and tracks which leases the scan is still waiting for.
 
     A lease is tracked either for its lock, whose keys were read, or as a session, which matters
     only while it has no keys. The scan waits for the *awaited* leases. Leases that appear later are
@@ -75,7 +75,7 @@ class LeaseSampler:
         resampling: Resampling | None = None,
     ) -> None:
         """
-        Start without any lease.
+        Start with no tracked leases.
 
         Args:
             until: The end of the window. No sample is scheduled after it.
@@ -120,11 +120,11 @@ class LeaseSampler:
         return SamplingProgress(sampled, sampled + unsampled, unsampled * per_lease_s)
 
     def open_window(self, window_s: float) -> None:
-        """Let the window start now."""
+        """Start a sampling window of `window_s` seconds now."""
         self.window_ends_at = self._clock.now() + window_s
 
     def skip_cached(self, leases: frozenset[LeaseId], *, spot_checks: int) -> None:
-        """Leave out the leases whose verdict is cached, and count the cache's own requests."""
+        """Skip the leases that have a cached verdict, and count the cache's spot-check requests."""
         self._cached_leases = leases
         self.lookup_count += spot_checks
 
@@ -133,12 +133,12 @@ class LeaseSampler:
         self._charted = leases
 
     def chart_more(self, leases: Iterable[LeaseId], max_count: int) -> None:
-        """Add to the charted leases, as far as there is room beside those that still have keys."""
+        """Chart these leases too, up to `max_count` in total. Leases without keys are dropped."""
         kept = (lease for lease in (*self._charted, *leases) if not self.has_lost_keys(lease))
         self._charted = list(dict.fromkeys(kept))[:max_count]
 
     def replace_charted(self, old: LeaseId, new: LeaseId) -> None:
-        """Chart a lock's next holder in place of the previous one, if that was charted."""
+        """If a lock's previous holder was charted, chart its next holder instead."""
         self._charted = [new if lease_id == old else lease_id for lease_id in self._charted]
 
     @property
@@ -207,7 +207,7 @@ class LeaseSampler:
         return lease is not None and lease.role is LeaseRole.SESSION
 
     def has_lost_keys(self, lease_id: LeaseId) -> bool:
-        """Return whether a lease has no key under the prefixes, or is not tracked for one."""
+        """Return whether a lease has no keys left under the prefixes, or never had any there."""
         lease = self._tracked.get(lease_id)
         return lease is None or lease.role is not LeaseRole.LOCK
 
@@ -224,8 +224,9 @@ class LeaseSampler:
         """
         Leave every lease undecided until this run has seen it renewed.
 
-        Earlier runs prove that a lease was kept alive, not that it still is: its process may have
-        been restarted a second ago. They do save the wait for a second renewal.
+        Earlier runs prove that a lease was kept alive, but not that it still is: its process may
+        have been restarted a second ago. However, if they saw a renewal, this run needs only one
+        more.
 
         Args:
             probes: The raft terms that the earlier runs saw.
@@ -257,8 +258,8 @@ class LeaseSampler:
         Track the lease of a lock's key.
 
         Args:
-            needed: How many renewals decide it; 0 for a single sample.
-            wait: Await it, even though sampling has already begun.
+            needed: How many renewals decide the lease; 0 for a single sample.
+            wait: Make the scan wait for the lease, even though sampling has already begun.
         """
         lease_id = key.lease_id
         lease = self._tracked.get(lease_id)
@@ -266,7 +267,8 @@ class LeaseSampler:
             return  # a continuous scan would otherwise repeat a denied request with every report
         if lease and lease.role is LeaseRole.LOCK and needed <= lease.needed_renewals and not wait:
             return  # already tracked for at least this many renewals
-        # A pooled session comes back here each time it acquires a lock.
+        # A pooled session is keyless between holds, and is tracked again each time it acquires a
+        # lock.
         self.keyless.discard(lease_id)
         if lease is None:
             self._tracked[lease_id] = TrackedLease(LeaseRole.LOCK, needed)
@@ -275,7 +277,7 @@ class LeaseSampler:
                 needed, lease.needed_renewals if lease.role is LeaseRole.LOCK else 0
             )
             lease.role = LeaseRole.LOCK
-            lease.is_leaving = False  # the mark for "its key was just deleted"; it has one again
+            lease.is_leaving = False  # its key was deleted, but it has a key again
         # Before sampling begins, all leases share one due time, which keeps the queue cheap.
         at = self._clock.now() if self.began_at else 0.0
         # In a continuous scan, a recent sample from an earlier run postpones the first one.
@@ -288,16 +290,17 @@ class LeaseSampler:
         Track a lease as a possible leaked session, until it is renewed or turns out to have keys.
 
         Args:
-            just_lost_key: Its last key was just deleted. Only a later renewal shows that it was
-                left open, because its client may be about to close it.
+            just_lost_key: The lease's last key was just deleted. Its client may be about to close
+            it,
+                so only a renewal after this moment shows that it was left open.
         """
         lease = self._tracked.get(lease_id)
         if lease is None:
             lease = self._tracked[lease_id] = TrackedLease(LeaseRole.SESSION, 1)
         was_holder = lease.role is LeaseRole.LOCK and lease.needed_renewals > 0
         lease.role, lease.needed_renewals = LeaseRole.SESSION, 1
-        # The run waits for one more sample of a holder, or of a lease that it was waiting for. That
-        # shows whether the lease ended along with its key.
+        # If this lease belonged to a holder or was already awaited, wait for one more sample. That
+        # sample shows whether the lease ended along with its key.
         lease.is_leaving = was_holder or lease_id in self._queue.awaited
         if just_lost_key:
             lease.count_from(self._clock.now())
@@ -310,7 +313,7 @@ class LeaseSampler:
             self._schedule(key.lease_id, self._clock.now())
 
     def settle(self, follow_up: FollowUp) -> None:
-        """Stop waiting for what recent runs have decided. Those leases are still sampled."""
+        """Stop waiting for the leases that recent runs have decided. They are still sampled."""
         self._queue.awaited -= follow_up.leases
         if follow_up.settles_sessions and not self.lists.first_missing_at:
             self.lists.is_awaited = False
@@ -327,7 +330,7 @@ class LeaseSampler:
         # first sample.
         self.decides_sessions = True
         for lease_id in sessions:
-            if lease_id in self._queue:  # the others are decided, or cannot be within the window
+            if lease_id in self._queue:  # unscheduled ones are decided, or out of time
                 # A session marked as leaving (its key was just deleted) would be awaited for only
                 # one more sample.
                 self._tracked[lease_id].is_leaving = False
@@ -355,7 +358,7 @@ class LeaseSampler:
                     self._schedule(lease_id, at, wait=True)
 
     async def sample_pending_sessions(self) -> None:
-        """Sample the new leases that have only just lost their key, so that they are counted."""
+        """Sample the new leases that only just lost their key, so that they count as keyless."""
         new = self._tracked.keys() - self.lists.at_start - self.keyless
         pending = {lease for lease in new if self.is_session(lease) and lease in self._queue}
         if pending and self.lists.has_first_list and not self._stop.reason:
@@ -363,9 +366,11 @@ class LeaseSampler:
 
     async def recheck_new_leases(self) -> None:
         """
-        Sample once more the leases granted during the run that had keys outside the prefixes.
+        Resample the leases that were granted during the run and had keys outside the prefixes.
 
-        A session that waits for a lock elsewhere has a key at first, and no watch shows it leave.
+        A session that waits for a lock elsewhere has a key when it is first sampled. If it then
+        gives up and becomes keyless, no watch reports that, because the key was outside the
+        prefixes.
         """
         leases = self.in_use & self.lists.latest_new - self._tracked.keys()
         if leases and not self._stop.reason:
@@ -396,13 +401,14 @@ class LeaseSampler:
         # need no sample.
         for lease_id in self.lists.add(listed) - self._cached_leases - self._tracked.keys():
             self.track_session(lease_id)
-        # A lease that is listed although TimeToLive cannot find it may be a ghost. A member that
-        # lags behind looks the same for a moment, so sample it again later.
+        # A lease that is listed although TimeToLive cannot find it may be a ghost lease (corrupt
+        # data). A lagging member briefly causes the same symptom, so sample it again later.
         for lease_id, gone_at in self.lists.find_still_listed(listed).items():
             again_at = gone_at + CONFIRM_AFTER_S + ROUND_TRIP_S + self.lists.interval_s
             if again_at <= self.window_ends_at:
                 self._schedule(lease_id, again_at, wait=True)
-        # A closed session is missing from the list long before its next sample, if any, is due.
+        # A closed session disappears from the list long before its next sample is due, if one is
+        # scheduled at all. Sample it now to confirm that it is gone.
         for lease_id in filter(self.exists, self.keyless - listed.lease_ids):
             if lease_id not in self.unread:
                 self._schedule(lease_id, self._clock.now())
@@ -456,7 +462,7 @@ class LeaseSampler:
                 await sleep_unless_stopped(self._clock, self._stop, next_at - now)
 
     def finish(self) -> None:
-        """Free the schedule. The samples stay."""
+        """Release the memory of the schedule. The samples are kept."""
         self._prior_samples, self._tracked, self._queue = {}, {}, SampleQueue()
 
     @property
@@ -514,9 +520,9 @@ class LeaseSampler:
                 self.stop_tracking(response.lease_id)
             elif with_keys or not self.is_session(response.lease_id):
                 self._record_sample(response)
-            # Otherwise the watch made it a session while this request was in flight. The response
-            # has no keys, so it says nothing about a session; a request with keys is already
-            # scheduled.
+            # Otherwise, the lease lost its last key and became a session while this request was in
+            # flight. The request did not ask for keys, so its response is useless for a session. A
+            # request with keys is already scheduled.
 
     def _record_sample(self, sample: Sample) -> None:
         """Record one sample, and schedule the lease's next one."""
@@ -525,7 +531,7 @@ class LeaseSampler:
         self.unread.pop(lease_id, None)
         if isinstance(sample, LeaseSample):
             if lease.role is LeaseRole.SESSION:
-                # The lease has keys, or (None) this user may not see them.
+                # The lease has keys, or this etcd user may not see them (None).
                 if sample.attached_keys != ():
                     self._drop_session(sample)
                     return
@@ -534,9 +540,10 @@ class LeaseSampler:
             self.lists.first_missing_at.pop(lease_id, None)
         self._append_sample(sample)
         lease.add(sample)
-        # The run waits for a session's renewal only if `decides_sessions` is set, and not if the
-        # session is leaving (its key was just deleted). Otherwise this one sample ends the wait,
-        # unless it shows an expired lease that etcd has not revoked, which needs confirming.
+        # One sample usually ends the wait for a session. There are two exceptions:
+        # `decides_sessions` asks for a renewal (unless the session's key was just deleted), or the
+        # sample shows an expired lease that etcd has not revoked, which a second sample must
+        # confirm.
         awaits_renewal = self.decides_sessions and not lease.is_leaving
         if lease.role is LeaseRole.SESSION and not (awaits_renewal or is_expired_unrevoked(sample)):
             self._queue.awaited.discard(lease_id)
@@ -567,7 +574,8 @@ class LeaseSampler:
             outcome = "decided" if next_at is None else "cannot be decided within the window"
             log.debug("lease %016x: %s after %d samples", lease_id, outcome, len(samples))
         self._queue.drop(lease_id)
-        # Only a continuous scan gets a time here: it checks that decided leases are still alive.
+        # A continuous scan keeps checking that decided leases are still alive. In other scans,
+        # `_resample_at` returns None.
         if (
             lease.needed_renewals
             and lease.role is not LeaseRole.DROPPED
@@ -586,8 +594,9 @@ class LeaseSampler:
         """
         Return when to sample a missing lease again, if a lock's key is still attached to it.
 
-        Usually the key's deletion arrives a moment later and cancels this. A key that outlives its
-        lease means that etcd's data is corrupt, and that claim needs a second sample.
+        Usually the key's deletion arrives a moment later and cancels that sample. A key that
+        outlives its lease means that etcd's data is corrupt, which is too serious to report from
+        one sample.
         """
         first_gone_at = self.lists.note_gone(lease_id, samples[-1].answered_at)
         # Nothing to confirm if its key is gone too, or if two samples far enough apart agree.
@@ -603,7 +612,7 @@ class LeaseSampler:
         return at if samples[-1].asked_at < at else None
 
     def _append_sample(self, sample: Sample) -> None:
-        """Append a sample. A lease's first sample also brings in those of earlier runs."""
+        """Append a sample. The first time, also prepend the lease's samples from earlier runs."""
         lease_id = sample.lease_id
         existing = self.samples.get(lease_id, ())
         added = (sample,) if existing else (*self._prior_samples.get(lease_id, ()), sample)

@@ -22,21 +22,22 @@ EXPIRY_SLACK_S = 1.0
 """How long before its deadline a lease may appear to expire."""
 
 MAX_MOVING_KEYS = 100
-"""How many keys of queues that move are sampled at a time, which is about once a second."""
+"""The maximum number of keys to sample per round (about 1s) for locks that may change hands."""
 
 
 MAX_MOVING_UNKNOWN_KEYS = 10
-"""How many new keys of unknown kind are sampled along with them, to tell if they take turns."""
+"""The maximum number of new keys of unknown kind to sample per round, to detect short holds."""
 
 
 def find_keys_near_deadline(
     prefixes: Sequence[PrefixReader], samples: Mapping[LeaseId, Sequence[Sample]], now: float
 ) -> Iterator[LockKey]:
     """
-    Return the keys whose leases could expire soon, of locks with waiters or a new holder.
+    Return the keys to sample now, so that a later deletion can be told apart from an expiry.
 
-    Close deletes a key and its lease together, as an expiry does. Only a sample from before that
-    shows that the lease had time left.
+    `Session.Close` deletes a key and its lease together, just as an expiry does. Only a recent
+    sample shows that the lease still had time left. So for locks with waiters or a new holder, this
+    returns the keys whose leases have no sample, or are near their last known deadline.
     """
     locks = [lock for reader in prefixes for lock in reader.find_moving_queues(now)]
     keys = (key for lock in locks if lock.kind in CONTENDED_KINDS for key in lock.keys)
@@ -106,6 +107,6 @@ class NextHolders:
 
 
 def _may_have_expired(samples: Sequence[Sample], now: float) -> bool:
-    """Return whether a lease's last known deadline has passed, or it ended before any sample."""
+    """Return whether a lease is near or past its last known deadline, or has no usable sample."""
     usable = [sample for sample in samples if isinstance(sample, LeaseSample) and is_usable(sample)]
     return not usable or infer_deadline(usable[-1]).earliest - EXPIRY_SLACK_S <= now

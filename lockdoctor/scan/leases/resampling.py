@@ -9,7 +9,7 @@ from lockdoctor.core.inference.sample_spans import compact_samples, trailing_key
 from lockdoctor.core.locks.leases import LeaseSample, Sample
 
 OVERDUE_PROOF_DELAY_S = 2.5
-"""How long after a keepalive is overdue a sample can prove it. etcd rounds the TTL down."""
+"""How late a keepalive must be before a sample can prove it, given that etcd rounds TTLs down."""
 
 MAX_REPEATED_PER_S = 100
 """The maximum average rate of repeated samples, over all leases."""
@@ -22,14 +22,14 @@ RECENT_CHARTED_SAMPLES = 60
 
 
 class Resampling(Struct, frozen=True):
-    """The sampling policy of a continuous scan, which lasts for its whole window."""
+    """The sampling policy of a continuous scan, which keeps sampling for its whole window."""
 
     has_previous_interval: bool
-    """Whether the previous interval's samples suffice for a report, so that none is awaited."""
+    """Whether the previous interval's samples can be used to report before new ones arrive."""
 
     def next_sample_at(self, last: LeaseSample, tracked_count: int) -> float:
         """
-        Return the latest time that would catch a stopped client before its lease expires.
+        Return the latest time for a sample to detect a stopped client before its lease expires.
 
         Args:
             tracked_count: The number of tracked leases. With many, the rate limit takes precedence.
@@ -41,8 +41,8 @@ class Resampling(Struct, frozen=True):
 
     def compact(self, samples: tuple[Sample, ...]) -> tuple[Sample, ...]:
         """Thin out older samples, since every interim report replays all that are kept."""
-        # If the latest samples found no keys, the lease is a session. Its last few show how often
-        # it is renewed, so they stay.
+        # If the latest samples found no keys, the lease is a session. Keep its last few samples,
+        # because they show how often it is renewed.
         keyless = trailing_keyless_samples(samples)
         if len(keyless) > RECENT_KEYLESS_SAMPLES:
             with_key = samples[: -len(keyless)]
@@ -51,8 +51,7 @@ class Resampling(Struct, frozen=True):
                 + compact_samples(keyless[:-RECENT_KEYLESS_SAMPLES])
                 + keyless[-RECENT_KEYLESS_SAMPLES:]
             )
-        # A holder's latest samples stay for its TTL history. Older ones that prove nothing more are
-        # dropped.
+        # Keep a holder's latest samples for its TTL history. Drop older ones that add no evidence.
         if not keyless and len(samples) > 2 * RECENT_CHARTED_SAMPLES:
             return (
                 compact_samples(samples[:-RECENT_CHARTED_SAMPLES])

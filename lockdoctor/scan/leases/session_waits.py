@@ -15,7 +15,11 @@ from lockdoctor.scan.request import ScanRequest
 
 
 class PossibleSessions:
-    """The keyless leases that exist, except those that their client seems to leave to expire."""
+    """
+    The existing keyless leases, except those that a client seems to leave to expire on purpose.
+
+    python-etcd3, for example, leaves one lease behind for every attempt to acquire a lock.
+    """
 
     def __init__(
         self, sampler: LeaseSampler, readers: Sequence[PrefixReader], request: ScanRequest
@@ -24,13 +28,14 @@ class PossibleSessions:
         self._readers = readers
         limit_s = request.policy.thresholds_for(b"").max_idle_session_s
         self._needs_all = request.decides_all_sessions or limit_s is not None
-        """The caller acts on individual sessions, or a limit applies to each."""
+        """Whether no lease may be left out, because each one needs a verdict or has a limit."""
         self._keyless_count = 0
         self._leftovers: set[LeaseId] = set()
 
     def __iter__(self) -> Iterator[LeaseId]:
         sampler = self._sampler
-        # A scan asks several times a second, but new leases come only with each list.
+        # The scan iterates over this several times a second, but the leases rarely change between
+        # two lists. So recompute the leftovers only if their number has changed.
         if len(sampler.keyless) != self._keyless_count and not self._needs_all:
             self._keyless_count = len(sampler.keyless)
             single_use = (lease for reader in self._readers for lease in reader.single_use_leases)
@@ -39,7 +44,7 @@ class PossibleSessions:
 
 
 def expect_growth(sampler: LeaseSampler, sessions: PossibleSessions) -> str | None:
-    """Return a reason to wait if several keyless leases exist, but growth cannot be measured."""
+    """Return a reason to wait if there are several keyless leases but no growth rate yet."""
     if sampler.lists.span_s >= MIN_RATE_WINDOW_S:
         return None
     has_several = len(list(islice(sessions, MIN_NEW_SESSIONS))) == MIN_NEW_SESSIONS
@@ -51,7 +56,8 @@ def expect_more_sessions(sampler: LeaseSampler, used: Iterable[LeaseId]) -> str 
     Return a reason to wait if a new session stays open, but too few are decided to show a leak.
 
     Args:
-        used: The leases that had a key under the scanned prefixes. Other programs add no wait.
+        used: The leases that had a key under the scanned prefixes. Only these count, so that
+            unrelated programs do not prolong the scan.
     """
     sessions = set(sampler.new_sessions).intersection(used)
     decided_count = sum(not sampler.is_scheduled(lease_id) for lease_id in sessions)
@@ -61,7 +67,11 @@ def expect_more_sessions(sampler: LeaseSampler, used: Iterable[LeaseId]) -> str 
 
 
 def await_old_sessions(sampler: LeaseSampler, sessions: PossibleSessions, policy: Policy) -> None:
-    """Await a renewal of the sessions from before the run, if there are enough, or new ones too."""
+    """
+    Wait for a renewal of each session that existed before the run, if they might be a leak.
+
+    They might be if there are enough keyless leases, or if new ones have appeared during the run.
+    """
     default_thresholds = policy.thresholds_for(b"")  # a session has no lock name
     # `pile_up` is the number of kept-alive keyless leases that counts as a session leak.
     min_count = min(MIN_NEW_SESSIONS, default_thresholds.pile_up)
@@ -76,8 +86,8 @@ def await_new_sessions(
     """
     Await just enough sessions to prove a leak, and return whether the run has to wait.
 
-    A few sessions that outlive their failed lock attempt are enough. Without those, every
-    session created so far matters: early arrivals alone would look like a service starting up.
+    A few sessions that stay alive after a failed lock attempt are enough proof. Otherwise, wait for
+    every session created so far, because the first few alone would look like a service starting up.
 
     Args:
         gave_up: The leases of waiters that gave up during the run.

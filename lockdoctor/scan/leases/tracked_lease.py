@@ -21,11 +21,13 @@ class LeaseRole(enum.Enum):
     """Why a lease is being sampled."""
 
     LOCK = "lock"
-    """It carries a key under the scanned prefixes."""
+    """The lease has a key under the scanned prefixes."""
     SESSION = "session"
-    """It may be a keyless session. Each sample also asks for its keys."""
+    """The lease may be a keyless session. Each sample also requests its keys."""
     DROPPED = "dropped"
-    """It is no longer sampled: its key was deleted, it has keys elsewhere, or a request failed."""
+    """
+    No longer sampled: the lease's key was deleted, it has keys elsewhere, or a request failed.
+    """
 
 
 class TrackedLease(Struct, gc=False):
@@ -33,15 +35,15 @@ class TrackedLease(Struct, gc=False):
 
     role: LeaseRole
     needed_renewals: int
-    """How many proven renewals decide it; 0 if a single sample is enough."""
+    """How many proven renewals are needed to decide the lease; 0 if a single sample is enough."""
     counts_from: float = -math.inf
     """Renewals before this time are ignored, for example those from while a holder was waiting."""
     is_leaving: bool = False
-    """Its key was just deleted. One more sample shows whether the lease went with it."""
+    """Whether its key was just deleted. One more sample shows whether the lease ended too."""
     _builder: TraceBuilder | None = None
     """The renewals so far, updated with each sample. Freed once the lease is decided."""
     _estimate: tuple[int, float] | None = None
-    """The last result of `estimate_decided_at`, after the `needed_renewals` that it assumed."""
+    """The cached `estimate_decided_at`, as (`needed_renewals` at the time, estimated time)."""
 
     def count_from(self, at: float) -> None:
         """Ignore renewals before `at`. The cutoff never moves back."""
@@ -52,8 +54,9 @@ class TrackedLease(Struct, gc=False):
         """Return the samples since `counts_from`, or only the last if none is that recent."""
         if samples[0].asked_at >= self.counts_from:
             return samples
-        # The cutoff can move while a request is in flight. Its sample alone proves no renewal, so
-        # the lease stays undecided.
+        # The cutoff can move while a request is in flight, so that even the latest sample is too
+        # old. Return that sample anyway: on its own it proves no renewal, so the lease stays
+        # undecided.
         counted = tuple(sample for sample in samples if sample.asked_at >= self.counts_from)
         return counted or samples[-1:]
 
@@ -64,7 +67,7 @@ class TrackedLease(Struct, gc=False):
             self._builder.add(sample)
 
     def estimate_decided_at(self, samples: Sequence[Sample]) -> float:
-        """Estimate when the lease will be decided. Cached: progress asks five times a second."""
+        """Estimate when the lease will be decided. Cached, as the progress bar calls this often."""
         # The cache holds the number of renewals that the estimate assumed, and the estimated time.
         if self._estimate is None or self._estimate[0] != self.needed_renewals:
             at = estimate_decided_at(self.counted_samples(samples), self.needed_renewals)
@@ -78,8 +81,8 @@ class TrackedLease(Struct, gc=False):
         # The builder is kept between calls, so that it does not replay all samples each time.
         builder = self._builder or TraceBuilder(ASSUME_STEADY_LEADER, counted)
         at = next_sample_at(counted, self.needed_renewals, builder)
-        # A sample from before `counts_from` is used only to pick the next time. The builder that
-        # counted it must not be kept.
+        # A sample from before `counts_from` may only be used to schedule the next sample. Discard a
+        # builder that includes one, or it would count an ignored renewal.
         is_reusable = at is not None and counted[0].asked_at >= self.counts_from
         self._builder = builder if is_reusable else None
         return at

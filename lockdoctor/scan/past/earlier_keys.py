@@ -1,4 +1,8 @@
-"""Read old revisions to find other keys that the lease of a flagged holder has had."""
+"""
+Search old revisions for other keys that were attached to a flagged holder's lease.
+
+Another key shows that the session is shared, so revoking its lease could break more than one lock.
+"""
 
 from __future__ import annotations
 
@@ -24,35 +28,39 @@ from lockdoctor.scan.past.previous_holds import FIRST_WRITE_REVISION, are_old_re
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
 MAX_READS = 36
-"""The most old revisions that are read for one lock."""
+"""The maximum number of old revisions to read for one lock."""
 
 MAX_KEYS = 100
 MAX_VALUE_BYTES = 8 << 10
-"""A directory with more keys, or more data, is not searched: the gRPC proxy caches each read."""
+"""Directories over MAX_KEYS or MAX_VALUE_BYTES are skipped, as the gRPC proxy caches each read."""
 
 
 class _Budget(NamedTuple):
-    """How many locks are searched, the worst first, and for how long in total."""
+    """The limits of a search: how many locks (worst findings first), and how much time in total."""
 
     max_locks: int
     max_s: float
 
 
 _REPORT_BUDGET = _Budget(max_locks=4, max_s=1.0)
-"""A report suggests steps for no more locks, and each step shows a plan before it writes."""
+"""
+The budget for a report, which suggests commands for at most this many locks.
+
+It can be small, because each suggested `revoke` searches again and shows a plan before it writes.
+"""
 
 _PLAN_BUDGET = _Budget(max_locks=10, max_s=15.0)
-"""As many locks as `revoke` selects by default, and enough time on a busy machine."""
+"""The budget for `revoke`: its default maximum of locks, and enough time for a busy machine."""
 
 
 async def add_earlier_keys(
     report: Report, environment: ScanEnvironment, request: ScanRequest
 ) -> Report:
     """
-    Add to the worst findings that their holder's lease had another key, if old revisions show it.
+    Mark the worst findings whose holder's lease had another key in an old revision.
 
-    Only a sample of revisions is read. If a search for a plan is cut short, the report gets a
-    coverage gap.
+    Only a sample of the revisions is read. If the search is for `revoke` and is cut short, a
+    coverage gap is added to the report.
     """
     is_for_plan = request.mode is ScanMode.REVOKE
     search = _Search(environment, _PLAN_BUDGET if is_for_plan else _REPORT_BUDGET)
@@ -61,7 +69,7 @@ async def add_earlier_keys(
     except ClusterError as error:
         search.cut_short_by = str(error).rstrip(".")
     except asyncio.CancelledError:
-        if environment.stop.reason is None:  # not our own stop request
+        if environment.stop.reason is None:  # not caused by our own stop request
             raise
     if is_for_plan and search.cut_short_by:
         gap = CoverageGap(what=Part.EARLIER_KEYS, count=None, why=search.cut_short_by)
@@ -84,7 +92,7 @@ class _Search:
         self._give_up_at = environment.clock.now() + budget.max_s
 
     async def run(self, report: Report, policy: Policy) -> None:
-        """Search for the holders of the report's worst findings."""
+        """Search for other keys on the holder's lease of each of the report's worst findings."""
         mutexes = (lock for lock in report.lock_groups if lock.lock.recipe is Recipe.GO_MUTEX)
         held = ((lock, key) for lock in mutexes if (key := find_holder_to_trace(lock, policy)))
         for lock, holder in islice(held, self._max_locks):
@@ -101,7 +109,7 @@ class _Search:
         return is_late or self._environment.stop.reason is not None
 
     async def _search_around(self, lock: LockReport, holder: LockKey, now: int) -> None:
-        """Read the keys around a lock at old revisions, until another is on the holder's lease."""
+        """Read the keys near a lock at old revisions, until one is found on the holder's lease."""
         revisions = choose_revisions(holder.create_revision, now)
         directory = await self._choose_directory(lock, now) if revisions else None
         if directory is None:
@@ -148,7 +156,8 @@ def choose_revisions(created: int, now: int) -> list[int]:
     """
     Choose up to MAX_READS revisions, at growing distances from a key's creation and from now.
 
-    A shared session was in use just before it acquired the lock, just after, or still is.
+    If the session is shared, it most likely had another key just before it acquired the lock, just
+    after, or recently.
     """
     series = (
         (created - distance for distance in _grow_until(created - FIRST_WRITE_REVISION)),
@@ -160,7 +169,12 @@ def choose_revisions(created: int, now: int) -> list[int]:
 
 
 def _grow_until(limit: int) -> Iterator[int]:
-    """Yield 1, 2, 3, 5, 8 and so on. Puts and deletes alternate, so odd and even must both come."""
+    """
+    Yield the Fibonacci numbers 1, 2, 3, 5, 8 and so on, up to `limit`.
+
+    They include both odd and even distances. Puts and deletes often alternate, so reading only
+    every other revision could miss a key every time.
+    """
     distance, following = 1, 2
     while distance <= limit:
         yield distance

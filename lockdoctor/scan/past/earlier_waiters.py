@@ -40,13 +40,14 @@ async def read_earlier_waiters(
     """
     Return the waiters that gave up behind each holder before the run, found in old revisions.
 
-    A key that was queued behind the holder then and is gone now never acquired the lock. A failed
-    read only makes the result smaller.
+    If a key was queued behind the current holder in an old revision and is gone now, it never
+    acquired the lock. A failed read is not an error; it only means that fewer waiters are found.
     """
     if not prefixes:
         return {}
     present = [key for reader in prefixes for key in reader.first.keys]
-    # Each prefix is read at its own revision. Up to the oldest of them, no watch sees the waiters.
+    # Each prefix was read at its own revision. Search up to the oldest of those, since the watches
+    # cover only later revisions.
     now_revision = min(reader.first.revision for reader in prefixes)
     budgets = [(key, MAX_READS // len(turn.chosen)) for turn in turns for key in turn.chosen]
     if not budgets:
@@ -79,13 +80,13 @@ def plan_search(
     prefixes: Sequence[PrefixReader], prior: PriorRuns, cached: SearchTurn
 ) -> list[SearchTurn]:
     """
-    Return the holders to search behind, in groups that each have their own budget.
+    Choose the holders whose queues to search, in groups that each get their own read budget.
 
-    The severity of a hold that has blocked others depends on the result, and must not flap because
-    other locks use up the reads.
+    Holds that are known to have blocked other clients form a separate group. Their severity depends
+    on this search, and it would flap if other locks could use up the reads.
 
     Args:
-        cached: The choice among the locks with a cached verdict, which was made earlier.
+        cached: The holders that were already chosen among the locks with a cached verdict.
     """
     present = [key for reader in prefixes for key in reader.first.keys]
     revision = min((reader.first.revision for reader in prefixes), default=0)

@@ -1,4 +1,4 @@
-"""Read old revisions to learn how long contended locks were held before, and who led before."""
+"""Read old revisions to find the previous holds of contended locks, and previous leaders."""
 
 from __future__ import annotations
 
@@ -32,13 +32,14 @@ MAX_SEARCH_S = 1.0
 
 MAX_EXTRA_READ_S = 0.02
 """
-How much longer than a trivial read a read of a lock's queue may take.
+How much slower than a trivial read it may be to read a lock's queue at an old revision.
 
-Each read walks all keys that the lock has had since the last compaction, and delays others.
+Each such read makes etcd walk every key that the lock has had since the last compaction, which
+delays other clients' requests.
 """
 
 MAX_PROBES = 8
-"""How many reads may be timed. A busy host or network delays some of them, but rarely all."""
+"""How many times to measure a read's speed. A busy host delays some reads, but rarely all."""
 
 
 class PreviousHoldsReader:
@@ -79,7 +80,8 @@ class PreviousHoldsReader:
             assert lock.holder  # noqa: S101 - see _find_candidates
             hold, end_revision = lock.holder.hold, prefix.latest.revision
             search = PreviousHoldsSearch(hold, lock.name, prefix.first.revision, end_revision)
-            # The reads are collected in `search`. A value is returned only if it was abandoned.
+            # `_run_search` adds its reads to `search`, and returns a reason only if it had to give
+            # up.
             if why_unread := await self._run_search(search, lock.name + b"/", timed_revisions):
                 evidence[lock.id] = why_unread
                 continue
@@ -96,7 +98,7 @@ class PreviousHoldsReader:
         self, prefix: PrefixData, registry: RecipeRegistry
     ) -> dict[LockId, LockKey]:
         """
-        Return the previous leader's key for each election whose keys say who the leader is.
+        Return the previous leader's key for each election whose keys identify the leader.
 
         That is the case only for known software, such as Patroni. If a read fails, return what was
         found until then.
@@ -119,7 +121,7 @@ class PreviousHoldsReader:
     async def _find_previous_leader(
         self, holder: LockKey, name: bytes, recipe: LockRecipe, now_revision: int
     ) -> LockKey | None:
-        """Return the previous leader's key, reading back across any time without a leader."""
+        """Return the previous leader's key, skipping back over any period without a leader."""
         prefix, distance = recipe.queue_prefix(name), 1
         if self._clock.now() >= self._give_up_at or await are_old_reads_slow(
             self._cluster, prefix, holder.mod_revision
@@ -204,7 +206,7 @@ class PreviousHoldsReader:
 
 
 async def are_old_reads_slow(cluster: Cluster, prefix: bytes, revision: int) -> bool:
-    """Return whether reading a lock's queue is much slower than reading one key, every time."""
+    """Return whether reading a lock's queue is consistently much slower than a trivial read."""
     spent_s = 0.0
     for probe in range(MAX_PROBES):
         baseline = await cluster.read_revision(prefix)
@@ -213,7 +215,7 @@ async def are_old_reads_slow(cluster: Cluster, prefix: bytes, revision: int) -> 
         if queue_read is None or _took_s(queue_read) <= _took_s(baseline) + MAX_EXTRA_READ_S:
             return False
         spent_s += _took_s(queue_read)
-        if probe and spent_s >= MAX_SEARCH_S:  # reads this slow delay others, so stop trying
+        if probe and spent_s >= MAX_SEARCH_S:  # such slow reads delay other clients, so stop
             break
     return True
 

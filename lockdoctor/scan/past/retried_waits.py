@@ -1,8 +1,9 @@
 """
-Confirm that sessions which an earlier run saw queued in a cycle still wait for each other.
+Confirm that sessions that an earlier run saw in a wait cycle are still waiting for each other.
 
-One read cannot show that: it may fall between two attempts, or catch the key of a TryLock. Nor can
-one attempt: a healthy job may try another job's lock for a second now and then.
+These clients call Lock with a timeout and retry. A single read is not enough: it may fall between
+two attempts, or catch the key of a TryLock. A single attempt is not enough either, because a
+healthy job may occasionally try another job's lock for a second.
 """
 
 from __future__ import annotations
@@ -28,16 +29,20 @@ from lockdoctor.scan.past.earlier_waiters import MAX_KEYS_PER_READ
 from lockdoctor.scan.past.previous_holds import are_old_reads_slow
 
 MIN_CONFIRM_S = 3.0
-"""How long any run looks for an attempt. With the reads that count it, this must fit a `check`."""
+"""
+The minimum time to poll for a lock attempt.
+
+Together with the reads that then confirm the attempt, it must be short enough for a `check`.
+"""
 
 MIN_QUEUED_READS, COUNTED_READS = 4, 6
-"""A session waits if it is queued in this many of the last reads, which are MIN_WAIT_S apart."""
+"""A session counts as waiting if it is queued in 4 of the last 6 reads, MIN_WAIT_S apart."""
 
 MAX_OLD_READS, MAX_OLD_READS_S = 16, 1.0
-"""How many old revisions are searched for one session's attempts, and for how long in all."""
+"""The maximum number of old revisions to read per session, and the time limit for all reads."""
 
 _Wait = tuple[LockKey, LeaseId]
-"""A holder, and a session that queues behind it."""
+"""A holder's key, and the lease of a session that is queued behind it."""
 
 
 async def confirm_retried_waits(
@@ -50,10 +55,12 @@ async def confirm_retried_waits(
     spare_s: float,
 ) -> frozenset[tuple[Hold, LeaseId]]:
     """
-    Return each hold of such a cycle with the session that was queued behind it most of the time.
+    Poll the queues of each cycle, and return the (hold, waiting session) pairs that are confirmed.
+
+    A pair is confirmed if the session is queued behind the hold in most of the recent reads.
 
     Args:
-        spare_s: How much of its window the run can spend on a longer pause between two attempts.
+        spare_s: The time left in the window, for sitting out a long pause between two attempts.
     """
     seen_by = clock.now() - MIN_STOOD_S
     wanted = dict(islice(_find_unconfirmed_waits(readers, prior_runs, seen_by), MAX_LOCKS))
@@ -76,13 +83,14 @@ async def confirm_retried_waits(
             wait for wait in stayed if sum(queued_reads[wait][-COUNTED_READS:]) >= MIN_QUEUED_READS
         }
         pause_s = 0.0 if stop.should_end_sampling else min(spare_s, MAX_PAUSE_S)
-        # Once an attempt has been seen, the next one gets the time to be counted.
+        # Once an attempt has been seen, allow extra time for the reads that must confirm it.
         extra_s = MIN_QUEUED_READS * MIN_WAIT_S if seen else 0.0
         if not pending or clock.now() >= began_at + max(MIN_CONFIRM_S, pause_s) + extra_s:
             break
         await clock.sleep(MIN_WAIT_S)
-    # A check cannot outwait a long pause. So that a reported deadlock does not come and go, any
-    # attempt since the previous check keeps it open.
+    # `check` has no time to sit out a long pause between attempts, so a reported deadlock would
+    # flap. To prevent that, keep it open if old revisions show any attempt since the previous
+    # check.
     dated = [at.revision for at in prior_runs.latest_revision_times if at.answered_at <= seen_by]
     if dated and spare_s <= 0 and (reported := [wait for wait in pending if wanted[wait]]):
         revisions = range(max(dated), readers[0].first.revision)
@@ -93,7 +101,7 @@ async def confirm_retried_waits(
 async def _read_past_attempts(
     cluster: Cluster, clock: Clock, waits: Sequence[_Wait], revisions: range
 ) -> set[_Wait]:
-    """Return the waits whose session is seen to have queued anew within these revisions."""
+    """Return the waits whose session joined the queue again within these revisions."""
     found, give_up_at = set[_Wait](), clock.now() + MAX_OLD_READS_S
     with contextlib.suppress(ClusterError):
         for holder, session in waits:
@@ -115,9 +123,10 @@ def _find_unconfirmed_waits(
     readers: Sequence[PrefixReader], prior_runs: PriorRuns, seen_by: float
 ) -> Iterator[tuple[_Wait, bool]]:
     """
-    Yield the waits that runs saw in a cycle by a time, unless the same key is still queued.
+    Yield the waits that earlier runs saw in a cycle before `seen_by`, and that need confirming.
 
-    Each comes with whether the previous run reported its cycle as a deadlock.
+    A wait needs no confirming if the very same key is still queued. Each wait is paired with
+    whether the previous run reported its cycle as a deadlock.
     """
     if not prior_runs.queued_since:
         return
