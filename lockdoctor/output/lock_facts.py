@@ -1,4 +1,4 @@
-"""The one row of facts about a lock that the table, HTML, CSV and JSON all show."""
+"""The facts about a lock that all formats show: the terminal table, HTML, CSV and JSON."""
 
 from __future__ import annotations
 
@@ -15,23 +15,24 @@ if TYPE_CHECKING:
 
 class LockFacts(Struct, frozen=True, kw_only=True):
     """
-    What every output says about a lock. None means unknown, never zero.
+    The facts about a lock that every output format shows. None means unknown, not zero.
 
-    Each field is a CSV column and a JSON field of the same name, so a new one goes last.
+    Each field is a CSV column and a JSON field of the same name. Add new fields at the end, so that
+    existing CSV columns do not move.
     """
 
     status: str
     """The word in the STATUS column."""
     waiter_count: int | None = 0
-    """None if none is seen, but some may write no keys."""
+    """None if no waiter was seen, but this kind of lock can have waiters that write no key."""
     gave_up_at_least: int | None = 0
     """The waiters that are known to have given up, during the run or before it."""
     releases: int | None = None
-    """The releases that the run saw; None if it did not watch the keys."""
+    """The number of releases that the run saw; None if it did not watch the keys."""
 
     @classmethod
     def of(cls, report: LockReport) -> LockFacts:
-        """Return the facts of a lock, which are also those of the locks equivalent to it."""
+        """Return the facts of a lock. They also apply to its equivalent locks."""
         lock, activity = report.lock, report.activity
         is_unknown = lock.hides_waiters and not (lock.waiters or report.gave_up_count)
         return cls(
@@ -42,10 +43,10 @@ class LockFacts(Struct, frozen=True, kw_only=True):
         )
 
     def add(self, other: LockFacts) -> LockFacts:
-        """Return the facts of a row that folds the locks of two rows."""
+        """Combine the facts of two rows, for a folded row that replaces both."""
         waiter_count = (self.waiter_count or 0) + (other.waiter_count or 0)
         gave_up = (self.gave_up_at_least or 0) + (other.gave_up_at_least or 0)
-        # A total of zero would claim that none of the locks has a waiter.
+        # If one side's waiters are unknown, a total of zero would wrongly say that there are none.
         is_unknown = None in {self.waiter_count, other.waiter_count} and not waiter_count + gave_up
         is_watched = self.releases is not None or other.releases is not None
         return LockFacts(
@@ -57,7 +58,7 @@ class LockFacts(Struct, frozen=True, kw_only=True):
 
     @property
     def is_wanted(self) -> bool:
-        """Whether others are known to wait for the lock, or to have given up."""
+        """Whether any client is known to be waiting for the lock, or to have given up on it."""
         return bool(self.waiter_count or self.gave_up_at_least)
 
     @property
@@ -82,4 +83,6 @@ FACT_COLUMNS = (
     FactColumn("Waiters", lambda facts: facts.waiters_text),
     FactColumn("Releases", lambda facts: f"{facts.releases or 0:,}", is_numeric=True),
 )
-"""A terminal shows a column last, if there is room, unless a layout in table.py places it."""
+"""
+The shared columns. On a terminal, they go last and only if they fit, unless table.py places them.
+"""

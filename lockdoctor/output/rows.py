@@ -44,7 +44,7 @@ EMPTY_CELL = "-"
 """The text of a cell that has no value."""
 
 MIN_HOLDER_CHARS = 7
-"""A program's name that is cut shorter than this cannot be recognized."""
+"""The minimum width for a holder's program name. Anything shorter is unrecognizable."""
 
 _KIND_NOUNS = {
     Kind.LOCK: "lock",
@@ -66,7 +66,7 @@ class LockRow(Struct, frozen=True, kw_only=True):
     name: str
     """Escaped and safe to print. A folded row has a family and a count: /shard-* (168)."""
     stem: str | None = None
-    """For a row of several families, what all their names start with. Its own name says nothing."""
+    """For a row that folds several families ("(12 others)"): the common prefix of their names."""
     facts: LockFacts
     tone: Tone
     kind: Kind = Kind.LOCK
@@ -93,7 +93,7 @@ class LockRow(Struct, frozen=True, kw_only=True):
 
     @property
     def lease_text(self) -> str:
-        """The LEASE cell: the ID as the lock's key has it."""
+        """The LEASE cell: the lease ID in hex, as it appears in the lock's key."""
         return EMPTY_CELL if self.lease_id is None else hex_id(self.lease_id)
 
     @property
@@ -102,7 +102,7 @@ class LockRow(Struct, frozen=True, kw_only=True):
         return ttl_text(self.ttl)
 
     def format_holder(self, width: int) -> str:
-        """Return the HOLDER cell: orders (4711). To fit, it loses the name, but never the PID."""
+        """Return the HOLDER cell: orders (4711). The name is cut to fit, but never the PID."""
         if self.pid is None:
             return (
                 formatting.shorten_middle(self.holder, max(width, MIN_HOLDER_CHARS)) or EMPTY_CELL
@@ -200,7 +200,7 @@ def report_rows(report: Report, max_rows: int | None = MAX_ROWS) -> list[LockRow
 def insert_unknown_rows(
     rows: Sequence[LockRow], keys: Sequence[LockReport], report: Report
 ) -> list[LockRow]:
-    """Return the rows, with one for each key of unknown kind before the first healthy lock."""
+    """Insert a row for each key of unknown kind, just before the first healthy lock."""
     at = next((index for index, row in enumerate(rows) if row.tone is Tone.GOOD), len(rows))
     unknown = (lock_row(key, report.sampled_since, report.creators) for key in keys)
     return [*rows[:at], *unknown, *rows[at:]]
@@ -242,12 +242,12 @@ def common_start(names: Sequence[AnyStr]) -> AnyStr:
 
 @dataclass(slots=True)
 class _Fold:
-    """A table row in the making: locks of one status and kind."""
+    """The locks that will be folded into one table row. All have the same status and kind."""
 
     family: bytes | None
-    """The pattern of their names; None for the row of the families that did not fit."""
+    """The pattern of the locks' names; None if the row combines several families."""
     stem: bytes
-    """What their names, or the patterns of their families, start with."""
+    """The common prefix of the locks' names, or of their families' patterns."""
     first: Lock
     first_report: LockReport
     count: int
@@ -256,7 +256,7 @@ class _Fold:
 
     @classmethod
     def of(cls, family: bytes | None, first: Lock, report: LockReport, count: int) -> _Fold:
-        """Start a fold of `count` locks that `report` covers, of which `first` is the first."""
+        """Start a fold of `count` locks that share `report`, beginning with `first`."""
         stem = family or first.name
         return cls(family, stem, first, report, count, report.held_s, LockFacts.of(report))
 
@@ -291,11 +291,13 @@ def _fold_locks(locks: Sequence[LockReport], max_rows: int) -> list[_Fold]:
     groups: dict[tuple[str, Tone, Kind], list[LockReport]] = {}
     for lock in locks:
         groups.setdefault((lock_status(lock), lock_tone(lock), lock.lock.kind), []).append(lock)
-    # Each combination of status and kind gets one row. The spare rows go to the worst first.
+    # Each combination of status and kind gets one row. The remaining rows go to the worst groups
+    # first.
     spare_rows = max_rows - len(groups)
     folds: list[_Fold] = []
     for index, ((_, tone, _), members) in enumerate(groups.items()):
-        # Hold back one spare row for each later group, but at most a third of them.
+        # Reserve one extra row for each later group, but no more than a third of the remaining
+        # rows.
         extra_rows = max(0, spare_rows - min(spare_rows // 3, len(groups) - 1 - index))
         rows = _fold_group(members, 1 + extra_rows, is_finding=tone in FINDING_TONES)
         spare_rows -= len(rows) - 1
@@ -317,7 +319,7 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
     if len(notable) < len(locks) or sum(lock.lock_count for lock in locks) > max_rows:
         notable = notable[: max_rows // 2]  # leave at least half of the rows for the families
     singles = [_Fold.of(None, lock.lock, lock, 1) for lock in notable if not lock.equivalents]
-    # By identity, to avoid comparing all the fields of the reports.
+    # Compare by identity, which avoids comparing every field of the reports.
     single_ids = {id(fold.first_report) for fold in singles}
     by_family: dict[bytes | None, _Fold] = {}
     for lock in locks:
@@ -326,7 +328,7 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
             if by_family.setdefault(fold.family, fold) is not fold:
                 by_family[fold.family].add(fold)
     folds = list(by_family.values())
-    if not is_finding:  # findings stay in the order of their harm
+    if not is_finding:  # findings stay sorted worst first
         folds.sort(key=lambda fold: (-fold.count, fold.family))
     free_rows = max(1, max_rows - len(singles))
     for fold in folds[free_rows:]:
@@ -335,9 +337,9 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
 
 
 def split_by_family(report: LockReport) -> Iterator[tuple[bytes, list[Lock]]]:
-    """Split a group of equivalent locks into parts that each have one family, with its pattern."""
-    # Names that differ only in their digits have the same family. That saves most of the calls of
-    # `family_pattern`, which take a third of a second for 100,000 locks.
+    """Split a group of equivalent locks by family, and yield each pattern with its locks."""
+    # Names that differ only in their digits belong to the same family. Grouping them first avoids
+    # most calls to `family_pattern`, which would take 0.3s for 100,000 locks.
     by_shape: dict[bytes, list[Lock]] = defaultdict(list)
     for lock in (report.lock, *report.equivalents):
         by_shape[lock.name.translate(_DIGITS_TO_ZERO)].append(lock)
@@ -346,7 +348,7 @@ def split_by_family(report: LockReport) -> Iterator[tuple[bytes, list[Lock]]]:
 
 
 def family_row(family: bytes, parts: Sequence[tuple[LockReport, Sequence[Lock]]]) -> LockRow:
-    """Return the folded row of a family's locks, given with the reports that cover them."""
+    """Return the folded row of a family. Each of `parts` is a report and the locks it covers."""
     return _add_up(_Fold.of(family, locks[0], report, len(locks)) for report, locks in parts).row()
 
 
@@ -359,10 +361,10 @@ def _add_up(folds: Iterable[_Fold]) -> _Fold:
 
 
 class WorstRows:
-    """The rows of a report's findings, for a table that may be too short for all of them."""
+    """Builds the table rows for a report's findings, when there may not be room for all of them."""
 
     def __init__(self, report: Report, max_rows: int) -> None:
-        """Fold the locks beyond `max_rows` once, since no table has room for them."""
+        """Group the findings by family. `max_rows` is the most that `take` will be asked for."""
         self._report = report
         positions: dict[tuple[bytes, str, Tone], list[int]] = defaultdict(list)
         self.statuses: Counter[tuple[str, Severity]] = Counter()
@@ -373,13 +375,21 @@ class WorstRows:
             positions[family_pattern(lock.lock.name), word, verdict_tone(verdict)].append(index)
             self.statuses[word, verdict.severity] += 1
         self._families = [(family, indexes) for (family, _, _), indexes in positions.items()]
-        """For each family and status, the positions of its locks."""
+        """
+        For each combination of family and status, the indexes of its locks in `flagged_locks`.
+        """
         self._max_rows = max_rows
         self._tails: dict[int, list[_Fold]] = {}
-        """For each family that has had a row, by its first position: its locks beyond max_rows."""
+        """
+        Cached folds of each family's locks beyond `max_rows`, keyed by the family's first index.
+        """
 
     def take(self, max_rows: int) -> list[LockRow]:
-        """Return the worst locks, and the rest by family if that takes under half the rows."""
+        """
+        Return up to `max_rows` rows: the worst locks one by one, then the rest folded by family.
+
+        If the folded rows would take half of the table or more, they are left out instead.
+        """
         for singles in range(max_rows, max_rows // 2, -1):
             rest = [family for family in self._families if family[1][-1] >= singles]
             if singles + len(rest) <= max_rows:
@@ -397,7 +407,7 @@ class WorstRows:
         return lock_row(lock, self._report.sampled_since, self._report.creators)
 
     def _fold(self, family: bytes, positions: Sequence[int], start: int) -> _Fold:
-        """Fold a family's locks from the position `start` on."""
+        """Fold the locks of a family whose index is `start` or higher."""
         locks = self._report.flagged_locks
 
         def fold_each(begin: int, end: int) -> list[_Fold]:
@@ -413,7 +423,8 @@ class WorstRows:
 def count_kinds(report: Report) -> Counter[Kind]:
     """Count locks, elections and registrations separately, cached verdicts included."""
     counts: Counter[Kind] = Counter()
-    # Each is a report on one or more equivalent locks. Keys of unknown kind are left out.
+    # Each group is one report for one or more equivalent locks. Keys of unknown kind are not
+    # included.
     for lock in report.recognized_groups:
         counts[lock.lock.kind] += lock.lock_count
     for cached in report.cached:
@@ -422,9 +433,9 @@ def count_kinds(report: Report) -> Counter[Kind]:
 
 
 def count_statuses(report: Report, groups: Iterable[LockReport] | None = None) -> Counter[str]:
-    """Count the locks of each status, worst first: the cached ones, and all or some groups."""
+    """Count locks by status, worst first, in `groups` (by default all) plus the cached locks."""
     counts: Counter[str] = Counter()
-    # Each is a report on one or more equivalent locks, sorted worst first.
+    # Each group is one report for one or more equivalent locks. They are sorted worst first.
     for lock in report.recognized_groups if groups is None else groups:
         counts[lock_status(lock)] += lock.lock_count
     for cached in report.cached:

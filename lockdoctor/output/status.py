@@ -36,7 +36,7 @@ FINDING_TONES = frozenset({Tone.CRITICAL, Tone.WARNING})
 
 @cache
 def kind_status(kind: VerdictKind, key_kind: Kind = Kind.LOCK) -> str:
-    """Return the status word for a verdict kind alone. Prefer `verdict_status` given a verdict."""
+    """Return the status word for a verdict kind. If you have the verdict, use `verdict_status`."""
     if kind is VerdictKind.HEALTHY:
         return {Kind.ELECTION: LEADER, Kind.REGISTRATION: REGISTERED}.get(key_kind, OK)
     return kind.status
@@ -69,7 +69,7 @@ def verdict_status(verdict: Verdict, kind: Kind = Kind.LOCK) -> str:
 
 
 def headline_status(verdict: Verdict) -> str:
-    """Return the status word for a sentence, which says so if a leak is likely but not proven."""
+    """Return the status for use in a sentence. Unlike STATUS, it can be "likely leaked"."""
     is_likely_leak = verdict.kind in LOCK_LEAKS and verdict.confidence is Confidence.LIKELY
     return "likely leaked" if is_likely_leak else verdict_status(verdict)
 

@@ -54,7 +54,8 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
     def floor_s(self) -> int:
         """The bottom of a chart's scale: 2/3 of the TTL, where clients usually renew, or lower."""
         lowest_s = min(sample.ttl_s for sample in self.samples)
-        # A slow countdown has no sawtooth to enlarge, and at the bottom it would look expired.
+        # Zooming in helps only to show a sawtooth. A long TTL that just counts down would end at
+        # the bottom of a zoomed chart, and look expired.
         if lowest_s > MINUTE_S and not self.resets:
             return 0
         return max(0, min(lowest_s, self.granted_s * 2 // 3))
@@ -119,7 +120,7 @@ def ttl_history(
 
 
 def find_keepalive_interval(trace: RenewalTrace) -> float | None:
-    """Return `ttl_history(trace).interval_s` without building the rest, as JSON does per lease."""
+    """Return `ttl_history(trace).interval_s` cheaply. JSON output needs it for every lease."""
     return _measure_keepalive_interval(trace, _list_usable_samples(trace, -math.inf, math.inf))
 
 

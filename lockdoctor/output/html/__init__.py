@@ -1,1 +1,1 @@
-"""HTML output: the page of `--html`, whose parts `serve` and `fleet` use too."""
+"""HTML output: the page that `--html` writes, and the parts that `serve` and `fleet` reuse."""

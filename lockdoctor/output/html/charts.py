@@ -28,7 +28,7 @@ CHART_TTLS, MIN_CHART_S = 3, 60.0
 MAX_PREVIOUS_BARS = 5
 
 MAX_DRIFT_S = 1.5
-"""How far two samples' implied expiries can differ without a reset; etcd reports whole seconds."""
+"""How much two samples may disagree on the expiry without a reset, as etcd rounds to seconds."""
 
 
 class Point(NamedTuple):
@@ -74,7 +74,7 @@ def _split_into_countdowns(samples: Sequence[TtlSample]) -> Iterator[tuple[TtlSa
 
 
 def lock_charts(lock: LockReport, since: float) -> Markup | None:
-    """Draw the TTL of a lock's holder, and its hold among the previous ones, as far as known."""
+    """Draw the holder's TTL chart and the chart of hold lengths; None if neither has data."""
     charts = ttl_chart(lock.holder_trace, since), _hold_chart(lock)
     return tag("aside", *charts) if any(charts) else None
 
@@ -104,7 +104,7 @@ def format_hold_length(past: PastHold) -> str:
 
 
 def ttl_chart(trace: RenewalTrace | None, since: float) -> Markup | None:
-    """Draw the recent TTL of a lease with its resets; None without a second of samples."""
+    """Draw a lease's recent TTL and its resets; None if the samples span less than a second."""
     if trace is None or trace.last is None:
         return None
     span_s = max(MIN_CHART_S, CHART_TTLS * trace.last.granted_ttl_s)

@@ -1,4 +1,4 @@
-"""The lock table of a page: a row per family, which opens to a row per lock."""
+"""The lock table of an HTML page: one row per family, which expands to one row per lock."""
 
 from __future__ import annotations
 
@@ -34,12 +34,14 @@ MAX_FAMILIES = 300
 MAX_MEMBERS = 500
 MIN_MEMBERS = 3
 """
-The limits on the size of the table: its families, and the rows behind them in all. Each family
-shows at least MIN_MEMBERS of its locks.
+The size limits of the table.
+
+It shows at most MAX_FAMILIES families, which share MAX_MEMBERS lock rows. Each family still gets at
+least MIN_MEMBERS.
 """
 
 OPEN_FAMILIES = 8
-"""A folded table shows this many rows, so that the findings under it stay within reach."""
+"""A collapsed table shows this many rows, so that the findings below it stay in view."""
 
 LockTitleRenderer: TypeAlias = Callable[[Lock], str]
 """Renders the name of a lock, as plain text or as a link."""
@@ -53,18 +55,18 @@ _OPTIONAL_HEADINGS = ("Usual", "Releases", "Kind", "Holder")
 
 
 class _Family(NamedTuple):
-    """Locks of one family that share a row: those with the same problem, or those without one."""
+    """The locks of one family that share a row. They have the same problem, or none at all."""
 
     pattern: bytes
     parts: list[tuple[LockReport, list[Lock]]]
-    """Its locks, with the reports that cover them."""
+    """The locks, grouped by the report that covers them."""
 
     @property
     def size(self) -> int:
         return sum(len(locks) for _, locks in self.parts)
 
     def first_locks(self, limit: int) -> list[LockReport]:
-        """Return a report per lock, for at most `limit` locks: by harm, or else by name."""
+        """Return reports for the first `limit` locks: worst first, or by name if all are fine."""
         members = ((report, lock) for report, locks in self.parts for lock in locks)
         if _is_notable(self.parts[0][0]):
             first = list(islice(members, limit))
@@ -105,7 +107,7 @@ def lock_table(
 
 
 def _describe_rest(families: Sequence[_Family]) -> str:
-    """Count the locks in the folded rows, and those of them with a finding."""
+    """Return the label for the collapsed rows: how many locks, and how many with a finding."""
     parts = [part for family in families for part in family.parts]
     found = sum(len(locks) for report, locks in parts if report.has_finding)
     more = count(sum(family.size for family in families), "more lock")
@@ -114,10 +116,10 @@ def _describe_rest(families: Sequence[_Family]) -> str:
 
 def _group_by_family(report: Report) -> list[_Family]:
     """
-    Group the locks: findings by harm, then suspects, then the rest.
+    Group the locks by family: findings first (worst at the top), then suspects, then the rest.
 
-    The rest are in the order of their names. A busy lock's status changes from one refresh of a
-    live page to the next, and its row must not move with it.
+    The rest are sorted by name and not by status. A busy lock's status changes with every refresh
+    of a live page, and its row must not jump around.
     """
     notable: dict[tuple[bytes, str, Tone], _Family] = {}
     quiet: dict[bytes, _Family] = {}
@@ -133,7 +135,7 @@ def _group_by_family(report: Report) -> list[_Family]:
 
 
 def _is_notable(lock: LockReport) -> bool:
-    """Return whether a lock has a finding, an accepted one, or is a suspect."""
+    """Return whether a lock has a finding (even an accepted one) or is a suspect."""
     return bool(lock.verdict.severity) or is_young_suspect(lock)
 
 
@@ -146,7 +148,7 @@ class _Table(NamedTuple):
     max_members: int
 
     def family_rows(self, family: _Family) -> list[Sequence[str]]:
-        """Return the row of a family and those of its locks, or the row of its only lock."""
+        """Return a family's summary row followed by its locks' rows. A single lock gets one row."""
         rows = [self._lock_cells(lock) for lock in family.first_locks(self.max_members)]
         if family.size == 1:
             return rows
@@ -194,6 +196,6 @@ def _remark(lock: LockReport) -> Markup | None:
 
 
 def warns_in(lock: LockReport) -> Markup | None:
-    """Say when a hold becomes a warning; None if it is not heading for one."""
+    """Say when a hold will become a warning; None if it is not expected to."""
     text = format_next_warning(time_to_warning_s(lock))
     return tag("small", text) if text else None

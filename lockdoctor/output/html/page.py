@@ -86,7 +86,7 @@ from lockdoctor.output.ttl_history import ttl_history
 MAX_ROWS = 500
 MAX_FINDINGS = 50
 MAX_LINES = 100
-"""The most lines in one list or queue. Like the limits above, it bounds the size of a page."""
+"""The maximum number of lines in one list or queue, to limit the size of a page."""
 
 BRAND = Markup(
     '<svg viewBox="0 0 20 20" aria-hidden="true"><rect x="3" y="9" width="14" height="10" rx="2"/>'
@@ -154,7 +154,7 @@ def prefixes_text(report: Report) -> str:
 
 
 def page_title(title: str, *remarks: str) -> Markup:
-    """Return the heading of a page, with remarks such as the time beside it."""
+    """Return the heading of a page, followed by remarks such as the time."""
     return tag("div", tag("h1", title), tag("p", " · ".join(remarks), class_="dim"), class_="title")
 
 
@@ -177,7 +177,7 @@ def render_footer(origin: PageOrigin | None, report: Report | None = None) -> Ma
 def render_overview(report: Report, title: LockTitleRenderer = lock_title) -> Iterator[Markup]:
     """Yield the sections under a scan's banner: locks, findings, the cluster map and details."""
     yield from _banners(alarm_messages(report))
-    # The banner has the OK.
+    # Skip the OK message, because the status banner already shows it.
     messages = [message for message in remark_messages(report) if message.label != "OK"]
     yield from _banners(message for message in messages if message.tone is not Tone.NEUTRAL)
     if report.located_findings:
@@ -188,7 +188,8 @@ def render_overview(report: Report, title: LockTitleRenderer = lock_title) -> It
         yield from _cluster_map(report)
         yield from lock_table(report, title)
     yield _line_card(unflagged_lines(report), report)
-    # Notes come and go on a live page. Down here they move nothing that people are reading.
+    # Notes appear and disappear on a live page. Putting them at the bottom keeps the content above
+    # from shifting while someone reads it.
     if notes := [message.text for message in messages if message.tone is Tone.NEUTRAL]:
         yield tag("h2", "Notes")
         yield tag("div", bullet_list(notes), class_="dim")
@@ -209,7 +210,8 @@ def render_lock_article(lock: LockReport, report: Report) -> Markup:
     if key is not None and not block.holder:
         fields.append(("Holder", lock_texts.format_holder_field(lock, report)))
     fields += _line_fields([*block.holder, *block.code, *block.also], report)
-    # `serve` does not warn about a young suspect yet, but its page has the same advice.
+    # `serve` does not warn about a young suspect yet, but the lock's page shows the same advice as
+    # for a finding.
     is_flagged = bool(main.severity) or main.kind is VerdictKind.SUSPECTED_LEAK
     reason = explain_verdict(main, lock, report)
     return tag(

@@ -1,4 +1,4 @@
-"""The banner that opens a page, and answers "is anything wrong?" at a glance."""
+"""The banner at the top of a page, which answers "is anything wrong?" at a glance."""
 
 from __future__ import annotations
 
@@ -31,14 +31,14 @@ _STATUS_TONES = {
     Severity.CRITICAL.name: Tone.CRITICAL,
     UNKNOWN: Tone.WARNING,
 }
-"""The color of each status of `check`. UNKNOWN alerts too."""
+"""The color of each `check` status. UNKNOWN is shown as a warning, because it also alerts."""
 
 MAX_NAMED = 4
-"""How many problems a banner names."""
+"""The maximum number of problems that a banner lists."""
 
 
 def scan_status(report: Report) -> str:
-    """Return the status of a single scan. It is never OK if the scan failed or decided nothing."""
+    """Return the status of a single scan. A failed or inconclusive scan is never OK."""
     has_failed = report.interrupted or any(gap.is_failure for gap in report.coverage_gaps)
     is_inconclusive = has_failed or report.similar_prefixes or report.is_all_undetermined
     return UNKNOWN if is_inconclusive and not report.severity else report.severity.name
@@ -80,7 +80,7 @@ def report_banner(report: Report, status: str) -> Markup:
 
 
 def _counts(report: Report) -> Iterator[str]:
-    """Yield what was scanned, and what is neither a finding nor known to be healthy."""
+    """Yield the banner's counts: all locks, then suspect, unclassified and accepted ones."""
     yield f"{format_kind_counts(count_kinds(report))}."
     suspects = [lock for lock in report.recognized_groups if is_young_suspect(lock)]
     if suspects:

@@ -1,4 +1,4 @@
-"""The next steps of a finding on a page: commands with their copy buttons."""
+"""Render a finding's next steps as HTML, with a copy button for each command."""
 
 from __future__ import annotations
 
@@ -17,7 +17,7 @@ from lockdoctor.output.messages.steps import Step
 
 
 def folded_step_list(steps: Iterable[Step], user_flags: UserFlags) -> Markup:
-    """Build the steps up to the first command, and fold the others behind their labels."""
+    """Build the list of steps. Those after the first command go in a collapsed section."""
     steps = list(steps)
     shown = next((number for number, step in enumerate(steps, 1) if step.command), len(steps))
     first = step_list(steps[:shown], user_flags)
@@ -43,7 +43,7 @@ def code_block(text: str, user_flags: UserFlags) -> Markup:
     """
     Build a command with its copy button. It wraps only at spaces, never after a hyphen.
 
-    The flags that every command repeats are dimmed, so that what it does stands out.
+    The connection flags that every command repeats are dimmed, to highlight the part that differs.
     """
     repeated = {*user_flags.lockdoctor, *user_flags.etcdctl}
     words = re.split(r"(\s+)", text)

@@ -1,4 +1,8 @@
-"""Derive the evidence schemas, and so evidence.md, from the classes and evidence.json."""
+"""
+Derive the JSON schemas for evidence from its classes and the descriptions in evidence.json.
+
+The reference page evidence.md is generated from these schemas.
+"""
 
 from __future__ import annotations
 

@@ -192,7 +192,7 @@ class _LockTemplate:
     """
     The JSON that a group of equivalent locks shares, with placeholders for what differs.
 
-    Filling it in is faster than serializing each lock; `make bench` times a snapshot as JSON.
+    Filling in the template is faster than serializing each lock (`make bench` measures this).
     """
 
     def __init__(self, report: LockReport) -> None:
@@ -227,7 +227,7 @@ class _LockTemplate:
         return self._template % (*name, "null" if about_s is None else about_s, holder, *verdicts)
 
     def _serialize_lease(self, trace: RenewalTrace) -> str:
-        """Serialize a lease's fields without the opening brace, to end the holder's object."""
+        """Serialize a lease's fields without the opening brace, to append to the holder's JSON."""
         if len(trace.samples) > 1:
             return dump_json(_lease_fields(trace))[1:]
         remaining_s = _remaining_ttl_s(trace.samples[0])
@@ -296,11 +296,15 @@ def _fields_after_waiters(report: LockReport) -> Json:
 
 
 MAX_REPEATED_CYCLE = 100
-"""A longer cycle is written only under `findings`. A copy for each lock would be quadratic."""
+"""
+The longest deadlock cycle that is repeated under each of its locks.
+
+A longer one is written only under `findings`, or the output would grow quadratically.
+"""
 
 
 def _abridge(verdict: Verdict, lock: Lock) -> Verdict:
-    """Return a verdict as one lock shows it: of a huge deadlock, only that lock's holder."""
+    """Return a verdict for a lock's own entry. A huge deadlock is cut down to the lock's holder."""
     cycle = verdict.reason
     if not isinstance(cycle, WaitCycle) or len(cycle.ring) <= MAX_REPEATED_CYCLE:
         return verdict

@@ -1,8 +1,8 @@
 """
-Join a finding with its holder, its code and its next steps.
+Combine a finding with its holder, its code location and its next steps into one *block*.
 
-The terminal, the prompt, mails and pages all render this one value, so they cannot disagree. Its
-parts are worked out only when they are shown, since a report can have thousands of findings.
+The terminal, the `revoke` prompt, emails and web pages all render the same block, so they cannot
+disagree. Its parts are computed lazily, because a report can have thousands of findings.
 """
 
 from __future__ import annotations
@@ -64,20 +64,20 @@ from lockdoctor.output.messages.steps import Situation, Step, classify_finding, 
 from lockdoctor.output.status import lock_status, main_verdict
 
 MAX_UNFOLDED = 3
-"""With more locks than this, those of one family and status share a block."""
+"""With more findings than this, locks of the same family and status share one block."""
 
 
 class Block(Struct, frozen=True, dict=True):
-    """All that is said about one lock, or about a finding that has no lock."""
+    """Everything that a report says about one lock, or about a finding that has no lock."""
 
     finding: Finding
     report: Report
     alike: Sequence[Finding] = ()
-    """The findings on other locks that are only named beside it."""
+    """Findings on other locks that share this block. They are only listed by name."""
     is_one_session: bool = False
-    """One session holds all these locks. Otherwise they have the same status."""
+    """Whether one session holds all the block's locks. If not, they are grouped by status."""
     has_holder_column: bool = False
-    """The table names the processes that this run found, so the block does not."""
+    """Whether the table has a HOLDER column, so that the block need not name the process."""
 
     @classmethod
     def of_lock(cls, lock: LockReport, report: Report) -> Block:
@@ -86,12 +86,12 @@ class Block(Struct, frozen=True, dict=True):
 
     @cached_property
     def holder(self) -> list[HolderLine]:
-        """The lines on the process behind it; none if nothing is known and nothing was tried."""
+        """The Holder lines; empty if the process is unknown and no search was made."""
         return holder_lines(self.finding, self.report)
 
     @cached_property
     def brief_holder(self) -> list[HolderLine]:
-        """The same, for a screen with several locks."""
+        """A shorter form of `holder`, for a screen that shows several locks."""
         lock = self.finding.lock
         if self.has_holder_column and lock and find_holding_client(lock, self.report):
             waiters = describe_own_waiters(lock, self.report)
@@ -105,7 +105,7 @@ class Block(Struct, frozen=True, dict=True):
 
     @cached_property
     def brief_code(self) -> list[HolderLine]:
-        """The same, for a screen with several locks."""
+        """A shorter form of `code`, for a screen that shows several locks."""
         return code_lines(underlying_leak(self.finding), self.report, is_brief=True)
 
     @cached_property
@@ -115,17 +115,27 @@ class Block(Struct, frozen=True, dict=True):
 
     @property
     def states_doubt(self) -> bool:
-        """Whether to say that it may be a job or a leader. A Code line settles that, or says it."""
+        """
+        Whether to add that the holder may be a long job or a leader.
+
+        That is unnecessary if the Code line names the leak, or says that the holder is still
+        running.
+        """
         return not isinstance(find_code_answer(self.finding), Fixable | StillRunning)
 
     @property
     def findings(self) -> list[Finding]:
-        """Its own finding, and those that are like it."""
+        """The block's own finding, followed by those in `alike`."""
         return [self.finding, *self.alike]
 
     @cached_property
     def is_plain(self) -> bool:
-        """Whether it is one of several, and can share its message with others like it."""
+        """
+        Whether the block can be merged with similar blocks into one message.
+
+        That requires a report with several flagged locks, and a block with nothing particular to
+        say, such as a caveat or a second finding.
+        """
         if not (len(self.report.flagged_locks) > 1 and is_told_by_row(self.finding)):
             return False
         if self.is_one_session and self.alike:
@@ -137,7 +147,7 @@ class Block(Struct, frozen=True, dict=True):
 
     @property
     def repeats_rows(self) -> bool:
-        """Whether it has no fact that the table lacks."""
+        """Whether the block would only repeat what the table already shows."""
         if self.brief_holder or self.code:
             return False
         if self.finding.verdict.kind is VerdictKind.LONG_TTL:
@@ -146,16 +156,21 @@ class Block(Struct, frozen=True, dict=True):
 
     @property
     def contrast(self) -> str:
-        """The sentence on the brief turns from which the hold stands out; "" if it does not."""
+        """The sentence that compares the hold with the usual short holds; "" if not applicable."""
         lock = self.finding.lock
         return lock.turns.sentence() if lock and lock.turns and lock.stands_out else ""
 
     @cached_property
     def doubted_locks(self) -> list[LockReport]:
-        """Those of its locks that may be healthy, unless a Code line or brief turns say more."""
+        """
+        The block's locks that may be healthy after all, such as long jobs or leaders.
+
+        Empty if a Code line or the comparison with short holds already gives better evidence.
+        """
         if self.contrast or not self.states_doubt:
             return []
-        # A session's locks can differ. In any other block, the first lock stands for the rest.
+        # The locks of one session can be in different situations, so check each. In any other
+        # block, the first lock is representative.
         if self.is_one_session:
             doubted = [
                 one for one in self.findings if classify_finding(one) is Situation.POSSIBLE_LEAK
@@ -173,7 +188,8 @@ class Block(Struct, frozen=True, dict=True):
     @property
     def _caveats(self) -> list[str]:
         verdict, lock = underlying_leak(self.finding)
-        # Why a key counts as a lock matters before a write, and `show` and `revoke` say it.
+        # Omit why a key counts as a lock. That matters only before a write, and `show` and `revoke`
+        # print it.
         omitted = {NAME_ONLY, TURNS_ONLY, self.contrast}
         return [text for text in list_caveats(verdict, lock) if text not in omitted] if lock else []
 
@@ -185,13 +201,14 @@ class Block(Struct, frozen=True, dict=True):
             for other in (lock.verdicts if lock else ())
             if other.is_finding and other not in (verdict, underlying_leak(self.finding).verdict)
             if underlying_leak(Finding(other, lock)).verdict is not verdict
-            # A stuck hold's own sentence says when it expires.
+            # Skip the long-TTL finding of a stuck hold, whose main sentence already says when the
+            # lease expires.
             if not (other.kind is VerdictKind.LONG_TTL and lock and lock.slow_expiry)
         ]
 
     @property
     def also(self) -> list[HolderLine]:
-        """The lines on the lock's lesser findings, and on the locks that are like it."""
+        """The "Also" lines: the lock's other findings, and the other locks in this block."""
         texts = [finding_headline(other, self.report) for other in self._lesser_findings]
         if self.alike and not self.is_plain:
             titles = [brief_title(other.lock) for other in self.alike[:MAX_LISTED] if other.lock]
@@ -221,19 +238,19 @@ class Block(Struct, frozen=True, dict=True):
 
     @cached_property
     def _lock_names(self) -> str:
-        """Count its locks if the table shows which they are, and otherwise name them."""
+        """The subject of a merged message: "5 locks" if that is unambiguous, or their names."""
         locks = [finding.lock for finding in self.findings if finding.lock]
         word = lock_status(locks[0])
         listed = [lock for lock in self.report.flagged_locks if lock_status(lock) == word]
         if len(locks) == len(listed):
             return count(len(locks), "lock")
-        if self.repeats_rows and locks[0] is listed[-len(locks) :][0]:  # those above have blocks
+        if self.repeats_rows and locks[0] is listed[-len(locks) :][0]:  # the rest have blocks
             return count(len(locks), "other lock")
         return join_names(list(map(brief_title, locks[:MAX_LISTED])), len(locks))
 
 
 def merge_plain_blocks(blocks: Sequence[Block]) -> list[Block]:
-    """Let the plain blocks that would say the same of their locks share one message."""
+    """Merge the blocks that would say the same thing about their locks. See `Block.is_plain`."""
     groups: dict[object, list[Block]] = defaultdict(list)
     for block in blocks:
         verdict, lock = underlying_leak(block.finding)
@@ -256,7 +273,7 @@ def list_blocks(report: Report) -> list[Block]:
 
 
 def fold_blocks(report: Report) -> list[Block]:
-    """Like `list_blocks`, but one session's locks share a block, and so does a large family."""
+    """Like `list_blocks`, but with one block for all locks of a session or of a large family."""
     by_session: dict[object, list[Finding]] = defaultdict(list)
     for index, finding in enumerate(_worst_of_each_lock(report)):
         by_session[find_leaking_lease(finding) or (index,)].append(finding)
@@ -269,7 +286,8 @@ def fold_blocks(report: Report) -> list[Block]:
         elif lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
             state = finding_status(findings[0]), verdict.severity, verdict.confidence
             facts = lock.max_hold_s, lock.stands_out, describe_state(verdict, lock, report)
-            # A block shows its first lock's code, or says that its holder was not found.
+            # A block shows the code and holder of its first lock only, so group only locks that
+            # agree on the code, and on whether their holder was found.
             is_found = has_searched(report) and find_holding_client(lock, report) is not None
             cause = is_found, find_code_answer(findings[0])
             key = family_pattern(lock.lock.name), state, facts, cause, is_told_by_row(findings[0])
@@ -289,7 +307,7 @@ def _worst_of_each_lock(report: Report) -> list[Finding]:
 
 
 def unflagged_lines(report: Report) -> list[HolderLine]:
-    """Return what process sources show besides the findings: other holders, and their failures."""
+    """Return the Holder and Code lines for locks without a finding, then any source failures."""
     lines: list[HolderLine] = []
     for block in islice(_list_unflagged_blocks(report), MAX_UNFOLDED):
         first, *rest = *block.holder, *block.code
@@ -300,7 +318,7 @@ def unflagged_lines(report: Report) -> list[HolderLine]:
 
 
 def unknown_key_lines(report: Report, *, has_holder_column: bool) -> list[HolderLine]:
-    """Return what --local and --source say about the keys that may or may not be locks."""
+    """Return the --local and --source results for keys of unknown kind."""
     keys = select_traced_keys(report.unknown_rows, report.possible_locks)
     by_line: dict[HolderLine, list[str]] = defaultdict(list)
     for key in keys:
@@ -317,9 +335,10 @@ def unknown_key_lines(report: Report, *, has_holder_column: bool) -> list[Holder
 
 
 def _list_unflagged_blocks(report: Report) -> Iterator[Block]:
-    """Yield the locks without a finding whose holder has exited, or was asked for."""
+    """Yield blocks for locks without a finding whose holder has exited or was searched for."""
     is_searched = has_searched(report)
-    # Only a known process tells equivalent locks apart, and expanding them is costly.
+    # Expanding groups of equivalent locks is expensive, and needed only if their processes may be
+    # known and differ.
     locks = (
         report.recognized_locks if is_searched or report.seen_holders else report.recognized_groups
     )
@@ -337,7 +356,7 @@ def _list_unflagged_blocks(report: Report) -> Iterator[Block]:
 
 
 def source_lines(report: Report) -> list[HolderLine]:
-    """Return who keeps keyless leases alive that are no finding, and what could not be read."""
+    """Return lines on who keeps unflagged keyless leases alive, and on unreadable sources."""
     lines = []
     if not any(verdict.is_finding for verdict in report.session_verdicts):
         keyless = [session.trace.lease_id for session in report.sessions]

@@ -1,4 +1,4 @@
-"""The client processes of a report, as the Holder and Code lines name them."""
+"""The client processes in a report, and their names for the Holder and Code lines."""
 
 from __future__ import annotations
 
@@ -36,10 +36,10 @@ class Client(NamedTuple):
     local: LocalProcess | None
     dump: ProcessReport | None
     leases: frozenset[LeaseId]
-    """Those that it keeps alive, or whose keepalive replies it receives."""
+    """The leases that the process keeps alive, or whose keepalive replies it receives."""
 
     def only_receives(self, leases: Iterable[LeaseId]) -> bool:
-        """Return whether only keepalive replies link it to any of these leases."""
+        """Return whether the process is linked to any of these leases only by keepalive replies."""
         return self.local is not None and not self.local.reply_leases.isdisjoint(leases)
 
     @property
@@ -51,7 +51,7 @@ class Client(NamedTuple):
 
     @property
     def short_program(self) -> str:
-        """The same for a table: `reminders.py`, whose extension already names the interpreter."""
+        """The name for a table cell. A script is shown without its interpreter: `reminders.py`."""
         script = self.local.script if self.local else None
         return shorten_name(script) if script and script.endswith(_SCRIPTS) else self.program
 
@@ -81,7 +81,7 @@ def list_evidence(finding: Finding) -> list[Evidence]:
 
 
 def collect_evidence(finding: Finding, kind: type[T]) -> list[T]:
-    """Return the facts of one type among `list_evidence`."""
+    """Return the evidence of one type from a finding and the other verdicts of its lock."""
     return [fact for fact in list_evidence(finding) if isinstance(fact, kind)]
 
 

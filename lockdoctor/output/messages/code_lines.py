@@ -42,13 +42,14 @@ _CodeAnswer = LeakingCode | StillRunning | CodeUndecided | _Lead
 
 
 def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
-    """Return a finding's Code and Fix lines, or else what the dumps alone show."""
+    """Return a finding's Code and Fix lines, from --source or else from goroutine dumps."""
     if abandoned := list(_abandoned_lease_lines(finding, report)):
         return abandoned
     answer = find_code_answer(finding)
     if answer is None:
         return list(_creator_lines(finding))
-    # A call whose lock's name is not known fits any lock, so the lines with the name follow it.
+    # A call whose lock name is not a constant could match any lock, so also list the source lines
+    # that mention this lock's name.
     mentions = (fact for fact in collect_evidence(finding, CodeMentions) if fact is not answer)
     also = "".join(f" {fact.describe(_format_path)}" for fact in mentions)
     code = answer.describe(_format_path) + _doubt(finding, answer) + also
@@ -74,14 +75,14 @@ def locate_leak(finding: Finding) -> str:
 
 
 def find_code_answer(finding: Finding) -> _CodeAnswer | None:
-    """Return what --source says about a finding; None if it was not asked."""
+    """Return what --source shows about a finding; None if it was not used."""
     answers = (fact for fact in list_evidence(finding) if isinstance(fact, _CodeAnswer))
-    # A verdict has a lead only if that says more than its process does.
+    # Prefer a lead. A verdict has one only if it adds to what the holder's process showed.
     return min(answers, key=lambda answer: not isinstance(answer, _Lead), default=None)
 
 
 def names_line(finding: Finding) -> bool:
-    """Return whether --source points at any line, and does not only say why it cannot."""
+    """Return whether --source found at least one line of code for a finding."""
     answer = find_code_answer(finding)
     if isinstance(answer, CodeMentions):
         return bool(answer.places)
@@ -89,7 +90,7 @@ def names_line(finding: Finding) -> bool:
 
 
 def names_leaking_line(finding: Finding) -> bool:
-    """Return whether the source shows a leak, and no reason why this hold could be intended."""
+    """Return whether the source shows a leak, and nothing suggests that the hold is intentional."""
     answer = find_code_answer(finding)
     if isinstance(answer, CodeLead):
         return answer.fit is not Fit.POSSIBLE_NAME and not answer.may_be_for_life
@@ -99,7 +100,7 @@ def names_leaking_line(finding: Finding) -> bool:
 
 
 def _summarize_lead(lead: CodeLead) -> str:
-    """Say in one line where a lead points. Nothing shows that this call has run."""
+    """Summarize a lead in one line. It is hedged, since nothing proves that this call ran."""
     place = lead.helper[0] if lead.helper else lead
     hedge = "possibly" if lead.fit is Fit.POSSIBLE_NAME or lead.candidates else "probably"
     where = f"{_format_path(place.file)}:{place.line}"
@@ -107,7 +108,12 @@ def _summarize_lead(lead: CodeLead) -> str:
 
 
 def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderLine]:
-    """Yield the cause and the fix for leases that etcd's client renews with nobody listening."""
+    """
+    Yield the cause and fix for leases that etcd's client keeps renewing after closing a channel.
+
+    With WithRequireLeader, the Go client closes the keepalive channel when its member loses the
+    leader. The application assumes that the lease is lost, but the client keeps it alive.
+    """
     for client in merge_clients(report):
         abandoned = client.local.abandoned_leases if client.local else frozenset()
         if leases := abandoned.intersection(finding.verdict.leases):
@@ -140,10 +146,10 @@ def _doubt(finding: Finding, answer: _CodeAnswer) -> str:
 
 
 def _describe_restart(finding: Finding, report: Report) -> str:
-    """Say, after a space, which program to restart, and when that frees the lock."""
+    """Return sentences, with a leading space, on what to restart and when the lock then expires."""
     leases = set(finding.verdict.leases)
     owners = (client for client in merge_clients(report) if leases & client.leases)
-    # An address, which names a dump by default, is nothing that one could restart.
+    # By default a dump is named after its address, and "restart host:6060" would make no sense.
     program = next((client.program for client in owners if ":" not in client.program), None)
     text = f" Then restart {program or 'the process'}."
     trace = finding.lock.holder_trace if finding.lock else None
@@ -153,7 +159,7 @@ def _describe_restart(finding: Finding, report: Report) -> str:
 
 
 def _format_path(path: str) -> str:
-    """Return a source file's path relative to the current directory, if that still exists."""
+    """Return a path relative to the current directory, or unchanged if that is not possible."""
     try:
         return safe(os.path.relpath(path))
     except (OSError, ValueError):
@@ -161,7 +167,7 @@ def _format_path(path: str) -> str:
 
 
 def _creator_lines(finding: Finding) -> Iterator[HolderLine]:
-    """Yield what dumps alone show of the sessions' creators."""
+    """Yield a Code line on the goroutines that created the sessions, based on dumps alone."""
     for parked in collect_evidence(finding, OpenerParked)[:1]:
         yield HolderLine(
             CODE,

@@ -26,7 +26,7 @@ from lockdoctor.output.messages.suggested_commands import (
 )
 
 MAX_LEASE_COMMANDS = 3
-"""The most leases per finding for which a command is suggested."""
+"""The maximum number of leases per finding to suggest a command for."""
 
 
 class SuggestedCommand(Struct, frozen=True):
@@ -59,7 +59,7 @@ def _candidate_commands(
         )
         return
     if (wait := first_evidence([verdict], HolderWaits)) and wait.is_likely_cause:
-        yield _suggest_show_holder(finding, user_flags)  # the holder is as stuck as its waiters
+        yield _suggest_show_holder(finding, user_flags)  # the real cause is another lock
         return
     match verdict.kind:
         case VerdictKind.LEAKED_LOCK | VerdictKind.SUSPECTED_LEAK:
@@ -117,7 +117,7 @@ def _suggest_etcdctl(purpose: str, lines: Sequence[str], user_flags: UserFlags) 
 
 
 def _key_arguments(action: str, key: bytes | None) -> list[str]:
-    """Return the etcdctl arguments that apply `action` to a key; [] if no argument can name it."""
+    """Return the etcdctl arguments to apply `action` to a key; [] if the key cannot be passed."""
     word = None if key is None or len(key) > MAX_NAME_BYTES else quote_for_shell(key)
     return [] if word is None else [f"{action} -- {word}"]
 
@@ -157,7 +157,7 @@ def _suggest_release(
 
 
 def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
-    """Suggest revoking the session that the analysis chose as the cheapest way out."""
+    """Suggest revoking the session that breaks the deadlock with the least damage."""
     verdict, label = finding.verdict, "Break the deadlock (asks first)"
     cycle, breaker = verdict.reason, first_evidence([verdict], CheapestBreak)
     if not isinstance(cycle, WaitCycle) or breaker is None or _may_depose_leader(verdict):
@@ -165,7 +165,8 @@ def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> Suggeste
     user_flags = user_flags.for_several_locks()
     name = next(edge.waits_for for edge in cycle.ring if edge.behind == breaker.lease)
     if is_breaker_shared(cycle, breaker) and is_nameable(name):
-        # Between two attempts of a session that retries, no key leads `revoke` to the other queues.
+        # Between two attempts, a retrying session has no key in the other queues, so `revoke` could
+        # not find them by itself. Pass them as prefixes.
         queues = sorted(edge.waits_for + b"/" for edge in cycle.ring) if cycle.has_retries else []
         user_flags = user_flags if queues else user_flags.for_lock(name)
         line = revoke_command(user_flags, [name], {"--how": "release"}, prefixes=queues)
@@ -176,7 +177,7 @@ def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> Suggeste
 
 
 def _may_depose_leader(verdict: Verdict) -> bool:
-    """Return whether a cycle of several sessions has a lock that is named like a leader."""
+    """Return whether a deadlock of several sessions involves a lock that is named like a leader."""
     ring = verdict.reason.ring if isinstance(verdict.reason, WaitCycle) else ()
     return len(ring) > 1 and any(has_leader_word(edge.waits_for) for edge in ring)
 

@@ -120,16 +120,16 @@ def underlying_leak(finding: Finding) -> Finding:
 
 
 def find_leaking_lease(finding: Finding) -> LeaseId | None:
-    """Return the lease of the holder that a finding calls leaked or suspect; None for any other."""
+    """Return the holder's lease if a finding is a leak or a suspected leak; otherwise None."""
     verdict, lock = underlying_leak(finding)
-    if lock is None or lock.is_presumed_leader:  # it must not go with its session's leaks
+    if lock is None or lock.is_presumed_leader:  # never free it with the session's leaks
         return None
     is_leak = verdict.kind in LOCK_LEAKS and not lock.lock.foreign_holder
     return verdict.leases[0] if is_leak and verdict.leases else None
 
 
 def is_told_by_row(finding: Finding) -> bool:
-    """Return whether the numbers behind a finding are in its row: a hold's age and its waiters."""
+    """Return whether the table row already shows all of a finding's numbers (age and waiters)."""
     verdict, lock = underlying_leak(finding)
     if lock is None or verdict.kind not in LOCK_LEAKS:
         return False
@@ -140,18 +140,23 @@ def is_told_by_row(finding: Finding) -> bool:
 
 
 def describe_state(verdict: Verdict, lock: LockReport, report: Report) -> str:
-    """Return what follows "is" or "are" for locks whose rows have the numbers."""
+    """
+    Return a short state, such as "blocking and kept alive", to follow "/my-lock/ is".
+
+    It omits the hold time and the waiters, which the table already shows.
+    """
     word = status.headline_status(verdict)
     if verdict.kind is VerdictKind.LEAKED_LOCK:
         return f"{word}{describe_limit(verdict, lock)}"
-    # A remembered keepalive needs its time, which the follow-up's note gives once for all locks.
+    # Do not say "kept alive" if only an earlier run saw the keepalive. That claim needs a time,
+    # which the follow-up's note gives once for all locks.
     if lock.slow_expiry or is_keepalive_remembered(lock, report):
         return word
     return KEPT_ALIVE if word == status.SUSPECT else f"{word} and {KEPT_ALIVE}"
 
 
 def list_look_alikes(locks: Sequence[LockReport]) -> str:
-    """Return what else these leaks may be: "a long job or a leader"; "" if nothing."""
+    """Return the harmless explanations for these locks, such as "a long job or a leader", or ""."""
     guesses = {
         "a long job": any(status.lock_status(lock) != status.LEAKED for lock in locks),
         "a leader": any(lock.may_be_leader for lock in locks),
@@ -173,10 +178,10 @@ def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -
 
 
 def _is_untied_session_leak(verdict: Verdict, report: Report) -> bool:
-    """Return whether a verdict is a session leak, and none of the sessions is known from a lock."""
+    """Return whether a verdict is a session leak that cannot be linked to any scanned lock."""
     if not isinstance(verdict.reason, SessionLeak) or verdict.reason.locks:
         return False
-    # Sessions that are too few to blame their lock are still tied to it.
+    # These sessions were seen using a lock, even if they are too few to name it as the cause.
     if any(isinstance(fact, AbandonedSessions | ReplacedSessions) for fact in verdict.evidence):
         return False
     gave_up = {session.trace.lease_id for session in report.sessions if session.gave_up_on}
@@ -185,7 +190,7 @@ def _is_untied_session_leak(verdict: Verdict, report: Report) -> bool:
 
 
 class Headline(NamedTuple):
-    """What is wrong, in the words that the terminal, `check`, mails and pages share."""
+    """A one-line statement of a finding, shared by the terminal, `check`, emails and web pages."""
 
     subject: str
     """The name of the lock, or of a deadlock's locks; "" for a finding without one."""
@@ -223,8 +228,8 @@ def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = Fals
     Return a finding's headline as a sentence.
 
     Args:
-        is_hedged: A sentence follows that a suspect may be a long job or a leader. It takes the
-            place of the word "suspect".
+        is_hedged: Whether the next sentence will say that this may be a long job or a leader. If
+            so, the headline only states the facts, and avoids the word "suspect".
     """
     verdict, lock = finding
     if lock and is_hedged and status.headline_status(verdict) == status.SUSPECT:
@@ -237,7 +242,7 @@ def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = Fals
 
 
 def _find_leading_countdown(verdict: Verdict, lock: LockReport) -> NotRenewed | None:
-    """Return the missing keepalive of a holder whose only finding is this one, on its TTL."""
+    """Return the evidence of a missing keepalive, if a long TTL is the lock's only finding."""
     is_only = sum(other.is_finding for other in lock.verdicts) == 1
     return lock.missing_keepalive if is_only and isinstance(verdict.reason, LongTtl) else None
 
@@ -257,8 +262,8 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
         return
     blocking = [_as_sentence(explain_blocking(lock))] if lock.is_blocking else []
     match verdict.reason:
-        case WaitCycle(ring):  # its headline names the cause
-            if with_doubt and ring[1:]:  # no leader or job waits for itself
+        case WaitCycle(ring):  # the headline already gives the cause
+            if with_doubt and ring[1:]:  # a self-deadlock has no harmless explanation
                 yield MAY_BE_NO_DEADLOCK
             return
         case NotRenewed():
@@ -291,8 +296,8 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
 
 
 def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:
-    """Yield when a hold without keepalives expires, and the turns that made it a finding."""
-    if lock.slow_expiry and not lock.has_holder_exited:  # or the Holder line has the expiry
+    """Yield when a hold without keepalives will expire, and how it compares with short holds."""
+    if lock.slow_expiry and not lock.has_holder_exited:  # else the Holder line shows it
         yield lock.slow_expiry.sentence()
     if turns := first_evidence([verdict], BriefTurns):
         yield turns.sentence()
@@ -303,12 +308,13 @@ def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:
 def _describe_impact(
     finding: Finding, lock: LockReport, report: Report, *, with_doubt: bool
 ) -> Iterator[str]:
-    """Yield what a finding on a live holder could be, or else whom it blocks."""
+    """Yield the possible causes of an ambiguous finding, or else how many waiters it blocks."""
     verdict = finding.verdict
     # Unless the hold is far longer than the lock's history, it could be a long job or a leader.
     is_outlier = isinstance(verdict.reason, FarBeyondPast)
     is_ambiguous = verdict.kind is VerdictKind.SUSPECTED_LEAK and not is_outlier
-    # A holder that itself waits for another lock has a likelier cause, shown as a caveat below.
+    # If the holder is itself waiting for another lock, that is the likelier cause, and
+    # `list_caveats` reports it.
     if is_ambiguous and with_doubt and not first_evidence([verdict], HolderWaits):
         yield from _describe_possible_causes(verdict, lock, report)
     elif (
@@ -334,7 +340,8 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is not Confidence.POSSIBLE:
         return "These sessions were never closed."
-    # Sessions from before the first run blame no lock: standbys give up and keep theirs too.
+    # Sessions that existed before the first run do not prove that a lock leaks them, because
+    # healthy standbys also give up and keep their sessions. So only mention the lock.
     leases = set(verdict.leases)
     gave_up = Counter(
         session.gave_up_on
@@ -351,14 +358,15 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -
 
 def _describe_possible_causes(verdict: Verdict, lock: LockReport, report: Report) -> Iterator[str]:
     """Say what a suspected leak could be: an orphaned lease, a long job or a leader."""
-    # The headline of a suspect says that its lease is kept alive; that of a blocking lock does not.
+    # A suspect's headline already says that its lease is kept alive. A blocking lock's headline
+    # does not, so that fact is added here.
     is_blocking = verdict.has_blocked
     if lock.max_hold_s is not None and lock.held_s >= lock.max_hold_s:
         yield f"It is older than its limit of {duration(lock.max_hold_s)}."
     elif lock.max_hold_s is not None:
         left = at_most(max(0.0, lock.max_hold_s - lock.held_s))
         yield f"It may be within its limit of {duration(lock.max_hold_s)} for up to {left} more."
-    elif lock.slow_expiry:  # nothing is seen to keep its lease alive, so that is no orphan
+    elif lock.slow_expiry:  # no keepalives, so it is not an orphaned lease
         if not (lock.has_own_proof or lock.has_holder_exited):
             yield "It may be a long job."
     elif lock.has_own_proof or lock.is_presumed_leader:
@@ -396,7 +404,8 @@ def cycle_lines(verdict: Verdict) -> Iterator[str]:
     """Yield a line per session of a deadlock, up to four: what it holds and what it waits for."""
     ring = verdict.reason.ring if isinstance(verdict.reason, WaitCycle) else ()
     for index, edge in enumerate(ring[:MAX_CYCLE_SESSIONS]):
-        # The previous edge waits for this session, so its lock is the one that this session has.
+        # The previous session in the ring waits for this one, so the lock that it waits for is the
+        # one that this session holds.
         held, awaited = brief_name(ring[index - 1].waits_for), brief_name(edge.waits_for)
         yield f"{hex_id(edge.waiter)} holds {held} and waits for {awaited}"
 

@@ -40,13 +40,13 @@ HOLDER = "Holder"
 CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
 
 MAX_LISTED = 3
-"""The most processes, addresses or code locations to list; JSON has all of them."""
+"""The maximum number of processes, addresses or code locations to list. JSON lists all."""
 
 MAX_OTHER_HOLDERS = 12
-"""The most processes to name for the locks that have no row: about four lines."""
+"""The maximum number of processes to name for locks that have no row (about four lines)."""
 
 MIN_KEYLESS_LEASES = 3
-"""How many keyless leases get a process named. One or two are normal."""
+"""A process is named if it keeps at least this many keyless leases alive. One or two are normal."""
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
 _ELSEWHERE_HINT = "It may be on another host; see `lockdoctor help processes`."
@@ -56,7 +56,7 @@ _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
     """
-    Say who is behind a finding, from the best source that knows; or why a search failed.
+    Return lines that name a finding's process from the best source, or say why none was found.
 
     Args:
         is_brief: Leave out how the process was identified.
@@ -80,7 +80,8 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
             first = first._replace(text=f"{first.text}; {waiters}")
         return [first, *others]
     if has_exited(lock):
-        # Only holders are stored with a name, and this one may have been a waiter then.
+        # The history stores process names only for holders. If this client was still a waiter when
+        # it was found, its name is unknown.
         seen = report.seen_holders.get(key.lease_id)
         process = safe(seen.process) if seen else "its process"
         return [HolderLine(HOLDER, f"{process} has exited. {_describe_expiry(lock, report)}")]
@@ -94,7 +95,7 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
 
 
 def _name_holder(client: Client, *, is_by_replies: bool) -> HolderLine:
-    # A proxy receives the replies too, so the line claims no more than was seen.
+    # A proxy would receive the replies too, so state only what was observed.
     proof = ", which receives its keepalive replies" if is_by_replies else ""
     return HolderLine(HOLDER, _describe_client(client) + proof)
 
@@ -115,7 +116,7 @@ def count_waiters_in_holder_process(lock: LockReport, report: Report) -> int:
 
 
 def describe_own_waiters(lock: LockReport, report: Report) -> str:
-    """Say that a revoke would only pass the lock on within its process; "" if it would not."""
+    """Warn if the next waiters are in the holder's own process, and would get the lock next."""
     waiter_count = count_waiters_in_holder_process(lock, report)
     subject = f"{waiter_count:,} waiters are" if waiter_count > 1 else "waiter is"
     return f"the next {subject} in the holder's process too." if waiter_count else ""
@@ -132,7 +133,7 @@ def add_holders(rows: Iterable[LockRow], report: Report) -> list[LockRow]:
 
 
 def list_other_holders(report: Report, rows: Sequence[LockRow]) -> list[HolderLine]:
-    """Name the processes that hold a flagged lock and are in no row, the worst lock's first."""
+    """Name the processes that hold a flagged lock but are not in the table, worst first."""
     shown = {row.pid for row in rows}
     found = (find_holding_client(lock, report) for lock in report.flagged_locks)
     names = list(
@@ -148,7 +149,7 @@ def list_other_holders(report: Report, rows: Sequence[LockRow]) -> list[HolderLi
 
 
 def has_searched(report: Report) -> bool:
-    """Return whether this run looked into any process."""
+    """Return whether this run inspected any process."""
     return report.local_processes is not None or bool(report.processes)
 
 
@@ -171,7 +172,7 @@ def name_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
 
 
 def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
-    """Say which process an earlier run found behind a lease, and when; None if none did."""
+    """Name the process that an earlier run found for a lease, and when; None if there is none."""
     seen = report.seen_holders.get(lease_id)
     if seen is None:
         return None
@@ -188,7 +189,7 @@ def has_exited(lock: LockReport) -> bool:
 
 
 def _describe_expiry(lock: LockReport, report: Report) -> str:
-    """Say when the lease of a holder that has exited runs out."""
+    """Say when the lease of a holder that has exited will expire."""
     trace = lock.holder_trace
     if trace and trace.is_gone:
         return "The lease has ended."
@@ -216,15 +217,16 @@ def describe_source_gaps(report: Report) -> list[str]:
 
 def keeper_lines(report: Report, leases: Collection[LeaseId], *, is_leak: bool) -> list[HolderLine]:
     """
-    Name the processes that keep several of these leases alive, those with the most first.
+    Name the processes that keep several of these leases alive, sorted by how many they keep.
 
     Args:
-        is_leak: The leases are a finding, so even a few of them get a process named.
+        is_leak: Whether the leases are a finding. If so, a process is named even for fewer leases.
     """
     keyless = (
         {session.trace.lease_id for session in report.sessions} if has_searched(report) else set()
     )
-    # A report has one count of keyless leases, though a verdict names only those proven alive.
+    # A verdict lists only the leases that are proven to be alive. Count all keyless leases instead,
+    # so that the number agrees with the rest of the report.
     counted, noun = (
         (set(leases), "lease") if keyless.isdisjoint(leases) else (keyless, "keyless lease")
     )
@@ -321,7 +323,7 @@ def _ss_command(address: str) -> str | None:
 
 
 def list_unproven(report: Report, leases: Collection[LeaseId]) -> list[Client]:
-    """Return the processes that had a keepalive reply for these leases, but maybe an old one."""
+    """Return the processes that had a keepalive reply for these leases, but maybe a stale one."""
     return [
         client
         for client in merge_clients(report)
@@ -344,13 +346,14 @@ def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[Ho
         candidates = list_unproven(report, leases)
         hint = "" if candidates else _ELSEWHERE_HINT
         why = "has had a keepalive reply, but no new one was seen"
-        # This leaves out etcd's members.
+        # Leave out the local processes whose replies were not watched, which are etcd's own
+        # members.
         clients = [client for client in clients if not client.local or client.local.replies]
     else:
         candidates = [client for client in clients if client.local and client.local.is_candidate]
         hint, why = _NO_WAIT_HINT, "connected to etcd"
     unread = {gap.what.name for gap in report.coverage_gaps if isinstance(gap.what, ProcessPart)}
-    if unread:  # a likelier explanation than either hint
+    if unread:  # an unreadable process is a likelier explanation than either hint
         hint = ""
     searched = [
         client

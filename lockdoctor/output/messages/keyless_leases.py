@@ -1,4 +1,4 @@
-"""The note on keyless leases that are many, but not known to be a session leak."""
+"""The note for a cluster that has many keyless leases, but no proven session leak."""
 
 from __future__ import annotations
 
@@ -10,10 +10,10 @@ from lockdoctor.core.model.verdict import SESSION_VERDICTS, VerdictKind
 from lockdoctor.core.report.report import Report
 
 MIN_KEYLESS_TO_NOTE = 10
-"""Fewer keyless leases are normal: each client has one between two locks."""
+"""Fewer keyless leases than this are normal, since a session is keyless between two holds."""
 
 MANY_KEYLESS = 100
-"""So many are mentioned even if they are expiring. A client may be granting leases in a loop."""
+"""This many are mentioned even if they are expiring: a client may be granting leases in a loop."""
 
 _STATES = {
     VerdictKind.IDLE_SESSION: "kept alive",
@@ -23,7 +23,7 @@ _STATES = {
 
 
 def summarize_keyless_leases(report: Report) -> str:
-    """Give the keyless leases' number, TTL and growth; "" if few, or a finding has them."""
+    """Describe the number, TTL and growth of keyless leases; "" if few or already a finding."""
     may_be_sessions = _may_be_sessions(report)
     if not (may_be_sessions or has_many_keyless_leases(report)):
         return ""
@@ -46,7 +46,7 @@ def summarize_keyless_leases(report: Report) -> str:
 
 
 def _describe_ttl(report: Report) -> str:
-    """Return ", with a TTL of 5m" for the commonest TTL, which hints at the client."""
+    """Return ", with a TTL of 5m" for the most common TTL, which helps to identify the client."""
     ttls = Counter(filter(None, (session.trace.granted_ttl_s for session in report.sessions)))
     for ttl_s, lease_count in ttls.most_common(1):
         share = "" if lease_count == len(report.sessions) else f"{lease_count:,} "
@@ -55,7 +55,7 @@ def _describe_ttl(report: Report) -> str:
 
 
 def has_many_keyless_leases(report: Report) -> bool:
-    """Return whether a scan must mention the keyless leases, beyond what a finding counts."""
+    """Return whether enough keyless leases are not covered by a finding to deserve a note."""
     if not _has_session_finding(report):
         return len(report.sessions) >= MANY_KEYLESS
     kinds = [session.verdict.kind for session in report.sessions]
@@ -63,13 +63,13 @@ def has_many_keyless_leases(report: Report) -> bool:
 
 
 def are_keyless_leases_growing(report: Report) -> bool:
-    """Return whether the note reports growth, which makes their process worth finding."""
+    """Return whether the number of keyless leases has grown since an earlier scan."""
     before = report.previous_keyless_count
     return before is not None and len(report.sessions) > before.leases and _may_be_sessions(report)
 
 
 def _may_be_sessions(report: Report) -> bool:
-    """Return whether enough leases may be kept alive for a session leak, but none is reported."""
+    """Return whether there is no session finding yet, but enough live keyless leases for one."""
     if _has_session_finding(report):
         return False
     return _count_possible_sessions(report) >= MIN_KEYLESS_TO_NOTE
@@ -83,13 +83,15 @@ def _count_possible_sessions(report: Report) -> int:
     """
     Count the keyless leases that are kept alive, or may be.
 
-    python-etcd3 and etcd3gw leave the lease of each attempt to expire, so some are always too
-    young to tell. Such a lease is taken to go the way of most others with its TTL.
+    python-etcd3 and etcd3gw leave the lease of each attempt to expire, so some leases are always
+    too young to classify. Those count only if the other leases with the same TTL are not mostly
+    expiring.
     """
     recipes = (Recipe.PYTHON_ETCD3, Recipe.SINGLE_KEY)
     locks = [lock for lock in report.lock_groups if lock.lock.recipe in recipes]
     unlocked = {ended.key.lease_id for lock in locks for ended in lock.activity.ended}
-    # A failed attempt writes no key, but has the TTL of the hold that it ran into.
+    # A failed attempt writes no key, so its lease cannot be linked to a lock directly. But it has
+    # the same TTL as that lock's holder, so count holders without keepalives as expiring.
     holders = (lock.holder_trace for lock in locks if lock.lock.kind is Kind.LOCK)
     expiring = Counter(trace.granted_ttl_s for trace in holders if trace and not trace.renewals)
     kept, young = Counter[int | None](), Counter[int | None]()

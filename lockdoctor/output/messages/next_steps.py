@@ -1,4 +1,4 @@
-"""Choose the next steps of a whole screen, from its findings or toward a verdict."""
+"""Choose the next steps for a whole report: how to act on its findings, or how to get a verdict."""
 
 from __future__ import annotations
 
@@ -51,15 +51,17 @@ from lockdoctor.output.messages.suggested_commands import Flags
 MAX_STEPS = 3
 
 NEXT_USE_WINDOW_S = 300
-"""How long to wait for a lock that is rarely used. Enter ends the wait sooner."""
+"""
+The suggested --window for a lock that is rarely used. The user can press Enter to stop sooner.
+"""
 
 MAX_BLOCKS = 20
-"""The steps are chosen for the worst blocks: about as many as a screen has rows."""
+"""Only this many of the worst blocks are considered, about as many as a screen has rows."""
 
 
 def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[Step]:
     """
-    Return the steps for the worst findings in the scanned keys, or else one toward a verdict.
+    Return the steps for the worst findings, or else a step that could lead to a verdict.
 
     Args:
         blocks: The result of `fold_blocks`, if the caller has it.
@@ -68,14 +70,17 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     if on_keys := [block for block in blocks if block.finding.lock or block.finding.verdict.key]:
         steps = _steps_for_blocks(on_keys[:MAX_BLOCKS], report)
         if list_unused_locks(report) and all(is_only_suspect(block.finding) for block in on_keys):
-            # The user is checking a `revoke`. What is left blocks nobody, and is probably a job.
+            # The user has just freed a lock and is checking the result. The remaining suspects
+            # block no waiters and are probably jobs, so do not suggest freeing them.
             others = (step for step in steps if not step.is_revoke)
             steps = [_wait_for_next_use(report), *others]
     else:
-        # Under a finding, "Free it now" would seem to be about that finding's lock.
+        # Suggest freeing an expiring lock only when no key has a finding. Otherwise "Free it now"
+        # would seem to refer to that finding's lock.
         steps = stopped_holder_steps(report)
         steps += filter(is_short, islice(_steps_without_findings(report), 1))
-        # The keyless leases belong to the whole cluster, so their steps never displace a lock's.
+        # Keyless leases belong to the whole cluster, so their steps come last, and never push out
+        # the steps for a scanned lock.
         if blocks:
             steps += blocks[0].steps
         keyless = [session.trace.lease_id for session in report.sessions]
@@ -91,14 +96,16 @@ def _wait_for_next_use(report: Report) -> Step:
 
 
 def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
-    """Return the steps of the worst block, extended to the other leaks if it is a leak."""
+    """Return the steps for the worst block. If it is a leak, they cover the other leaks too."""
     if any(_is_confirmed_leak(block.finding) for block in blocks):
-        # A job within its limit ranks first if it has more waiters, but calls for no action.
+        # A job within its limit can rank above a confirmed leak if it has more waiters, but it
+        # needs no action.
         blocks = [b for b in blocks if classify_finding(b.finding) is not Situation.BEFORE_LIMIT]
     first = blocks[0]
     leaders = [b for b in blocks if classify_finding(b.finding) is Situation.PRESUMED_LEADER]
     if leaders and blocks[1:]:
-        # Their standbys may rank them first, which must not hide the steps for a leak beside them.
+        # A presumed leader can rank first because its standbys count as waiters. That must not hide
+        # the steps for a real leak.
         rest = [block for block in blocks if not any(block is leader for leader in leaders)]
         declarations = [step for leader in leaders for step in leader.steps[:1]]
         ahead = 1 if leaders[0] is first else 0
@@ -110,22 +117,23 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     doubtful = [
         block for block in leaks if classify_finding(block.finding) is Situation.POSSIBLE_LEAK
     ]
-    # What may be a healthy job is not freed along with a known leak, or with a worse finding.
+    # Do not free a possibly healthy job in the same command as a known leak or a worse finding.
     to_free = [block for block in leaks if classify_finding(block.finding) is Situation.KNOWN_LEAK]
-    is_stuck = first.contrast and not is_only_suspect(first.finding)  # it blocks, and stands out
+    is_stuck = first.contrast and not is_only_suspect(first.finding)  # blocking and unusually long
     if not to_free or is_stuck or first.finding.verdict.kind is VerdictKind.LEAKED_LOCK:
         status = finding_status(first.finding)
         to_free = [block for block in leaks if finding_status(block.finding) == status]
     if to_free[0].is_one_session and to_free[0].alike:
-        to_free = to_free[:1]  # a session's locks go together, and take no other along
+        to_free = to_free[:1]  # free one session's locks together, without other locks
     findings = [finding for block in to_free for finding in block.findings]
     is_one_session = len(to_free) == 1 and to_free[0].is_one_session
-    # One remembered holder must not hide the step that finds the others.
+    # If an earlier run identified one holder, still suggest how to find the holders that are
+    # unknown.
     causes = [underlying_leak(block.finding) for block in leaks]
     unknown = (cause for cause in causes if not is_holder_known(cause, report))
     has_several = bool(leaks[1:] or (first.alike and not first.is_one_session))
     steps = [find_holder(next(unknown, causes[0]), report, for_all=has_several)]
-    if _are_all_guesses(findings):  # `show` prints the `revoke` for one of them
+    if _are_all_guesses(findings):  # `show` will print the `revoke` command for that lock
         steps.append(inspect_step(findings[0], report)._replace(label="Inspect the first"))
     else:
         steps.append(release_group_step(findings, report, is_one_session=is_one_session))
@@ -148,7 +156,7 @@ def _is_confirmed_leak(finding: Finding) -> bool:
 
 
 def _find_first_unnamed(findings: Sequence[Finding], release: Step | None) -> Finding | None:
-    """Return the worst finding that is left, if a step names only some of these locks."""
+    """Return the worst finding that a release step does not cover, if it names only some locks."""
     if release is None or not release.named_keys:
         return None
     named = release.named_keys
@@ -157,7 +165,7 @@ def _find_first_unnamed(findings: Sequence[Finding], release: Step | None) -> Fi
 
 
 def _are_all_guesses(findings: Sequence[Finding]) -> bool:
-    """Return whether these are several suspects, and nothing marks even the first as a leak."""
+    """Return whether there are several findings, and even the worst two are only suspects."""
     return len(findings) > 1 and all(
         is_only_suspect(finding) and classify_finding(finding) is Situation.POSSIBLE_LEAK
         for finding in findings[:2]
@@ -180,7 +188,7 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
         yield Step("Scan again", rescan_command(report))
     if report.unleased_names and not (report.unjudged or report.recognized_groups):
         yield unknown_key_step(report.unleased_names.first, report)
-    # The list of `unjudged_keys` has a step of its own.
+    # The list of unclassified keys prints its own step, so do not repeat it here.
     if report.unknown_groups and not (report.recognized_groups or report.unjudged_keys):
         yield from _unknown_keys_steps(report)
     is_whole_cluster = not WHOLE_CLUSTER_PREFIXES.isdisjoint(report.prefixes)
@@ -190,7 +198,7 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
 
 
 def _steps_until_keepalive(report: Report) -> Iterator[Step]:
-    """Yield what to do about the locks whose next keepalive the scan could not wait for."""
+    """Yield the steps for locks whose next keepalive was not due before the scan ended."""
     lock = pick_undetermined_lock(report)
     if lock and lock.slow_expiry and lock.max_hold_s is None:  # its keepalive may be an hour away
         yield inspect_step(Finding(lock.verdict, lock), report)
@@ -202,7 +210,7 @@ def _steps_until_keepalive(report: Report) -> Iterator[Step]:
 
 
 def _steps_at_limit(report: Report) -> Iterator[Step]:
-    """Yield when to look again at the holds that their limits cannot decide yet."""
+    """Yield steps that say when to check again on holds not yet proven to be over their limit."""
     lock = pick_undetermined_lock(report)
     if lock and (step := scan_at_limit(Finding(lock.verdict, lock), report)):
         yield step
@@ -221,8 +229,8 @@ def _steps_at_limit(report: Report) -> Iterator[Step]:
 
 def _unknown_keys_steps(report: Report) -> Iterator[Step]:
     """Yield the step for a scan that found only keys that match no lock recipe."""
-    # --kind applies only to keys with a lease. The others are probably data.
-    # A guess about one key must not reach the others, which may be registrations or waiters.
+    # Suggest --kind only for a key with a lease, since the others are probably data. Name a single
+    # key, so that the guess does not apply to others that may be registrations or waiters.
     leased = [lock for lock in expand_locks(report.possible_locks) if lock.holder]
     leased.sort(key=lambda lock: lock.keys[0].create_revision)
     if oldest := pick_key_to_declare(leased):

@@ -1,4 +1,4 @@
-"""Why a lock or a keyless lease has its verdict: the reason that its rule gave, as a clause."""
+"""Explain why a lock or a keyless lease has its verdict, as a clause for use in a sentence."""
 
 from __future__ import annotations
 
@@ -53,7 +53,7 @@ from lockdoctor.output.messages.undetermined import REASON_TEXTS
 from lockdoctor.output.ttl_history import ttl_history
 
 MIN_TELLING_S = 3.0
-"""A run that watched for less quotes all known give-ups, not just its own."""
+"""A run shorter than this sees too few waiters give up, so it quotes the known total instead."""
 
 PROGRESS_HINT = "To check that a leader is also working, set `progress` in lockdoctor.toml."
 
@@ -75,7 +75,8 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
                 " when a lease expires"
             )
         case LongTtl() as long_ttl if lock.is_not_kept_alive:
-            # "If the holder crashes" would be an odd thing to say of one that has stopped renewing.
+            # The full sentence says "if the holder crashes", which is odd for a holder that has
+            # already stopped renewing.
             return long_ttl.clause()
         case NoLease(in_lock_shape=is_lock_key):
             is_waiter = any(waiter.key == verdict.key for waiter in lock.lock.waiters)
@@ -191,13 +192,13 @@ def _explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
             alive = "its lease has not expired, and these clients renew it only every few hours"
         case _:
             return explain_reason(reason)
-    # A live lease does not show that a leader works.
+    # A live lease does not prove that a leader is doing its work.
     is_leader = lock.lock.kind is Kind.ELECTION
     return f"{alive}. {PROGRESS_HINT}".removesuffix(".") if is_leader else alive
 
 
 def describe_immortal_lease(lock: LockReport, report: Report, *, with_resets: bool = True) -> str:
-    """Say that the lease is kept alive. Only a keepalive that this run saw predicts anything."""
+    """Say that the lease is kept alive. Add "so it will not expire" if this run saw a keepalive."""
     text = _describe_keepalives(lock, report) if with_resets else describe_keepalive(lock, report)
     return text if is_keepalive_remembered(lock, report) else f"{text}, so it will not expire"
 
@@ -215,7 +216,7 @@ def _describe_keepalives(lock: LockReport, report: Report) -> str:
 
 
 def explain_blocking(lock: LockReport) -> str:
-    """Return the clause that explains how a lock blocks its waiters, with the best numbers."""
+    """Return a clause on how a lock blocks its waiters, using the most informative numbers."""
     activity, waiter_count = lock.activity, len(lock.lock.waiters)
     # `KeptOut`: how long this one hold has blocked others, whether they stayed or gave up.
     if kept_out := first_evidence(lock.verdicts, KeptOut):
@@ -223,10 +224,11 @@ def explain_blocking(lock: LockReport) -> str:
         counts += [f"{lock.gave_up_count:,}+ gave up"] if lock.gave_up_count else []
         details = f" ({', '.join(counts)})" if counts else ""
         return f"one holder has kept waiters out for {lower_bound(kept_out.at_least_s)}{details}"
-    # A follow-up watches for only a moment, so what it repeats says more.
+    # A follow-up run watches for only a moment, so the total from earlier runs is more informative
+    # than its own count.
     if activity.gave_up and (activity.watched_s >= MIN_TELLING_S or not lock.gave_up_earlier):
         none_acquired = "" if activity.ends else " and none acquired it"
-        if lock.gave_up_earlier:  # the table has the total
+        if lock.gave_up_earlier:  # match the total in the table
             recent = f"{activity.gave_up:,} in the last {duration(activity.watched_s)}"
             return f"{lock.gave_up_count:,}+ waiters gave up ({recent}){none_acquired}"
         # The count is prefixed with "at least" if the watch may have missed events.

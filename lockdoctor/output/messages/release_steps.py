@@ -1,4 +1,4 @@
-"""Build the one `revoke` command that releases a group of locks, and no other lock."""
+"""Build a single `revoke` command that frees a group of locks, and no other locks."""
 
 from __future__ import annotations
 
@@ -22,7 +22,7 @@ from lockdoctor.output.messages.suggested_commands import (
 )
 
 MAX_NAMED = 3
-"""The most locks of different sessions that one command names."""
+"""The maximum number of locks of different sessions that one command names."""
 
 
 class GroupRelease(NamedTuple):
@@ -32,22 +32,24 @@ class GroupRelease(NamedTuple):
     lock_count: int
     keeps_session: bool
     named_keys: tuple[LockKey, ...] = ()
-    """The keys that it frees; empty if it selects them by prefix."""
+    """The keys that the command frees; empty if it selects them by prefix."""
 
 
 def release_group(
     findings: Sequence[Finding], report: Report, *, is_one_session: bool
 ) -> GroupRelease | None:
-    """Return the command for a group's locks, or for the worst of them if they are too many."""
+    """Return the command for a group's locks, or for the worst of them if there are too many."""
     leaks = [(lock, verdict) for verdict, lock in map(underlying_leak, findings) if lock]
     user_flags, notes = report.user_flags, report.notes
     # Lazily, because a family can have thousands of locks.
     releases = (prepare_release(lock, user_flags, verdict, notes) for lock, verdict in leaks)
-    # Without our history a prefix selects other locks: none with the limit, all held ones without.
+    # A portable command may run on a host without this history, where a prefix would select
+    # different locks: none if the limit flag is given, and every held lock if it is not.
     may_use_prefix = len(leaks) >= MAX_NAMED and not report.user_flags.is_portable
-    # With --kind, a prefix would also make locks of the keys that appear there later.
+    # With --kind, a prefix would also treat any keys that appear under it later as locks.
     may_use_prefix = may_use_prefix and "--kind" not in report.user_flags.limits
-    # A prefix does not free a holder that has queued for another lock, or a nearly declared lock.
+    # Selecting by prefix skips two kinds of lock: one whose holder has queued for another lock, and
+    # one whose name nearly matches a [[lock]] table. These have to be named.
     is_protected = any(lock.waits_for for lock, _ in leaks) or find_missed_locks(notes)
     may_use_prefix = may_use_prefix and not is_protected
     prefix = _find_family_prefix(findings, report) if may_use_prefix else None
@@ -82,7 +84,11 @@ def release_stopped_session(lock: LockReport, report: Report) -> GroupRelease | 
 def _release_by_name(
     releases: Iterator[Release | None], report: Report, max_named: int
 ) -> GroupRelease | None:
-    """Name the first lock, and further ones that have its limits, since a flag applies to all."""
+    """
+    Build a command that names the first lock, and the others that need the same limit flags.
+
+    A limit flag applies to every lock in a command, so locks with different limits cannot be mixed.
+    """
     first = next(releases, None)
     if first is None:
         return None
@@ -95,7 +101,11 @@ def _release_by_name(
 
 
 def _find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | None:
-    """Return the prefix of the findings' one family, if no other lock under it is in doubt."""
+    """
+    Return a prefix that selects exactly these locks; None if they are not all of one family.
+
+    Also None if `revoke` would pick up any other lock under that prefix.
+    """
     locks = [finding.lock for finding in findings if finding.lock]
     families = {family_pattern(lock.lock.name) for lock in locks}
     if len(families) != 1:
@@ -110,5 +120,5 @@ def _find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | 
 
 
 def _is_in_doubt(lock: LockReport) -> bool:
-    """Return whether `revoke` would plan or offer a lock. It offers even a young suspect."""
+    """Return whether `revoke` would select a lock or prompt for it, as it does for any suspect."""
     return lock.has_finding or (lock.leak is not None and not lock.leak.accepted)

@@ -1,4 +1,4 @@
-"""The RESOLVED message, on findings of earlier runs. It says only what was seen."""
+"""The RESOLVED message about findings of earlier runs. It reports observations, never a fix."""
 
 from __future__ import annotations
 
@@ -19,7 +19,7 @@ RESOLVED = "RESOLVED"
 
 def describe_resolved(report: Report) -> str:
     """Say which findings have ended, and what was seen since; empty if none has."""
-    # A long TTL is a setting, which the next hold will have too.
+    # A long TTL is a client setting, so it is not resolved just because one hold ended.
     resolved = [
         found
         for found in report.resolved
@@ -28,7 +28,8 @@ def describe_resolved(report: Report) -> str:
     # A lock can have had two findings, such as a suspected leak and its blocked queue.
     on_locks = list({found.lock: found for found in resolved if found.lock}.values())
     sentences = list(_describe_ended(on_locks))
-    # A restart of the same program looks like a fix, so releases are only counted.
+    # Restarting the same buggy program looks just like a fix, so only count the releases and draw
+    # no conclusion.
     busiest = max(on_locks, key=lambda found: found.releases, default=None)
     if busiest and busiest.lock and busiest.releases:
         holds = count(busiest.releases, "hold")
@@ -52,7 +53,8 @@ def list_unused_locks(report: Report) -> list[LockId]:
         for found in report.resolved
         if found.lock and found.force_released_at is not None and not found.releases
     ]
-    # A check sees only an instant, and skips the locks that have a cached verdict.
+    # Only a complete, sampled scan can show that a lock is unused. A check sees a single instant,
+    # and skips the locks that have a cached verdict.
     if not freed or not report.window_s or report.cached or report.interrupted:
         return []
     used = {lock.name for lock in expand_locks(report.lock_groups)}

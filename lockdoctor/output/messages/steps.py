@@ -1,8 +1,8 @@
 """
 Choose the next steps for one finding.
 
-A finding's own verdict selects its `Situation`, and `_STEPS` lists the steps for each. Other
-findings play no part, so a lock gets the same advice beside any other program.
+A finding's own verdict determines its `Situation`, and `_STEPS` lists the steps for each situation.
+Other findings are not considered, so a lock gets the same advice whatever else is in the cluster.
 """
 
 from __future__ import annotations
@@ -51,7 +51,7 @@ from lockdoctor.output.messages.suggested_commands import Flags
 from lockdoctor.output.status import SUSPECT, headline_status
 
 MAX_STEP_CHARS = 1000
-"""A longer command is left out: a monitoring system would truncate it, and change its meaning."""
+"""Longer commands are omitted, because a monitoring system could truncate them into wrong ones."""
 
 DEFAULT_WINDOW_S = 60
 
@@ -81,17 +81,19 @@ class Step(NamedTuple):
 
 
 class Situation(enum.Enum):
-    """What a finding calls for."""
+    """The category of a finding that determines which next steps are suggested."""
 
     HOLDER_EXITED = enum.auto()
     NOT_KEPT_ALIVE = enum.auto()
     """The holder sends no keepalives. It may be gone, paused, or a client that never renews."""
     PRESUMED_LEADER = enum.auto()
-    """Its name says that the holder leads, so it is freed only once it is over a limit."""
+    """The lock is named like a leader election, so it is freed only once it is over a limit."""
     HOLDER_WAITS = enum.auto()
-    """The holder is as stuck as its waiters."""
+    """The holder is itself waiting for another lock, which is the real cause."""
     MAY_BE_WAITING = enum.auto()
-    """An older key beside it may be the holder, and has steps of its own."""
+    """
+    The key may be a waiter. An older key in its directory may be the holder, and gets the steps.
+    """
     BEFORE_LIMIT = enum.auto()
     """The lock blocks others, but is not proven to be over its limit."""
     KNOWN_LEAK = enum.auto()
@@ -105,11 +107,11 @@ class Situation(enum.Enum):
 
 
 RELEASABLE = frozenset({Situation.KNOWN_LEAK, Situation.POSSIBLE_LEAK})
-"""The situations in which a lock is released along with a worse one."""
+"""The situations in which a lock may be freed by the same command as a worse one."""
 
 
 def classify_finding(finding: Finding) -> Situation:
-    """Return a finding's situation: the first that applies."""
+    """Return the first situation that applies to a finding."""
     verdict, lock = underlying_leak(finding)
     if lock is None:
         return Situation.SESSION_LEAK if verdict.kind in SESSION_LEAKS else Situation.OTHER
@@ -144,7 +146,7 @@ def finding_steps(finding: Finding, report: Report) -> list[Step]:
 
 
 def line_steps(lines: Iterable[HolderLine]) -> list[Step]:
-    """Return Holder, Code and Fix lines in the form of steps, to be laid out with them."""
+    """Convert Holder, Code and Fix lines to steps, so that they align with the other steps."""
     return [
         Step(line.label, line.text) if line.is_command else Step(line.label, text=line.text)
         for line in lines
@@ -158,10 +160,10 @@ def is_short(step: Step) -> bool:
 
 def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> Step | None:
     """
-    Suggest how to find the holder's process and its code, as far as they are unknown.
+    Suggest how to find the holder's process or its code, whichever is still unknown.
 
     Args:
-        for_all: Repeat the scan, which finds the holders of the other locks too.
+        for_all: Suggest a scan instead of `show`, to find the holders of the other locks too.
     """
     lock, user_flags = finding.lock, report.user_flags
     answer = find_code_answer(finding)
@@ -175,23 +177,26 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
 
     is_here = user_flags.is_in_project and not user_flags.is_portable
     lease_id = lock.lock.holder.lease_id
-    # Only keepalives give a process away, unless it has a session of Go's, whose locks have queues.
+    # A process is normally identified by its keepalives. Without keepalives, only a Go session can
+    # be found, and Go's locks always have a queue.
     is_untraceable = lock.slow_expiry is not None and not (lock.lock.has_queue or for_all)
     if is_untraceable or is_holder_known(finding, report):
         if answer or not (is_here or is_untraceable or name_lease_holder(report, lease_id)):
             return None
-        is_go = collect_evidence(finding, KeptAliveBy) and not for_all  # others may be in Java
+        is_go = collect_evidence(finding, KeptAliveBy) and not for_all  # others may not be Go
         where = "in its Go module" if is_go else "in its source"
         return Step("Find the code", build({"--source": "."}), "" if is_here else where)
     if report.local_processes is not None and (lock.is_not_kept_alive or lock.slow_expiry):
-        return None  # every other way needs a keepalive too
-    # If no process here had a sign of the lease, the holder is elsewhere, or was not read.
+        return None  # all other methods also need a keepalive
+    # If no local process showed any trace of the lease, the holder is on another host or could not
+    # be read.
     if not list_unproven(report, [lease_id]):
         command = build({"--local": True, "--source": "." if is_here else None})
-        if for_all:  # this note fits 80 columns beside `scan --all-keys --local`
+        if for_all:  # shortened to fit `scan --all-keys --local` in 80 columns
             return Step("Find the holders", command, "as root on each host")
         return Step("Find the holder", command, ON_EACH_HOST)
-    # The holder may be here, but the search cannot prove it, and would fail again.
+    # The holder may be on this host, but --local could not prove it and would fail again. Suggest
+    # another method.
     label = "Find the holder"
     endpoint = report.cluster.endpoint
     if endpoint.startswith("https:") or any(map(_TLS_FLAG.match, user_flags.portable)):
@@ -219,7 +224,8 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     """
     Return the `lockdoctor revoke` step that resolves a finding, if there is a safe one.
 
-    It covers the other leaked locks of the same session, or a waiter would only block on the next.
+    The step also frees the session's other leaked locks. Otherwise a waiter would get this lock,
+    only to block on the next.
     """
     if finding.lock and finding.lock.is_not_kept_alive and not finding.lock.leak:
         return _free_now(finding, report)
@@ -233,12 +239,13 @@ def release_step(finding: Finding, report: Report) -> Step | None:
 
 
 def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
-    """Return a finding, and after it the other leaks whose locks the same session holds."""
+    """Return a finding, followed by the other leaked locks that the same session holds."""
     lease_id, lock = find_leaking_lease(finding), finding.lock
     if lease_id is None or lock is None or not is_session_shared(lock):
         return [finding]
     held = report.findings_by_holder.get(lease_id, [])
-    # Alertmanager gets the steps of every finding, and one session can leak thousands of locks.
+    # Alertmanager receives the steps of every finding, and one session can leak thousands of locks.
+    # To keep that cheap, only the first finding of a large session lists the others.
     if len(held) > commands.DEFAULT_MAX_TARGETS and held[0].verdict.lock != lock.lock.id:
         return [finding]
     others = (other for other in held if find_leaking_lease(other) == lease_id)
@@ -246,14 +253,14 @@ def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
 
 
 def is_only_suspect(finding: Finding) -> bool:
-    """Return whether a hold has blocked nobody, and is neither proven nor likely to be leaked."""
+    """Return whether a hold is merely suspect: it blocks no waiters, and a leak is not likely."""
     return headline_status(finding.verdict) == SUSPECT
 
 
 def release_group_step(
     findings: Sequence[Finding], report: Report, *, is_one_session: bool
 ) -> Step | None:
-    """Return the step that frees the first lock, and those of the others that may be leaks."""
+    """Return the step that frees the first finding's lock, and any others that may be leaked."""
     first, *others = findings
     releasable = [first, *(other for other in others if classify_finding(other) in RELEASABLE)]
     if sum(map(is_only_suspect, releasable)) > 1:  # most of them may be jobs that just began
@@ -282,7 +289,11 @@ def release_group_step(
 
 
 def _free_now(finding: Finding, report: Report) -> Step | None:
-    """Suggest not to wait for a lease to expire, if its client has exited or used to renew it."""
+    """
+    Suggest freeing a lock now instead of waiting for its lease to expire.
+
+    This is suggested only if the client has exited, or used to send keepalives and has stopped.
+    """
     lock = finding.lock
     trace = lock.holder_trace if lock and lock.lock.kind in CONTENDED_KINDS else None
     if lock is None or trace is None or not (trace.has_client_exited or trace.renewals):
@@ -298,8 +309,9 @@ def _free_now(finding: Finding, report: Report) -> Step | None:
 
 
 def stopped_holder_steps(report: Report) -> list[Step]:
-    """Return how to free the most wanted lock that only waits for its lease to expire."""
-    # Such a lock is no finding. Unless its process has exited, it matters only if it blocks others.
+    """Return the step that frees the most contended lock whose lease is just running out."""
+    # Such a lock is not a finding. It is worth a step only if its process has exited, it blocks
+    # others, or it is the only lock in the report.
     stopped = (
         lock
         for lock in report.recognized_groups
@@ -312,7 +324,7 @@ def stopped_holder_steps(report: Report) -> list[Step]:
 
 
 def healthy_step(finding: Finding, report: Report) -> Step | None:
-    """Return the way out for a healthy lock."""
+    """Return the `init` step, which stops the warnings for a lock that is actually healthy."""
     if finding.lock is None:
         return None
     command = commands.init_command([commands.lock_prefix(finding.lock.lock)], report.user_flags)
@@ -327,14 +339,14 @@ def _declare(finding: Finding, report: Report) -> Step | None:
 
 
 def unknown_key_step(lock: Lock, report: Report, subject: str = "it") -> Step:
-    """Return the step that gets a verdict for one leased key of unknown kind, and for no other."""
+    """Return the step that classifies a single leased key of unknown kind, by using --kind."""
     kind, noun = (Kind.ELECTION, "leader") if has_leader_word(lock.name) else (Kind.LOCK, "lock")
     command = commands.show_command(lock, report.user_flags, {"--kind": kind.value})
     return Step(f"If {subject} is a {noun}", command)
 
 
 def find_limit_time(locks: Iterable[LockReport], report: Report) -> float | None:
-    """Return when these holds will all be proven over their limits. That needs a history."""
+    """Return when all these holds will be proven over their limits; None without a history."""
     left_s = [lock.max_hold_s - lock.held_s for lock in locks if lock.max_hold_s is not None]
     if not left_s or report.past_runs is None:
         return None
@@ -342,7 +354,7 @@ def find_limit_time(locks: Iterable[LockReport], report: Report) -> float | None
 
 
 def scan_at_limit(finding: Finding, report: Report) -> Step | None:
-    """Say when a hold that has a limit will be over it."""
+    """Return the step that says when to look again, once the hold is over its limit."""
     lock = finding.lock
     if not (lock and lock.held_s and (decided_at := find_limit_time([lock], report))):
         return None
@@ -367,7 +379,7 @@ def _stop_rewriter(finding: Finding, _: Report) -> Step | None:
 
 
 def _inspect_cause(finding: Finding, report: Report) -> Step | None:
-    """Suggest a look at the lock that the holder waits for."""
+    """Suggest inspecting the lock that the holder is waiting for."""
     waits = first_evidence([finding.verdict], HolderWaits)
     if waits is None or not commands.is_nameable(waits.lock):
         return None
@@ -380,7 +392,7 @@ def advice_step(finding: Finding, _: Report) -> Step:
 
 
 def _declare_cycle(finding: Finding, report: Report) -> Step | None:
-    """Return the way out for leaders or jobs whose sessions also wait for each other's locks."""
+    """Return the `init` step for an apparent deadlock between healthy leaders or jobs."""
     cycle = finding.verdict.reason
     if not isinstance(cycle, WaitCycle):
         return None
@@ -398,7 +410,7 @@ def _fix_lock_order(finding: Finding, _: Report) -> Step:
 
 
 def _close_sessions(finding: Finding, _: Report) -> Step | None:
-    """Say how to fix a session leak, unless the Fix line of a process source does."""
+    """Say how to fix a session leak, unless --source already provides a Fix line."""
     if any(isinstance(fact, LeakingCode | CodeLead) for fact in finding.verdict.evidence):
         return None
     text = "close every session, then restart the process. Its leases expire."

@@ -1,4 +1,4 @@
-"""Explain why locks, leases and keys could not be classified, and what would decide."""
+"""Explain why locks, leases and keys could not be classified, and how to get a verdict."""
 
 from __future__ import annotations
 
@@ -107,7 +107,7 @@ def _name_subject(verdict: Verdict) -> str:
 
 
 def describe_unjudged(counts: Counter[bytes]) -> str:
-    """Count `Report.unjudged` for an all-clear: "3 leased keys of unknown kind under /jobs/"."""
+    """Describe the unclassified keys in a phrase: "3 leased keys of unknown kind under /jobs/"."""
     names = [brief_name(name) if name else "the top level" for name, _ in counts.most_common(2)]
     if more := len(counts) - len(names):
         names = [", ".join(names), count(more, "more directory", "more directories")]

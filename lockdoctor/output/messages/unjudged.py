@@ -1,4 +1,8 @@
-"""Name the leased keys of unknown kind: whoever looks for a stuck lock may not know its name."""
+"""
+List the leased keys of unknown kind.
+
+One of them may be the stuck lock that the user is looking for, and the user may not know its name.
+"""
 
 from __future__ import annotations
 
@@ -19,10 +23,10 @@ from lockdoctor.core.report.unknown_keys import (
 from lockdoctor.output.messages.steps import Step, unknown_key_step
 
 MAX_KEYS = 6
-"""How many keys are named. The others are counted by directory, in at most half as many rows."""
+"""The maximum number of keys to name. The rest are counted by directory, in half as many rows."""
 
 MAX_SENTENCE_NAME_CHARS = 70
-"""With names of this total length, the sentence takes two lines."""
+"""The maximum total length of the names in a note, so that it fits on two lines."""
 
 TITLE = "Not judged, since they may be locks or registrations:"
 
@@ -44,9 +48,10 @@ def list_unjudged(report: Report, max_keys: int, in_table: Sequence[LockReport])
     rest = report.unjudged - Counter(directory_of(name) for name in names)
     for name, key_count in fold_directories(rest, max(1, max_keys // 2)):
         rows.append((name, count(key_count, "key")))
-    if in_table:  # these are likelier locks, and their note has the step
+    if in_table:  # the keys in the table are likelier to be locks, and their note has the step
         return UnjudgedList(rows, ())
-    # A key that this run saw take brief turns is not the one that is stuck.
+    # Do not use a key as the example if this run saw it have short holds, since it cannot be the
+    # stuck one.
     busy = {past.lock for past in report.unknown_turns}
     locks = (key.lock for key in chain(named, *report.unjudged_keys))
     example = pick_key_to_declare(lock for lock in locks if lock.id not in busy)
@@ -55,7 +60,7 @@ def list_unjudged(report: Report, max_keys: int, in_table: Sequence[LockReport])
 
 
 def name_unjudged(report: Report, in_table: Sequence[LockReport]) -> str:
-    """Say the same in one sentence, where there is no room for a list; "" if all have a row."""
+    """Name the unclassified keys in one sentence instead of a list; "" if all are in the table."""
     keys = _select_keys(report, MAX_KEYS, in_table)
     names = [brief_name(key.lock.name) for key in keys]
     while names[1:] and len(", ".join(names)) > MAX_SENTENCE_NAME_CHARS:
@@ -72,7 +77,12 @@ def name_unjudged(report: Report, in_table: Sequence[LockReport]) -> str:
 def _select_keys(
     report: Report, max_keys: int, in_table: Sequence[LockReport]
 ) -> list[UnjudgedKey]:
-    """Take the directories that fit as a whole, since a part of a registry tells nothing."""
+    """
+    Choose the keys to name, preferring whole directories that fit within `max_keys`.
+
+    A few arbitrary keys from a large directory, such as a service registry, would not help the
+    user.
+    """
     named: list[UnjudgedKey] = []
     for keys in report.unjudged_keys:
         if len(named) + len(keys) <= max_keys:
@@ -83,7 +93,7 @@ def _select_keys(
 
 
 def fold_directories(counts: Mapping[bytes, int], max_rows: int) -> list[tuple[str, int]]:
-    """Return names and key counts, largest first, of the deepest directories that fit the rows."""
+    """Return (directory, key count) rows, largest first, merging subdirectories until they fit."""
     folded = Counter(counts)
     for depth in (3, 2, 1):
         if len(folded) > max_rows:

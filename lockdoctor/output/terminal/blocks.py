@@ -77,7 +77,7 @@ class StepList(Struct, frozen=True):
         for step in self.steps:
             label = f"{INDENT}{step.label}:"
             if step.text:
-                # On a narrow terminal, the text needs the room more than the alignment does.
+                # On a narrow terminal, give up the alignment to leave more room for the text.
                 padded = label.ljust(label_width) if text_width >= MIN_TEXT_WIDTH else f"{label} "
                 yield from LabeledText(padded, step.text).__rich_console__(console, options)
             elif cell_len(step.command) <= text_width:
@@ -100,7 +100,7 @@ def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> It
 def unjudged_parts(
     report: Report, max_keys: int, in_table: Sequence[LockReport] = ()
 ) -> list[RenderableType]:
-    """Return the list of the leased keys of unknown kind that have no row, with its step."""
+    """Render the list of leased keys of unknown kind that are not in the table, and its step."""
     if not (report.unjudged_keys and max_keys):
         return []
     rows, steps = list_unjudged(report, max_keys, in_table)

@@ -31,11 +31,11 @@ from lockdoctor.output.terminal.table import (
 MAX_LEADER_WIDTH = 24
 
 RECENT_CHANGE_S = 900.0
-"""Changes are listed while the latest is this young, and may explain what the user sees."""
+"""List the changes only if the latest is at most this old, and so may explain the current state."""
 
 
 class _MapTable(PlainTable, frozen=True):
-    """Continues a long KEYS cell on further lines. A terminal would break it inside a word."""
+    """A table that wraps a long KEYS cell itself, since a terminal would break it mid-word."""
 
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
         *others, keys = super()._fit_columns(width, encoding)
@@ -88,12 +88,12 @@ def render_map(report: Report, *, shows_all: bool = False) -> Iterator[Renderabl
     )
     if omitted := len(rows) - len(shown):
         yield Text(and_more(omitted, "more row", ALL_FLAG_HINT))
-    if has_leaders and report.findings:  # otherwise the OK line says so
+    if has_leaders and report.findings:  # otherwise the OK message has this caveat
         yield Text(LEADER_CAVEAT, style="dim")
 
 
 def render_changes(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:
-    """Yield a blank line and the changes of leaders and registrations; one line if all are old."""
+    """Yield the changes of leaders and registrations, or a one-line summary if all are old."""
     if not report.changes:
         return
     latest_at = max(change.by_at for change in report.changes)

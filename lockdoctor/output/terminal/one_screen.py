@@ -1,9 +1,9 @@
 """
 Fit a scan's report on one screen.
 
-The screen starts with what it cannot do without, and gains its other parts in the order of their
-importance for as long as they fit. Every finding gets its row before any gets a paragraph, but
-what the user asked for with --local or --source is cut last.
+The screen starts with its essential parts, and the others are added in order of importance as long
+as they fit. Every finding gets a table row before any finding gets a paragraph. The exception is
+the output of --local or --source, which is cut last because the user asked for it.
 """
 
 from __future__ import annotations
@@ -45,24 +45,28 @@ from lockdoctor.output.terminal.layout import count_screen_lines
 from lockdoctor.output.terminal.table import lock_table
 
 SCREEN_WIDTH, SCREEN_LINES = 80, 23
-"""The smallest screen that a scan is fitted to, without the line of the next prompt."""
+"""The minimum screen size to lay out for: 80x24, minus one line for the next shell prompt."""
 
 MAX_SCREEN_LINES = 100
-"""A taller terminal gets no more than one of this height."""
+"""A taller terminal is treated as having this many lines."""
 
 MIN_ROWS = 3
-"""The table keeps this many rows that need attention, even if the screen then scrolls."""
+"""The table always keeps this many rows that need attention, even if the screen has to scroll."""
 
 MIN_ROWLESS_BLOCKS = 2
-"""The same for findings that have no row, such as a session leak."""
+"""The screen always keeps this many findings that have no table row, such as a session leak."""
 
 MIN_STEPS = 2
 
 MAX_MERGED_BLOCKS = 1000
-"""Comparing more blocks would take seconds. A family of locks is a single block, however large."""
+"""
+Blocks are not merged if there are more than this, as that would take seconds.
+
+A family of locks counts as a single block, however large it is.
+"""
 
 MAX_FULL_BLOCKS = 3
-"""So many findings fit a screen with their holder and code. More get a HOLDER column instead."""
+"""This many findings fit on a screen with their Holder and Code lines. More get a HOLDER column."""
 
 
 class _Content(Struct, frozen=True, kw_only=True):
@@ -76,15 +80,15 @@ class _Content(Struct, frozen=True, kw_only=True):
     """How many of the blocks keep their Fix line."""
     has_unknown_rows: bool = False
     has_unknown_note: bool = False
-    """The note on those rows, with their code, and their holders unless a column has them."""
+    """Whether to show the note on the rows of unknown kind, with their Code and Holder lines."""
     notes: int = 0
-    """How many of the notes that may give way."""
+    """How many of the non-essential notes to show."""
     unjudged_keys: int = 0
-    """The length of the list of these keys. With 0, a note names them."""
+    """How many unclassified keys to list. With 0, a note names them instead."""
     has_changes: bool = False
     has_map: bool = False
     is_tight: bool = True
-    """Without blank lines above blocks, and with brief Code lines."""
+    """Whether to omit the blank lines between blocks, and use short Code lines."""
 
 
 def fit_on_one_screen(report: Report, width: int, height: int) -> list[RenderableType]:
@@ -101,7 +105,12 @@ def fit_on_one_screen(report: Report, width: int, height: int) -> list[Renderabl
 
 
 class _Screen:
-    """A report's parts, each built once: with 10,000 findings, one takes 0.1s (`make bench`)."""
+    """
+    Lays out one screen, trying out how much content fits.
+
+    Each part is built once and cached, because with 10,000 findings one part takes 0.1s to build
+    (`make bench`).
+    """
 
     def __init__(self, report: Report, width: int, lines: int, *, has_holder_column: bool) -> None:
         self._report, self._width, self._lines = report, width, lines
@@ -125,7 +134,7 @@ class _Screen:
         self._content = self._choose_least_content()
 
     def _select_code_blocks(self) -> list[Block]:
-        """Return the worst block for each answer of --source, those that name a line first."""
+        """Return the worst block for each distinct --source result, those with a line first."""
         first_by_answer: dict[object, Block] = {}
         for block in self._blocks[:MAX_MERGED_BLOCKS]:
             if block.finding.lock and (answer := find_code_answer(block.finding)):
@@ -139,7 +148,8 @@ class _Screen:
         largest = max(on_locks, key=lambda block: len(block.alike), default=None)
         on_locks = [*self._with_code, *on_locks][: self._lines]
         essential = self._rowless[:MIN_ROWLESS_BLOCKS]
-        # No row answers --source, or --local without a HOLDER column. That outranks the last rows.
+        # The table cannot show the results of --source, or of --local without a HOLDER column. So
+        # always show the first block in those cases, even at the cost of the last rows.
         is_asked = has_searched(self._report) and not self._has_holder_column
         if on_locks and (not self._flagged[1:] or is_asked or on_locks[0].code):
             essential.append(on_locks.pop(0))
@@ -152,7 +162,7 @@ class _Screen:
 
     @property
     def hides_holder(self) -> bool:
-        """Whether a holder that was found is only in a part that did not fit."""
+        """Whether a holder that was found is missing from the screen, as its part did not fit."""
         if self._has_holder_column:
             return False
         omitted = (block.finding.lock for block in self._by_importance[self._content.blocks :])
@@ -186,7 +196,8 @@ class _Screen:
         return unjudged_parts(self._report, max_keys, in_table)
 
     def _choose_least_content(self) -> _Content:
-        # A lock that keeps waiters out, and is not known to be healthy, needs attention too.
+        # A lock that has waiters and is not known to be healthy also needs attention, even without
+        # a finding.
         wanted = sum(row.tone is Tone.NEUTRAL and row.facts.is_wanted for row in self._other_rows)
         has_last_step = sum(bool(step.command) for step in self._steps) <= MIN_STEPS
         has_last_step = has_last_step or self._steps[-1].is_revoke or not self._flagged[1:]
@@ -202,7 +213,7 @@ class _Screen:
 
     def fill(self) -> list[RenderableType]:
         """Add each part that fits, and return the screen."""
-        if not self._has_holder_column:  # otherwise the rows are an answer too
+        if not self._has_holder_column:  # with that column, the rows take priority
             further = self._with_code[1:MAX_FULL_BLOCKS]
             self._add_most("blocks", sum(names_line(block.finding) for block in further))
         if self._add(finding_rows=len(self._flagged)):
@@ -219,7 +230,7 @@ class _Screen:
         return list(self._render(self._content))
 
     def _add_worst_rows(self) -> None:
-        """Fill the screen with rows. Each attempt goes through all findings, so start close."""
+        """Fill the screen with rows. Each attempt is expensive, so start from an estimate."""
         with_steps = replace(self._content, steps=len(self._steps))
         spare_lines = self._lines - count_screen_lines(self._render(with_steps), self._width)
         most = min(MIN_ROWS + spare_lines, len(self._flagged))
@@ -228,7 +239,7 @@ class _Screen:
                 return
 
     def _add_lesser_parts(self) -> None:
-        """Add what gives way to the findings: notes, blank lines, healthy rows and the map."""
+        """Add the lower-priority parts: notes, blank lines, healthy rows and the map."""
         note_count = len(self._select_remarks(self._content))
         has_all_notes = self._add_most("notes", note_count)
         self._add(has_changes=True)
@@ -238,15 +249,16 @@ class _Screen:
         if self._report.unjudged_keys and not self._add(unjudged_keys=MAX_KEYS):
             self._add(unjudged_keys=MAX_KEYS // 2)
         if self._report.instances and self._add(has_map=True):
-            return  # it shows the healthy locks
-        if self._flagged[1:]:  # some of the healthy rows would say less than their count
+            return  # the map already covers the healthy locks
+        if self._flagged[1:]:  # show all healthy rows or none: a count is clearer than a few
             self._add(other_rows=len(self._other_rows))
         else:
             self._add_most("other_rows", len(self._other_rows))
 
     def _add_most(self, part: str, total: int) -> bool:
         """Show as many of a part's items as fit, and return whether all do."""
-        # All may fit where fewer do not, since no line then has to count the rest.
+        # Try all items first. They may fit even if fewer would not, because no "and N more" line is
+        # needed then.
         if self._add(**{part: total}):
             return True
         fitting, too_many = getattr(self._content, part), min(total, self._lines)
@@ -259,7 +271,7 @@ class _Screen:
         return False
 
     def _add(self, **parts: int) -> bool:
-        """Change the content if the screen then fits, and return whether it has those parts."""
+        """Apply a change to the content if the screen still fits, and return whether it does."""
         content = replace(self._content, **parts)
         if content == self._content:
             return True
@@ -316,7 +328,8 @@ class _Screen:
         )
         rowless = (block.finding for block in self._rowless if id(block) not in chosen)
         unnamed.update((finding_status(found), found.verdict.severity) for found in rowless)
-        # A row is enough for a plain block, unless no line at all would give the severity.
+        # Omitted blocks that only repeat their rows need no line of their own, unless the screen
+        # would then not show the worst severity anywhere.
         has_severity = (
             shown and shown[0].finding.verdict.severity is self._report.findings[0].severity
         )

@@ -36,7 +36,7 @@ SHORT_SPARKLINE = 7
 SHORT_LEASE_DIGITS = 6
 HOLDER_WIDTH = 28
 FOLDED_NAME_WIDTH = 20
-"""The widest LOCK column that leaves room for give-ups on 80 columns."""
+"""The widest LOCK column that still leaves room for "N+ gave up" on an 80-column terminal."""
 
 _LAYOUTS = (
     ("LEASE", "TTL", "TTL HISTORY", "RESETS", "RELEASES"),
@@ -51,13 +51,15 @@ _LAYOUTS = (
 _SNAPSHOT_LAYOUTS = (("LEASE", "TTL"), ("LEASE",))
 
 _HOLDER_LAYOUTS = (("LEASE", "TTL", "TTL HISTORY"), ("TTL", "HISTORY"), ("HISTORY",))
-"""The same for a table whose HOLDER column answers --local."""
+"""The layouts for a table with a HOLDER column (--local), from the widest to the narrowest."""
 
 _PLACED = {"LOCK", "STATUS", "HELD", "WAITERS"}.union(*_LAYOUTS)
-"""The columns that have a fixed place. Any other, such as HOLDER, follows if there is room."""
+"""The columns with a fixed position. Any other, such as HOLDER, is appended if there is room."""
 
 _RESERVED_WIDTHS = {"STATUS": 8, "LEASE": 16, "TTL": 6, "HELD": 4, "WAITERS": 14}
-"""Room for the usual cells, so that no column moves when a status or a number changes."""
+"""
+Minimum widths for typical cells, so that columns do not shift when a status or number changes.
+"""
 
 
 class Column(NamedTuple):
@@ -89,7 +91,7 @@ class PlainTable(Struct, frozen=True):
         return [Text.assemble(*line) for line in self._layout_rows(width, encoding)]
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
-        # Segments skip rich's wrapping, which would take minutes for 100,000 rows.
+        # Yield raw segments to bypass rich's wrapping, which would take minutes for 100,000 rows.
         for line in self._layout_rows(options.max_width, options.encoding):
             if console.color_system:
                 yield from (Segment(text, Style.parse(style or "none")) for text, style in line)
@@ -127,13 +129,14 @@ class PlainTable(Struct, frozen=True):
 
 class NamedTable(PlainTable, frozen=True):
     """
-    A table with the columns LOCK and LEASE, which cuts a name last.
+    A table with LOCK and LEASE columns that shortens lock names only as a last resort.
 
-    First it drops the directory that all rows share, and then it shortens the lease IDs.
+    To make room, it first moves the directory that all names share into a caption, and then
+    shortens the lease IDs.
     """
 
     directories: Sequence[str] = ()
-    """The shared directories that may be named above the table instead, the shortest first."""
+    """The shared directories that may be moved to a caption above the table, shortest first."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
         directory, _ = self._compact(options.max_width, options.encoding)
@@ -143,10 +146,10 @@ class NamedTable(PlainTable, frozen=True):
 
     @abstractmethod
     def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
-        """Return whether the names fit whole beside the columns that must stay."""
+        """Return whether the names fit unshortened, together with the required columns."""
 
     def _compact(self, width: int, encoding: str) -> tuple[str, dict[str, Column]]:
-        """Return the directory to drop, and the columns without it, for whole names if possible."""
+        """Make room for the full names. Return the directory for the caption, and the columns."""
         columns = {column.title: _encode_column(column, encoding) for column in self.columns}
         names, leases = columns["LOCK"], columns["LEASE"]
         directories = self.directories or [""]
@@ -177,12 +180,13 @@ class LockTable(NamedTable, frozen=True):
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
         _, columns = self._compact(width, encoding)
         layout, shown = self._choose_layout(columns, width)
-        # Next, the names are shortened. Only a very narrow terminal loses more columns.
+        # If the table is still too wide, the names will be shortened. Drop more columns only if
+        # even that is not enough.
         elidable = max(0, shown[0].width - MIN_NAME_WIDTH)
         for title in (*reversed(layout), "HELD"):
             if total_width(shown) - elidable > width:
                 shown = [column for column in shown if column.title != title]
-        # These come last, so that they move nothing when they appear.
+        # Append optional columns at the end, so that the others do not shift when they appear.
         for title, column in columns.items():
             if title not in _PLACED and total_width([*shown, column]) <= width:
                 shown.append(column)
@@ -204,7 +208,8 @@ class LockTable(NamedTable, frozen=True):
         )
         layout, columns = next(fitting, self.layouts[-1]), dict(columns)
         for title in ("WAITERS", "LOCK"):
-            # A long name, a long hold, or many give-ups.
+            # An unusually wide cell (a long name or hold, or many waiters that gave up) needs the
+            # room, so give up this column's reserved width.
             if total_width(_select(columns, layout)) > width:
                 columns[title] = columns[title]._replace(min_width=0)
         if total_width(_select(columns, layout)) > width:
@@ -213,7 +218,7 @@ class LockTable(NamedTable, frozen=True):
 
 
 class HolderTable(LockTable, frozen=True):
-    """The lock table with a HOLDER column. The lease goes first, then the programs' names."""
+    """The lock table with a HOLDER column. To fit, it drops LEASE, then cuts the program names."""
 
     rows: Sequence[LockRow] = ()
 
@@ -238,21 +243,22 @@ def _select(columns: Mapping[str, Column], layout: Sequence[str]) -> list[Column
 
 
 def _fits_with_usual_cells(columns: Sequence[Column], width: int) -> bool:
-    """Return whether the names fit beside the room that the other columns reserve."""
+    """Return whether the names fit if the other columns take only their reserved widths."""
     names, *others = columns
     return total_width([names, *(column._replace(cells=()) for column in others)]) <= width
 
 
 def _shorten_lease(cell: str) -> str:
-    """Keep the last digits of a lease ID. etcd counts up, so those differ."""
+    """Keep only the last digits of a lease ID. etcd assigns IDs sequentially, so those differ."""
     return cell if len(cell) <= SHORT_LEASE_DIGITS + 1 else f"…{cell[-SHORT_LEASE_DIGITS:]}"
 
 
 def list_shared_directories(names: Sequence[str]) -> list[str]:
     """
-    Return the directories that all names share and that are worth dropping, the shortest first.
+    Return the directories that all names share and that could be moved to a caption.
 
-    The first leaves two segments of each name, because the last one alone is often just a number.
+    The shortest comes first. It leaves at least two segments of each name, because the last segment
+    alone is often just a number.
     """
     stems = [name.rstrip("/") for name in names]
     directory = common_start(stems).partition("*")[0].rpartition("/")[0]
@@ -298,10 +304,11 @@ def lock_table(
     ]
     if len({row.kind for row in rows}) > 1:
         columns.append(Column("KIND", [row.kind.value for row in rows]))
-    # The names in a row of several families go on after its stem.
+    # For a row of several families, use their common prefix plus "*", since its label is not a
+    # name.
     stems = [row.name if row.stem is None else f"{row.stem}*" for row in rows]
     directories = list_shared_directories(stems) if rows and may_have_caption else ()
-    if needs_holders:  # only a final report has this table, so no column needs to stay put
+    if needs_holders:  # used only for a final report, so the columns need no reserved widths
         layouts = (*_SNAPSHOT_LAYOUTS[:1], ("TTL",), ()) if is_snapshot else _HOLDER_LAYOUTS
         return HolderTable(columns, layouts=layouts, directories=directories, rows=rows)
     reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})

@@ -18,10 +18,10 @@ from lockdoctor.core.report.blocking_tree import BlockedLock
 from lockdoctor.core.report.report import Report
 
 MAX_DRAWN_SESSIONS = 8
-"""The most sessions drawn for a deadlock; JSON has all sessions of a short cycle."""
+"""The maximum number of sessions to draw for a deadlock. JSON has the whole ring."""
 
 MAX_TREE_ROWS = 30
-"""The most locks drawn in the tree of blocked locks."""
+"""The maximum number of locks to draw in the tree of blocked locks."""
 
 MAX_TREE_DEPTH = 8
 """The deepest level of the tree that is still indented further."""
