@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import codecs
 import contextlib
 import os
 import subprocess
@@ -50,7 +51,9 @@ def somebody_else() -> Iterator[Path]:
         if os.geteuid():
             yield Path(directory)
             return
-        load_queries()  # Load the queries first: `nobody` may be unable to read the source tree.
+        # Load these first: `nobody` may be unable to read the source tree, or Python's library.
+        load_queries()
+        codecs.lookup("ascii")
         os.chown(directory, NOBODY, -1)
         os.seteuid(NOBODY)
         try:
