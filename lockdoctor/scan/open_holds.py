@@ -38,7 +38,7 @@ def find_hold_limits(collector: Collector, policy: Policy) -> Iterator[tuple[Loc
                 continue
             # The hold counts from when a run first saw it, unless its TTL shows that it is older.
             seen_at = find_aging_since(lock, collector.prior_runs, reader.first.answered_at)
-            limit_at = min(seen_at, collector.date_by_ttl(lock)) + limit_s
+            limit_at = min(seen_at, collector.infer_start_from_ttl(lock)) + limit_s
             if limit_at <= collector.sampler.window_ends_at:
                 yield lock, limit_at
 
@@ -61,12 +61,12 @@ class OpenHolds:
         self._limits = self._find_live_limits(rewrites)
         self._suspects = self._find_suspect_leases() if request.full_window else []
         self._missed = next(self._find_missed_holders(), None)
-        min_stood_s = compute_min_stood_s(request.window_s, request.policy)
+        min_wait_s = compute_min_stood_s(request.window_s, request.policy)
         # An unattended `revoke` never acts on a deadlock between clients that retry, so it does not
         # need to wait for proof of one.
         with_retries = request.awaits_stuck_holds
         self._waits = PendingWaits(
-            collector.readers, collector.prior_runs, min_stood_s, with_retries=with_retries
+            collector.readers, collector.prior_runs, min_wait_s, with_retries=with_retries
         )
 
     def build_outlook(self, now: float) -> Outlook:
@@ -88,7 +88,7 @@ class OpenHolds:
             readers=self._collector.readers,
             has_suspect=not all(map(has_lost_keys, self._suspects)),
             limit_at=max(limits, default=0.0),
-            stood_at=min(self._waits.find_decided_at(), window_ends_at),
+            deadlock_at=min(self._waits.find_decided_at(), window_ends_at),
             missed=self._missed,
             rewrites=rewrites,
         )

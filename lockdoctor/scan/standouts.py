@@ -26,7 +26,7 @@ from lockdoctor.scan.collector import Collector
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 from lockdoctor.scan.request import ScanRequest
 
-TURN_BEGUN_WITHIN_S = (MAX_BRIEF_TURN_S, 8.0)
+ACQUIRE_DEADLINES_S = (MAX_BRIEF_TURN_S, 8.0)
 """
 The deadlines, in seconds into the scan, for a similar key's first and second acquisition.
 
@@ -37,15 +37,15 @@ MAX_FOLLOWED_KEYS = 100
 """The maximum number of long-held keys of unknown kind to sample for a keepalive, oldest first."""
 
 
-class Standouts:
+class LongHolds:
     """The holds in a prefix's first read that may turn out much longer than the usual holds."""
 
     def __init__(self, collector: Collector, reader: PrefixReader, request: ScanRequest) -> None:
         self._collector = collector
         self._reader = reader
         self._request = request
-        self._turns_due = 0
-        """How many of the deadlines in TURN_BEGUN_WITHIN_S have passed."""
+        self._deadlines_passed = 0
+        """How many of the deadlines in ACQUIRE_DEADLINES_S have passed."""
         self._compared: list[Lock] = []
         """The holds for which the scan is waiting to see short holds of similar keys."""
         self._aging: list[tuple[float, Lock]] = []
@@ -56,9 +56,13 @@ class Standouts:
 
     def find_decided_at(self, now: float) -> float:
         """Return the time until which the scan must continue for these holds; 0 if it can stop."""
-        if self._compared and self._turns_due < len(TURN_BEGUN_WITHIN_S) and now >= self._next_at:
-            self._turns_due += 1
-            self._compared = self._select_with_busy_peers()
+        if (
+            self._compared
+            and self._deadlines_passed < len(ACQUIRE_DEADLINES_S)
+            and now >= self._next_at
+        ):
+            self._deadlines_passed += 1
+            self._compared = self._select_with_busy_similar_keys()
             self._collector.leases.chart_more(self._compared)
         while self._compared and not self._reader.still_has(self._compared[-1].keys[0]):
             self._compared.pop()
@@ -70,7 +74,7 @@ class Standouts:
     @property
     def _next_at(self) -> float:
         """The next deadline for similar keys or, after the last, when the holds are old enough."""
-        after_s = (*TURN_BEGUN_WITHIN_S, STANDS_OUT_AFTER_S)[self._turns_due]
+        after_s = (*ACQUIRE_DEADLINES_S, STANDS_OUT_AFTER_S)[self._deadlines_passed]
         return self._reader.first.answered_at + after_s
 
     def _is_candidate(self, lock: Lock) -> bool:
@@ -85,14 +89,14 @@ class Standouts:
         """Register a hold to wait for: until it is old enough, for a comparison, or for both."""
         prior_runs, first = self._collector.prior_runs, self._reader.first
         holder = lock.keys[0]
-        dated_at = self._collector.date_by_ttl(lock)
-        is_old = first.asked_at - dated_at > SUSPECT_AFTER_S  # suspect by its age alone
+        ttl_start_at = self._collector.infer_start_from_ttl(lock)
+        is_old = first.asked_at - ttl_start_at > SUSPECT_AFTER_S  # suspect by its age alone
         if is_old or holder.lease_id in prior_runs.follow_up.exited:
             return
         record = prior_runs.records.get(lock.id)
         held_since = prior_runs.held_since(holder, first.answered_at)
         if lock.waiters or (record and record.has_brief_turn):
-            self._aging.append((min(held_since, dated_at) + STANDS_OUT_AFTER_S, lock))
+            self._aging.append((min(held_since, ttl_start_at) + STANDS_OUT_AFTER_S, lock))
         # If a recent run saw this hold, it already stored the short holds of similar keys. Do not
         # make the user wait for them again.
         was_watched = self._collector.history.is_follow_up and any(
@@ -114,7 +118,7 @@ class Standouts:
         first = self._reader.first
         return first.revision != 1 + first.dropped_count + sum(key.version for key in first.keys)
 
-    def _select_with_busy_peers(self) -> list[Lock]:
+    def _select_with_busy_similar_keys(self) -> list[Lock]:
         """Return the holds whose similar keys are acquired often enough to be worth waiting for."""
         reader, recipes = self._reader, self._request.policy.recipes
         written = (event.key for event in reader.events if isinstance(event, KeyPut))
@@ -122,7 +126,9 @@ class Standouts:
             recipes.match_key(key)[1] for key in written if key.version == 1 and key.has_lease
         )
         once: Counter[bytes] = Counter(map(peer_prefix_of, begun))
-        regular = Counter(peer_prefix_of(name) for name in begun if begun[name] >= self._turns_due)
+        regular = Counter(
+            peer_prefix_of(name) for name in begun if begun[name] >= self._deadlines_passed
+        )
         staying = [lock for lock in self._compared if reader.still_has(lock.keys[0])]
         steady = Counter(peer_prefix_of(lock.name) for lock in staying)
 
@@ -137,7 +143,7 @@ class Standouts:
         return list(filter(is_on_course, staying))
 
 
-def find_unknown_standouts(collector: Collector, now: float) -> list[LockKey]:
+def find_long_held_keys(collector: Collector, now: float) -> list[LockKey]:
     """Return the keys of unknown kind whose hold is much longer than the usual short holds."""
     locks = (lock for reader in collector.readers for lock in reader.locks)
     if not any(lock.holder and may_be_unnamed_lock(lock, lock.holder) for lock in locks):

@@ -34,7 +34,7 @@ class Outlook(Struct, frozen=True, kw_only=True):
     """Whether a lock without a limit is still held. Only set with an explicit --window."""
     limit_at: float = 0.0
     """When the last live holder reaches its limit; 0 if none does within the window."""
-    stood_at: float = 0.0
+    deadlock_at: float = 0.0
     """When the holders that wait for other locks will have waited long enough; 0 if none waits."""
     missed: tuple[PrefixReader, LockKey] | None = None
     """A single-key hold whose lease ended before its first sample, and the reader of its prefix."""
@@ -49,7 +49,7 @@ class Outlook(Struct, frozen=True, kw_only=True):
     @property
     def expected_end_at(self) -> float:
         """The expected end of the wait, assuming that no key changes."""
-        return self.window_ends_at if self.has_suspect else max(self.limit_at, self.stood_at)
+        return self.window_ends_at if self.has_suspect else max(self.limit_at, self.deadlock_at)
 
 
 def expect_release(outlook: Outlook) -> str | None:
@@ -65,7 +65,7 @@ def expect_limit(outlook: Outlook) -> str | None:
 
 def expect_deadlock(outlook: Outlook) -> str | None:
     """Wait until a cycle of waiting holders has lasted long enough to be a deadlock."""
-    is_ahead = outlook.now < outlook.stood_at + ROUND_TRIP_S
+    is_ahead = outlook.now < outlook.deadlock_at + ROUND_TRIP_S
     return "a holder is waiting for another lock" if is_ahead else None
 
 

@@ -42,7 +42,7 @@ from lockdoctor.output.messages.findings import (
     finding_headline,
     finding_status,
     finding_text,
-    is_told_by_row,
+    is_shown_in_row,
     join_names,
     list_caveats,
     list_look_alikes,
@@ -58,7 +58,7 @@ from lockdoctor.output.messages.holder import (
     has_searched,
     holder_lines,
     is_holder_known,
-    keeper_lines,
+    keepalive_process_lines,
 )
 from lockdoctor.output.messages.steps import Situation, Step, classify_finding, finding_steps
 from lockdoctor.output.status import lock_status, main_verdict
@@ -114,7 +114,7 @@ class Block(Struct, frozen=True, dict=True):
         return finding_steps(self.finding, self.report)
 
     @property
-    def states_doubt(self) -> bool:
+    def needs_hedge(self) -> bool:
         """
         Whether to add that the holder may be a long job or a leader.
 
@@ -136,7 +136,7 @@ class Block(Struct, frozen=True, dict=True):
         That requires a report with several flagged locks, and a block with nothing particular to
         say, such as a caveat or a second finding.
         """
-        if not (len(self.report.flagged_locks) > 1 and is_told_by_row(self.finding)):
+        if not (len(self.report.flagged_locks) > 1 and is_shown_in_row(self.finding)):
             return False
         if self.is_one_session and self.alike:
             return False
@@ -161,29 +161,29 @@ class Block(Struct, frozen=True, dict=True):
         return lock.turns.sentence() if lock and lock.turns and lock.stands_out else ""
 
     @cached_property
-    def doubted_locks(self) -> list[LockReport]:
+    def possibly_healthy_locks(self) -> list[LockReport]:
         """
         The block's locks that may be healthy after all, such as long jobs or leaders.
 
         Empty if a Code line or the comparison with short holds already gives better evidence.
         """
-        if self.contrast or not self.states_doubt:
+        if self.contrast or not self.needs_hedge:
             return []
         # The locks of one session can be in different situations, so check each. In any other
         # block, the first lock is representative.
         if self.is_one_session:
-            doubted = [
+            hedged = [
                 one for one in self.findings if classify_finding(one) is Situation.POSSIBLE_LEAK
             ]
         else:
-            doubted = (
+            hedged = (
                 self.findings if classify_finding(self.finding) is Situation.POSSIBLE_LEAK else []
             )
-        return [finding.lock for finding in doubted if finding.lock]
+        return [finding.lock for finding in hedged if finding.lock]
 
     @cached_property
     def _look_alikes(self) -> str:
-        return list_look_alikes(self.doubted_locks)
+        return list_look_alikes(self.possibly_healthy_locks)
 
     @property
     def _caveats(self) -> list[str]:
@@ -216,12 +216,12 @@ class Block(Struct, frozen=True, dict=True):
             texts.append(f"the same session holds {names}." if self.is_one_session else f"{names}.")
         return [HolderLine("Also", text) for text in texts]
 
-    def describe(self, *, is_brief: bool = False, with_doubt: bool = True) -> str:
+    def describe(self, *, is_brief: bool = False, with_hedge: bool = True) -> str:
         """Say what is wrong. A deadlock adds a line for each of its sessions."""
         verdict, lock = underlying_leak(self.finding)
-        if not (is_brief and lock and is_told_by_row(self.finding)):
-            with_doubt = with_doubt and self.states_doubt
-            text = finding_text(self.finding, self.report, with_doubt=with_doubt)
+        if not (is_brief and lock and is_shown_in_row(self.finding)):
+            with_hedge = with_hedge and self.needs_hedge
+            text = finding_text(self.finding, self.report, with_hedge=with_hedge)
             return "\n".join([text, *cycle_lines(self.finding.verdict)])
         subject, pronoun = f"{brief_title(lock)} is", "It"
         if self.is_plain and self.alike:
@@ -232,7 +232,7 @@ class Block(Struct, frozen=True, dict=True):
         sentences = [f"{subject} {state}."]
         if self.contrast:
             sentences.append(self.contrast.replace("It", pronoun))
-        if with_doubt and self._look_alikes:
+        if with_hedge and self._look_alikes:
             sentences.append(f"{pronoun} may be {self._look_alikes}.")
         return " ".join([*sentences, *self._caveats])
 
@@ -258,7 +258,7 @@ def merge_plain_blocks(blocks: Sequence[Block]) -> list[Block]:
         if lock and block.is_plain:
             state = block.finding.verdict.severity, describe_state(verdict, lock, block.report)
             lines = *block.brief_holder, *block.brief_code
-            key = state, lines, block.contrast, bool(block.doubted_locks)
+            key = state, lines, block.contrast, bool(block.possibly_healthy_locks)
         groups[key].append(block)
     merged = []
     for first, *others in groups.values():
@@ -290,7 +290,7 @@ def fold_blocks(report: Report) -> list[Block]:
             # agree on the code, and on whether their holder was found.
             is_found = has_searched(report) and find_holding_client(lock, report) is not None
             cause = is_found, find_code_answer(findings[0])
-            key = family_pattern(lock.lock.name), state, facts, cause, is_told_by_row(findings[0])
+            key = family_pattern(lock.lock.name), state, facts, cause, is_shown_in_row(findings[0])
         groups[key].append(findings)
     blocks = []
     for sessions in groups.values():
@@ -361,5 +361,5 @@ def source_lines(report: Report) -> list[HolderLine]:
     if not any(verdict.is_finding for verdict in report.session_verdicts):
         keyless = [session.trace.lease_id for session in report.sessions]
         is_only = len(keyless) == 1 and not report.lock_groups  # as with `show LEASE`
-        lines = keeper_lines(report, keyless, is_leak=is_only)
+        lines = keepalive_process_lines(report, keyless, is_leak=is_only)
     return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]

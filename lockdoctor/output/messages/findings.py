@@ -57,7 +57,7 @@ from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.reasons import (
-    describe_immortal_lease,
+    describe_kept_alive_lease,
     describe_limit,
     explain_blocking,
     explain_countdown,
@@ -128,7 +128,7 @@ def find_leaking_lease(finding: Finding) -> LeaseId | None:
     return verdict.leases[0] if is_leak and verdict.leases else None
 
 
-def is_told_by_row(finding: Finding) -> bool:
+def is_shown_in_row(finding: Finding) -> bool:
     """Return whether the table row already shows all of a finding's numbers (age and waiters)."""
     verdict, lock = underlying_leak(finding)
     if lock is None or verdict.kind not in LOCK_LEAKS:
@@ -164,11 +164,11 @@ def list_look_alikes(locks: Sequence[LockReport]) -> str:
     return " or ".join(guess for guess, applies in guesses.items() if applies)
 
 
-def finding_text(finding: Finding, report: Report, *, with_doubt: bool = True) -> str:
+def finding_text(finding: Finding, report: Report, *, with_hedge: bool = True) -> str:
     """Describe a finding in one paragraph: its headline, followed by its context."""
     sentences = [
-        finding_headline(finding, report, is_hedged=with_doubt),
-        *finding_context(finding, report, with_doubt=with_doubt),
+        finding_headline(finding, report, is_hedged=with_hedge),
+        *finding_context(finding, report, with_hedge=with_hedge),
     ]
     if _is_untied_session_leak(finding.verdict, report):
         prefixes = [brief_name(prefix) for prefix in report.prefixes if prefix.strip(b"/")]
@@ -236,7 +236,7 @@ def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = Fals
         released = "was never released"
         if _has_previous_holds(lock):
             released = f"has not been released for {lower_bound(lock.held_s)}"
-        alive = "" if lock.slow_expiry else f", and {describe_immortal_lease(lock, report)}"
+        alive = "" if lock.slow_expiry else f", and {describe_kept_alive_lease(lock, report)}"
         return f"{brief_title(lock)} {released}{alive}."
     return f"{build_headline(finding, report)}."
 
@@ -247,12 +247,12 @@ def _find_leading_countdown(verdict: Verdict, lock: LockReport) -> NotRenewed | 
     return lock.missing_keepalive if is_only and isinstance(verdict.reason, LongTtl) else None
 
 
-def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True) -> Iterator[str]:
+def finding_context(finding: Finding, report: Report, *, with_hedge: bool = True) -> Iterator[str]:
     """
     Yield the sentences after a finding's headline: likely causes, impact and caveats.
 
     Args:
-        with_doubt: Say that a suspect may be a long job or a leader.
+        with_hedge: Say that a suspect may be a long job or a leader.
     """
     # For a blocked queue, describe the suspected leak behind it, if there is one.
     verdict, lock = finding = underlying_leak(finding)
@@ -263,7 +263,7 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
     blocking = [_as_sentence(explain_blocking(lock))] if lock.is_blocking else []
     match verdict.reason:
         case WaitCycle(ring):  # the headline already gives the cause
-            if with_doubt and ring[1:]:  # a self-deadlock has no harmless explanation
+            if with_hedge and ring[1:]:  # a self-deadlock has no harmless explanation
                 yield MAY_BE_NO_DEADLOCK
             return
         case NotRenewed():
@@ -272,7 +272,7 @@ def finding_context(finding: Finding, report: Report, *, with_doubt: bool = True
             if _find_leading_countdown(verdict, lock):
                 yield from (*blocking, _as_sentence(long_ttl.clause()))
         case _:
-            yield from _describe_impact(finding, lock, report, with_doubt=with_doubt)
+            yield from _describe_impact(finding, lock, report, with_hedge=with_hedge)
     yield from list_caveats(verdict, lock)
 
 
@@ -306,7 +306,7 @@ def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:
 
 
 def _describe_impact(
-    finding: Finding, lock: LockReport, report: Report, *, with_doubt: bool
+    finding: Finding, lock: LockReport, report: Report, *, with_hedge: bool
 ) -> Iterator[str]:
     """Yield the possible causes of an ambiguous finding, or else how many waiters it blocks."""
     verdict = finding.verdict
@@ -315,7 +315,7 @@ def _describe_impact(
     is_ambiguous = verdict.kind is VerdictKind.SUSPECTED_LEAK and not is_outlier
     # If the holder is itself waiting for another lock, that is the likelier cause, and
     # `list_caveats` reports it.
-    if is_ambiguous and with_doubt and not first_evidence([verdict], HolderWaits):
+    if is_ambiguous and with_hedge and not first_evidence([verdict], HolderWaits):
         yield from _describe_possible_causes(verdict, lock, report)
     elif (
         not is_ambiguous
@@ -326,7 +326,7 @@ def _describe_impact(
         yield f"It blocks {count(finding.blocked_waiters, 'waiter')}{gave_up}."
     elif verdict.kind in LOCK_LEAKS and not is_ambiguous and lock.gave_up_count:
         yield f"At least {count(lock.gave_up_count, 'waiter')} gave up."
-    may_be_leader = with_doubt and lock.may_be_leader and not lock.has_own_proof
+    may_be_leader = with_hedge and lock.may_be_leader and not lock.has_own_proof
     if verdict.kind is VerdictKind.LEAKED_LOCK and may_be_leader:
         yield "It may be a leader: no regular releases were seen."
 
@@ -371,7 +371,7 @@ def _describe_possible_causes(verdict: Verdict, lock: LockReport, report: Report
             yield "It may be a long job."
     elif lock.has_own_proof or lock.is_presumed_leader:
         if is_blocking:
-            yield _as_sentence(describe_immortal_lease(lock, report, with_resets=False))
+            yield _as_sentence(describe_kept_alive_lease(lock, report, with_resets=False))
     elif is_blocking:
         others = "a long job or a leader" if lock.may_be_leader else "or a long job"
         yield _as_sentence(f"{describe_keepalive(lock, report)}: an orphaned lease, {others}")

@@ -63,7 +63,9 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
     """
     verdict, lock = finding
     if lock is None:
-        found = keeper_lines(report, verdict.leases, is_leak=True) or _count_lines(finding)
+        found = keepalive_process_lines(report, verdict.leases, is_leak=True) or _count_lines(
+            finding
+        )
         return found or [*_address_lines(finding)] or [*_not_found_lines(report, verdict.leases)]
     key = lock.lock.holder
     # After a lost lock, the current holder is not the one that the finding is about.
@@ -159,7 +161,9 @@ def is_holder_known(finding: Finding, report: Report) -> bool:
     if any(_address_lines(finding)):
         return True
     if lock is None:
-        return bool(keeper_lines(report, verdict.leases, is_leak=True) or _count_lines(finding))
+        return bool(
+            keepalive_process_lines(report, verdict.leases, is_leak=True) or _count_lines(finding)
+        )
     lease_id = lock.lock.holder.lease_id if lock.lock.holder else NO_LEASE
     return lease_id in report.seen_holders or name_lease_holder(report, lease_id) is not None
 
@@ -215,7 +219,9 @@ def describe_source_gaps(report: Report) -> list[str]:
     ]
 
 
-def keeper_lines(report: Report, leases: Collection[LeaseId], *, is_leak: bool) -> list[HolderLine]:
+def keepalive_process_lines(
+    report: Report, leases: Collection[LeaseId], *, is_leak: bool
+) -> list[HolderLine]:
     """
     Name the processes that keep several of these leases alive, sorted by how many they keep.
 

@@ -23,7 +23,7 @@ from lockdoctor.output.messages.findings import (
     finding_status,
     underlying_leak,
 )
-from lockdoctor.output.messages.holder import is_holder_known, keeper_lines
+from lockdoctor.output.messages.holder import is_holder_known, keepalive_process_lines
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.resolved import list_unused_locks
 from lockdoctor.output.messages.steps import (
@@ -84,7 +84,9 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
         if blocks:
             steps += blocks[0].steps
         keyless = [session.trace.lease_id for session in report.sessions]
-        if are_keyless_leases_growing(report) and not keeper_lines(report, keyless, is_leak=False):
+        if are_keyless_leases_growing(report) and not keepalive_process_lines(
+            report, keyless, is_leak=False
+        ):
             steps += filter(None, [find_process(None, report)])
     return [*line_steps(unflagged_lines(report)), *steps[:MAX_STEPS]]
 

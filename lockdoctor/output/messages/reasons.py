@@ -52,7 +52,7 @@ from lockdoctor.output.messages.run_notes import describe_keepalive, is_keepaliv
 from lockdoctor.output.messages.undetermined import REASON_TEXTS
 from lockdoctor.output.ttl_history import ttl_history
 
-MIN_TELLING_S = 3.0
+MIN_WATCHED_S = 3.0
 """A run shorter than this sees too few waiters give up, so it quotes the known total instead."""
 
 PROGRESS_HINT = "To check that a leader is also working, set `progress` in lockdoctor.toml."
@@ -163,7 +163,7 @@ def _explain_leak(verdict: Verdict, lock: LockReport, report: Report) -> str:
         return f"held for {held}, after {holds} of {longest} at most"
     if verdict.has_blocked:
         return explain_blocking(lock)
-    alive = "" if lock.slow_expiry else f", and {describe_immortal_lease(lock, report)}"
+    alive = "" if lock.slow_expiry else f", and {describe_kept_alive_lease(lock, report)}"
     return f"no release seen for {held}{alive}"
 
 
@@ -197,7 +197,7 @@ def _explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
     return f"{alive}. {PROGRESS_HINT}".removesuffix(".") if is_leader else alive
 
 
-def describe_immortal_lease(lock: LockReport, report: Report, *, with_resets: bool = True) -> str:
+def describe_kept_alive_lease(lock: LockReport, report: Report, *, with_resets: bool = True) -> str:
     """Say that the lease is kept alive. Add "so it will not expire" if this run saw a keepalive."""
     text = _describe_keepalives(lock, report) if with_resets else describe_keepalive(lock, report)
     return text if is_keepalive_remembered(lock, report) else f"{text}, so it will not expire"
@@ -226,7 +226,7 @@ def explain_blocking(lock: LockReport) -> str:
         return f"one holder has kept waiters out for {lower_bound(kept_out.at_least_s)}{details}"
     # A follow-up run watches for only a moment, so the total from earlier runs is more informative
     # than its own count.
-    if activity.gave_up and (activity.watched_s >= MIN_TELLING_S or not lock.gave_up_earlier):
+    if activity.gave_up and (activity.watched_s >= MIN_WATCHED_S or not lock.gave_up_earlier):
         none_acquired = "" if activity.ends else " and none acquired it"
         if lock.gave_up_earlier:  # match the total in the table
             recent = f"{activity.gave_up:,} in the last {duration(activity.watched_s)}"

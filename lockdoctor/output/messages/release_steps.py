@@ -111,14 +111,14 @@ def _find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | 
     if len(families) != 1:
         return None
     prefix = max(families.pop().partition(b"*")[0], locks[0].prefix, key=len)
-    in_doubt = {
+    revocable = {
         lock.lock.id
         for lock in report.recognized_groups
-        if lock.lock.name.startswith(prefix) and _is_in_doubt(lock)
+        if lock.lock.name.startswith(prefix) and _may_be_revoked(lock)
     }
-    return prefix if in_doubt == {lock.lock.id for lock in locks} else None
+    return prefix if revocable == {lock.lock.id for lock in locks} else None
 
 
-def _is_in_doubt(lock: LockReport) -> bool:
+def _may_be_revoked(lock: LockReport) -> bool:
     """Return whether `revoke` would select a lock or prompt for it, as it does for any suspect."""
     return lock.has_finding or (lock.leak is not None and not lock.leak.accepted)

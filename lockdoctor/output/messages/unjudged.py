@@ -31,14 +31,16 @@ MAX_SENTENCE_NAME_CHARS = 70
 TITLE = "Not judged, since they may be locks or registrations:"
 
 
-class UnjudgedList(NamedTuple):
+class UnclassifiedList(NamedTuple):
     """The rows under `TITLE`, each a name with an age or a count, and at most one step."""
 
     rows: Sequence[tuple[str, str]]
     steps: Sequence[Step]
 
 
-def list_unjudged(report: Report, max_keys: int, in_table: Sequence[LockReport]) -> UnjudgedList:
+def list_unclassified(
+    report: Report, max_keys: int, in_table: Sequence[LockReport]
+) -> UnclassifiedList:
     """Name up to `max_keys` of the keys that have no row, and count the rest by directory."""
     named = _select_keys(report, max_keys, in_table)
     rows = [
@@ -49,17 +51,17 @@ def list_unjudged(report: Report, max_keys: int, in_table: Sequence[LockReport])
     for name, key_count in fold_directories(rest, max(1, max_keys // 2)):
         rows.append((name, count(key_count, "key")))
     if in_table:  # the keys in the table are likelier to be locks, and their note has the step
-        return UnjudgedList(rows, ())
+        return UnclassifiedList(rows, ())
     # Do not use a key as the example if this run saw it have short holds, since it cannot be the
     # stuck one.
     busy = {past.lock for past in report.unknown_turns}
     locks = (key.lock for key in chain(named, *report.unjudged_keys))
     example = pick_key_to_declare(lock for lock in locks if lock.id not in busy)
     steps = [unknown_key_step(example, report, "one" if rows[1:] else "it")] if example else []
-    return UnjudgedList(rows, steps)
+    return UnclassifiedList(rows, steps)
 
 
-def name_unjudged(report: Report, in_table: Sequence[LockReport]) -> str:
+def name_unclassified(report: Report, in_table: Sequence[LockReport]) -> str:
     """Name the unclassified keys in one sentence instead of a list; "" if all are in the table."""
     keys = _select_keys(report, MAX_KEYS, in_table)
     names = [brief_name(key.lock.name) for key in keys]

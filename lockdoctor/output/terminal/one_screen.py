@@ -39,7 +39,7 @@ from lockdoctor.output.messages.summary import (
 from lockdoctor.output.messages.unjudged import MAX_KEYS
 from lockdoctor.output.rows import MAX_ROWS, LockRow, WorstRows, insert_unknown_rows, lock_rows
 from lockdoctor.output.status import Tone, lock_status, main_verdict
-from lockdoctor.output.terminal.blocks import StepList, message_parts, unjudged_parts
+from lockdoctor.output.terminal.blocks import StepList, message_parts, unclassified_parts
 from lockdoctor.output.terminal.cluster_map import render_changes, render_map
 from lockdoctor.output.terminal.layout import count_screen_lines
 from lockdoctor.output.terminal.table import lock_table
@@ -130,7 +130,7 @@ class _Screen:
         self._with_code = self._select_code_blocks()
         self._essential, self._by_importance = self._rank_blocks()
         self._remarks = cache(self._list_remarks)
-        self._unjudged = cache(self._list_unjudged)
+        self._unclassified = cache(self._list_unclassified)
         self._content = self._choose_least_content()
 
     def _select_code_blocks(self) -> list[Block]:
@@ -178,7 +178,7 @@ class _Screen:
                 self._report,
                 unknown_rows=self._report.unknown_rows if has_rows else (),
                 with_unknown_note=has_note,
-                with_unjudged=not has_list,
+                with_unclassified=not has_list,
                 is_brief=bool(self._flagged[1:]),
                 has_holder_column=self._has_holder_column,
             )
@@ -191,9 +191,9 @@ class _Screen:
             has_list=bool(content.unjudged_keys),
         )
 
-    def _list_unjudged(self, max_keys: int, *, has_unknown_rows: bool) -> list[RenderableType]:
+    def _list_unclassified(self, max_keys: int, *, has_unknown_rows: bool) -> list[RenderableType]:
         in_table = self._report.unknown_rows if has_unknown_rows else ()
-        return unjudged_parts(self._report, max_keys, in_table)
+        return unclassified_parts(self._report, max_keys, in_table)
 
     def _choose_least_content(self) -> _Content:
         # A lock that has waiters and is not known to be healthy also needs attention, even without
@@ -312,7 +312,9 @@ class _Screen:
         if content.has_changes:
             yield from render_changes(report)
         yield StepList(self._steps[: content.steps])
-        yield from self._unjudged(content.unjudged_keys, has_unknown_rows=content.has_unknown_rows)
+        yield from self._unclassified(
+            content.unjudged_keys, has_unknown_rows=content.has_unknown_rows
+        )
 
     def _finding_messages(self, content: _Content, rows: Sequence[LockRow]) -> Iterator[Message]:
         """Yield the chosen blocks, worst first, and a line on the findings that are left out."""

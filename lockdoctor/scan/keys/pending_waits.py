@@ -23,13 +23,13 @@ class PendingWaits:
         self,
         readers: Sequence[PrefixReader],
         prior_runs: PriorRuns,
-        min_stood_s: float,
+        min_wait_s: float,
         *,
         with_retries: bool,
     ) -> None:
         self._readers = readers
         self._prior_runs = prior_runs
-        self._min_stood_s = min_stood_s
+        self._min_wait_s = min_wait_s
         self._links = list_links(lock for reader in readers for lock in reader.locks)
         self._read_at = max((reader.first.answered_at for reader in readers), default=0.0)
         self._retry_cycles = list(self._find_retry_cycles()) if with_retries else []
@@ -37,7 +37,7 @@ class PendingWaits:
     def find_decided_at(self) -> float:
         """Return when all remaining waits will be old enough to report; 0 if none remain."""
         retried = (at for holders, at in self._retry_cycles if all(map(self._exists, holders)))
-        return max((*map(self._find_stood_at, self._links), *retried), default=0.0)
+        return max((*map(self._find_reportable_at, self._links), *retried), default=0.0)
 
     def _find_retry_cycles(self) -> Iterator[tuple[list[LockKey], float]]:
         """Yield the holders of each cycle of retrying waiters, and when it counts as a deadlock."""
@@ -52,7 +52,7 @@ class PendingWaits:
                 since.setdefault((lock.id, session), max(queued_at, held_at))
         for cycle in list_waits_in_cycles(waits):
             began_at = max(since[wait.lock.id, wait.waiter] for wait in cycle)
-            yield [wait.lock.keys[0] for wait in cycle], began_at + self._min_stood_s
+            yield [wait.lock.keys[0] for wait in cycle], began_at + self._min_wait_s
 
     def _list_attempts(self, reader: PrefixReader) -> Iterator[tuple[Lock, LeaseId, float]]:
         """Yield (lock, session, start time) for each attempt to acquire a still-held lock."""
@@ -69,7 +69,7 @@ class PendingWaits:
                 for hold, joined_at in activity.joined_at.items():
                     yield lock, lease_of[hold], joined_at
 
-    def _find_stood_at(self, link: Link) -> float:
+    def _find_reportable_at(self, link: Link) -> float:
         """Return when a link's holds and waits will have lasted long enough; 0 if it has ended."""
         holds = list(filter(self._exists, link.holds))
         waits = [keys for keys in link.waits if all(map(self._exists, keys))]
@@ -80,7 +80,7 @@ class PendingWaits:
         held_since = max(self._prior_runs.held_since(key, self._read_at) for key in holders)
         sightings = (self._prior_runs.holds.get(waiter.hold) for waiter, _ in waits)
         waited_since = max(seen.first_answered_at if seen else self._read_at for seen in sightings)
-        return max(held_since, waited_since) + self._min_stood_s
+        return max(held_since, waited_since) + self._min_wait_s
 
     def _exists(self, key: LockKey) -> bool:
         return any(reader.still_has(key) for reader in self._readers)

@@ -312,7 +312,7 @@ class LeaseSampler:
             self.track(key, 0)
             self._schedule(key.lease_id, self._clock.now())
 
-    def settle(self, follow_up: FollowUp) -> None:
+    def skip_decided(self, follow_up: FollowUp) -> None:
         """Stop waiting for the leases that recent runs have decided. They are still sampled."""
         self._queue.awaited -= follow_up.leases
         if follow_up.settles_sessions and not self.lists.first_missing_at:

@@ -52,7 +52,7 @@ async def confirm_retried_waits(
     prior_runs: PriorRuns,
     *,
     stop: StopRequest,
-    spare_s: float,
+    window_left_s: float,
 ) -> frozenset[tuple[Hold, LeaseId]]:
     """
     Poll the queues of each cycle, and return the (hold, waiting session) pairs that are confirmed.
@@ -60,7 +60,7 @@ async def confirm_retried_waits(
     A pair is confirmed if the session is queued behind the hold in most of the recent reads.
 
     Args:
-        spare_s: The time left in the window, for sitting out a long pause between two attempts.
+        window_left_s: How long the run can afford to wait out a pause between two attempts.
     """
     seen_by = clock.now() - MIN_STOOD_S
     wanted = dict(islice(_find_unconfirmed_waits(readers, prior_runs, seen_by), MAX_LOCKS))
@@ -82,7 +82,7 @@ async def confirm_retried_waits(
         pending -= {
             wait for wait in stayed if sum(queued_reads[wait][-COUNTED_READS:]) >= MIN_QUEUED_READS
         }
-        pause_s = 0.0 if stop.should_end_sampling else min(spare_s, MAX_PAUSE_S)
+        pause_s = 0.0 if stop.should_end_sampling else min(window_left_s, MAX_PAUSE_S)
         # Once an attempt has been seen, allow extra time for the reads that must confirm it.
         extra_s = MIN_QUEUED_READS * MIN_WAIT_S if seen else 0.0
         if not pending or clock.now() >= began_at + max(MIN_CONFIRM_S, pause_s) + extra_s:
@@ -92,7 +92,7 @@ async def confirm_retried_waits(
     # flap. To prevent that, keep it open if old revisions show any attempt since the previous
     # check.
     dated = [at.revision for at in prior_runs.latest_revision_times if at.answered_at <= seen_by]
-    if dated and spare_s <= 0 and (reported := [wait for wait in pending if wanted[wait]]):
+    if dated and window_left_s <= 0 and (reported := [wait for wait in pending if wanted[wait]]):
         revisions = range(max(dated), readers[0].first.revision)
         pending -= await _read_past_attempts(cluster, clock, reported, revisions)
     return frozenset((holder.hold, session) for holder, session in wanted.keys() - pending)

@@ -26,7 +26,7 @@ STILL = SimpleNamespace(awaits_whole_hold=lambda: False, awaits_next_hold=lambda
 CASES = [
     (wait_rules.expect_release, {"has_suspect": True}, {"has_suspect": False}),
     (wait_rules.expect_limit, {"limit_at": NOW}, {"limit_at": NOW - 2 * ROUND_TRIP_S}),
-    (wait_rules.expect_deadlock, {"stood_at": NOW}, {"stood_at": NOW - 2 * ROUND_TRIP_S}),
+    (wait_rules.expect_deadlock, {"deadlock_at": NOW}, {"deadlock_at": NOW - 2 * ROUND_TRIP_S}),
     (wait_rules.expect_whole_hold, {"readers": [STILL, CHURNING]}, {"readers": [STILL]}),
     (wait_rules.expect_whole_hold, {"readers": [CHURNING]}, LATE),
     (wait_rules.expect_next_hold, {"missed": (CHURNING, None)}, {"missed": (STILL, None)}),
@@ -54,7 +54,7 @@ def test_rule_alone_keeps_the_scan_waiting_until_its_condition_ends(rule, waitin
 
 
 def test_bar_runs_to_the_last_deadline_or_for_a_suspect_to_the_window_end():
-    outlook = replace(QUIET, limit_at=NOW + 5, stood_at=NOW + 9)
+    outlook = replace(QUIET, limit_at=NOW + 5, deadlock_at=NOW + 9)
 
     assert outlook.expected_end_at == NOW + 9
     assert replace(outlook, has_suspect=True).expected_end_at == QUIET.window_ends_at
