@@ -63,8 +63,8 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     if target.is_session_shared and target.action is Action.RELEASE:
         yield f"is on a shared {name_session([target])}, so only its key is deleted"
     if Doubt.NAME_ONLY in hold.doubts:
-        other = "a registration" if hold.hold.has_lease else "data"
-        yield f"is a lock only by its name, and may be {other}"
+        by_name = "is a lock only by its name, and may be a registration"
+        yield by_name if hold.hold.has_lease else "has no lease, and may be data"
     yield from (text for doubt, text in _RISK_TEXTS.items() if doubt in hold.doubts)
     if hold.queued_for:
         yield f"may only be waiting: its holder has queued for {display_name(hold.queued_for.lock)}"
@@ -121,8 +121,8 @@ def describe_client_impact(target: Target) -> str:
     if not any(hold.is_holder for hold in target.approved_holds):
         return "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
     if target.action is Action.REVOKE:
-        return "This stops no process. If the holder is still working, two will hold the lock."
-    return "The holder is not told. If it is still working, two processes hold the lock."
+        return "This stops no process. If the holder is still working, the lock has two holders."
+    return "The holder is not notified. If it is still working, the lock has two holders."
 
 
 def name_session(targets: Sequence[Target]) -> str:

@@ -34,6 +34,7 @@ SYNONYMS = {
     "gave-up": "waiters",
     "confirmed": "proven",
     "orphaned": "suspect",
+    "orphaned-lease": "suspect",
     "ended": "resolved",
     "fixed": "resolved",
     "deadlocked": "deadlock",

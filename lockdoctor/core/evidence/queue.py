@@ -250,12 +250,12 @@ class Blocks(Evidence, frozen=True, tag="blocks"):
 
 
 _ENDING_SENTENCES = {
-    EndingDetail.DELETED: "A holder's key was deleted while its lease lived on, as Unlock does.",
+    EndingDetail.DELETED: "A holder's key was deleted but its lease remained, as with Unlock.",
     EndingDetail.DELETED_WITH_OTHERS: (
         "A client deleted a holder's key in one write with keys of other sessions."
     ),
     EndingDetail.REVOKED: (
-        "A holder's key went with its lease before the TTL ran out, as with Close."
+        "A holder's key was deleted with its lease before the TTL ran out, as with Close."
     ),
     EndingDetail.RELEASED: "A holder's key was deleted before its lease could expire.",
     EndingDetail.FORCE_RELEASED: "lockdoctor force-released a holder.",

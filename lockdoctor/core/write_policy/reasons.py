@@ -210,7 +210,7 @@ class ForeignLimit(RefusalReason, frozen=True, tag="foreign-limit"):
             if self.is_address_reused
             else "it names other addresses"
         )
-        return f"This rests on {safe(self.file)}, which may be for another cluster: {why}."
+        return f"This depends on {safe(self.file)}, which may be for another cluster: {why}."
 
 
 class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):

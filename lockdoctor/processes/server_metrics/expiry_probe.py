@@ -43,7 +43,7 @@ class MetricsFault(enum.Enum):
             remedy = "List every member in --endpoints, or their metrics URLs with --metrics"
         return (
             f"Checks cannot reliably read the leader's metrics: {self.value}. So they cannot tell a"
-            f" session's Close from an expiry, and such holds set no example. {remedy}."
+            f" session's Close from an expiry, and such holds do not count as healthy. {remedy}."
         )
 
 

@@ -29,7 +29,7 @@ def run_example(directory, capfd):
         incident.lock("/locks/stock", incident.lock("/locks/orders"))
         incident.lock("/locks/orders")
         cluster.put(b"/locks/export", uuid.uuid1().bytes, cluster.grant(3600))
-        screen = incident.run(EXAMPLE).partition("\n\nThe holder is not told")[0]
+        screen = incident.run(EXAMPLE).partition("\n\nThe holder is not notified")[0]
     return f"```console\n$ {EXAMPLE}\n{screen}\n...\n```\n"
 
 

@@ -179,7 +179,7 @@ def describe_family(alert: Alert, advise: Callable[[Change], Sequence[str]]) -> 
     yield from _count_ended(alert)
     incident = alert.incident
     if incident and incident.further_messages >= MAX_FURTHER_MESSAGES:
-        yield "Further locks of this family wait for the reminder, unless their number doubles."
+        yield "More locks of this family are reported at the next reminder, or once they double."
 
 
 def _count_ended(alert: Alert) -> Iterator[str]:

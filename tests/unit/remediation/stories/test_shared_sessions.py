@@ -109,7 +109,7 @@ def test_prompt_keeps_each_shared_session_unless_told_otherwise(incident, flags,
 
     assert incident.cluster.key_names == set()
     assert incident.cluster.lease_ids == ({shared} if is_kept else set())
-    assert ("holder is not told" in screen) == is_kept
+    assert ("holder is not notified" in screen) == is_kept
     assert screen.index("restart the old holders") < screen.index("Check the result")
 
 
