@@ -143,17 +143,16 @@ def list_links(locks: Iterable[Lock]) -> list[Link]:
 
 def map_awaited_locks(locks: Sequence[Lock], has_lasted: HasLasted) -> dict[LockId, list[LockId]]:
     """Map each lock whose holder itself waits to the other locks that it waits for, in order."""
-    waits: dict[LeaseId, dict[LockId, None]] = {}
+    # Only holders get an entry, because one queue can have 100,000 waiters that hold nothing.
+    waits: dict[LeaseId, dict[LockId, None]] = {lock.keys[0].lease_id: {} for lock in locks}
     for lock in locks:
         for key in lock.waiters:
-            if key.has_lease and has_lasted(lock, key):
-                waits.setdefault(key.lease_id, {})[lock.id] = None
+            if key.has_lease and key.lease_id in waits and has_lasted(lock, key):
+                waits[key.lease_id][lock.id] = None
     return {
         lock.id: awaited
         for lock in locks
-        if (
-            awaited := [other for other in waits.get(lock.keys[0].lease_id, ()) if other != lock.id]
-        )
+        if (awaited := [other for other in waits[lock.keys[0].lease_id] if other != lock.id])
     }
 
 
@@ -204,7 +203,8 @@ class WaitGraph:
         for index, queue in enumerate(self._queues):
             for position, lease in enumerate(queue):
                 self._positions.setdefault(lease, []).append((index, position))
-        self._keys_on = keys_on or (lambda lease: len(self._get_positions(lease)))
+        positions = self._positions  # a closure over `self` would delay freeing a large graph
+        self._keys_on = keys_on or (lambda lease: len(positions.get(lease, ())))
 
     def find_cycles(self) -> list[Cycle]:
         """Return the deadlocks, sorted by lock name. Cycles that share sessions count as one."""
