@@ -23,7 +23,9 @@ _DOUBT_TEXTS = {
 }
 
 _RISK_TEXTS = {
-    Doubt.TURNS_ONLY: "is a lock only by how such keys come and go, and may be a registration",
+    Doubt.SHORT_HOLDS_ONLY: (
+        "is a lock only by how such keys come and go, and may be a registration"
+    ),
     Doubt.MAY_HAVE_WAITED: "may be a key in a queue, so its age may include waiting",
     Doubt.STILL_WORKING: (
         "may still be in use: its client may be paused, cut off, or one that never renews"

@@ -107,7 +107,7 @@ async def plan_revocation(
         idle_sessions=selected.idle_sessions,
         has_session_leak=selected.has_session_leak,
         undetermined=report.undetermined_count,
-        unjudged=report.unjudged.total(),
+        unclassified=report.unclassified.total(),
         reuse_note=describe_reuse(report.reused) if report.reused else None,
         process_notes=tuple(describe_source_gaps(report)),
         coverage_gaps=tuple(

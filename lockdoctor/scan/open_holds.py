@@ -9,7 +9,7 @@ from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.rules.deadlock_rules import compute_min_stood_s
+from lockdoctor.core.rules.deadlock_rules import compute_min_wait_age_s
 from lockdoctor.core.rules.renewal_evidence import expires_slowly
 from lockdoctor.scan.collector import Collector
 from lockdoctor.scan.keys.pending_waits import PendingWaits
@@ -61,7 +61,7 @@ class OpenHolds:
         self._limits = self._find_live_limits(rewrites)
         self._suspects = self._find_suspect_leases() if request.full_window else []
         self._missed = next(self._find_missed_holders(), None)
-        min_wait_s = compute_min_stood_s(request.window_s, request.policy)
+        min_wait_s = compute_min_wait_age_s(request.window_s, request.policy)
         # An unattended `revoke` never acts on a deadlock between clients that retry, so it does not
         # need to wait for proof of one.
         with_retries = request.awaits_stuck_holds

@@ -25,7 +25,7 @@ from lockdoctor.config.connection import (
 from lockdoctor.config.file import Config, find_config, is_pipe, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags, with_scan_flags
 from lockdoctor.core.analysis.accepted_findings import apply_acceptances
-from lockdoctor.core.evidence.queue import MIN_STOOD_S
+from lockdoctor.core.evidence.queue import MIN_WAIT_AGE_S
 from lockdoctor.core.locks.leases import MAX_LOOKUPS_PER_S
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.report import Report
@@ -208,7 +208,7 @@ def prepare_run(
 def with_revoke_settings(policy: Policy) -> Policy:
     """Return the policy with the stricter settings of `revoke`, whose verdicts lead to writes."""
     return replace(
-        policy, longer_limit_wins=True, min_deadlock_s=MIN_STOOD_S, details_named_locks=True
+        policy, longer_limit_wins=True, min_deadlock_s=MIN_WAIT_AGE_S, details_named_locks=True
     )
 
 

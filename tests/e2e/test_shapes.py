@@ -25,7 +25,7 @@ from typing import Any, TypeAlias
 
 import pytest
 
-from lockdoctor.core.evidence.queue import MIN_STOOD_S
+from lockdoctor.core.evidence.queue import MIN_WAIT_AGE_S
 from tests.e2e.verdict_table.launcher import Launcher, start_launcher
 from tests.support.commands.scan import PROGRAM
 from tests.support.etcd.servers import EtcdServer
@@ -154,7 +154,7 @@ class Observer:
         seen["serve"].append(list_accused(report))
         if self.has_leaks:
             return seen["serve"][-1] >= LEAKED and "blocking" in set.union(*seen["watch"])
-        return bool(report["run"]["watched_s"] > MIN_STOOD_S)
+        return bool(report["run"]["watched_s"] > MIN_WAIT_AGE_S)
 
 
 @pytest.fixture(scope="module")

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.core.evidence import code, keys, leads, processes, queue, renewals, turns
+from lockdoctor.core.evidence import code, keys, leads, processes, queue, renewals, short_holds
 from lockdoctor.core.evidence import coverage as coverage_gaps
 from lockdoctor.core.evidence import holds as held
 from lockdoctor.core.evidence.coverage import Part
@@ -83,8 +83,8 @@ SELDOM: frozenset[Sentence] = frozenset(
         UndeterminedReason.BLOCKED_BY_OTHER_KIND,
         keys.LeasesLeftBehind,
         held.ReportedBefore,
-        turns.BriefTurns,
-        turns.SlowExpiry,
+        short_holds.ShortHolds,
+        short_holds.SlowExpiry,
         RepeatedValue,
         notes.UnleasedLockNames,
     }

@@ -52,7 +52,7 @@ FOLLOWED_UP = (SCAN[0], RunSpec(60.5, window_s=45.0, follows_up=True), *CHECKS[1
 
 
 def _beside_brief_turns(**client: Any) -> tuple[Leak | Workers, ...]:
-    """Return one leak, and two tenants whose locks take brief turns in the same directory."""
+    """Return one leak, and two tenants whose locks take short holds in the same directory."""
     peers = (
         Workers(home=home, count=1, job_s=0.3, rest_s=2.1, closes=True, **client)
         for home in (b"/l/globex-", b"/l/initech-")
@@ -67,12 +67,12 @@ SCENES: dict[str, World] = {
     "the per-request leak, followed up": World((Requests(every_s=1.0, count=40),), FOLLOWED_UP),
     "the reference leak, on the lock's first acquisition": World((Leak(ttl_s=60),), SCAN),
     "the per-request leak": World((Requests(every_s=1.0, count=40),), SCAN),
-    "a leak without keepalives beside brief turns": World(_UNRENEWED, FOLLOWED_UP),
+    "a leak without keepalives beside short holds": World(_UNRENEWED, FOLLOWED_UP),
     "a leak without keepalives over its limit": World(_UNRENEWED, CHECKS, LIMITED, treats=True),
     "a leak without keepalives that blocks a waiter": World(
         (Leak(ttl_s=300, renewed=1.0, waiters=1),), SCAN
     ),
-    "a leaked key of unknown kind beside brief turns": World(
+    "a leaked key of unknown kind beside short holds": World(
         _beside_brief_turns(layout=Layout.SINGLE), FOLLOWED_UP
     ),
     "locks with ever new names": World((NewNames(from_s=4.0),), SCAN),

@@ -25,7 +25,7 @@ SUSPECTED_BY_SCAN = {
     "duplicates_with_failures: lock name": {"suspected-leak"},
     "duplicates_with_failures: lock name, 2h": {"suspected-leak", "long-ttl"},
 }
-"""These stay after brief turns, and nothing in etcd tells them from a leak."""
+"""These stay after short holds, and nothing in etcd tells them from a leak."""
 
 
 @pytest.mark.parametrize("limit_s", LIMITS_S)

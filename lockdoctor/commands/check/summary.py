@@ -53,7 +53,7 @@ from lockdoctor.output.messages.run_notes import (
     name_unleased,
     similar_prefix_text,
 )
-from lockdoctor.output.messages.undetermined import describe_unjudged
+from lockdoctor.output.messages.undetermined import describe_unclassified
 from lockdoctor.output.rows import count_kinds, format_kind_counts
 from lockdoctor.output.status import verdict_status
 
@@ -323,11 +323,13 @@ def _overview_parts(result: CheckResult) -> Iterator[str]:
 def _scope_parts(result: CheckResult) -> Iterator[str]:
     """Yield the caveats of an OK status, such as skipped keys or a missing history."""
     report = result.report
-    if report.unjudged:
-        yield f"skipped {describe_unjudged(report.unjudged)}"
+    if report.unclassified:
+        yield f"skipped {describe_unclassified(report.unclassified)}"
     if report.unleased_names:
         yield f"skipped {name_unleased(report.unleased_names)}"
-    elif not report.unjudged and (keys := sum(group.key_count for group in report.unknown_groups)):
+    elif not report.unclassified and (
+        keys := sum(group.key_count for group in report.unknown_groups)
+    ):
         yield f"skipped {count(keys, 'unrecognized key')}"
     if report.findings:
         yield count(len(report.findings), "unconfirmed finding")

@@ -46,7 +46,7 @@ from lockdoctor.history.reader import open_reader
 from lockdoctor.options.cluster import LimitFlags, list_configured_prefixes
 from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.messages.suggested_commands import scan_command
-from lockdoctor.output.messages.undetermined import describe_unjudged
+from lockdoctor.output.messages.undetermined import describe_unclassified
 from lockdoctor.processes.server_metrics.expiry_probe import probe_expiry_count
 from lockdoctor.remediation.which_cluster import find_cluster_doubt
 from lockdoctor.runtime.clock import SystemClock
@@ -233,7 +233,8 @@ def _list_scan_notes(run: Run[InitFlags], report: Report) -> Iterator[str]:
     """Yield what checks will not see."""
     unasked = (lock for lock in report.lock_groups if lock.lock.name not in report.prefixes)
     if counts := count_leased_keys(unasked):
-        yield f"Checks skip {describe_unjudged(counts)}. If one is a lock, run init for that key."
+        skipped = describe_unclassified(counts)
+        yield f"Checks skip {skipped}. If one is a lock, run init for that key."
     if run.flags.reads_metrics():
         probe = probe_expiry_count(run.flags.metrics, run.settings)
         if fault := SignalAwareRunner().run(probe):

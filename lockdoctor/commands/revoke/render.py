@@ -187,8 +187,8 @@ def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
         f" under {join_names(list(map(display_name, plan.prefixes)))}" if any(plan.prefixes) else ""
     )
     text = f"Nothing to revoke: no lock{scope} is leaked, blocking or suspect{unknown}."
-    if plan.unjudged:
-        text += f" Not judged: {count(plan.unjudged, 'leased key')} of unknown kind."
+    if plan.unclassified:
+        text += f" Not judged: {count(plan.unclassified, 'leased key')} of unknown kind."
     return text
 
 

@@ -56,7 +56,7 @@ _BASIS_DESCRIPTIONS = {
     Basis.LAYOUT: "certain from its layout",
     Basis.LIKELY: "likely from its name",
     Basis.NAME: "likely, because its name says so",
-    Basis.TURNS: "likely, because such keys take brief turns",
+    Basis.SHORT_HOLDS: "likely, because such keys are held only briefly",
     Basis.UNKNOWN: "unknown",
 }
 """How a key's kind was determined, as a phrase that follows "Kind lock:"."""

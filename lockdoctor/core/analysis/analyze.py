@@ -65,7 +65,7 @@ class _LockAnalysis(NamedTuple):
     ownerships: tuple[OwnershipPeriod, ...]
     losses: list[PriorFinding]
     """The lost locks that count toward an alert; empty except in `check` and `serve`."""
-    unknown_turns: tuple[PastHold, ...]
+    unknown_short_holds: tuple[PastHold, ...]
 
 
 def analyze(data: ScanData) -> Report:
@@ -109,10 +109,10 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
         group_verdicts=[*pile_ups, *detect_duplicate_registrations(reports, data)],
         ownerships=periods,
         losses=losses,
-        unknown_turns=tuple(
+        unknown_short_holds=tuple(
             past
             for analyzer in analyzers.values()
-            for past in analyzer.context_builder.turns.list_holds_to_store()
+            for past in analyzer.context_builder.short_holds.list_holds_to_store()
         ),
     )
 
@@ -158,7 +158,7 @@ def _build_report(
         changes=find_cluster_changes(locks.ownerships, data.disruptions, data.ended_at),
         is_address_reused=data.prior_runs.is_address_reused,
         past_runs=data.loaded_prior_runs.runs if data.loaded_prior_runs else None,
-        unknown_turns=locks.unknown_turns,
+        unknown_short_holds=locks.unknown_short_holds,
         ended_holds={
             past.hold: past
             for record in data.prior_runs.records.values()

@@ -9,21 +9,21 @@ from functools import cached_property
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.across_runs.recurring import count_runs_with_expiring_waiters
-from lockdoctor.core.analysis.brief_turns import ShortHoldFinder
 from lockdoctor.core.analysis.hold_age import HoldAgeCalculator
 from lockdoctor.core.analysis.limit_source import find_limit_source
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
+from lockdoctor.core.analysis.short_holds import ShortHoldFinder
 from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.keys import LeasesLeftBehind
 from lockdoctor.core.evidence.queue import Ending, SimilarReleased
-from lockdoctor.core.evidence.turns import BriefTurns
+from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.inference.deadlines import CONFIRM_AFTER_S, gone_since
 from lockdoctor.core.inference.earlier_waiters import EarlierWaiters, find_recent_revision
 from lockdoctor.core.inference.holds import (
     HoldAge,
     add_age_from_ttl,
     infer_held_since,
-    is_dated_by_ttl,
+    ttl_shows_age,
 )
 from lockdoctor.core.inference.queue_activity import QueueActivity, QueueActivityIndex
 from lockdoctor.core.inference.sample_schedule import needed_window_s
@@ -75,7 +75,7 @@ class LockContextBuilder:
         self.prefix = prefix
         self.activity = activity
         self.hold_ages = HoldAgeCalculator(data, prefix, activity)
-        self.turns = ShortHoldFinder(data, prefix, activity)
+        self.short_holds = ShortHoldFinder(data, prefix, activity)
 
     @cached_property
     def abandoned_queues(self) -> dict[LeaseId, set[QueueId]]:
@@ -120,16 +120,18 @@ class LockContextBuilder:
         A key of unknown kind is treated as a lock if its hold is much longer than the short holds
         that it is compared with, and its lease is not about to expire.
         """
-        turns = None if is_released else self.turns.find(lock)
-        if turns and lock.kind is Kind.UNKNOWN:
-            likely_lock = replace(lock, kind=Kind.LOCK, basis=Basis.TURNS)
-            context = self._gather(likely_lock, turns, is_released=False)
-            if context.stands_out and (context.is_kept_alive or context.slow_expiry):
+        short_holds = None if is_released else self.short_holds.find(lock)
+        if short_holds and lock.kind is Kind.UNKNOWN:
+            likely_lock = replace(lock, kind=Kind.LOCK, basis=Basis.SHORT_HOLDS)
+            context = self._gather(likely_lock, short_holds, is_released=False)
+            if context.is_much_longer and (context.is_kept_alive or context.slow_expiry):
                 return context
-            turns = None
-        return self._gather(lock, turns, is_released=is_released)
+            short_holds = None
+        return self._gather(lock, short_holds, is_released=is_released)
 
-    def _gather(self, lock: Lock, turns: BriefTurns | None, *, is_released: bool) -> LockContext:
+    def _gather(
+        self, lock: Lock, short_holds: ShortHolds | None, *, is_released: bool
+    ) -> LockContext:
         thresholds = self._resolve_thresholds(lock)
         lease = self._build_lease_context(lock, thresholds)
         hold = self._build_hold_context(lock, lease.trace, is_released=is_released)
@@ -143,7 +145,7 @@ class LockContextBuilder:
             progress=self._build_progress_context(thresholds),
             limit_source=find_limit_source(self.data.policy, self._name_for_hold_limits(lock)),
             has_own_limit=self.data.policy.has_own_limit(lock.name),
-            turns=turns,
+            short_holds=short_holds,
         )
 
     def _build_lease_context(self, lock: Lock, thresholds: Thresholds) -> LeaseContext:
@@ -207,7 +209,7 @@ class LockContextBuilder:
         # never depend on an age from the TTL.
         if not (age and trace and trace.last_refresh) or trace.renewals or trace.unconfirmed:
             return age
-        if not is_dated_by_ttl(lock, self.data.policy.recipes):
+        if not ttl_shows_age(lock, self.data.policy.recipes):
             return age
         by_ttl_s = self.prefix.latest.asked_at - infer_held_since(trace.last_refresh)
         return add_age_from_ttl(age, by_ttl_s)

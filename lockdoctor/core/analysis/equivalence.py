@@ -17,7 +17,7 @@ from collections.abc import Hashable, Iterable, Iterator, Sequence
 
 from lockdoctor.core.analysis.context_builder import LockContextBuilder, count_needed_renewals
 from lockdoctor.core.inference.deadlines import is_expired_unrevoked
-from lockdoctor.core.inference.holds import is_dated_by_ttl
+from lockdoctor.core.inference.holds import ttl_shows_age
 from lockdoctor.core.inference.sample_schedule import is_overdue, needed_window_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseSample, Sample
@@ -67,10 +67,14 @@ def _group_by_hold(
     }
     groups: dict[Hashable, list[Lock]] = defaultdict(list)
     for lock in locks:
-        key, turns = lock.holder, contexts.turns.find(lock)
+        key, short_holds = lock.holder, contexts.short_holds.find(lock)
         # Short holds can turn a key of unknown kind into a lock. A report does not copy that change
         # to its equivalent locks, so analyze such a key individually.
-        if key is None or needs_own_analysis(lock, key) or (turns and lock.kind is Kind.UNKNOWN):
+        if (
+            key is None
+            or needs_own_analysis(lock, key)
+            or (short_holds and lock.kind is Kind.UNKNOWN)
+        ):
             groups[None].append(lock)
             continue
         family = family_of(lock.id) if released else None
@@ -83,7 +87,7 @@ def _group_by_hold(
             id(lock.seniority),
             id(policy.settings_for(lock.name)),
             lock.queue_is_whole,
-            turns,
+            short_holds,
             # A key that may have waited in a queue can be older than its hold.
             contexts.hold_ages.can_have_waited(key, lock),
             # Keys created between the same two stored revisions get the same age bounds.
@@ -138,7 +142,7 @@ class _SpecialCases:
             return True  # the key was rewritten, or became the holder during the run
         if lock.sharers or lock.renewal is not Renewal.USUAL:
             return True  # several holders, or clients that renew hours apart or never
-        if is_dated_by_ttl(lock, self._recipes):
+        if ttl_shows_age(lock, self._recipes):
             return True  # its age depends on its own lease
         # Some recipes store a timestamp in the key, which gives each lock its own claimed age.
         return self._recipes.definition_of(lock.recipe).written_at(holder) is not None
@@ -170,7 +174,9 @@ def _group_by_lease(locks: list[Lock], contexts: LockContextBuilder) -> dict[Has
     renewal_count = count_needed_renewals(locks[0], thresholds)
     limit_s = thresholds.configured_limit_s
     is_over_limit = age is not None and limit_s is not None and age.at_least_s >= limit_s
-    may_be_stuck = locks[0].kind is Kind.LOCK and (is_over_limit or contexts.turns.find(locks[0]))
+    may_be_stuck = locks[0].kind is Kind.LOCK and (
+        is_over_limit or contexts.short_holds.find(locks[0])
+    )
     groups: dict[Hashable, list[Lock]] = defaultdict(list)
     by_sample: dict[Hashable, list[Lock]] = {}  # shortcuts to the same lists as in `groups`
     for lock in locks:

@@ -150,12 +150,16 @@ def find_follow_up(data: ScanData, continuous_since: float) -> FollowUp:
     # This run listed the leases, so it can work out for itself which locks leak sessions.
     if data.sessions.was_listed:
         holds = {hold: replace(seen, leaks_sessions=False) for hold, seen in holds.items()}
-    settles_sessions = any(run.facts.sessions for run in recent) and _are_sessions_decided(data)
+    is_session_verdict_final = any(run.facts.sessions for run in recent) and _are_sessions_decided(
+        data
+    )
     return FollowUp(
         holds=holds,
-        leases=frozenset(leases.union(data.sessions.keyless) if settles_sessions else leases),
+        leases=frozenset(
+            leases.union(data.sessions.keyless) if is_session_verdict_final else leases
+        ),
         exited=exited,
-        settles_sessions=settles_sessions,
+        is_session_verdict_final=is_session_verdict_final,
     )
 
 
@@ -300,7 +304,7 @@ def describe_reuse(
     if listed := next((run for run in recent if run.facts.sessions), None):
         if any(follow_up.holds[hold].leaks_sessions for hold in reused):
             size = listed.facts.leak_size
-        if size or (follow_up.settles_sessions and leaks):
+        if size or (follow_up.is_session_verdict_final and leaks):
             sampled.append((listed.started_at, listed.ended_at))
     shown = {lock.name for lock in expand_locks(locks)} if follow_up.released else ()
     free = {name: is_long for name, is_long in follow_up.released.items() if name not in shown}

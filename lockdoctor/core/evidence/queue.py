@@ -264,7 +264,7 @@ _ENDING_SENTENCES = {
 }
 
 
-MIN_STOOD_S = 30.0
+MIN_WAIT_AGE_S = 30.0
 """
 How long a wait must last to count toward a deadlock. Healthy goroutines that share a session can
 also appear to wait for each other, but only for much shorter times.

@@ -102,7 +102,7 @@ def hold_age_bounds(times: HoldTimes, prior_runs: PriorRuns) -> tuple[float, flo
     return at_least_s, max(at_least_s, times.last_answered_at - max(not_held_at))
 
 
-def is_dated_by_ttl(lock: Lock, recipes: RecipeRegistry) -> bool:
+def ttl_shows_age(lock: Lock, recipes: RecipeRegistry) -> bool:
     """
     Return whether a lease's TTL shows the age of a lock's hold.
 

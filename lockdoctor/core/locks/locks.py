@@ -109,7 +109,7 @@ class Basis(enum.Enum):
     """The layout usually indicates this kind, but has other uses too."""
     NAME = "name"
     """Only the key's name suggests a lock. Deleting the key requires a user's confirmation."""
-    TURNS = "turns"
+    SHORT_HOLDS = "turns"
     """Only short holds, of this key or of similar keys, suggest a lock. Treated like NAME."""
     UNKNOWN = "unknown"
     """The kind is unknown, so the key gets no verdict."""
@@ -122,7 +122,7 @@ class Basis(enum.Enum):
     @property
     def is_hint(self) -> bool:
         """Return whether only the key's name or behavior suggests a lock, so it may be data."""
-        return self is Basis.NAME or self is Basis.TURNS
+        return self is Basis.NAME or self is Basis.SHORT_HOLDS
 
     @property
     def json_name(self) -> str:

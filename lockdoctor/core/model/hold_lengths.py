@@ -45,13 +45,13 @@ One or two could be leaks that were ended by a deploy or a manual revoke.
 USUAL_MAX_FACTOR = 2
 """A hold without waiters is normal up to this multiple of the third-longest healthy hold."""
 
-MAX_BRIEF_TURN_S = 5.0
+MAX_SHORT_HOLD_S = 5.0
 """A hold counts as short if a watch timed it at less than this, and saw it released."""
 
 MIN_SHORT_HOLDS = 3
 """How many short holds are needed to conclude that a lock is normally held only briefly."""
 
-STANDS_OUT_AFTER_S = 15.0
+MUCH_LONGER_AFTER_S = 15.0
 """A lock that normally has short holds becomes suspect once a hold is proven older than this."""
 
 RECURRENCE_WINDOW_S = 7 * DAY_S
@@ -143,7 +143,7 @@ class PastHold(Struct, frozen=True, kw_only=True):
         """Whether this was a short hold: a watch saw it begin and be released within seconds."""
         if not self.watch_revision or self.at_most_s is None:
             return False
-        return self.ending is Ending.RELEASED and self.length_bounds_s[1] < MAX_BRIEF_TURN_S
+        return self.ending is Ending.RELEASED and self.length_bounds_s[1] < MAX_SHORT_HOLD_S
 
     @property
     def resets_short_holds(self) -> bool:
@@ -153,7 +153,7 @@ class PastHold(Struct, frozen=True, kw_only=True):
         A hold that was reported or force-released was probably stuck, so it does not count.
         """
         was_stuck = self.was_reported or self.ending is Ending.FORCE_RELEASED
-        return not was_stuck and self.length_bounds_s[0] >= MAX_BRIEF_TURN_S
+        return not was_stuck and self.length_bounds_s[0] >= MAX_SHORT_HOLD_S
 
 
 class HoldBounds(Struct, frozen=True, kw_only=True):
@@ -235,7 +235,7 @@ class HoldRecord(Struct, frozen=True, dict=True):
         return tuple(past for past in self.holds if past.was_reported)
 
     @cached_property
-    def has_brief_turn(self) -> bool:
+    def has_short_hold(self) -> bool:
         """Whether any of these holds was a short hold."""
         return any(past.is_short_hold for past in self.holds)
 
@@ -311,7 +311,7 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
         by_week[past.ending, past.was_reported, past.is_measured, week].append(past)
     released = [past for past in record.holds if past.ending is Ending.RELEASED]
     kept = [*record.reported[-KEPT_REPORTED:], *_select_hourly(released)[:KEPT_HOURS]]
-    if record.has_brief_turn:
+    if record.has_short_hold:
         # Only a watch can time a short hold. Keep the latest short holds, and the last longer hold
         # that resets their count, or the many untimed holds from checks would displace them.
         kept += select_short_holds(record.holds)[-MIN_SHORT_HOLDS:]
@@ -333,13 +333,13 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
 
 def select_short_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     """Return the short holds since the last longer hold. `holds` must be sorted oldest first."""
-    turns: list[PastHold] = []
+    short_holds: list[PastHold] = []
     for past in holds:
         if past.is_short_hold:
-            turns.append(past)
+            short_holds.append(past)
         elif past.resets_short_holds:
-            turns.clear()
-    return turns
+            short_holds.clear()
+    return short_holds
 
 
 def order_by_end(past: PastHold) -> tuple[float, int]:

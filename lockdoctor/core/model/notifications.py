@@ -14,7 +14,7 @@ from msgspec import Struct
 from lockdoctor.core.locks.locks import Hold
 
 
-class Told(Struct, frozen=True, kw_only=True, omit_defaults=True):
+class Notified(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """What the notifications sent so far have said about a finding."""
 
     at: float
@@ -64,7 +64,7 @@ class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """For a failed check in a shared history, the host on which it last failed."""
     missing_since_at: float | None = None
     """Since when complete checks have not reported the finding; None while it is still present."""
-    told: Told | None = None
+    told: Notified | None = None
     attempted_severity: int = 0
     """The severity in a notification whose delivery is unconfirmed; 0 if there is none."""
 

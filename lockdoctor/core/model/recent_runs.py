@@ -106,7 +106,7 @@ class FollowUp(Struct, frozen=True, kw_only=True):
     """The leases that need no second sample."""
     exited: frozenset[LeaseId] = frozenset()
     """The subset of `leases` whose process has exited."""
-    settles_sessions: bool = False
+    is_session_verdict_final: bool = False
     """Whether the verdict on the keyless leases is final, so that more samples cannot change it."""
     released: Mapping[bytes, bool] = {}
     """

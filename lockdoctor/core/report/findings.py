@@ -15,7 +15,7 @@ from lockdoctor.core.evidence.code import LeakingCode
 from lockdoctor.core.evidence.queue import Blocks, Ending, HolderWaits
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
-from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
+from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Renewal, Seniority
@@ -62,9 +62,9 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """The traces of all leases in the run. Every report shares this one mapping."""
     record: HoldRecord | None = None
     """The previous holds of the lock's family; None if the history has none."""
-    turns: BriefTurns | None = None
+    short_holds: ShortHolds | None = None
     """The short holds of this lock or of similar keys; None if there are none."""
-    stands_out: bool = False
+    is_much_longer: bool = False
     """Whether the current hold is much longer than those short holds."""
     is_stored: bool = True
     """Whether the run is saved to a history, so that the next command can use its evidence."""
@@ -162,7 +162,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
         is_declared = self.is_declared_job or self.lock.kind_is_configured
         if self.leak is None or self.leaks_sessions or is_declared:
             return False
-        if self.lock.renewal is Renewal.NEVER or (self.turns and self.turns.is_own):
+        if self.lock.renewal is Renewal.NEVER or (self.short_holds and self.short_holds.is_own):
             return False
         has_usual_length = (
             self.record is not None and len(self.record.healthy_lengths_s) >= MIN_HEALTHY_HOLDS
@@ -176,7 +176,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
         if leak is None or leak.kind is not VerdictKind.SUSPECTED_LEAK or self.is_declared_job:
             return False
         is_declared = self.lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
-        has_short_holds = self.turns is not None and self.turns.is_own
+        has_short_holds = self.short_holds is not None and self.short_holds.is_own
         return not is_declared and has_leader_word(self.lock.name, has_short_holds=has_short_holds)
 
     @property
@@ -346,7 +346,7 @@ def rank_finding(finding: Finding) -> tuple[int, ...]:
         SORT_POSITIONS[verdict.confidence],
         not (waiters or verdict.has_blocked),
         lock is not None and lock.is_presumed_leader,
-        not (lock and lock.stands_out),
+        not (lock and lock.is_much_longer),
         holder.create_revision if holder else 0,
     )
 

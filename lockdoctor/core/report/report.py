@@ -28,7 +28,7 @@ from lockdoctor.core.report.notes import (
     UnleasedLockNames,
 )
 from lockdoctor.core.report.unknown_keys import (
-    UnjudgedKey,
+    UnclassifiedKey,
     UnknownGroup,
     count_leased_keys,
     group_unknown_keys,
@@ -124,7 +124,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """Whether an earlier run reached another cluster ID at this address."""
     resolved: tuple[ResolvedFinding, ...] = ()
     """The findings of earlier runs that this run is the first to see as ended or fixed."""
-    unknown_turns: tuple[PastHold, ...] = ()
+    unknown_short_holds: tuple[PastHold, ...] = ()
     """The latest short holds of some keys of unknown kind, to be stored in the history."""
     ended_holds: Mapping[Hold, PastHold] = {}
     """The holds that this run found to have ended, plus the reported holds from the history."""
@@ -319,12 +319,12 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         return group_unknown_keys(self.lock_groups)
 
     @cached_property
-    def unjudged(self) -> Counter[bytes]:
+    def unclassified(self) -> Counter[bytes]:
         """The number of unclassified leased keys per directory. An OK does not cover them."""
         return count_leased_keys(self.lock_groups)
 
     @cached_property
-    def unjudged_keys(self) -> list[list[UnjudgedKey]]:
+    def unclassified_keys(self) -> list[list[UnclassifiedKey]]:
         """
         The unclassified leased keys by directory, with the likeliest locks first.
 

@@ -34,7 +34,7 @@ _NPM_LAYOUT = "single-key-empty"
 _SLASH = re.compile(rb"/")
 
 
-class UnjudgedKey(NamedTuple):
+class UnclassifiedKey(NamedTuple):
     """A leased key of unknown kind, with a lower bound on its age."""
 
     lock: Lock
@@ -88,7 +88,7 @@ def count_leased_keys(locks: Iterable[LockReport]) -> Counter[bytes]:
     )
 
 
-def rank_leased_keys(locks: Iterable[LockReport]) -> list[list[UnjudgedKey]]:
+def rank_leased_keys(locks: Iterable[LockReport]) -> list[list[UnclassifiedKey]]:
     """
     Return the leased keys of unknown kind by directory, oldest first in each.
 
@@ -96,10 +96,10 @@ def rank_leased_keys(locks: Iterable[LockReport]) -> list[list[UnjudgedKey]]:
     come in large groups. A neighbor is counted once for each ancestor directory that it shares with
     the key, so close neighbors weigh more.
     """
-    by_directory: dict[bytes, list[UnjudgedKey]] = defaultdict(list)
+    by_directory: dict[bytes, list[UnclassifiedKey]] = defaultdict(list)
     for report in filter(_is_unclassified, locks):
         for lock in expand_locks([report]):
-            by_directory[directory_of(lock.name)].append(UnjudgedKey(lock, report.held_s))
+            by_directory[directory_of(lock.name)].append(UnclassifiedKey(lock, report.held_s))
     keys_under: Counter[bytes] = Counter()
     for directory, keys in by_directory.items():
         keys.sort(key=lambda key: key.lock.keys[0].create_revision)

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.queue import (
-    MIN_STOOD_S,
+    MIN_WAIT_AGE_S,
     Blocks,
     CheapestBreak,
     CycleEdge,
@@ -72,11 +72,11 @@ class WaitAnalysis(NamedTuple):
     notes: list[CycleNote]
 
 
-def compute_min_stood_s(window_s: float, policy: Policy) -> float:
+def compute_min_wait_age_s(window_s: float, policy: Policy) -> float:
     """Return how long a cycle must last to be a deadlock. A short --window can lower that."""
     if window_s < policy.min_deadlock_s:
-        return MIN_STOOD_S
-    return min(window_s, MIN_STOOD_S)
+        return MIN_WAIT_AGE_S
+    return min(window_s, MIN_WAIT_AGE_S)
 
 
 def analyze_waits(
@@ -102,8 +102,8 @@ def analyze_waits(
     """
     # Only a lock that has a holder has an age.
     held = [report for report in reports if report.age is not None]
-    min_stood_s = compute_min_stood_s(window_s, policy)
-    analyzer = _WaitAnalyzer(held, queued, policy, min_stood_s)
+    min_wait_age_s = compute_min_wait_age_s(window_s, policy)
+    analyzer = _WaitAnalyzer(held, queued, policy, min_wait_age_s)
     deadlocks, notes = analyzer.find_deadlocks(analyzer.contended, {})
     retried, excused = analyzer.find_retried_deadlocks(deadlocks)
     notes = excused or notes  # the second search also finds the first search's notes
@@ -113,7 +113,7 @@ def analyze_waits(
     # last. It reports no deadlock, but it still notes each wait that lasted for the whole run.
     # `check` needs no such fallback, because it knows the age of a wait from earlier checks.
     recent = analyzer
-    if compared_s < min_stood_s and analyzer.reports and (window_s or not policy.is_alerting):
+    if compared_s < min_wait_age_s and analyzer.reports and (window_s or not policy.is_alerting):
         recent = _WaitAnalyzer(held, queued, policy, compared_s)
     tree = (recent if window_s else analyzer).tree
     rows = list(tree.list_rows())
@@ -195,10 +195,14 @@ class _WaitAnalyzer:
     """Turns the cycles of the wait-for graph into deadlock verdicts and notes."""
 
     def __init__(
-        self, held: Sequence[LockReport], queued: QueuedSessions, policy: Policy, min_stood_s: float
+        self,
+        held: Sequence[LockReport],
+        queued: QueuedSessions,
+        policy: Policy,
+        min_wait_age_s: float,
     ) -> None:
         self.held = held
-        self.min_stood_s = min_stood_s
+        self.min_wait_age_s = min_wait_age_s
         self.queued = queued
         self.policy = policy
         self.reports = {report.lock.id: report for report in held if report.is_blocking}
@@ -213,9 +217,9 @@ class _WaitAnalyzer:
         }
 
     def has_lasted(self, lock: Lock, key: LockKey) -> bool:
-        """Return whether a key has held a lock, or waited for it, for at least `min_stood_s`."""
+        """Return whether a key has held a lock, or waited for it, for at least `min_wait_age_s`."""
         stood_s = self.reports[lock.id].held_s if key is lock.holder else self.waited_s[key.key]
-        return stood_s >= self.min_stood_s
+        return stood_s >= self.min_wait_age_s
 
     @cached_property
     def tree(self) -> BlockingTree:
@@ -232,7 +236,7 @@ class _WaitAnalyzer:
             retrying[lock.id] = [
                 session
                 for session, retrying_s in self.queued.get(lock.id, {}).items()
-                if retrying_s >= self.min_stood_s and session not in steady
+                if retrying_s >= self.min_wait_age_s and session not in steady
             ]
         return self.find_deadlocks(locks, retrying) if any(retrying.values()) else ({}, [])
 
@@ -247,12 +251,12 @@ class _WaitAnalyzer:
         Map each session that has queued behind another session's stuck hold to that attempt.
 
         A single attempt is enough. A hold counts as stuck if it is leaked or suspect, or if it has
-        lasted at least `min_stood_s`.
+        lasted at least `min_wait_age_s`.
         """
         tried: dict[LeaseId, HolderWaits] = {}
         for lock_id, sessions in self.queued.items():
             report = self.reports[lock_id]
-            if not report.leak and report.held_s < self.min_stood_s:
+            if not report.leak and report.held_s < self.min_wait_age_s:
                 continue
             attempt = self.describe_wait(lock_id, is_attempt=True)
             for session in sessions.keys() - {key.lease_id for key in report.lock.owners}:
@@ -296,7 +300,7 @@ class _WaitAnalyzer:
             if not (released_families and family_of(report.lock.id) in released_families)
         )
         for cycle in self._find_lasting_cycles(WaitGraph(locks)):
-            if self._measure_cycle_age_s(cycle) < self.min_stood_s:
+            if self._measure_cycle_age_s(cycle) < self.min_wait_age_s:
                 return [CycleNote(_name_locks(cycle), is_excused=False)]
         return []
 

@@ -25,7 +25,7 @@ STATE_RULES: tuple[Rule, ...] = (
     lock_rules.clear_if_within_limit,
     lock_rules.clear_if_usual_length,
     orphaned_leases.detect_suspected_leak,
-    stuck_holds.detect_standout,
+    stuck_holds.detect_much_longer_hold,
     lock_rules.report_undetermined,
 )
 """The rules for a lock's state. The first verdict wins, and the last rule always returns one."""

@@ -17,7 +17,7 @@ from lockdoctor.core.evidence.renewals import (
     ResetByLeaders,
     SlowByDesign,
 )
-from lockdoctor.core.evidence.turns import SlowExpiry
+from lockdoctor.core.evidence.short_holds import SlowExpiry
 from lockdoctor.core.inference.deadlines import (
     CONFIRM_AFTER_S,
     expired_for_s,

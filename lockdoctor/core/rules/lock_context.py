@@ -28,7 +28,7 @@ from lockdoctor.core.evidence.queue import (
     WaitersExpired,
     WaitersNotRenewed,
 )
-from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
+from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
 from lockdoctor.core.inference.sample_schedule import overdue_after_s
@@ -45,7 +45,7 @@ from lockdoctor.core.locks.locks import (
 )
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.locks.progress_page import PageSample
-from lockdoctor.core.model.hold_lengths import STANDS_OUT_AFTER_S, HoldRecord
+from lockdoctor.core.model.hold_lengths import MUCH_LONGER_AFTER_S, HoldRecord
 from lockdoctor.core.model.verdict import (
     Confidence,
     Remedy,
@@ -193,7 +193,7 @@ class LockContext(NamedTuple):
     """Where the hold limit comes from; None if there is none."""
     has_own_limit: bool = False
     """Whether the limit was set for this specific lock, rather than for a whole prefix."""
-    turns: BriefTurns | None = None
+    short_holds: ShortHolds | None = None
     """The short holds of this lock or of similar keys; None if there are none."""
 
     @property
@@ -280,14 +280,14 @@ class LockContext(NamedTuple):
         return self.is_renewed or (self.hold.rewrites > 0 and not self.is_rewrite_overdue)
 
     @property
-    def stands_out(self) -> bool:
+    def is_much_longer(self) -> bool:
         """
         Whether the hold is much longer than the short holds of this lock or of similar keys.
 
         This is False if the hold is still within the usual length for its family, or if the lock
         has just changed hands.
         """
-        if self.turns is None or self.held_at_least_s <= STANDS_OUT_AFTER_S:
+        if self.short_holds is None or self.held_at_least_s <= MUCH_LONGER_AFTER_S:
             return False
         return self.held_at_least_s >= self.usual_max_s and not self.is_changing_hands
 
@@ -354,9 +354,13 @@ class LockContext(NamedTuple):
                 yield ClaimedAge(claimed_s=self.hold.age.claimed_s)
             # For a hold that is kept alive, the report already shows the lock's usual length, so
             # evidence of its own short holds would be redundant.
-            is_orphan = self.is_kept_alive and self.lock.basis is not Basis.TURNS
-            if self.turns and self.stands_out and not (is_orphan and self.turns.is_own):
-                yield self.turns
+            is_orphan = self.is_kept_alive and self.lock.basis is not Basis.SHORT_HOLDS
+            if (
+                self.short_holds
+                and self.is_much_longer
+                and not (is_orphan and self.short_holds.is_own)
+            ):
+                yield self.short_holds
             if self.history.earlier is not None:
                 yield self.history.earlier
             if self.history.freed_before is not None:

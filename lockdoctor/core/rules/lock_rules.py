@@ -26,7 +26,7 @@ from lockdoctor.core.evidence.renewals import LeaseEnded, NotRenewed
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockKey
 from lockdoctor.core.locks.recipes.process_names import identifies_process
-from lockdoctor.core.model.hold_lengths import STANDS_OUT_AFTER_S
+from lockdoctor.core.model.hold_lengths import MUCH_LONGER_AFTER_S
 from lockdoctor.core.model.verdict import (
     Advice,
     Confidence,
@@ -337,7 +337,9 @@ def _find_slow_expiry(context: LockContext, state: Verdict) -> Evidence | None:
     # With a long TTL, the next keepalive may not be due for minutes. The waiters are blocked
     # whether or not it comes, so report them without waiting for it.
     is_open = isinstance(state.remedy, WatchLonger) and context.can_leak_by_age
-    return context.slow_expiry if is_open and context.held_at_least_s > STANDS_OUT_AFTER_S else None
+    return (
+        context.slow_expiry if is_open and context.held_at_least_s > MUCH_LONGER_AFTER_S else None
+    )
 
 
 def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None:

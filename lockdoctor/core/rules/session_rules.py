@@ -211,7 +211,7 @@ def _detect_growth(
     if growth:
         # Unlike a full scan, a follow-up scan does not wait for the keepalives of the newest
         # sessions. Count those sessions too, so that both scans report the same severity.
-        is_follow_up = prior_runs.follow_up.settles_sessions
+        is_follow_up = prior_runs.follow_up.is_session_verdict_final
         unproven = count_unproven(growth, contexts, prior_runs) if is_follow_up else 0
         is_pile_up = len(growth.leases) + unproven >= min_pile_up
         grew = SessionsGrew(

@@ -4,7 +4,7 @@ Detect stuck holds without relying on a series of keepalives.
 Many clients send no keepalives, and instead choose a TTL that covers their longest job. If such a
 client forgets to unlock, the lock blocks others until it expires. The hold is leaked if it is over
 its limit. It is suspect if its TTL shows that it is old, or if it is much longer than the short
-holds of this lock or of similar keys (see `core/analysis/brief_turns.py`).
+holds of this lock or of similar keys (see `core/analysis/short_holds.py`).
 
 Some keys are meant to stay until they expire, such as a key that suppresses duplicate emails. So
 these verdicts are marked with `has_few_keepalives`, and the write policy does not let scripts act
@@ -48,9 +48,11 @@ def detect_unrenewed_hold(context: LockContext) -> Verdict | None:
         return None
     # A limit for a whole prefix also covers keys that are only named like locks, and that may be
     # meant to expire. Apply it to those keys only if short holds confirm that they are locks.
-    has_limit = context.has_own_limit or context.turns or not context.lock.basis.is_hint
+    has_limit = context.has_own_limit or context.short_holds or not context.lock.basis.is_hint
     is_leaked = has_limit and is_over_limit(context)
-    expiry = context.slow_expiry if is_leaked or context.stands_out or _is_old(context) else None
+    expiry = (
+        context.slow_expiry if is_leaked or context.is_much_longer or _is_old(context) else None
+    )
     if expiry is None:
         return None
     verdict = build_leaked_verdict(context) if is_leaked else classify_suspect(context)
@@ -101,13 +103,13 @@ def note_limit_ahead(context: LockContext, state: Verdict) -> Verdict:
     return state.with_evidence(WarnsAfter(limit_s))
 
 
-def detect_standout(context: LockContext) -> Verdict | None:
+def detect_much_longer_hold(context: LockContext) -> Verdict | None:
     """
     Suspect a kept-alive hold that is much longer than the short holds it is compared with.
 
     Unlike `detect_suspected_leak`, this rule does not wait for a second keepalive.
     """
-    if not (context.stands_out and context.is_kept_alive and context.can_leak_by_age):
+    if not (context.is_much_longer and context.is_kept_alive and context.can_leak_by_age):
         return None
     verdict = None if is_over_limit(context) else classify_suspect(context)
     return replace(verdict, has_few_keepalives=True) if verdict else None

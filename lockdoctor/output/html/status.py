@@ -19,7 +19,7 @@ from lockdoctor.output.messages.next_warning import (
 )
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.run_notes import similar_prefix_text
-from lockdoctor.output.messages.undetermined import describe_unjudged
+from lockdoctor.output.messages.undetermined import describe_unclassified
 from lockdoctor.output.rows import count_kinds, format_kind_counts
 from lockdoctor.output.status import Tone, verdict_tone
 
@@ -90,8 +90,8 @@ def _counts(report: Report) -> Iterator[str]:
         yield count(number, "suspect") + (f"{subject} {warning}." if warning else ".")
     if report.undetermined_count:
         yield f"{report.undetermined_count:,} not classified."
-    if report.unjudged:
-        yield f"Skipped {describe_unjudged(report.unjudged)}."
+    if report.unclassified:
+        yield f"Skipped {describe_unclassified(report.unclassified)}."
     if report.accepted:
         yield f"{count(len(report.accepted), 'accepted finding')}."
 

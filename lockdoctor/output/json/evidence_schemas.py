@@ -27,7 +27,7 @@ from lockdoctor.core.evidence import (
     renewals,
     sessions,
     shared_sessions,
-    turns,
+    short_holds,
 )
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.locks.leases import LeaseId
@@ -36,7 +36,7 @@ from lockdoctor.core.model.verdict import VerdictKind
 _MODULES = (
     renewals,
     holds,
-    turns,
+    short_holds,
     queue,
     keys,
     shared_sessions,

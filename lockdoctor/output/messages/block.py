@@ -34,7 +34,7 @@ from lockdoctor.output.messages.findings import (
     KEPT_ALIVE,
     MAX_LISTED,
     NAME_ONLY,
-    TURNS_ONLY,
+    SHORT_HOLDS_ONLY,
     brief_title,
     cycle_lines,
     describe_state,
@@ -158,7 +158,9 @@ class Block(Struct, frozen=True, dict=True):
     def contrast(self) -> str:
         """The sentence that compares the hold with the usual short holds; "" if not applicable."""
         lock = self.finding.lock
-        return lock.turns.sentence() if lock and lock.turns and lock.stands_out else ""
+        return (
+            lock.short_holds.sentence() if lock and lock.short_holds and lock.is_much_longer else ""
+        )
 
     @cached_property
     def possibly_healthy_locks(self) -> list[LockReport]:
@@ -190,7 +192,7 @@ class Block(Struct, frozen=True, dict=True):
         verdict, lock = underlying_leak(self.finding)
         # Omit why a key counts as a lock. That matters only before a write, and `show` and `revoke`
         # print it.
-        omitted = {NAME_ONLY, TURNS_ONLY, self.contrast}
+        omitted = {NAME_ONLY, SHORT_HOLDS_ONLY, self.contrast}
         return [text for text in list_caveats(verdict, lock) if text not in omitted] if lock else []
 
     @property
@@ -285,7 +287,7 @@ def fold_blocks(report: Report) -> list[Block]:
             key = possible_queue_of(lock.lock.name), finding_status(findings[0])
         elif lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
             state = finding_status(findings[0]), verdict.severity, verdict.confidence
-            facts = lock.max_hold_s, lock.stands_out, describe_state(verdict, lock, report)
+            facts = lock.max_hold_s, lock.is_much_longer, describe_state(verdict, lock, report)
             # A block shows the code and holder of its first lock only, so group only locks that
             # agree on the code, and on whether their holder was found.
             is_found = has_searched(report) and find_holding_client(lock, report) is not None

@@ -30,7 +30,7 @@ from lockdoctor.core.evidence.queue import (
 )
 from lockdoctor.core.evidence.renewals import LongTtl, NotRenewed
 from lockdoctor.core.evidence.sessions import SessionLeak
-from lockdoctor.core.evidence.turns import BriefTurns
+from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.formatting import (
     BRIEF_WIDTH,
     at_most,
@@ -74,7 +74,7 @@ MAX_CYCLE_SESSIONS = 4
 KEPT_ALIVE = "kept alive"
 
 NAME_ONLY = "Only its name says that it is a lock."
-TURNS_ONLY = "Nothing else shows that it is a lock."
+SHORT_HOLDS_ONLY = "Nothing else shows that it is a lock."
 MAY_BE_DATA = "It may be data rather than a hold."
 LEADER_NAME = "Its name suggests a leader, which is held by design."
 
@@ -299,10 +299,10 @@ def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     """Yield when a hold without keepalives will expire, and how it compares with short holds."""
     if lock.slow_expiry and not lock.has_holder_exited:  # else the Holder line shows it
         yield lock.slow_expiry.sentence()
-    if turns := first_evidence([verdict], BriefTurns):
-        yield turns.sentence()
-        if lock.lock.basis is Basis.TURNS:
-            yield TURNS_ONLY
+    if short_holds := first_evidence([verdict], ShortHolds):
+        yield short_holds.sentence()
+        if lock.lock.basis is Basis.SHORT_HOLDS:
+            yield SHORT_HOLDS_ONLY
 
 
 def _describe_impact(

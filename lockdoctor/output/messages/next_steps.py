@@ -188,10 +188,10 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
     yield from _steps_at_limit(report)
     if report.interrupted or report.is_all_undetermined:
         yield Step("Scan again", rescan_command(report))
-    if report.unleased_names and not (report.unjudged or report.recognized_groups):
+    if report.unleased_names and not (report.unclassified or report.recognized_groups):
         yield unknown_key_step(report.unleased_names.first, report)
     # The list of unclassified keys prints its own step, so do not repeat it here.
-    if report.unknown_groups and not (report.recognized_groups or report.unjudged_keys):
+    if report.unknown_groups and not (report.recognized_groups or report.unclassified_keys):
         yield from _unknown_keys_steps(report)
     is_whole_cluster = not WHOLE_CLUSTER_PREFIXES.isdisjoint(report.prefixes)
     if not report.lock_groups and report.empty_prefixes and not is_whole_cluster:

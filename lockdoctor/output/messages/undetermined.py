@@ -106,7 +106,7 @@ def _name_subject(verdict: Verdict) -> str:
     return f"lease {hex_id(verdict.leases[0])}"
 
 
-def describe_unjudged(counts: Counter[bytes]) -> str:
+def describe_unclassified(counts: Counter[bytes]) -> str:
     """Describe the unclassified keys in a phrase: "3 leased keys of unknown kind under /jobs/"."""
     names = [brief_name(name) if name else "the top level" for name, _ in counts.most_common(2)]
     if more := len(counts) - len(names):

@@ -15,7 +15,7 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
-from lockdoctor.output.messages.unjudged import TITLE, list_unclassified
+from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
 from lockdoctor.output.terminal.layout import NoWrapText
 from lockdoctor.output.terminal.table import GUTTER, TONE_STYLES
 
@@ -101,7 +101,7 @@ def unclassified_parts(
     report: Report, max_keys: int, in_table: Sequence[LockReport] = ()
 ) -> list[RenderableType]:
     """Render the list of leased keys of unknown kind that are not in the table, and its step."""
-    if not (report.unjudged_keys and max_keys):
+    if not (report.unclassified_keys and max_keys):
         return []
     rows, steps = list_unclassified(report, max_keys, in_table)
     if not rows:

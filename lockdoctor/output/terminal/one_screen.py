@@ -36,7 +36,7 @@ from lockdoctor.output.messages.summary import (
     remark_messages,
     table_summary,
 )
-from lockdoctor.output.messages.unjudged import MAX_KEYS
+from lockdoctor.output.messages.unclassified import MAX_KEYS
 from lockdoctor.output.rows import MAX_ROWS, LockRow, WorstRows, insert_unknown_rows, lock_rows
 from lockdoctor.output.status import Tone, lock_status, main_verdict
 from lockdoctor.output.terminal.blocks import StepList, message_parts, unclassified_parts
@@ -83,7 +83,7 @@ class _Content(Struct, frozen=True, kw_only=True):
     """Whether to show the note on the rows of unknown kind, with their Code and Holder lines."""
     notes: int = 0
     """How many of the non-essential notes to show."""
-    unjudged_keys: int = 0
+    unclassified_keys: int = 0
     """How many unclassified keys to list. With 0, a note names them instead."""
     has_changes: bool = False
     has_map: bool = False
@@ -188,7 +188,7 @@ class _Screen:
         return self._remarks(
             has_rows=content.has_unknown_rows,
             has_note=content.has_unknown_note,
-            has_list=bool(content.unjudged_keys),
+            has_list=bool(content.unclassified_keys),
         )
 
     def _list_unclassified(self, max_keys: int, *, has_unknown_rows: bool) -> list[RenderableType]:
@@ -246,8 +246,8 @@ class _Screen:
         self._add(is_tight=False)
         if not has_all_notes or self._content.blocks < len(self._by_importance):
             return
-        if self._report.unjudged_keys and not self._add(unjudged_keys=MAX_KEYS):
-            self._add(unjudged_keys=MAX_KEYS // 2)
+        if self._report.unclassified_keys and not self._add(unclassified_keys=MAX_KEYS):
+            self._add(unclassified_keys=MAX_KEYS // 2)
         if self._report.instances and self._add(has_map=True):
             return  # the map already covers the healthy locks
         if self._flagged[1:]:  # show all healthy rows or none: a count is clearer than a few
@@ -313,7 +313,7 @@ class _Screen:
             yield from render_changes(report)
         yield StepList(self._steps[: content.steps])
         yield from self._unclassified(
-            content.unjudged_keys, has_unknown_rows=content.has_unknown_rows
+            content.unclassified_keys, has_unknown_rows=content.has_unknown_rows
         )
 
     def _finding_messages(self, content: _Content, rows: Sequence[LockRow]) -> Iterator[Message]:

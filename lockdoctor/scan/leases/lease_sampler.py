@@ -315,7 +315,7 @@ class LeaseSampler:
     def skip_decided(self, follow_up: FollowUp) -> None:
         """Stop waiting for the leases that recent runs have decided. They are still sampled."""
         self._queue.awaited -= follow_up.leases
-        if follow_up.settles_sessions and not self.lists.first_missing_at:
+        if follow_up.is_session_verdict_final and not self.lists.first_missing_at:
             self.lists.is_awaited = False
 
     def stop_tracking(self, lease_id: LeaseId) -> None:

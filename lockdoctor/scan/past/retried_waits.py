@@ -13,7 +13,7 @@ from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
-from lockdoctor.core.evidence.queue import MIN_STOOD_S
+from lockdoctor.core.evidence.queue import MIN_WAIT_AGE_S
 from lockdoctor.core.inference.earlier_waiters import choose_revisions, find_waiters_behind
 from lockdoctor.core.inference.retries import MAX_PAUSE_S, MIN_WAIT_S
 from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
@@ -62,7 +62,7 @@ async def confirm_retried_waits(
     Args:
         window_left_s: How long the run can afford to wait out a pause between two attempts.
     """
-    seen_by = clock.now() - MIN_STOOD_S
+    seen_by = clock.now() - MIN_WAIT_AGE_S
     wanted = dict(islice(_find_unconfirmed_waits(readers, prior_runs, seen_by), MAX_LOCKS))
     pending, began_at = set(wanted), clock.now()
     seen: set[LockKey] = set()

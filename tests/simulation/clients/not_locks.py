@@ -1,4 +1,4 @@
-"""Healthy uses of leased keys that behave much like a lock with brief turns and one stuck hold."""
+"""Healthy uses of leased keys that behave much like a lock with short holds and one stuck hold."""
 
 from __future__ import annotations
 

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from lockdoctor.core.evidence import renewals, turns
+from lockdoctor.core.evidence import renewals, short_holds
 from lockdoctor.core.locks.leases import NoSampleReason
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End
@@ -43,7 +43,7 @@ def _not_renewed(claim: Claim) -> bool | None:
     )
 
 
-@holds(turns.SlowExpiry)
+@holds(short_holds.SlowExpiry)
 def _slow_expiry(claim: Claim) -> bool | None:
     """Check that the lease has a long TTL, and had no more time left than was said."""
     trace = claim.lock.holder_trace

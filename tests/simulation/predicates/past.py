@@ -7,7 +7,7 @@ from math import inf
 from typing import NamedTuple
 
 from lockdoctor.core.evidence import holds as held
-from lockdoctor.core.evidence import renewals, turns
+from lockdoctor.core.evidence import renewals, short_holds
 from lockdoctor.core.evidence.holds import UnreadReason
 from tests.simulation.predicates.reasons import RELEASED, SIMILAR, longest_released_s, without_ids
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
@@ -136,7 +136,7 @@ def _list_family_lengths_s(claim: Claim) -> list[float]:
     ]
 
 
-@holds(turns.BriefTurns)
+@holds(short_holds.ShortHolds)
 def _brief_turns(claim: Claim) -> bool | None:
     """Check that its family, or else its directory, had that many brief holds of that length."""
     group_of = without_ids if claim.said.is_own else lambda name: name.rpartition(b"/")[0]

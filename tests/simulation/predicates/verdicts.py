@@ -17,7 +17,7 @@ from lockdoctor.core.evidence.coverage import Part
 from lockdoctor.core.evidence.holds import KeptOut, MovesByExpiry
 from lockdoctor.core.evidence.queue import HandedOver, WaitersExpired
 from lockdoctor.core.evidence.renewals import NotRenewed
-from lockdoctor.core.evidence.turns import SlowExpiry
+from lockdoctor.core.evidence.short_holds import SlowExpiry
 from lockdoctor.core.inference.earlier_waiters import MAX_LOCKS
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.verdict import Advice, Confidence, VerdictKind

@@ -87,7 +87,7 @@ from lockdoctor.core.evidence.renewals import (
 )
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.evidence.shared_sessions import LeaseReused
-from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
+from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.leases import LeaseId
 from tests.support.factories.processes import PROCESS_EVIDENCE
 from tests.support.factories.reports import (
@@ -111,8 +111,8 @@ EVIDENCE: tuple[Evidence, ...] = (
     FarBeyondPast(20, 60.0),
     WarnsAfter(3600.0),
     ReleasedAfter(1200.0),
-    BriefTurns(12, 0.3, is_own=True),
-    BriefTurns(12, 0.3, is_own=False),
+    ShortHolds(12, 0.3, is_own=True),
+    ShortHolds(12, 0.3, is_own=False),
     SlowExpiry(3300.0, 1_790_003_300.0),
     UsualLength(0.2, 0.2),
     UsualLength(0.0, 600.0),

@@ -6,7 +6,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.keys import LeasesLeftBehind
 from lockdoctor.core.evidence.queue import EndingDetail, SimilarReleased, WaitersNotRenewed
-from lockdoctor.core.evidence.turns import BriefTurns
+from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
@@ -41,7 +41,7 @@ LEASELESS = replace(HOLDER, lease_id=NO_LEASE)
 YOUNG = HoldAge(at_least_s=0.5, at_most_s=2.0)
 OUTLIER = {"age": HoldAge(at_least_s=DAY), "record": a_record(), "history_s": 3 * DAY}
 UNSAMPLED = {"trace": SEEN_ONCE, "renewals_of_hold": 0}
-TURNS = BriefTurns(holds=9, median_s=0.2, is_own=True)
+SHORT_HOLDS = ShortHolds(holds=9, median_s=0.2, is_own=True)
 STOPPED = {"trace": trace_at(SimulatedLease(900, 0.0), 1.0, 400.0), "renewals_of_hold": 0}
 
 
@@ -95,9 +95,11 @@ EXAMPLES = {
     ],
     stuck_holds.detect_unrenewed_hold: [
         a_lock_context(**STOPPED, thresholds=Thresholds(max_hold_s=30.0)),
-        a_lock_context(**STOPPED, turns=TURNS),
+        a_lock_context(**STOPPED, short_holds=SHORT_HOLDS),
     ],
-    stuck_holds.detect_standout: [a_lock_context(turns=TURNS, renewals_of_hold=1)],
+    stuck_holds.detect_much_longer_hold: [
+        a_lock_context(short_holds=SHORT_HOLDS, renewals_of_hold=1)
+    ],
     lease_rules.classify_slow_lease: [
         a_lock_context(replace(MUTEX, renewal=Renewal.NEVER), **UNSAMPLED),
         a_lock_context(replace(REGISTRATION, renewal=Renewal.RARE), **UNSAMPLED),

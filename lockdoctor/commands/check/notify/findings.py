@@ -50,7 +50,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.output.messages.run_notes import name_unleased
-from lockdoctor.output.messages.undetermined import describe_unjudged
+from lockdoctor.output.messages.undetermined import describe_unclassified
 
 MAX_SKIPPED = 3
 """How many refused locks, and how many skipped locks, the note about a --treat action lists."""
@@ -246,9 +246,9 @@ def _list_notes(check: CheckResult) -> Iterator[Notification]:
 
 def _list_skipped_key_notes(report: Report) -> Iterator[Notification]:
     """Yield notes on the keys that this check skips because they are not known to be locks."""
-    if report.unjudged:
+    if report.unclassified:
         yield make_note(
-            f"This check skips {describe_unjudged(report.unjudged)}.\n"
+            f"This check skips {describe_unclassified(report.unclassified)}.\n"
             "That is right for registrations. If a key is a lock, run `lockdoctor init` with its"
             " name, or its leaks go unreported.",
             UNKNOWN_KEYS_SUBJECT,

@@ -16,7 +16,7 @@ from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.locks import Hold, Lock
 from lockdoctor.core.model.hold_lengths import family_pattern
-from lockdoctor.core.model.notifications import Incident, Told
+from lockdoctor.core.model.notifications import Incident, Notified
 from lockdoctor.core.model.verdict import SESSION_VERDICTS, STUCK_VERDICTS, AlertStage, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.user_flags import UserFlags
@@ -163,7 +163,7 @@ class Change(Struct, frozen=True, kw_only=True):
     notification: Notification
     since_at: float
     """When a check first saw the finding, as a POSIX timestamp."""
-    notified: Told | None = None
+    notified: Notified | None = None
     outcome: Outcome | None = None
     """
     What happened to the finding, if the current check no longer reports it.

@@ -24,7 +24,7 @@ from lockdoctor.core.formatting import brief_name, format_hold_time
 from lockdoctor.core.locks.hand_made import is_named_like_leader, looks_like_registration
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.notifications import AlertRecord, FollowedKey
-from lockdoctor.core.report.unknown_keys import UnjudgedKey, directory_of, rank_leased_keys
+from lockdoctor.core.report.unknown_keys import UnclassifiedKey, directory_of, rank_leased_keys
 
 MIN_HANDOVERS = 3
 
@@ -60,7 +60,7 @@ def follow_unknown_keys(
     return replace(record, followed_keys=kept), notes
 
 
-def _advance(entry: FollowedKey, key: UnjudgedKey, limit_s: float, at: float) -> FollowedKey:
+def _advance(entry: FollowedKey, key: UnclassifiedKey, limit_s: float, at: float) -> FollowedKey:
     revision, handovers = key.lock.keys[0].create_revision, entry.handovers
     if revision != entry.create_revision:
         # A long hold resets the count. Keys that usually last long, such as leader keys or
@@ -71,7 +71,7 @@ def _advance(entry: FollowedKey, key: UnjudgedKey, limit_s: float, at: float) ->
     )
 
 
-def _admit(keys: Sequence[UnjudgedKey], at: float) -> Iterator[FollowedKey]:
+def _admit(keys: Sequence[UnclassifiedKey], at: float) -> Iterator[FollowedKey]:
     for rank, (lock, age_s) in enumerate(keys[:MAX_EXAMINED_KEYS], 1):
         name, key = lock.name, lock.keys[0]
         if len(name) > MAX_NAME_BYTES or is_named_like_leader(name) or looks_like_registration(key):
@@ -98,7 +98,7 @@ def _keep_likeliest(entries: Iterable[FollowedKey], at: float) -> list[FollowedK
     return sorted(entries, key=weigh)[:MAX_EARLIER_KEYS]
 
 
-def _note_stalled(key: UnjudgedKey) -> Notification:
+def _note_stalled(key: UnclassifiedKey) -> Notification:
     name = key.lock.name
     note = make_note(
         f"{brief_name(name)} may be a stuck lock.\n"

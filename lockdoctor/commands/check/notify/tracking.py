@@ -26,7 +26,7 @@ from lockdoctor.commands.check.notify.outcomes import OutcomeFinder
 from lockdoctor.core.locks.durations import DAY_S, MINUTE_S
 from lockdoctor.core.model.notifications import (
     AlertRecord,
-    Told,
+    Notified,
     TrackedFinding,
     TrackedNote,
 )
@@ -212,14 +212,14 @@ def mark_notified(record: AlertRecord, changes: Iterable[Change], at: float) -> 
     return replace(record, findings=tuple(findings), notes=tuple(notes))
 
 
-def _build_notified(change: Change, at: float) -> Told:
+def _build_notified(change: Change, at: float) -> Notified:
     notification, before = change.notification, change.notified
     rank, was_outlier = notification.rank, notification.is_outlier
     if before and change.event is not Event.CAME_BACK:
         rank = max(rank, before.rank)
     if before and before.hold == notification.hold:
         was_outlier = was_outlier or before.was_outlier
-    return Told(
+    return Notified(
         at=at,
         severity=rank[0],
         stage=rank[1],

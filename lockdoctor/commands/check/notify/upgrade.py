@@ -10,8 +10,8 @@ from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.model.notifications import (
     AlertRecord,
     Incident,
+    Notified,
     StoredNotification,
-    Told,
     TrackedFinding,
     TrackedNote,
 )
@@ -41,7 +41,7 @@ def adopt_old_notifications(
                 lock_name=name,
                 text=row.text,
                 since_at=row.since_at,
-                told=Told(
+                told=Notified(
                     at=row.sent_at, severity=row.severity, stage=None, last_severity=row.severity
                 ),
             )

@@ -43,7 +43,7 @@ def build_run_record(data: ScanData, report: Report, command: str, judged_by: st
         endpoint=data.cluster.endpoint,
         probes=data.probes,
         holds=tuple(_list_holds(data, report)),
-        ended=(*_list_ended_holds(data, report), *report.unknown_turns),
+        ended=(*_list_ended_holds(data, report), *report.unknown_short_holds),
         blocking_since=dict(_find_blocking_holds(data, report)),
         reported=list_reported_holds(report) | data.prior_runs.reported,
         once_leased=data.once_leased,

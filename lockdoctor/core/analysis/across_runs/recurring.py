@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.holds import KeptOut, ReportedBefore, SeenInEarlierRuns, UsualLength
 from lockdoctor.core.evidence.renewals import NotRenewed
-from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
+from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.locks import Hold, LockId
 from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold, family_of, order_by_end
 from lockdoctor.core.model.prior_runs import PriorFinding, PriorRuns
@@ -58,9 +58,9 @@ def add_family_history(report: LockReport, now: float) -> LockReport:
     # reported before the limit was set.
     limit_s = report.max_hold_s or 0.0
     too_long = HoldRecord(tuple(past for past in record.reported if past.at_least_s >= limit_s))
-    turns = first_evidence(report.verdicts, BriefTurns)
+    short_holds = first_evidence(report.verdicts, ShortHolds)
     # If the evidence already gives the lock's own short holds, the usual length would be redundant.
-    usual = None if turns and turns.is_own else record.usual
+    usual = None if short_holds and short_holds.is_own else record.usual
     facts = too_long.count_recurrences(report.lock.id, report.held_s, now), usual
 
     def add_facts(verdict: Verdict) -> Verdict:

@@ -159,7 +159,7 @@ def _build_entry(
     # Cache the lock only if that keepalive is a long way off, as with a TTL of several hours.
     if not trace.renewals_since(held_since):
         # The lock normally has short holds, so this hold is suspect already or soon will be.
-        if report.record and report.record.has_brief_turn:
+        if report.record and report.record.has_short_hold:
             return None
         renewal_shows_at = next_sample_at(trace.samples, trace.renewals + 1)
         if (

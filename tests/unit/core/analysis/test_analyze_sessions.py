@@ -380,7 +380,7 @@ def test_leased_key_that_blocks_an_unknown_queue_is_counted_once() -> None:
     leased = a_key(b"/l/q/owner", lease_id=LEASE, create_revision=5, value=b"web-1")
     behind = a_key(b"/l/q/694da2b1945dbde8", lease_id=0)
 
-    assert analyze(scan_data_of([behind, leased])).unjudged == {b"/l/q/": 1}
+    assert analyze(scan_data_of([behind, leased])).unclassified == {b"/l/q/": 1}
 
 
 @given(

@@ -34,7 +34,7 @@ from lockdoctor.core.model.verdict import (
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.report.report import ClusterInfo, Report
-from lockdoctor.core.rules.deadlock_rules import analyze_waits, compute_min_stood_s
+from lockdoctor.core.rules.deadlock_rules import analyze_waits, compute_min_wait_age_s
 from lockdoctor.output.messages.block import list_blocks
 from lockdoctor.output.messages.findings import MAY_BE_NO_DEADLOCK
 from lockdoctor.output.messages.next_steps import next_steps
@@ -411,7 +411,7 @@ def judge(
     ("window_s", "min_s", "expected_s"), [(4.9, 5, 30), (5, 5, 5), (5, 30, 30)]
 )
 def test_short_window_replaces_the_30s_down_to_the_minimum(window_s, min_s, expected_s):
-    assert compute_min_stood_s(window_s, Policy(min_deadlock_s=min_s)) == expected_s
+    assert compute_min_wait_age_s(window_s, Policy(min_deadlock_s=min_s)) == expected_s
 
 
 @pytest.mark.parametrize(("stood_s", "kind"), [(29.9, SUSPECT), (30.0, VerdictKind.DEADLOCK)])

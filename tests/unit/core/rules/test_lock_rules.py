@@ -25,7 +25,7 @@ from lockdoctor.core.evidence.queue import (
     Waiters,
 )
 from lockdoctor.core.evidence.renewals import LeaseEnded, NotRenewed, ReadFailed, TermUnconfirmed
-from lockdoctor.core.evidence.turns import SlowExpiry
+from lockdoctor.core.evidence.short_holds import SlowExpiry
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.queue_activity import QueueActivity

@@ -6,13 +6,13 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.renewals import NotRenewed
-from lockdoctor.core.evidence.turns import BriefTurns, SlowExpiry
+from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity
 from lockdoctor.core.locks.locks import Basis, Kind, Renewal, Seniority
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.model.verdict import Advice, Severity, VerdictKind, first_evidence
-from lockdoctor.core.rules.stuck_holds import detect_standout, detect_unrenewed_hold
+from lockdoctor.core.rules.stuck_holds import detect_much_longer_hold, detect_unrenewed_hold
 from tests.support.analysis.verdicts import state
 from tests.support.factories.contexts import (
     CONTENDED,
@@ -26,12 +26,12 @@ from tests.support.factories.contexts import (
 )
 from tests.support.simulated_lease import SimulatedLease
 
-TURNS = BriefTurns(holds=9, median_s=0.2, is_own=True)
+SHORT_HOLDS = ShortHolds(holds=9, median_s=0.2, is_own=True)
 TEN_MINUTES = SimulatedLease(600, 0.0)
 UNRENEWED = a_lock_context(trace=trace_at(TEN_MINUTES, 1.0, 44.0), renewals_of_hold=0)
 OVER_LIMIT = changed(UNRENEWED, thresholds=Thresholds(max_hold_s=43.0))
-STANDOUT = changed(UNRENEWED, turns=TURNS)
-RENEWED_STANDOUT = changed(STANDOUT, trace=RENEWED_ONCE, renewals_of_hold=1)
+LONG_HOLD = changed(UNRENEWED, short_holds=SHORT_HOLDS)
+RENEWED_LONG_HOLD = changed(LONG_HOLD, trace=RENEWED_ONCE, renewals_of_hold=1)
 
 
 @pytest.mark.parametrize(
@@ -39,9 +39,9 @@ RENEWED_STANDOUT = changed(STANDOUT, trace=RENEWED_ONCE, renewals_of_hold=1)
     [
         (OVER_LIMIT, VerdictKind.LEAKED_LOCK, Severity.WARNING),
         (changed(OVER_LIMIT, lock=CONTENDED), VerdictKind.LEAKED_LOCK, Severity.CRITICAL),
-        (STANDOUT, VerdictKind.SUSPECTED_LEAK, Severity.WARNING),
+        (LONG_HOLD, VerdictKind.SUSPECTED_LEAK, Severity.WARNING),
         (
-            changed(STANDOUT, thresholds=Thresholds(is_alerting=True)),
+            changed(LONG_HOLD, thresholds=Thresholds(is_alerting=True)),
             VerdictKind.SUSPECTED_LEAK,
             Severity.OK,
         ),
@@ -56,7 +56,7 @@ def test_only_a_person_may_act_on_an_unrenewed_hold(context, kind, severity):
     assert first_evidence([verdict], SlowExpiry).ends_at == pytest.approx(600.0, abs=1.0)
 
 
-@pytest.mark.parametrize("context", [OVER_LIMIT, STANDOUT], ids=["over limit", "stands out"])
+@pytest.mark.parametrize("context", [OVER_LIMIT, LONG_HOLD], ids=["over limit", "stands out"])
 @pytest.mark.parametrize(
     "changes",
     [
@@ -75,7 +75,7 @@ def test_look_alike_of_an_unrenewed_hold_is_left_to_other_rules(context, changes
 
 @pytest.mark.parametrize(
     ("changes", "is_leaked"),
-    [({}, False), ({"has_own_limit": True}, True), ({"turns": TURNS}, True)],
+    [({}, False), ({"has_own_limit": True}, True), ({"short_holds": SHORT_HOLDS}, True)],
 )
 def test_limit_of_a_prefix_spares_a_key_that_is_only_named_like_a_lock(changes, is_leaked):
     context = changed(OVER_LIMIT, lock=replace(MUTEX, basis=Basis.NAME), **changes)
@@ -112,7 +112,7 @@ def test_keepalive_is_called_missing_only_if_one_was_due(at, renewal, is_missing
     assert (first_evidence([verdict], NotRenewed) is not None) is is_missing
 
 
-@pytest.mark.parametrize("context", [STANDOUT, RENEWED_STANDOUT], ids=["unrenewed", "renewed"])
+@pytest.mark.parametrize("context", [LONG_HOLD, RENEWED_LONG_HOLD], ids=["unrenewed", "renewed"])
 @pytest.mark.parametrize(
     ("changes", "is_suspect"),
     [
@@ -120,7 +120,7 @@ def test_keepalive_is_called_missing_only_if_one_was_due(at, renewal, is_missing
         ({"age": HoldAge(at_least_s=15.0)}, False),
         ({"usual_max_s": 43.0}, True),
         ({"usual_max_s": 43.1}, False),
-        ({"turns": None}, False),
+        ({"short_holds": None}, False),
     ],
 )
 def test_hold_stands_out_from_brief_turns_after_15s_unless_usual(context, changes, is_suspect):
@@ -130,14 +130,16 @@ def test_hold_stands_out_from_brief_turns_after_15s_unless_usual(context, change
 def test_hold_like_one_that_was_just_released_does_not_stand_out():
     activity = QueueActivity(watched_s=90.0, releases=9, longest_hold_s=40.0)
     age = HoldAge(at_least_s=43.0, at_most_s=44.0)
-    context = changed(STANDOUT, activity=activity, age=age, is_new_hold=True)
+    context = changed(LONG_HOLD, activity=activity, age=age, is_new_hold=True)
 
     assert state(context).kind is VerdictKind.HEALTHY
 
 
 @pytest.mark.parametrize(("renewals", "has_few_keepalives"), [(1, True), (2, False)])
-def test_standout_has_few_keepalives_until_it_is_a_suspect_anyway(renewals, has_few_keepalives):
-    verdict = state(changed(RENEWED_STANDOUT, renewals_of_hold=renewals))
+def test_much_longer_hold_has_few_keepalives_until_it_is_a_suspect_anyway(
+    renewals, has_few_keepalives
+):
+    verdict = state(changed(RENEWED_LONG_HOLD, renewals_of_hold=renewals))
 
     assert (verdict.kind, verdict.has_few_keepalives) == (
         VerdictKind.SUSPECTED_LEAK,
@@ -155,5 +157,5 @@ def test_standout_has_few_keepalives_until_it_is_a_suspect_anyway(renewals, has_
     ],
     ids=["no keepalive", "no lock", "over limit", "under limit"],
 )
-def test_standout_must_be_a_renewed_lock_that_is_not_left_to_its_limit(changes):
-    assert detect_standout(changed(RENEWED_STANDOUT, **changes)) is None
+def test_much_longer_hold_must_be_a_renewed_lock_that_is_not_left_to_its_limit(changes):
+    assert detect_much_longer_hold(changed(RENEWED_LONG_HOLD, **changes)) is None

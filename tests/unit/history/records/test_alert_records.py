@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.locks import Hold
-from lockdoctor.core.model.notifications import AlertRecord, Told, TrackedFinding
+from lockdoctor.core.model.notifications import AlertRecord, Notified, TrackedFinding
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.database.queries import sql
 from lockdoctor.history.sqlite_store import open_history
@@ -24,7 +24,7 @@ FINDING = TrackedFinding(
     since_at=NOON,
     cluster_id=2**64 - 1,
     hold=Hold(b"/my-lock/\x00\xff/1", 7),
-    told=Told(at=NOON, severity=2, stage=1, last_severity=1),
+    told=Notified(at=NOON, severity=2, stage=1, last_severity=1),
 )
 LEAK = AlertRecord(findings=(FINDING,), claimed_until=NOON + 30)
 

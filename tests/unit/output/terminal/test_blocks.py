@@ -6,7 +6,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.code import StillRunning
 from lockdoctor.core.evidence.leads import CodeLead, Fit
 from lockdoctor.core.evidence.process_data import LocalProcess
-from lockdoctor.core.evidence.turns import BriefTurns
+from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.html.page import render_lock_article
 from lockdoctor.output.messages.next_steps import next_steps
@@ -88,12 +88,16 @@ def test_call_that_may_acquire_another_lock_ends_no_doubt():
     ]
 
 
-@pytest.mark.parametrize(("stands_out", "freed"), [(True, "wallet/1042"), (False, "settlement")])
-def test_lead_on_a_suspect_does_not_displace_a_blocking_hold_that_stands_out(stands_out, freed):
+@pytest.mark.parametrize(
+    ("is_much_longer", "freed"), [(True, "wallet/1042"), (False, "settlement")]
+)
+def test_lead_on_a_suspect_does_not_displace_a_blocking_hold_that_stands_out(is_much_longer, freed):
     unsure = a_lead("run.go", Fit.POSSIBLE_NAME)
     report = traced(unsure, unsure, a_lead("job.go"))
     worst, *others = report.lock_groups
-    worst = replace(worst, turns=BriefTurns(9, 0.3, is_own=True), stands_out=stands_out)
+    worst = replace(
+        worst, short_holds=ShortHolds(9, 0.3, is_own=True), is_much_longer=is_much_longer
+    )
 
     revoke, _ = commands(replace(report, lock_groups=(worst, *others)))
 

@@ -12,7 +12,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
-from lockdoctor.core.evidence.turns import BriefTurns
+from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import rank_lock
@@ -173,8 +173,8 @@ def test_limit_promises_no_later_answer_without_a_history(incident):
 
 def test_holds_that_stand_out_are_told_apart_from_possible_jobs():
     locks = crowded_report([(SUSPECT, 0, False)] * 5).flagged_locks
-    turns = BriefTurns(holds=9, median_s=0.3, is_own=False)
-    stuck = [replace(lock, turns=turns, stands_out=True) for lock in locks[3:]]
+    short_holds = ShortHolds(holds=9, median_s=0.3, is_own=False)
+    stuck = [replace(lock, short_holds=short_holds, is_much_longer=True) for lock in locks[3:]]
 
     screen = screen_of(a_report(*sorted([*locks[:3], *stuck], key=rank_lock)))
 

@@ -17,7 +17,7 @@ def test_confidence_is_capped_only_when_the_kind_is_likely(
     order = list(Confidence)
 
     assert order.index(capped) >= order.index(confidence)
-    if basis in {Basis.LIKELY, Basis.NAME, Basis.TURNS}:
+    if basis in {Basis.LIKELY, Basis.NAME, Basis.SHORT_HOLDS}:
         assert capped is not Confidence.PROVEN
         assert not basis.is_certain
     else:

@@ -58,7 +58,7 @@ HISTORY = {"record", "span_s", "usual_max_s", "flagged"}
 IDENTITY = {"key", "create_revision", "lease_id"}
 """Different for every lock. The rules below use them only to follow a key through events."""
 
-TURNS = {"turns", "has_own_limit"}
+SHORT_HOLDS = {"short_holds", "has_own_limit"}
 """In the grouping keys. A hold without keepalives that may stand out is not grouped or cached."""
 
 REVIEWED = {
@@ -70,8 +70,8 @@ REVIEWED = {
     "detect_leaked_lock": AGE | SAMPLES,
     "detect_reset_by_elections": AGE | SAMPLES,
     "detect_likely_leak": AGE | SAMPLES | HISTORY,
-    "detect_unrenewed_hold": AGE | SAMPLES | HISTORY | IDENTITY | TURNS,
-    "detect_standout": AGE | SAMPLES | HISTORY | IDENTITY | TURNS,
+    "detect_unrenewed_hold": AGE | SAMPLES | HISTORY | IDENTITY | SHORT_HOLDS,
+    "detect_much_longer_hold": AGE | SAMPLES | HISTORY | IDENTITY | SHORT_HOLDS,
     "classify_slow_lease": SAMPLES,
     "detect_expiring": AGE | SAMPLES | IDENTITY,
     "clear_if_released": AGE | SAMPLES | IDENTITY,

@@ -6,7 +6,7 @@ from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.formatting import at_most, duration
 
 
-class BriefTurns(Evidence, frozen=True, tag="brief-turns"):
+class ShortHolds(Evidence, frozen=True, tag="brief-turns"):
     """This lock, or similar keys, had short holds: a watch saw each one released within seconds."""
 
     holds: int

@@ -36,16 +36,16 @@ def take_turns(incident, *keys, held_s=0.3, times=40, **client):
             cluster.at(cluster.now + 1.5 + number * (held_s + 1.5), partial(turn, key))
 
 
-def leak_in_python(incident, ttl_s=3600, **turns):
+def leak_in_python(incident, ttl_s=3600, **options):
     hold(incident, REPORT, ttl_s, PYTHON)
     peers = "/locks/report-globex", "/locks/report-initech"
-    take_turns(incident, *peers, ttl_s=ttl_s, value=PYTHON, **turns)
+    take_turns(incident, *peers, ttl_s=ttl_s, value=PYTHON, **options)
     return REPORT
 
 
-def leak_in_node(incident, **turns):
+def leak_in_node(incident, **options):
     hold(incident, CAMPAIGN)
-    take_turns(incident, "notify/campaign/welcome", "notify/campaign/digest", **turns)
+    take_turns(incident, "notify/campaign/welcome", "notify/campaign/digest", **options)
     return CAMPAIGN
 
 
@@ -62,10 +62,10 @@ def check_after(incident, seconds, flags=""):
     return leaks(incident, f"check --all-keys {flags}")
 
 
-def watch_own_turns(incident, key, **turns):
+def watch_own_turns(incident, key, **options):
     """Store a scan that saw a key's turns, which have ended by then."""
     other = incident.lock("/other")
-    take_turns(incident, key, **{"times": 3, **turns})
+    take_turns(incident, key, **{"times": 3, **options})
     incident.run("scan --all-keys --window 30s")
     incident.cluster.revoke(other)
 
@@ -202,15 +202,17 @@ def test_scan_waits_for_the_limit_of_an_unrenewed_hold(incident):
 
 
 @pytest.mark.parametrize(
-    ("table", "turns", "in_check", "in_scan"),
+    ("table", "short_holds", "in_check", "in_scan"),
     [
         ('[[prefix]]\nprefix = "/locks/"', 2, False, False),
         ('[[prefix]]\nprefix = "/locks/"', 3, False, True),
         ('[[lock]]\nname = "/locks/mail"', 0, True, True),
     ],
 )
-def test_lock_by_its_name_needs_its_own_limit_or_turns(incident, table, turns, in_check, in_scan):
-    watch_own_turns(incident, "/locks/mail", times=turns, ttl_s=600)
+def test_lock_by_its_name_needs_its_own_limit_or_turns(
+    incident, table, short_holds, in_check, in_scan
+):
+    watch_own_turns(incident, "/locks/mail", times=short_holds, ttl_s=600)
     Path("lockdoctor.toml").write_text(f'{table}\nmax_hold = "1m"\n')
     hold(incident, "/locks/mail", 600)
     check_after(incident, 0)

@@ -13,20 +13,20 @@ import heapq
 from collections import Counter
 from functools import cached_property
 
-from lockdoctor.core.analysis.brief_turns import MIN_UNKNOWN_PEERS, peer_prefix_of
 from lockdoctor.core.analysis.prefix import PrefixAnalyzer
+from lockdoctor.core.analysis.short_holds import MIN_SIMILAR_UNKNOWN_KEYS, similar_keys_prefix_of
 from lockdoctor.core.inference.sample_schedule import ROUND_TRIP_S
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.hand_made import may_be_unnamed_lock
 from lockdoctor.core.locks.locks import Kind, Lock, LockKey
-from lockdoctor.core.model.hold_lengths import MAX_BRIEF_TURN_S, STANDS_OUT_AFTER_S
+from lockdoctor.core.model.hold_lengths import MAX_SHORT_HOLD_S, MUCH_LONGER_AFTER_S
 from lockdoctor.core.rules.renewal_evidence import expires_slowly
 from lockdoctor.core.rules.stuck_holds import SUSPECT_AFTER_S
 from lockdoctor.scan.collector import Collector
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 from lockdoctor.scan.request import ScanRequest
 
-ACQUIRE_DEADLINES_S = (MAX_BRIEF_TURN_S, 8.0)
+ACQUIRE_DEADLINES_S = (MAX_SHORT_HOLD_S, 8.0)
 """
 The deadlines, in seconds into the scan, for a similar key's first and second acquisition.
 
@@ -74,7 +74,7 @@ class LongHolds:
     @property
     def _next_at(self) -> float:
         """The next deadline for similar keys or, after the last, when the holds are old enough."""
-        after_s = (*ACQUIRE_DEADLINES_S, STANDS_OUT_AFTER_S)[self._deadlines_passed]
+        after_s = (*ACQUIRE_DEADLINES_S, MUCH_LONGER_AFTER_S)[self._deadlines_passed]
         return self._reader.first.answered_at + after_s
 
     def _is_candidate(self, lock: Lock) -> bool:
@@ -95,8 +95,8 @@ class LongHolds:
             return
         record = prior_runs.records.get(lock.id)
         held_since = prior_runs.held_since(holder, first.answered_at)
-        if lock.waiters or (record and record.has_brief_turn):
-            self._aging.append((min(held_since, ttl_start_at) + STANDS_OUT_AFTER_S, lock))
+        if lock.waiters or (record and record.has_short_hold):
+            self._aging.append((min(held_since, ttl_start_at) + MUCH_LONGER_AFTER_S, lock))
         # If a recent run saw this hold, it already stored the short holds of similar keys. Do not
         # make the user wait for them again.
         was_watched = self._collector.history.is_follow_up and any(
@@ -125,17 +125,17 @@ class LongHolds:
         begun = Counter(
             recipes.match_key(key)[1] for key in written if key.version == 1 and key.has_lease
         )
-        once: Counter[bytes] = Counter(map(peer_prefix_of, begun))
+        once: Counter[bytes] = Counter(map(similar_keys_prefix_of, begun))
         regular = Counter(
-            peer_prefix_of(name) for name in begun if begun[name] >= self._deadlines_passed
+            similar_keys_prefix_of(name) for name in begun if begun[name] >= self._deadlines_passed
         )
         staying = [lock for lock in self._compared if reader.still_has(lock.keys[0])]
-        steady = Counter(peer_prefix_of(lock.name) for lock in staying)
+        steady = Counter(similar_keys_prefix_of(lock.name) for lock in staying)
 
         def is_on_course(lock: Lock) -> bool:
-            directory = peer_prefix_of(lock.name)
+            directory = similar_keys_prefix_of(lock.name)
             if lock.kind is Kind.UNKNOWN:
-                return regular[directory] >= max(MIN_UNKNOWN_PEERS, steady[directory])
+                return regular[directory] >= max(MIN_SIMILAR_UNKNOWN_KEYS, steady[directory])
             # For a known lock, one acquisition in the directory is enough, however many other holds
             # last. A key that only looks like a lock needs as many acquired keys as lasting holds.
             return once[directory] >= (steady[directory] if lock.basis.is_hint else 1)
@@ -150,7 +150,9 @@ def find_long_held_keys(collector: Collector, now: float) -> list[LockKey]:
         return []  # avoids replaying the watch's events
     data, keys = collector.build_data(as_of=now), list[LockKey]()
     for reader, prefix in zip(collector.readers, data.prefixes, strict=True):
-        turns = PrefixAnalyzer(data, prefix).context_builder.turns
+        short_holds = PrefixAnalyzer(data, prefix).context_builder.short_holds
         unknown = (lock for lock in reader.locks if lock.kind is Kind.UNKNOWN)
-        keys += filter(reader.still_has, (lock.keys[0] for lock in unknown if turns.find(lock)))
+        keys += filter(
+            reader.still_has, (lock.keys[0] for lock in unknown if short_holds.find(lock))
+        )
     return heapq.nsmallest(MAX_FOLLOWED_KEYS, keys, key=lambda key: key.create_revision)

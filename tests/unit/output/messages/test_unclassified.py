@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.output.messages.unjudged import fold_directories
+from lockdoctor.output.messages.unclassified import fold_directories
 from tests.support.commands.incident import put, revoke_steps, unwrapped
 
 STUCK = ["mailer/digest", "/pricing/running/eu"]

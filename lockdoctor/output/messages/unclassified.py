@@ -15,7 +15,7 @@ from lockdoctor.core.formatting import brief_name, count, lower_bound
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import (
-    UnjudgedKey,
+    UnclassifiedKey,
     directory_of,
     list_ancestors,
     pick_key_to_declare,
@@ -47,15 +47,15 @@ def list_unclassified(
         (brief_name(lock.name), lower_bound(age_s) if age_s >= 1 else "") for lock, age_s in named
     ]
     names = [key.lock.name for key in named] + [key.lock.name for key in in_table]
-    rest = report.unjudged - Counter(directory_of(name) for name in names)
+    rest = report.unclassified - Counter(directory_of(name) for name in names)
     for name, key_count in fold_directories(rest, max(1, max_keys // 2)):
         rows.append((name, count(key_count, "key")))
     if in_table:  # the keys in the table are likelier to be locks, and their note has the step
         return UnclassifiedList(rows, ())
     # Do not use a key as the example if this run saw it have short holds, since it cannot be the
     # stuck one.
-    busy = {past.lock for past in report.unknown_turns}
-    locks = (key.lock for key in chain(named, *report.unjudged_keys))
+    busy = {past.lock for past in report.unknown_short_holds}
+    locks = (key.lock for key in chain(named, *report.unclassified_keys))
     example = pick_key_to_declare(lock for lock in locks if lock.id not in busy)
     steps = [unknown_key_step(example, report, "one" if rows[1:] else "it")] if example else []
     return UnclassifiedList(rows, steps)
@@ -67,7 +67,7 @@ def name_unclassified(report: Report, in_table: Sequence[LockReport]) -> str:
     names = [brief_name(key.lock.name) for key in keys]
     while names[1:] and len(", ".join(names)) > MAX_SENTENCE_NAME_CHARS:
         names.pop()
-    more = report.unjudged.total() - len(in_table) - len(names)
+    more = report.unclassified.total() - len(in_table) - len(names)
     if not names:
         return (
             f"Not judged (kind unknown): {count(more, 'more leased key')} (--all)." if more else ""
@@ -78,19 +78,19 @@ def name_unclassified(report: Report, in_table: Sequence[LockReport]) -> str:
 
 def _select_keys(
     report: Report, max_keys: int, in_table: Sequence[LockReport]
-) -> list[UnjudgedKey]:
+) -> list[UnclassifiedKey]:
     """
     Choose the keys to name, preferring whole directories that fit within `max_keys`.
 
     A few arbitrary keys from a large directory, such as a service registry, would not help the
     user.
     """
-    named: list[UnjudgedKey] = []
-    for keys in report.unjudged_keys:
+    named: list[UnclassifiedKey] = []
+    for keys in report.unclassified_keys:
         if len(named) + len(keys) <= max_keys:
             named += keys
     with_row = {key.lock.name for key in in_table}
-    named = named or report.unjudged_keys[0][:max_keys]
+    named = named or report.unclassified_keys[0][:max_keys]
     return [key for key in named if key.lock.name not in with_row]
 
 

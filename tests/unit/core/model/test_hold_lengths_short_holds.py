@@ -1,4 +1,4 @@
-"""Which holds are brief turns, which cancel them, and that the history keeps the answer."""
+"""Which holds are short holds, which cancel them, and that the history keeps the answer."""
 
 from random import Random
 
@@ -15,7 +15,7 @@ def timed(number, length_s, **fields):
 
 
 @pytest.mark.parametrize(
-    ("length_s", "fields", "turns"),
+    ("length_s", "fields", "short_holds"),
     [
         (4.9, {}, 2),
         (5.0, {}, 0),
@@ -27,8 +27,8 @@ def timed(number, length_s, **fields):
         (60.0, {"was_reported": True}, 1),
     ],
 )
-def test_next_hold_adds_a_turn_cancels_them_or_says_nothing(length_s, fields, turns):
-    assert len(select_short_holds([timed(0, 0.3), timed(1, length_s, **fields)])) == turns
+def test_next_hold_adds_a_turn_cancels_them_or_says_nothing(length_s, fields, short_holds):
+    assert len(select_short_holds([timed(0, 0.3), timed(1, length_s, **fields)])) == short_holds
 
 
 @pytest.mark.parametrize("seed", range(20))

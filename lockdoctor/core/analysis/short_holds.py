@@ -18,7 +18,7 @@ from statistics import median
 from typing import NamedTuple
 
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
-from lockdoctor.core.evidence.turns import BriefTurns
+from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.inference.queue_activity import QueueActivityIndex, WatchedEnd
 from lockdoctor.core.locks.grouping import build_released_lock
 from lockdoctor.core.locks.hand_made import may_be_unnamed_lock, possible_queue_of
@@ -33,7 +33,7 @@ from lockdoctor.core.model.hold_lengths import (
     select_short_holds,
 )
 
-MIN_UNKNOWN_PEERS = 2
+MIN_SIMILAR_UNKNOWN_KEYS = 2
 """
 How many similar keys must have short holds before a key of unknown kind is treated as a lock.
 
@@ -44,13 +44,13 @@ MAX_STORED_UNKNOWN_KEYS = 100
 """One run stores the short holds of at most this many keys of unknown kind per prefix."""
 
 
-def peer_prefix_of(name: bytes) -> bytes:
+def similar_keys_prefix_of(name: bytes) -> bytes:
     """Return the prefix that similar keys share: up to the last slash, or else the last colon."""
     return name[: name.rfind(b"/" if b"/" in name else b":") + 1]
 
 
 def _group_of(lock: LockId) -> LockId:
-    return LockId(peer_prefix_of(lock.name), lock.recipe)
+    return LockId(similar_keys_prefix_of(lock.name), lock.recipe)
 
 
 class _SimilarKeys(NamedTuple):
@@ -70,7 +70,7 @@ class _SimilarKeys(NamedTuple):
 
     Most short holds end before their lease is sampled, and are counted under None.
     """
-    short_holds: BriefTurns | None
+    short_holds: ShortHolds | None
     last_revision: int
     """The create revision of the latest short hold."""
 
@@ -83,10 +83,10 @@ class ShortHoldFinder:
         self._prefix = prefix
         self._activity = activity
         # Thousands of locks can share a family or a directory, so each is evaluated once.
-        self._family_holds: dict[tuple[LockId, float], BriefTurns | None] = {}
+        self._family_holds: dict[tuple[LockId, float], ShortHolds | None] = {}
         self._similar: dict[tuple[LockId, bytes, int], _SimilarKeys] = {}
 
-    def find(self, lock: Lock) -> BriefTurns | None:
+    def find(self, lock: Lock) -> ShortHolds | None:
         """
         Return the short holds to compare a lock's current hold with; None if too few.
 
@@ -133,7 +133,7 @@ class ShortHoldFinder:
         for lock_id in heapq.nsmallest(MAX_STORED_UNKNOWN_KEYS, short_holds, key=rank):
             yield from short_holds[lock_id]
 
-    def _find_own(self, lock: Lock, holder: LockKey) -> BriefTurns | None:
+    def _find_own(self, lock: Lock, holder: LockKey) -> ShortHolds | None:
         """Return a lock's own short holds, or those of its family if it is known to be a lock."""
         if _may_be_queued(lock):
             return None
@@ -153,7 +153,7 @@ class ShortHoldFinder:
             self._family_holds[family, until] = _summarize(select_short_holds(counted), is_own=True)
         return self._family_holds[family, until]
 
-    def _find_among_similar(self, lock: Lock, holder: LockKey) -> BriefTurns | None:
+    def _find_among_similar(self, lock: Lock, holder: LockKey) -> ShortHolds | None:
         """Return the short holds of the keys similar to a lock, if most of those keys have them."""
         group = _group_of(lock.id)
         if group not in self._locks_by_group:
@@ -171,7 +171,9 @@ class ShortHoldFinder:
             return None
         short = _count_alike(similar.locks_by_ttl, ttl_s) - (lock.id in similar.short)
         others = len(similar.others) - (lock.id in similar.others)
-        if (short <= others and not is_flagged) or (needs_several and short < MIN_UNKNOWN_PEERS):
+        if (short <= others and not is_flagged) or (
+            needs_several and short < MIN_SIMILAR_UNKNOWN_KEYS
+        ):
             return None
         # These keys may be one queue, with this key waiting in it. Rule that out by requiring that
         # a newer key has already completed a hold, which a queue would not allow.
@@ -212,7 +214,7 @@ class ShortHoldFinder:
         Empty if this run's watch saw no events and the history has no short holds.
         """
         records = self._data.prior_runs.records.values()
-        if not (self._activity.active or any(record.has_brief_turn for record in records)):
+        if not (self._activity.active or any(record.has_short_hold for record in records)):
             return {}
         holds: dict[Hold, PastHold] = {}
         for queue, activity in self._activity.active.items():
@@ -307,9 +309,9 @@ def _group_similar(locks: Iterable[LockId]) -> dict[LockId, set[LockId]]:
     return groups
 
 
-def _summarize(short_holds: Sequence[PastHold], *, is_own: bool) -> BriefTurns | None:
+def _summarize(short_holds: Sequence[PastHold], *, is_own: bool) -> ShortHolds | None:
     if len(short_holds) < MIN_SHORT_HOLDS:
         return None
-    return BriefTurns(
+    return ShortHolds(
         len(short_holds), median(past.length_bounds_s[0] for past in short_holds), is_own
     )
