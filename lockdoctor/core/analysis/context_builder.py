@@ -33,7 +33,6 @@ from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, NoSampleReason, is_q
 from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId, Recipe, Renewal
 from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.model.hold_lengths import family_of
-from lockdoctor.core.report.unknown_keys import directory_of
 from lockdoctor.core.rules.lock_context import (
     DanglingKey,
     HistoryContext,
@@ -405,25 +404,13 @@ class LockContextBuilder:
             )
         # No rewrite was seen during this run, as is normal for a check, so compare with earlier
         # runs. The leases could also belong to other clients. To avoid blaming the wrong key,
-        # require an unusually long TTL, and count no more leases than there were rewrites in the
-        # key's directory.
+        # require an unusually long TTL, and count no more leases than the key has had rewrites.
         if first_key.version == 1 or granted_s <= limits.max_ttl_s:
             return None
         if not self._was_moved_between_runs(lock, trace, self.hold_ages.compute_age(lock)):
             return None
-        rewrites = self._rewrite_counts[directory_of(first_key.key)]
-        return LeasesLeftBehind(
-            0, watched_s, granted_s, min(self._unrenewed_counts[granted_s], rewrites)
-        )
-
-    @cached_property
-    def _rewrite_counts(self) -> Counter[bytes]:
-        """How often the leased keys in each directory have been written since their creation."""
-        counts: Counter[bytes] = Counter()
-        for key in self.prefix.first.keys:
-            if key.has_lease:
-                counts[directory_of(key.key)] += key.version - 1
-        return counts
+        lease_count = min(self._unrenewed_counts[granted_s], first_key.version - 1)
+        return LeasesLeftBehind(0, watched_s, granted_s, lease_count)
 
     @cached_property
     def _unrenewed_counts(self) -> Counter[int | None]:

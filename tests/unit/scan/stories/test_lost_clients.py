@@ -103,19 +103,20 @@ def test_leases_that_expired_during_the_scan_were_not_left_behind() -> None:
     assert [finding.kind for finding in report.findings] == [VerdictKind.LEAKED_LOCK]
 
 
-@pytest.mark.parametrize(("revokes", "status"), [(False, 1), (True, 0)])
-def test_check_adds_up_the_leases_that_a_directory_leaves_behind(incident, revokes, status):
+def test_check_does_not_blame_a_directory_for_the_leases_of_another_client(incident):
     cluster, leases = incident.cluster, {}
+    for _ in range(150):  # python-etcd3 leaves one behind for each acquisition of a lock
+        cluster.grant(6 * 3600)
     for _ in range(2):
         for _, number in product(range(3), range(30)):
             old, leases[number] = leases.get(number), cluster.grant(6 * 3600)
             cluster.put(b"/devices/%d" % number, b"online", leases[number])
-            if old and revokes:
+            if old:
                 cluster.revoke(old)
         incident.run("check /devices/")
         cluster.clock.advance(300)
 
-    assert incident.status == status
+    assert incident.status == 0
 
 
 def test_leader_with_a_long_ttl_that_blocks_a_candidate_gets_its_expiry() -> None:
