@@ -349,9 +349,11 @@ class _LockTracker:
         is_guarded = guarded or releases
         earlier_leaks = set(self.leaks)
         after = self._walk_statements(statement.body, held=held, guarded=is_guarded)
-        # `except Exception: lock.release(); raise` does the job of a `finally` block.
+        # `except Exception: lock.release(); raise` does the job of a `finally` block. A release
+        # that is nested in the handler, such as under an `if`, may not run.
         if any(map(_catches_all, statement.handlers)) and all(
-            self._releases(handler.body) for handler in statement.handlers
+            self._releases([step for step in handler.body if isinstance(step, ast.Expr)])
+            for handler in statement.handlers
         ):
             self.leaks = {
                 line: role

@@ -67,6 +67,9 @@ def test_python_lock_constructor_is_recognized_by_import(
 
 
 RELEASE_ON_ERROR = "try: yield\n  except {}: lock.release(); raise\n  lock.release()"
+RELEASE_ON_SOME_ERRORS = (
+    "try: yield\n  except Exception:\n    if fatal(): lock.release()\n    raise\n  lock.release()"
+)
 
 
 @pytest.mark.parametrize(
@@ -76,6 +79,7 @@ RELEASE_ON_ERROR = "try: yield\n  except {}: lock.release(); raise\n  lock.relea
         ("cache", "yield from rows\n  lock.release()", True),
         ("contextmanager", RELEASE_ON_ERROR.format("KeyError"), True),
         ("contextmanager", "try: yield\n  except Exception: pass\n  else: lock.release()", True),
+        ("contextmanager", RELEASE_ON_SOME_ERRORS, True),
         ("contextmanager", RELEASE_ON_ERROR.format("Exception"), False),
         ("contextmanager", "try: yield\n  finally: lock.release()", False),
         ("contextmanager", "lock.release()\n  yield", False),
