@@ -28,9 +28,9 @@ from lockdoctor.scan.request import ScanRequest
 
 ACQUIRE_DEADLINES_S = (MAX_SHORT_HOLD_S, 8.0)
 """
-The deadlines, in seconds into the scan, for a similar key's first and second acquisition.
+The times, in seconds into the scan, at which it checks whether similar keys are being acquired.
 
-A key that misses them is unlikely to complete three short holds in time, so waiting is pointless.
+If too few are, they are unlikely to complete three short holds in time, so waiting is pointless.
 """
 
 MAX_FOLLOWED_KEYS = 100
@@ -125,20 +125,23 @@ class LongHolds:
         begun = Counter(
             recipes.match_key(key)[1] for key in written if key.version == 1 and key.has_lease
         )
-        once: Counter[bytes] = Counter(map(similar_keys_prefix_of, begun))
-        regular = Counter(
-            similar_keys_prefix_of(name) for name in begun if begun[name] >= self._deadlines_passed
-        )
+        acquired = Counter(map(similar_keys_prefix_of, begun))
+        reused = {similar_keys_prefix_of(name) for name in begun if begun[name] > 1}
         staying = [lock for lock in self._compared if reader.still_has(lock.keys[0])]
         steady = Counter(similar_keys_prefix_of(lock.name) for lock in staying)
+        is_first_deadline = self._deadlines_passed == 1
 
         def is_on_course(lock: Lock) -> bool:
             directory = similar_keys_prefix_of(lock.name)
-            if lock.kind is Kind.UNKNOWN:
-                return regular[directory] >= max(MIN_SIMILAR_UNKNOWN_KEYS, steady[directory])
-            # For a known lock, one acquisition in the directory is enough, however many other holds
-            # last. A key that only looks like a lock needs as many acquired keys as lasting holds.
-            return once[directory] >= (steady[directory] if lock.basis.is_hint else 1)
+            # Requests arrive at random times, so the first deadline only ends the wait in a silent
+            # directory. For a known lock, one acquisition is enough at the second deadline too.
+            if is_first_deadline or (lock.kind is Kind.LOCK and not lock.basis.is_hint):
+                return directory in acquired
+            # Any other key is suspected only if most of its similar keys have short holds.
+            if lock.kind is Kind.LOCK:
+                return acquired[directory] >= steady[directory]
+            needed = max(MIN_SIMILAR_UNKNOWN_KEYS, steady[directory])
+            return acquired[directory] >= needed and directory in reused
 
         return list(filter(is_on_course, staying))
 

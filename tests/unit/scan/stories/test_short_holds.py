@@ -340,22 +340,36 @@ def test_scan_of_a_quiet_directory_ends_early(incident, key, took_s):
 
 
 @pytest.mark.parametrize(
-    ("steady", "busy", "took_s"),
+    ("steady", "busy"),
     [
-        pytest.param(50, ["tokens/a", "tokens/b", "tokens/c"], 5, id="most keys stay"),
-        pytest.param(1, ["tokens/a"], 5, id="one busy key"),
-        pytest.param(1, ["tokens/{lease}x"], 8, id="no key comes back"),
+        pytest.param(50, ["tokens/a", "tokens/b", "tokens/c"], id="most keys stay"),
+        pytest.param(1, ["tokens/a"], id="one busy key"),
+        pytest.param(1, ["tokens/{lease}x"], id="no key comes back"),
     ],
 )
-def test_scan_ends_early_if_a_busy_directory_cannot_show_brief_turns(
-    incident, steady, busy, took_s
-):
+def test_scan_ends_early_if_a_busy_directory_cannot_show_short_holds(incident, steady, busy):
     for number in range(steady):
         hold(incident, f"tokens/{number}", 3000)
     take_turns(incident, *busy)
 
     assert leaks(incident) == {}
-    assert took_s <= incident.took_s < took_s + 1.5
+    assert 8 <= incident.took_s < 9.5
+
+
+def test_scan_waits_for_similar_keys_whose_requests_arrive_unevenly(incident):
+    cluster = incident.cluster
+    hold(incident, CAMPAIGN)
+
+    def use(key):
+        cluster.at(cluster.now + 0.3, partial(cluster.revoke, hold(incident, key)))
+
+    for tenant, times_s in {"welcome": (2, 6, 11), "digest": (7, 10, 13)}.items():
+        key = f"notify/campaign/{tenant}"
+        cluster.revoke(hold(incident, key))
+        for at_s in times_s:
+            cluster.at(cluster.now + at_s, partial(use, key))
+
+    assert leaks(incident) == {CAMPAIGN: "suspected-leak"}
 
 
 @pytest.mark.parametrize("leak", LEAKS[1:])
