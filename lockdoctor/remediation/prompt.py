@@ -133,13 +133,15 @@ def _group_targets(plan: RevokePlan) -> Iterator[Sequence[Target]]:
     """
     Yield the targets of each question: the selected ones together, then each offered lock.
 
-    Offered keyless leases have no names to type, so they share one question.
+    Offered keyless leases have no names to type, so those with the same verdict share a question.
+    The user can then revoke the few leaked sessions, and keep a large pool of idle ones.
     """
     if plan.targets:
         yield plan.targets
     yield from ([target] for target in plan.offered if target.approved_holds)
-    if keyless := [target for target in plan.offered if not target.approved_holds]:
-        yield keyless
+    keyless = [target for target in plan.offered if not target.approved_holds]
+    for verdict in dict.fromkeys(target.verdict for target in keyless):
+        yield [target for target in keyless if target.verdict is verdict]
 
 
 def _build_question(targets: Sequence[Target], position: str, plan: RevokePlan) -> Question:

@@ -5,6 +5,7 @@ import io
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.remediation.prompt import confirm_plan, confirm_restore
 from tests.support.factories.plans import (
     a_plan,
@@ -72,6 +73,14 @@ def test_offered_keyless_leases_share_one_question():
     plan = replace(a_plan(), targets=(), offered=(a_session_target(),) * 3)
 
     assert answered(plan, "3\n")[0] == plan.offered
+
+
+def test_leaked_sessions_are_confirmed_apart_from_idle_ones():
+    leaked = (replace(a_session_target(), verdict=VerdictKind.LEAKED_SESSION),) * 3
+    idle = (replace(a_session_target(), verdict=VerdictKind.IDLE_SESSION),) * 20
+    plan = replace(a_plan(), targets=(), offered=leaked + idle)
+
+    assert answered(plan, "3\n\n")[0] == leaked
 
 
 def test_ctrl_c_at_a_later_prompt_discards_earlier_answers():
