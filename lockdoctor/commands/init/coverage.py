@@ -73,6 +73,12 @@ def describe_prefix(prefix: bytes, subject: bytes, report: Report) -> Iterator[s
     yield "`revoke --yes` reads the file's prefixes too."
 
 
+def covers_other_lock(prefix: bytes, subject: bytes, report: Report) -> bool:
+    """Return whether the prefix for one lock covers another, as /job covers /jobs/leader."""
+    locks = (group.lock for group in report.all_locks if group.lock.kind is Kind.LOCK)
+    return prefix == subject and any(lock.name.rstrip(b"/") != subject for lock in locks)
+
+
 def names_freed_locks(scanned: Prefixes, families: Sequence[Family]) -> bool:
     """Return whether each scanned prefix is the name of a force-released lock."""
     names = {lock.name.rstrip(b"/") for family in families for lock in family.freed}

@@ -112,7 +112,10 @@ def run_init(flags: InitFlags) -> ExitStatus:
 
     if file.is_new and not survey.wider:
         configured = report.prefixes
-    file, connection, steps = _prepare_connection(run, config, file, configured)
+    # A script may go on to run `check` or `revoke --yes` without a prefix, which needs one in the
+    # file. The cron line covers all keys either way.
+    in_file = (b"/",) if is_bare and not is_interactive else configured
+    file, connection, steps = _prepare_connection(run, config, file, in_file)
     dialog = Dialog(sys.stdin, sys.stderr) if is_interactive else None
     tables = _choose_tables(survey, file, dialog)
     declared = [family for family in tables if family.doubt or family is survey.answered]
@@ -285,14 +288,17 @@ def _offer_prefixes(
     run: Run[InitFlags], missing: Mapping[bytes, bytes], out: TextIO, dialog: Dialog | None
 ) -> Iterator[bytes]:
     """
-    Yield the prefixes to add to the file: those that a dialog confirms, or all without one.
+    Yield the prefixes to add to the file: those that the user confirms.
+
+    Without a dialog, a prefix is added unless it would expose another lock to `revoke --yes`.
 
     Args:
         missing: Each prefix, with the name or pattern of the lock that needs it.
     """
+    policy = run.config.build_policy(Limits())  # --kind describes one lock, not its neighbors
     for prefix, subject in missing.items():
         # It can be wider than this run. One that the role cannot read would fail every check.
-        request = replace(build_scan_request(run), prefixes=(prefix,), window_s=0.0)
+        request = replace(build_scan_request(run), prefixes=(prefix,), window_s=0.0, policy=policy)
         try:
             result = execute_scan(run, request)
         except ClusterError as error:
@@ -301,7 +307,9 @@ def _offer_prefixes(
         if result.by_signal:
             raise KeyboardInterrupt
         show(out, *coverage.describe_prefix(prefix, subject, result.report))
-        if dialog is None or dialog.confirm("Add this prefix?"):
+        if dialog is None and coverage.covers_other_lock(prefix, subject, result.report):
+            show(out, "It is not added, because it covers another lock. To add it, omit --write.")
+        elif dialog is None or dialog.confirm("Add this prefix?"):
             yield prefix
 
 

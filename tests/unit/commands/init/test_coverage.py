@@ -58,13 +58,24 @@ def run_cron(incident, line):
 
 def test_bare_init_covers_a_lock_without_a_leading_slash_that_is_declared_later(incident):
     put(incident, "rx/manifest")
-    screen = incident.run("init --write")
+    screen = incident.run("init", "y\n")
 
     incident.run("init rx/manifest --kind lock --max-hold 5m --write")
 
     assert (prefixes(), "--all-keys" in shlex.split(check_of(screen))) == ([], True)
     assert "read permission on every key" in screen
     assert "rx/manifest is leaked" in run_cron(incident, check_of(screen))
+
+
+@pytest.mark.parametrize("line", ["check", "revoke --yes"])
+def test_script_needs_no_prefix_after_a_bare_init(incident, line):
+    put(incident, "/services/a")
+    screen = incident.run("init --write")
+
+    incident.run(line)
+
+    assert (incident.status, prefixes()) == (0, ["/"])
+    assert "--all-keys" in shlex.split(check_of(screen))
 
 
 def test_bare_init_still_works_for_a_role_that_reads_only_under_the_slash(incident):
@@ -256,6 +267,17 @@ def test_offer_lists_the_other_keys_and_the_existing_cron_line_then_warns(incide
     assert re.findall(r"^  (rx/\S+)$", screen, re.MULTILINE) == ["rx/manifest-cache"]
     assert "`revoke --yes` reads" in screen
     assert "rx/manifest is leaked" in run_cron(incident, "check --changes")
+
+
+def test_write_adds_no_prefix_that_would_let_a_script_revoke_another_lock(incident):
+    FILE.write_text(SLASH.replace("/", "/other/"))
+    put(incident, "/x/job")
+    incident.lock("/x/jobs/nightly")
+
+    screen = incident.run("init /x/job --kind lock --max-hold 5m --write")
+
+    assert prefixes() == ["/other/"]
+    assert "It is not added, because it covers another lock" in screen
 
 
 def test_prefix_that_the_role_cannot_read_is_not_added(incident):
