@@ -183,7 +183,7 @@ def guessed_other_kind(facts: Facts, _: Request) -> Risk:
 
 
 def kind_from_another_config(facts: Facts, _: Request) -> Risk:
-    """Only a config file that may be for another cluster says that the key is a lock."""
+    """The key counts as a lock only because of a config file that may be for another cluster."""
     return facts.foreign_kind
 
 
@@ -191,7 +191,7 @@ def kind_from_another_config(facts: Facts, _: Request) -> Risk:
 
 
 def waiter(facts: Facts, _: Request) -> Risk:
-    """The key is waiting in a queue. If it is deleted, its client can enter beside the holder."""
+    """The key is waiting in a queue. If it is deleted, its client and the holder can both run."""
     return reasons.IsWaiter() if facts.is_waiter else None
 
 
@@ -239,7 +239,7 @@ def not_kept_alive(facts: Facts, _: Request) -> Risk:
 
 
 def nearly_declared(facts: Facts, _: Request) -> Risk:
-    """A `[[lock]]` misses the lock by a typo, and may be meant to declare it a leader or a job."""
+    """A `[[lock]]` has almost this lock's name, and may be meant to declare a leader or a job."""
     if facts.nearly_declared_by is not None and has_finding(facts):
         return reasons.NearlyDeclared(facts.nearly_declared_by)
     return None
@@ -265,7 +265,7 @@ def unselected_leak(facts: Facts, request: Request) -> Risk:
 
 def unselected_finding(facts: Facts, request: Request) -> Risk:
     """
-    The key is `no-lease` without that `--verdict`, or in a `deadlock`, or `stalled`.
+    The status is `deadlock` or `stalled`, or it is `no-lease` and `--verdict` does not select that.
 
     Naming a lock selects it if its deadlock or stall is proven. A prefix never does, because
     freeing one lock of a deadlock is enough.
@@ -278,13 +278,13 @@ def unselected_finding(facts: Facts, request: Request) -> Risk:
 
 
 def allowed_elsewhere(facts: Facts, _: Request) -> Risk:
-    """The address may lead to a cluster in which the config file allows this hold."""
+    """The config file allows this hold in a named cluster, and the endpoint may belong to it."""
     cluster = facts.allowed_by_cluster
     return None if cluster is None else reasons.DeclaredElsewhere(cluster)
 
 
 def limit_from_another_config(facts: Facts, _: Request) -> Risk:
-    """Only a config file that may be for another cluster has the limit behind the finding."""
+    """The finding depends on a limit from a config file that may be for another cluster."""
     return facts.foreign_limit
 
 
@@ -295,7 +295,7 @@ def holder_is_waiting(facts: Facts, _: Request) -> Risk:
 
 
 def holder_has_queued(facts: Facts, _: Request) -> Risk:
-    """The holder has tried to acquire another stuck lock. A healthy worker that retries does so."""
+    """The holder has tried to acquire another stuck lock. It may be a healthy worker, retrying."""
     wait = facts.waits_for
     return reasons.HolderIsWaiting.of(wait) if wait and wait.is_attempt else None
 
@@ -345,7 +345,7 @@ def too_many_keys(facts: Facts, request: Request) -> Risk:
 
 
 def keys_outside(facts: Facts, request: Request) -> Risk:
-    """Revoking the lease would delete keys outside the scan, without `--include-outside-keys`."""
+    """Revoking the lease would delete unscanned keys, and `--include-outside-keys` is not set."""
     keys = [other.key for other in _list_lost_keys(facts, request) if other.is_outside]
     return reasons.OutsideKeys(len(keys), keys[0]) if keys and not request.outside_keys else None
 

@@ -14,8 +14,9 @@ REFERENCE = ROOT / "docs/reference/evidence.md"
 
 HEAD = """# Evidence
 
-The facts in `evidence` of a [JSON report](json.md), by their `kind`. Each also has `text`, the
-sentence of the report. `lockdoctor schema scan` gives each kind's fields, and how it is proven.
+This page lists each `kind` of fact that can appear under `evidence` in a [JSON report](json.md).
+Every fact also has a `text` field, with the sentence that the text report prints.
+`lockdoctor schema scan` gives each kind's fields, and says how the fact is proven.
 
 | kind | meaning |
 | --- | --- |
