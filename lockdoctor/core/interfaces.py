@@ -259,7 +259,9 @@ class ReportViewer(Progress, Protocol):
 
 MAX_KEYS_PER_WRITE = 40
 """
-The maximum number of keys in one guarded write: etcd allows 128 comparisons, each key needs 3.
+The maximum number of keys in one guarded write.
+
+etcd allows 128 comparisons per transaction, and each key needs 3.
 
 Source: --max-txn-ops, and checkTxnRequest in etcd's server/etcdserver/api/v3rpc/key.go.
 """

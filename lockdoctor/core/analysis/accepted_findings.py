@@ -37,8 +37,8 @@ class Acceptance(Struct, frozen=True, kw_only=True):
     """
     One accepted finding in lockdoctor.toml.
 
-    It applies to one lock, to the locks under a prefix, or to one key. An acceptance of a verdict
-    on keyless leases names none of these.
+    It names one lock, one prefix or one key. If the verdict is about keyless leases, it names none
+    of these, because such leases have no name.
     """
 
     verdict: VerdictKind
@@ -61,8 +61,8 @@ class Acceptance(Struct, frozen=True, kw_only=True):
             return False
         if verdict.severity < Severity.WARNING:
             return False
-        # A verdict on a group of keys names no lock, so only a prefix can match it, by the group's
-        # oldest key.
+        # A verdict on a group of keys is not about one lock, so only a prefix entry can match it.
+        # The entry matches if the group's oldest key is under that prefix.
         if verdict.kind in GROUP_VERDICTS:
             return self.prefix is not None and is_under_prefix(verdict.key or b"", self.prefix)
         # The verdict is about keyless leases, which have no name to match.
@@ -95,11 +95,11 @@ def apply_acceptances(report: Report, acceptances: Sequence[Acceptance], today: 
     """
     Mark a report's accepted findings, and add a note for each acceptance that has no effect.
 
-    An acceptance has no effect if it has expired, or if it no longer matches any finding. The
-    latter is noted only if the run saw enough to be sure.
+    An acceptance has no effect if it has expired, or if it no longer matches any finding. In the
+    second case, the note is added only if the run would have found the problem.
 
-    The history stores the report before this step, so a finding still has its true age when its
-    acceptance expires.
+    The history stores the report before acceptances are applied. It therefore keeps tracking an
+    accepted finding, and knows the finding's true age when the acceptance expires.
 
     Args:
         today: The current date in UTC.

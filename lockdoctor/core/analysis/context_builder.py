@@ -54,8 +54,8 @@ def count_needed_renewals(lock: Lock, thresholds: Thresholds) -> int:
     Return how many keepalives of the holder's lease must be proven to classify a lock.
 
     One is enough if a limit is configured, because the verdict then depends on the hold's age. One
-    is also enough for keys that are meant to stay, such as elections. No keepalive is required from
-    clients that renew hours apart or never, because no run waits that long.
+    is also enough for keys that are meant to stay, such as elections. None is required if the
+    lock's clients renew hours apart or never, because no run waits that long.
     """
     if lock.renewal is not Renewal.USUAL:  # USUAL is about every third of the TTL
         return 0
@@ -78,7 +78,7 @@ class LockContextBuilder:
 
     @cached_property
     def abandoned_queues(self) -> dict[LeaseId, set[QueueId]]:
-        """For each lease, the queues that it left during the run without acquiring the lock."""
+        """For each lease, the locks that it gave up waiting for during the run."""
         queues_by_lease: dict[LeaseId, set[QueueId]] = {}
         for queue, activity in self.activity.active.items():
             for lease in activity.gave_up_at:
@@ -116,8 +116,10 @@ class LockContextBuilder:
         """
         Gather everything that the run knows about one lock.
 
-        A key of unknown kind is treated as a lock if its hold is much longer than the short holds
-        that it is compared with, and its lease is not about to expire.
+        A key of unknown kind is treated as a lock if both of these are true:
+
+        - Its current hold is much longer than the short holds of this key or of similar keys.
+        - Its lease is not about to expire.
         """
         short_holds = None if is_released else self.short_holds.find(lock)
         if short_holds and lock.kind is Kind.UNKNOWN:
@@ -203,9 +205,10 @@ class LockContextBuilder:
     def _compute_age(self, lock: Lock, trace: RenewalTrace | None) -> HoldAge | None:
         """Return a hold's age from when runs saw it, or from its lease's TTL if that is greater."""
         age = self.hold_ages.compute_age(lock)
-        # If a TTL reset was sampled, the TTL cannot show a greater age than the runs have seen, so
-        # ignore it. This also ensures that verdicts on kept-alive leases, which scripts may act on,
-        # never depend on an age from the TTL.
+        # If the samples show a TTL reset, the TTL only dates back to that reset, which adds nothing
+        # to the age that the runs have observed. Ignoring the TTL here also ensures that a verdict
+        # on a kept-alive lease, which scripts may act on, never depends on an age derived from the
+        # TTL.
         if not (age and trace and trace.last_refresh) or trace.renewals or trace.unconfirmed:
             return age
         if not ttl_shows_age(lock, self.data.policy.recipes):
@@ -330,8 +333,12 @@ class LockContextBuilder:
         """
         Return the limits that apply to a lock.
 
-        A TTL that is long by design is limited only if the operator configured a limit. If a
-        foreign key blocks the lock, the hold limits are those of that key's own lock.
+        Two cases are special:
+
+        - If the lock's clients use a long TTL by design, the default `max_ttl` does not apply. Only
+          a configured one does.
+        - If a foreign key blocks the lock, the hold limits come from the lock that this key belongs
+          to.
         """
         limits = self.data.policy.thresholds_for(lock.name)
         # Clients of this recipe renew hours apart or never, so their TTL is long by design.
@@ -381,9 +388,9 @@ class LockContextBuilder:
         # `unconfirmed` are TTL increases that a new etcd leader may have caused.
         if trace.renewals or trace.unconfirmed or not self.hold_ages.was_rewritten(lock):
             return False
-        # The TTL was reset during the hold, with no sign of a keepalive or a leader change. So the
-        # lease must have been granted then.
-        # `last_refresh` bounds when the TTL was last full; the right side is when the hold began.
+        # The TTL was last full at some time during the hold, and there is no sign of a keepalive or
+        # a leader change. The only other explanation is that the lease was granted at that time.
+        # (The right side of the comparison is the time by which the hold had begun.)
         return trace.last_refresh.earliest > self.prefix.latest.asked_at - age.at_least_s
 
     def _find_leases_left_behind(self, lock: Lock, limits: Thresholds) -> LeasesLeftBehind | None:
@@ -402,9 +409,10 @@ class LockContextBuilder:
             return LeasesLeftBehind(
                 rewrites, watched_s, granted_s, self._unrenewed_counts[granted_s]
             )
-        # No rewrite was seen during this run, as is normal for a check, so compare with earlier
-        # runs. The leases could also belong to other clients. To avoid blaming the wrong key,
-        # require an unusually long TTL, and count no more leases than the key has had rewrites.
+        # This run saw no rewrite, which is normal for a check, so compare with earlier runs. The
+        # keyless leases with this TTL could also belong to other clients. To avoid blaming the
+        # wrong key, require an unusually long TTL, and count at most one lease per rewrite of the
+        # key.
         if first_key.version == 1 or granted_s <= limits.max_ttl_s:
             return None
         if not self._was_moved_between_runs(lock, trace, self.hold_ages.compute_age(lock)):
@@ -437,7 +445,7 @@ class LockContextBuilder:
         return None
 
     def _count_unclosed_sessions(self, activity: QueueActivity) -> int:
-        """Count the waiters that gave up, and whose now keyless session is still kept alive."""
+        """Count the waiters that gave up, but still keep their keyless session alive."""
         traces = ((self.data.traces.get(lease), at) for lease, at in activity.gave_up_at.items())
         return sum(
             trace is not None

@@ -2,9 +2,11 @@
 Group locks that differ only in their names, so that only one per group needs to be analyzed.
 
 In a large cluster, nearly every lock has a single key on its own lease, and does not change during
-a run. The grouping keys contain everything except the name that a rule reads about such a lock.
-tests/unit/core/rules/stories/test_rule_inputs.py fails if a rule reads anything more, and
-tests/unit/core/analysis/test_equivalence.py compares the result with analyzing every lock.
+a run. Such locks are grouped by everything that the rules read about them, except the name.
+
+Two tests guard this. tests/unit/core/rules/stories/test_rule_inputs.py fails if a rule reads an
+input that the grouping ignores. tests/unit/core/analysis/test_equivalence.py compares the result
+with that of analyzing every lock.
 
 `make bench` measures the gain.
 """
@@ -108,8 +110,8 @@ class _SpecialCases:
         """Collect the leases and the lock names that rule out sharing an analysis."""
         data, prior_runs = contexts.data, contexts.data.prior_runs
         contended = (lock for _, last in data.locks.values() for lock in last if lock.waiters)
-        # Leases that are in a queue with waiters, gave up waiting, could not be sampled, or whose
-        # creating goroutine is known.
+        # The leases that are in a queue with waiters, gave up waiting, or could not be sampled.
+        # Also those for which the goroutine that created the session is known.
         self._leases = {key.lease_id for lock in contended for key in lock.keys}
         self._leases.update(contexts.abandoned_queues, data.unread, data.creators)
         # Locks with watch events, with previous holds in old revisions, or once force-released.
@@ -126,7 +128,8 @@ class _SpecialCases:
         self._names.update(finding.lock.name for finding in followed if finding.lock)
         with_waits = (*data.earlier_waiters, *prior_runs.queued_since, *data.awaited_readers)
         self._names.update(hold.key.rpartition(b"/")[0] for hold in with_waits)
-        # A session that queued for one of those locks may hold another lock while it is stuck.
+        # A session that queued for one of those locks may hold another lock while it waits. That
+        # other lock needs its own analysis too.
         self._leases.update(key.lease_id for keys in data.earlier_waiters.values() for key in keys)
         self._leases.update(*prior_runs.queued_since.values())
         with_give_ups = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
@@ -156,7 +159,8 @@ def _make_history_key(lock: LockId, hold: Hold, prior_runs: PriorRuns) -> Hashab
         prior_runs.blocking_since.get(hold),
         hold in prior_runs.reported,
         id(record),
-        # The count of recurrences depends on the lock's own name, if the record contains it.
+        # If the family's record contains holds of this very lock, the count of recurrences depends
+        # on the lock's name, so include the lock.
         record and lock in record.locks and lock,
     )
 
@@ -211,11 +215,17 @@ def _make_single_sample_key(samples: Sequence[Sample]) -> Hashable:
 
 def _make_trace_key(trace: RenewalTrace | None, held_since: float, renewal_count: int) -> Hashable:
     """
-    Return a grouping key with the evidence on an ordinary lease; None for any other.
+    Return a grouping key for the evidence on a lease; None if it needs its own analysis.
 
-    A lease is not ordinary if it is gone, shared by several keys, late or overdue, or if a new
-    etcd leader may explain all its TTL increases, or did cause one. A steady check does not wait to
-    confirm the increases of its last second, so those are ordinary beside a proven keepalive.
+    A lease needs its own analysis if any of these is true:
+
+    - It is gone, or has several keys.
+    - A keepalive was late, or is overdue.
+    - It has an unconfirmed TTL increase, and either the raft term changed or no keepalive is
+      proven. A new etcd leader may have caused that increase.
+
+    Other unconfirmed increases are normal, because a check does not wait to confirm the increases
+    that it sampled in its last second.
 
     Args:
         held_since: The time by which the hold had begun. Rules count the keepalives since then.

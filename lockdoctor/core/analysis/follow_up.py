@@ -89,9 +89,10 @@ def find_log_continuous_since(raft_index: int | None, recent: Sequence[RecentRun
     """
     Return the time since which the cluster is known not to have been restored from a snapshot.
 
-    A restore can keep the cluster ID, the revision and the raft term, and it resets every TTL,
-    which looks like a keepalive. The only sign is that the raft log starts over. A member that lags
-    far behind looks the same, but the only cost of that mistake is sampling again.
+    A restore resets every TTL, which looks like a keepalive. It can keep the cluster ID, the
+    revision and the raft term, so the only sign of it is that the raft log starts over. A member
+    that lags far behind also has a shorter log. Mistaking that for a restore only means that the
+    leases are sampled again.
 
     Returns:
         None if the raft log is shorter than in a recent run. Infinity if there is no raft index to
@@ -172,8 +173,8 @@ def _are_sessions_decided(data: ScanData) -> bool:
     proven = sum(
         bool(_trace_before_run(session.trace.lease_id, data).renewals) for session in alive
     )
-    # Count the sessions that were kept alive, but are now overdue. Their process may have stopped,
-    # in which case more will follow and the sessions must be sampled again.
+    # Count the sessions that were kept alive, but are now overdue. Their process may have stopped.
+    # If so, more sessions will become overdue, and all must be sampled again.
     stopped = sum(
         not (context.is_alive or context.trace.is_gone or context.trace.has_client_exited)
         for context in contexts
@@ -192,11 +193,13 @@ def _are_sessions_decided(data: ScanData) -> bool:
 
 def _count_left_to_expire(contexts: Sequence[SessionContext], window_s: float) -> int:
     """
-    Count the young keyless leases that are not worth waiting for, such as python-etcd3's leftovers.
+    Count the young keyless leases whose keepalives are not worth waiting for.
 
-    A lease counts if, among the leases with the same TTL, more are expiring without a renewal than
-    are kept alive. It also counts if none of them is kept alive, and the window is too short to see
-    a keepalive.
+    python-etcd3, for example, leaves leases behind that it never renews. A lease without a proven
+    keepalive is counted in either of these cases:
+
+    - Among the leases with the same TTL, more are expiring than are kept alive.
+    - No lease with the same TTL is kept alive, and the window is too short to see a keepalive.
     """
     kept = Counter(context.trace.granted_ttl_s for context in contexts if context.trace.renewals)
     unrenewed = [context for context in contexts if not context.trace.renewals]
@@ -234,9 +237,9 @@ def _is_hold_proven(lock: Lock, data: ScanData, continuous_since: float) -> bool
     earlier = _trace_before_run(lease_id, data)
     since = max(held_since, data.started_at - REUSED_FOR_S)
     if data.cluster.raft_term <= RESTORED_TERM:
-        # At such a low term, the cluster may have been restored, which would also explain why the
-        # lease has survived. So accept only a keepalive within the last TTL, or from the period in
-        # which a restore is ruled out.
+        # A restored cluster starts at this low raft term, and a restore resets every TTL. So the
+        # lease may have survived because of a restore, not a keepalive. Accept only a keepalive
+        # that came within the last TTL, or in the period for which a restore is ruled out.
         since = max(since, min(continuous_since, data.started_at - (earlier.granted_ttl_s or 0)))
     if not earlier.renewals_since(since):
         return False
@@ -269,7 +272,7 @@ def _trace_before_run(lease_id: LeaseId, data: ScanData) -> RenewalTrace:
 
 
 def repeat_lock_facts(reports: Iterable[LockReport], follow_up: FollowUp) -> Iterable[LockReport]:
-    """Add recent runs' facts to each leak: whether it leaks sessions, and its family's releases."""
+    """Add facts from recent runs to each leaked lock: session leaks and family releases."""
 
     def add_facts(report: LockReport) -> LockReport:
         facts = follow_up.holds.get(report.lock.holder.hold) if report.lock.holder else None
@@ -367,9 +370,10 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
             (lasting if is_held else passing).add(lock.lock.name)
     return RunFacts(
         options=options,
-        # A follow-up can miss a lock that is no longer held. It can still mention that lock's long
-        # TTL in a note, but a note does not affect the exit status. So there must also be a finding
-        # on a hold that lasted the whole run.
+        # A follow-up scan can miss a finding on a lock that is no longer held. If the finding is
+        # only a long TTL, the follow-up repeats it in a note, but a note does not affect the exit
+        # status. To keep the same exit status, there must also be a finding on a hold that lasted
+        # the whole run.
         is_repeatable=passing.issubset(long_ttl) and (bool(lasting) or not passing),
         released=tuple(lock.lock.name for lock in released),
         long_ttl=long_ttl,
@@ -388,7 +392,7 @@ def collect_run_facts(data: ScanData, report: Report, options: frozenset[str]) -
 def _list_long_series(
     data: ScanData, leases: Iterable[LeaseId]
 ) -> Iterator[tuple[LeaseId, list[LeaseSample]]]:
-    """Yield this run's samples of each lease that has more of them than the history keeps."""
+    """Yield this run's sample series that are too long for the history to keep in full."""
     for lease_id in leases:
         if len(data.samples.get(lease_id, ())) > MAX_FOLDED_SAMPLES:
             own = data.get_own_samples(lease_id)[-MAX_STORED_SAMPLES:]

@@ -67,8 +67,8 @@ def detect_lock_pile_ups(
     Find families of locks that grow while none of their locks is released.
 
     A family is a set of locks whose names differ only in an ID, such as /orders/17 and /orders/18.
-    Its locks must have arrived in several bursts (groups of arrivals within BURST_S), because one
-    or two bursts could be a service starting up.
+    The locks must have been acquired in at least MIN_BURSTS separate bursts, because one or two
+    bursts could be a service starting up. A burst spans less than BURST_S.
 
     Returns:
         One verdict per family, and the reports. A lock in a pile-up is no longer a finding of its
@@ -157,15 +157,15 @@ def _measure_pile_up(
     times = [first_at, *(lock.since_at for lock in arrivals)]
     if len(arrivals) < MIN_ARRIVALS or _count_bursts(times) < MIN_BURSTS:
         return None
-    # Times from another boot or host are widened by the clock skew, so an arrival may have come
-    # before `first_at`.
+    # Times that were recorded on another host, or before a reboot, have wider bounds to allow for
+    # clock skew. So a later arrival's `not_before` can be earlier than `first_at`.
     over_s = now - min(first_at, *(lock.not_before for lock in arrivals))
     pattern = family.name.replace(b"#", b"*")  # a family's name has "#" in place of each ID
     return LocksPileUp(pattern, before=len(pile) - len(arrivals), count=len(pile), over_s=over_s)
 
 
 def _downgrade_if_piled_up(report: LockReport, piled_up: set[Hold]) -> LockReport:
-    """Downgrade a possible leak to OK if a pile-up already reports it and it blocks nobody."""
+    """Downgrade a possible leak to OK if a pile-up reports it and it blocks no waiters."""
     verdict, holder = report.verdict, report.lock.holder
     if holder is None or holder.hold not in piled_up or report.is_blocking:
         return report
@@ -225,7 +225,7 @@ def extract_process_address(value: bytes) -> str | None:
 def _build_group_verdict(
     kind: VerdictKind, evidence: Evidence, keys: Sequence[LockKey], remedy: Advice
 ) -> Verdict:
-    """Build a likely WARNING about a group of keys, which is named after its oldest key."""
+    """Build a WARNING of likely confidence about a group of keys. Its `key` is the oldest."""
     verdict = build_leases_verdict(
         kind, {key.lease_id for key in keys}, [evidence], remedy, Confidence.LIKELY
     )

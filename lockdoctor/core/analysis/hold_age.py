@@ -75,8 +75,8 @@ class HoldAgeCalculator:
         sightings = prior_runs.holds.get(key.hold)
         if sightings is None:
             return False
-        # The key was rewritten if, after it was first seen, the cluster was still at a revision
-        # before the key's last write.
+        # If a run saw the key while the cluster's revision was still below the key's
+        # `mod_revision`, the key's last write came later, so it was a rewrite.
         return any(
             prior.answered_at >= sightings.first_answered_at and prior.revision < key.mod_revision
             for prior in prior_runs.revision_times
@@ -166,9 +166,9 @@ class HoldAgeCalculator:
 
     def _find_beginning(self, key: LockKey, lock: Lock) -> HoldStart | None:
         """Return when and at which revision the hold began, if the watch saw that."""
-        # This hand-made key may be part of a queue, and became the oldest key during the run. Its
-        # hold then began when the last older key was deleted. (If it was the oldest from the start,
-        # the older keys in its directory are not part of its queue.)
+        # This hand-made key may be part of a queue, and it became the oldest key during the run. If
+        # so, its hold began when the last older key was deleted. This does not apply to a key that
+        # was the oldest from the start: any older keys in its directory belong to another queue.
         if lock.seniority is Seniority.OLDEST and self.find_holder_at_start(lock) is None:
             # The watch may have missed the deletion of the last older key.
             if self.activity.idle.has_gap:
@@ -194,10 +194,14 @@ class HoldAgeCalculator:
         """
         Return whether a key may have waited in a queue, and so be older than its hold.
 
-        That is possible for any key that ends in a lease ID, whatever its recipe: it may have been
-        behind keys that are now gone. It is also possible for the oldest of several hand-made keys
-        that may form a queue. The newer keys of such a queue have no known hold, so their age is
-        simply the age of the key.
+        Two kinds of key may have waited:
+
+        - Any key that ends in a lease ID, whatever its recipe. It may have been behind keys that
+          are now gone.
+        - The oldest of several hand-made keys that may form a queue.
+
+        For the newer keys of such a hand-made queue, the result is False. They are not known to
+        hold the lock, so the age reported for them is simply the age of the key.
         """
         if lock.seniority is not Seniority.NONE:
             return lock.seniority is Seniority.OLDEST

@@ -72,7 +72,12 @@ class _OwnershipTracker:
         self._cached_holds = cached_holds
 
     def apply_snapshot(self, snapshot: KeySnapshot, current: Iterable[Lock]) -> None:
-        """Apply a snapshot: extend the periods of its keys, close missing ones, open new ones."""
+        """
+        Update the periods from a snapshot.
+
+        A period is extended if its key is present, and closed if its key is missing. A period is
+        opened for each new key.
+        """
         # Keys with a cached verdict exist, but were removed from the snapshot.
         present = {key.hold for key in snapshot.keys}.union(self._cached_holds)
         for hold, period in list(self.open_periods.items()):
@@ -80,7 +85,8 @@ class _OwnershipTracker:
                 self.open_periods[hold] = replace(
                     period, last_at=max(period.last_at, snapshot.asked_at)
                 )
-            # A key that is newer than the snapshot is missing from it without having ended.
+            # Close the period only if the key is older than the snapshot. A newer key is missing
+            # simply because it had not been created yet.
             elif hold.create_revision <= snapshot.revision:
                 self.ended.append(
                     replace(self.open_periods.pop(hold), ended_at=snapshot.answered_at)
@@ -104,8 +110,8 @@ class _OwnershipTracker:
             return
         registry = self._policy.recipes
         lock_by_queue = {queue_of(lock): lock for lock in known}
-        # Some keys are recognized only by their neighbors. Pass those along, so that a new key can
-        # be classified on its own.
+        # Some keys are recognized only by the keys next to them. Collect those neighbors now,
+        # because each new key from the watch is classified without the rest of the snapshot.
         neighbors = (
             neighbor
             for lock in (*known, *prefix.first_locks)
@@ -166,8 +172,8 @@ def add_missing_leaders(
     """
     missing = _build_no_leader_reports(reports, data)
     if missing:
-        # Each of these elections is named after its leader key. If that key exists, it has a
-        # leader.
+        # The name of each of these elections is also its leader key. If that key exists, the
+        # election has a leader.
         has_leader = {key.key for prefix in data.prefixes for key in prefix.latest.keys}
         # A leader that left only moments ago may be a normal handover.
         has_leader |= {

@@ -10,9 +10,9 @@ def find_limit_source(policy: Policy, name: bytes) -> LimitSource | None:
     """
     Return which setting gives a lock its hold limit; None if it has no limit.
 
-    The result also names the longest overridden limit, because the hold may be healthy by that
-    limit. A shorter limit in a less specific table is not mentioned, because overriding such a
-    limit is the purpose of a [[lock]] table.
+    The result also names the longest limit that was overridden, because the hold may be within that
+    limit. It omits a shorter limit from a less specific table, because [[lock]] tables exist to
+    override such limits.
     """
     settings = policy.settings_for(name)
     limit_s = settings.thresholds.configured_limit_s

@@ -157,8 +157,8 @@ class LockEventTranslator:
         """
         Yield the lock events that no earlier call has yielded.
 
-        The end of a hold is held back until a sample of its lease shows how it ended, and all later
-        events wait behind it.
+        An event for the end of a hold is delayed until a sample of the lease shows how the hold
+        ended. All later events are delayed too, to preserve their order.
 
         Args:
             watch_events: All events since the snapshot, including those of earlier calls.

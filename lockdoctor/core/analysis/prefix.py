@@ -27,7 +27,11 @@ _COVERAGE_GAP_REASONS = {
 }
 
 MAX_NAMED_PER_GROUP = 3
-"""How many locks in a group of equivalent locks get their own report. No output names more."""
+"""
+The maximum number of equivalent locks that get their own report.
+
+No output format names more locks of one group than this.
+"""
 
 MAX_PLAIN_KEYS = 10
 """If more than this many keys have no lease and match no recipe, they are all treated as data."""
@@ -144,9 +148,10 @@ class PrefixAnalyzer:
         """
         The IDs of the "locks" that are probably plain data, and so get no verdict.
 
-        A key is plain if it is known to be data, or has neither a known kind nor a lease. If there
-        are many plain keys, or the whole keyspace was scanned, they are all treated as data.
-        Otherwise, only those that belong to a known product such as Patroni are.
+        A key is plain if it is known to be data, or has neither a known kind nor a lease. All plain
+        keys are treated as data if there are many of them, or if the whole keyspace was scanned. In
+        other scans, a plain key is treated as data only if it belongs to a known product, such as
+        Patroni.
         """
         plain = [lock for lock in self.last_locks if is_plain(lock)]
         are_many = sum(len(lock.contenders) for lock in plain) > MAX_PLAIN_KEYS
@@ -158,8 +163,8 @@ class PrefixAnalyzer:
         """
         Analyze one lock of a group of equivalent locks, and yield reports for the whole group.
 
-        Without a finding, only the first few locks get their own report. The rest are listed in the
-        last report's `equivalents`.
+        If the verdict is a finding, every lock gets its own report. If not, only the first few do,
+        and the rest are listed in the last report's `equivalents`.
         """
         report = self.analyze_lock(group[0])
         if len(group) == 1:

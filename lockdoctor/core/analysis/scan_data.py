@@ -76,7 +76,7 @@ class SessionData(Struct, frozen=True, kw_only=True):
     keyless: frozenset[LeaseId] = frozenset()
     """The leases that were tracked because a sample found no keys attached."""
     still_listed: Mapping[LeaseId, float] = {}
-    """For each lease that a sample found gone, when the last list containing it was requested."""
+    """For each lease that a sample found gone, the last time that etcd still listed it."""
     in_use: frozenset[LeaseId] = frozenset()
     """The leases that have keys, but had none under the prefixes when the run began."""
     first_count: KeylessCount | None = None
@@ -190,8 +190,9 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         # Another process can take a lease over, as Go's concurrency.WithLease does.
         if exited_at is None or trace.may_be_renewed_since(exited_at):
             return False
-        # A keepalive after the process was last seen could be its final one, or could come from a
-        # process that took the lease over. In that case, wait until the lease is overdue or gone.
+        # A keepalive that came after the process was last seen running is ambiguous. It could be
+        # that process's final keepalive, or come from a process that took the lease over. If there
+        # may have been one, wait until the lease is overdue or gone.
         alive_at = self.alive_at.get(trace.lease_id, exited_at)
         return not trace.may_be_renewed_since(alive_at) or trace.is_gone or is_overdue(trace)
 
@@ -201,13 +202,17 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         return replace(self, exited_at=exited_at)
 
     def has_client_exited(self, lease_id: LeaseId) -> bool:
-        """Return whether a sampled lease has had no keepalive since its process exited."""
+        """Return whether a sampled lease's process has exited, with no keepalive since then."""
         trace = self.traces.get(lease_id) if lease_id in self.exited_at else None
         return trace is not None and trace.has_client_exited
 
     @cached_property
     def locks(self) -> dict[bytes, tuple[list[Lock], list[Lock]]]:
-        """Each prefix's locks in the first and last snapshots; one list twice if read only once."""
+        """
+        Each prefix's locks in its first and last snapshots.
+
+        If the keys were read only once, both are the same list object.
+        """
         recognize = partial(recognize_unleased, policy=self.policy, once_leased=self.once_leased)
         locks = {}
         for prefix in self.prefixes:
@@ -283,8 +288,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         """
         Return how long a progress page has been unchanged; infinity on an HTTP error.
 
-        That is the page at a lock's `progress_url`, which changes while the holder works. The
-        result is 0 unless earlier runs got the same content.
+        The progress page is the one at a lock's `progress_url`. Its content changes while the
+        holder is working. The result is 0 unless earlier runs got the same content.
         """
         if page.error_status is not None:
             return math.inf

@@ -75,11 +75,13 @@ def _find_single_uses(
     data: ScanData, analyzers: Collection[PrefixAnalyzer]
 ) -> dict[LeaseId, float]:
     """
-    Return when each single-use session lost its key, by giving up or by moving it to a new lease.
+    Return the time at which each single-use session lost its key.
 
-    A single-use session is one that was created for one lock attempt. Only sessions granted during
-    the run can be recognized as single-use. An older session may belong to a long-lived goroutine
-    or a whole process, which gives up now and tries again later.
+    A single-use session is one that was created for one lock attempt. It loses its key when the
+    client gives up, or moves the key to a new lease.
+
+    Only sessions granted during the run can be recognized as single-use. An older session may
+    belong to a long-lived goroutine or a whole process, which gives up now and tries again later.
     """
     # Events that the watch missed may show that a session was used again after it lost its key.
     if any(analyzer.activity.idle.has_gap for analyzer in analyzers):
@@ -113,8 +115,9 @@ def _build_session_contexts(
         last, first = trace.last, next(iter(data.get_own_samples(lease_id)), None)
         if last is None or last.attached_keys:
             continue
-        # The lease was last sampled as a lock's lease, without asking for its keys. The client may
-        # have closed it along with that key, so it is not known to be keyless.
+        # The last sample was taken while the lease still had a lock's key, so it did not request
+        # the attached keys. The client may have closed the lease when that key was deleted, so the
+        # lease is not known to be keyless.
         if last.attached_keys is None and not trace.is_gone:
             continue
         keyless_samples = trailing_keyless_samples(trace.samples)

@@ -55,10 +55,12 @@ def is_breaker_shared(cycle: WaitCycle, breaker: CheapestBreak) -> bool:
     """
     Return whether to break a deadlock by deleting one key, instead of revoking a session.
 
-    That is the case if the cheapest session to revoke has other keys too, and the deadlock is a
-    simple cycle. Revoking the session would end healthy holds or registrations, so `revoke` would
-    refuse. `revoke` would also refuse a session that retries, because its keys change before the
-    plan is confirmed.
+    Deleting a key is preferred in two cases, in both of which `revoke` would refuse to end the
+    session:
+
+    - The deadlock is a simple cycle, and the cheapest session to revoke has other keys too.
+      Revoking it would end healthy holds or registrations.
+    - A session in the cycle waits by retrying, so its keys change before the plan is confirmed.
     """
     # False if a session waits for itself, or if several cycles overlap.
     is_one_ring = 1 < len(cycle.ring) == cycle.sessions
@@ -66,7 +68,7 @@ def is_breaker_shared(cycle: WaitCycle, breaker: CheapestBreak) -> bool:
 
 
 def _may_be_freed(lock: LockReport, policy: Policy) -> bool:
-    """Return whether a lock has a finding, or was named in `revoke`, which may force-release it."""
+    """Return whether a lock may be force-released: it has a finding, or `revoke` named it."""
     if lock.verdict.severity:
         return True
     holder = lock.lock.holder
@@ -93,10 +95,10 @@ def find_holder_to_trace(lock: LockReport, policy: Policy) -> LockKey | None:
 
 
 def _must_end_session(lock: LockReport) -> bool:
-    # To break a deadlock, the whole session must end. If we deleted only the key that it holds, its
-    # pending Lock would succeed, and it would continue as if it held both locks. The exception is a
-    # session that retries: its keys change while the user reads the plan, so `revoke` would refuse
-    # to end it.
+    # To break a deadlock, a whole session must end. If we deleted only the key of the lock that the
+    # session holds, its pending Lock call would succeed, and the client would continue as if it
+    # held both locks. The exception is a session that retries: its keys change while the user reads
+    # the plan, so `revoke` would refuse to end it.
     cycle = lock.verdict.reason
     has_retries = isinstance(cycle, WaitCycle) and cycle.has_retries
     return lock.verdict.kind in DEADLOCK_VERDICTS and not has_retries

@@ -1,10 +1,13 @@
 """
-Find the locks that normally have short holds: three holds timed at under 5s, each released.
+Find the locks that normally have short holds.
 
-If such a lock stays held for much longer, it is suspect, whatever its name is and whether or not
-its lease is kept alive. A lock that is already stuck has no holds to time, so the holds of *similar
-keys* count too. These are the keys with the same directory and recipe. For example, if /jobs/alice
-and /jobs/bob are each held for 0.3s at a time, a 20s hold of /jobs/carol is suspect.
+A lock has short holds if at least three of its holds were released after less than 5s. If such a
+lock stays held for much longer, it is suspect, whatever its name is and whether or not its lease is
+kept alive.
+
+A lock that is already stuck has no holds to time, so the holds of *similar keys* count too. These
+are the keys with the same directory and recipe. For example, if /jobs/alice and /jobs/bob are each
+held for 0.3s at a time, a 20s hold of /jobs/carol is suspect.
 """
 
 from __future__ import annotations
@@ -97,9 +100,10 @@ class ShortHoldFinder:
         holder, policy = lock.holder, self._data.policy
         if holder is None or lock.foreign_holder or lock.kind not in (Kind.LOCK, Kind.UNKNOWN):
             return None
-        # Other keys can look like a lock with short holds: a presence key whose client reconnected
-        # three times, or a deduplication key after three failed attempts. So if the key may not be
-        # a lock, `check` and `serve` use short holds only if it has its own limit.
+        # Some keys that are not locks look like locks with short holds. A presence key does after
+        # its client has reconnected three times. So does a key that marks a message as processed,
+        # if three failed attempts each created and deleted it. If the key may not be a lock,
+        # `check` and `serve` therefore use short holds only if the key has its own limit.
         if _may_be_no_lock(lock) and policy.is_alerting and not policy.has_own_limit(lock.name):
             return None
         short_holds = self._find_own(lock, holder)
@@ -127,7 +131,7 @@ class ShortHoldFinder:
                     short_holds[lock.id] = select_short_holds(holds)[-MIN_SHORT_HOLDS:]
 
         def rank(lock: LockId) -> tuple[bool, bytes]:
-            """Prefer keys similar to one that stayed held, which `show` and `revoke` will need."""
+            """Rank a key first if a similar key stayed held: `show` and `revoke` need its holds."""
             return _group_of(lock) not in self._held_throughout, lock.name
 
         for lock_id in heapq.nsmallest(MAX_STORED_UNKNOWN_KEYS, short_holds, key=rank):
@@ -158,9 +162,9 @@ class ShortHoldFinder:
         group = _group_of(lock.id)
         if group not in self._locks_by_group:
             return None
-        # If an earlier run flagged this hold, it has already compared the similar keys, so the
-        # conditions are relaxed. `show` and `revoke` could not repeat the comparison: they read
-        # only this key, and the history keeps only some of the short holds.
+        # If an earlier run flagged this hold, that run has already compared the similar keys, so
+        # relax the conditions here. `show` and `revoke` cannot repeat the full comparison, because
+        # they read only this key, and the history keeps only some of the short holds.
         is_flagged = holder.hold in self._data.prior_runs.flagged
         needs_several = lock.kind is Kind.UNKNOWN and not is_flagged
         prefix = b"" if is_flagged else self._prefix.prefix
@@ -175,8 +179,9 @@ class ShortHoldFinder:
             needs_several and short < MIN_SIMILAR_UNKNOWN_KEYS
         ):
             return None
-        # These keys may be one queue, with this key waiting in it. Rule that out by requiring that
-        # a newer key has already completed a hold, which a queue would not allow.
+        # These keys may form one queue, in which this key is only waiting. To rule that out,
+        # require that a newer key has already completed a hold. In a queue, a newer key could not
+        # have gone first.
         if _may_be_queued(lock) and similar.last_revision < holder.create_revision:
             return None
         return similar.short_holds

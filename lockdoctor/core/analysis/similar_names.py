@@ -14,7 +14,11 @@ MIN_TYPO_WORD_LENGTH = 4
 """Shorter words are not checked for typos: /shard-a and /shard-b are different locks."""
 
 MAX_PLAIN_SEARCHES = 8
-"""A column is searched linearly this many times before it is indexed, which costs about as much."""
+"""
+How many linear searches of a column are made before it is indexed.
+
+Building the index costs about as much as this many searches.
+"""
 
 _INDEXED_LETTERS = 24
 _GRAM = 3
@@ -25,7 +29,7 @@ Words = tuple[str, ...]
 
 
 class NameIndex:
-    """An index of lock names, for finding the near misses of thousands of config tables quickly."""
+    """An index of lock names, to quickly find near misses for thousands of config tables."""
 
     def __init__(self, names: Iterable[bytes]) -> None:
         self._by_depth: dict[int, list[bytes]] = defaultdict(list)

@@ -1,8 +1,8 @@
 """
 Recognize locks whose key has no lease, and so never expires.
 
-Ordinary data has no lease either. So a name that looks like a lock is not enough to report a key,
-and such a key is never deleted without a person's confirmation.
+Ordinary data has no lease either, so a lock-like name alone is not enough to report a key. For the
+same reason, lockdoctor never deletes such a key unless a person confirms it.
 """
 
 from __future__ import annotations
@@ -59,7 +59,7 @@ def note_lock_names(
 
 
 def _find_unleased(locks: Sequence[Lock], policy: Policy) -> list[Lock]:
-    """Return the unleased keys that could be locks, because nothing identifies them otherwise."""
+    """Return the unleased keys that could be locks, because nothing shows that they are data."""
     unleased = [lock for lock in locks if lock.kind is Kind.UNKNOWN and is_plain(lock)]
     if not unleased:
         return []

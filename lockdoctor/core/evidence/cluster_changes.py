@@ -165,7 +165,7 @@ class RegistrationsEnded(ClusterChange, frozen=True, kw_only=True, tag="registra
 
     @property
     def is_routine(self) -> bool:
-        """Whether the ended registrations were replaced, or only one of several ended."""
+        """Whether the ended registrations were replaced, or just one ended and others remain."""
         return self.new >= len(self.ended) or (len(self.ended) == 1 and self.left > 0)
 
     def sentence(self) -> str:
@@ -194,8 +194,8 @@ def apply_restore(
     """
     Adjust ownership periods for a restore.
 
-    Keys created after the restored revision have ended. Ended periods whose key is back are
-    dropped.
+    A period ends if its key was created after the restored revision. A period that had already
+    ended is dropped if the restore brought its key back.
     """
     present = {key.hold for key in keys}
     return tuple(
@@ -253,7 +253,8 @@ def _deduplicate(disruptions: Iterable[Disruption]) -> list[Disruption]:
     Several runs can record the same disruption, and a restore is also recorded as an outage.
     """
     distinct: list[Disruption] = []
-    # Of overlapping disruptions, keep the one whose kind has precedence, then the narrowest.
+    # If disruptions overlap, keep the one whose kind takes precedence. Among those of the same
+    # kind, keep the one with the narrowest time range.
     for disruption in sorted(
         disruptions,
         key=lambda candidate: (

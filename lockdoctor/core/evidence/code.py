@@ -97,7 +97,7 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
 
     @property
     def rules_out_normal_use(self) -> bool:
-        """Whether this rules out both a running job and a lock deliberately held until exit."""
+        """Whether the evidence rules out a running job, and a lock held on purpose until exit."""
         return self.creator is CreatorState.RETURNED and not self.may_be_for_life
 
     @property

@@ -83,9 +83,9 @@ class CoverageGap(Struct, frozen=True, kw_only=True):
     count: int | None
     """How many keys or leases are affected; None if that is unknown."""
     why: CoverageGapReason | NoSampleReason | str
-    """A string is an error message, which can quote a server."""
+    """The reason. If it is a string, it is an error message, which may quote a server."""
     is_failure: bool = False
-    """Whether the gap is due to a failure, in which case `check` cannot rule out findings there."""
+    """Whether a failure caused the gap. If so, `check` cannot rule out findings in this part."""
 
 
 class Stage(enum.Enum):
@@ -97,7 +97,7 @@ class Stage(enum.Enum):
     LIST_LEASES = enum.auto()
     READ_HISTORY = enum.auto()
     COUNT_KEYS = enum.auto()
-    """Counting the keys under prefixes that resemble an empty one."""
+    """Counting the keys under similar prefixes, because the given prefix has no keys."""
     READ_LEASES = enum.auto()
     CONFIRM_TERM = enum.auto()
     WAIT_FOR_LIMIT = enum.auto()

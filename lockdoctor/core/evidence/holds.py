@@ -42,7 +42,7 @@ class WarnsAfter(Evidence, frozen=True, tag="warns-after"):
 
 
 class ReleasedAfter(Evidence, frozen=True, tag="released-after"):
-    """This lock, or one whose name differs only by an ID, was released after similar holds."""
+    """Previous holds of this lock's family lasted about as long, and were released."""
 
     longest_s: float
     """The proven length of the third-longest healthy hold."""
@@ -112,8 +112,9 @@ class FreedBefore(Evidence, frozen=True, tag="freed-before"):
     """POSIX seconds."""
     is_same_session: bool = False
     """
-    Whether the key that was force-released has been recreated. This identifies the session only for
-    Go's keys, whose names contain the lease ID.
+    Whether the same session holds the lock again, judging by the key's name.
+
+    This can be known only for Go's keys, whose names contain the lease ID.
     """
 
     def sentence(self) -> str:
@@ -206,14 +207,18 @@ class PastUnread(Evidence, frozen=True, tag="past-unread"):
     """The lock's previous holds could not be read."""
 
     why: UnreadReason | str
-    """A string is an error message from etcd."""
+    """The reason. If it is a string, it is an error message from etcd."""
 
     def sentence(self) -> str:
         return f"Previous holds: {describe_previous_holds(self)}."
 
 
 MIN_COMPARABLE_HOLDS = 3
-"""How many recent holds must span as many revisions as the current one for a report to say so."""
+"""
+The minimum number of comparable previous holds that a report mentions.
+
+A previous hold is comparable if it spanned at least as many revisions as the current one.
+"""
 
 MIN_MEANINGFUL_REVISIONS = 20
 """Fewer revisions than this say nothing about elapsed time."""
@@ -304,8 +309,9 @@ class LimitSource(Evidence, frozen=True, tag="limit-source"):
     """`--max-hold`, `--critical-hold`, `[[lock]]` or `[[prefix]]`."""
     overridden: str | None = None
     """
-    The setting that was overridden, if any: either a flag and a table disagree, or a less specific
-    table has a longer limit.
+    The setting that was overridden, if any.
+
+    This is set if a flag and a table disagree, or if a less specific table has a longer limit.
     """
     overridden_s: float | None = None
 

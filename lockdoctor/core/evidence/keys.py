@@ -154,8 +154,9 @@ class SessionsGrew(Evidence, frozen=True, tag="sessions-grew"):
     watched_s: float
     steps: int
     """
-    The number of runs, or phases of one run, in which more leases appeared than ended. Growth in a
-    single step might be a service starting up.
+    The number of runs, or phases of one run, in which more leases appeared than ended.
+
+    Growth in only one of them might be a service starting up.
     """
     new: int
     """The number of leases that no earlier lease list contained, with or without keys."""

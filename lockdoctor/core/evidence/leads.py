@@ -16,7 +16,7 @@ class Fit(str, enum.Enum):
     """How well a call in the source matches a finding."""
 
     NAME = "name"
-    """The constant text in the call's lock name matches, and no other call has a longer match."""
+    """The constant text in the call's lock name matches, and no other call matches more of it."""
     POSSIBLE_NAME = "possible-name"
     """
     The name could match, or the call goes through an interface that has non-etcd backends too.
@@ -79,17 +79,17 @@ class CodeLead(Evidence, frozen=True, kw_only=True, tag="code-lead"):
 
 
 class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
-    """The calls that can acquire a lock of this name, when lint finds a leak in none of them."""
+    """The calls that can acquire a lock of this name. Used if lint finds no leak in any of them."""
 
     callers: tuple[CodePlace, ...] = ()
     """The first few of those calls."""
     caller_count: int = 0
     is_certain: bool = False
-    """Whether each call's lock name matches by constant text, and etcd is its only backend."""
+    """Whether every call matches by the constant text in its lock name, and can only use etcd."""
     handed_on: tuple[CodePlace, ...] = ()
     """The first few calls for which lint could not trace the lock to its release."""
     shares_session: bool = False
-    """Whether one of the calls locks on a session that the program reuses."""
+    """Whether any of the calls acquires its lock with a session that the program reuses."""
 
     def describe(self, format_path: FormatPath = safe) -> str:
         """List the calls, and note that a clean lint result does not rule out a problem."""
@@ -120,11 +120,9 @@ class Mention(Struct, frozen=True):
     file: str
     line: int
     beginning: str = ""
-    """The start of the name, if the line contains only that and the program appends the rest."""
+    """The start of the name, if only that is on the line. The program may append the rest."""
     ending: str = ""
-    """
-    The end of the name, if the line contains only that. The start may be a client's namespace.
-    """
+    """The end of the name, if only that is on the line. A client's namespace may add the start."""
 
     def describe_part(self) -> str:
         if self.ending:
@@ -172,7 +170,7 @@ class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
 
 
 class SharedSession(Evidence, frozen=True, tag="shared-session"):
-    """The calls that can acquire a lock of this name do so on a session that the program reuses."""
+    """The source shows that the program acquires this lock with a session that it reuses."""
 
     file: str
     line: int

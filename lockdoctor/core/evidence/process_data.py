@@ -39,7 +39,7 @@ class Frame(NamedTuple):
 
 
 class CallSite(NamedTuple):
-    """A place in the application's own code, and the number of goroutines that called from it."""
+    """A call in the application's own code, and the number of goroutines that made it."""
 
     call: str
     """The function called there: Lock, Campaign or NewSession."""
@@ -62,7 +62,9 @@ class Creator(NamedTuple):
     """The statement that blocks the goroutine forever, such as `select {}`; empty if it can run."""
     stack: tuple[Frame, ...] | None = None
     """
-    The complete current stack in the application's code; None if it exited or frames are missing.
+    The whole current stack in the application's code.
+
+    None if the goroutine has exited, or the dump omits some of its frames.
     """
 
 
@@ -79,7 +81,9 @@ class SessionCreator(NamedTuple):
     """The statement that blocks the goroutine forever, such as `select {}`; empty if it can run."""
     stack: tuple[Frame, ...] | None = None
     """
-    The complete current stack in the application's code; None if it exited or frames are missing.
+    The whole current stack in the application's code.
+
+    None if the goroutine has exited, or the dump omits some of its frames.
     """
     sessions: int = 1
     """The number of sessions that the goroutine created and that are still open."""
@@ -90,7 +94,7 @@ class SessionCreator(NamedTuple):
 
 
 class CreatorSite(Struct, frozen=True, kw_only=True):
-    """A place in the application's code whose goroutines created sessions."""
+    """A place in the application's code where goroutines that created sessions were seen."""
 
     frame: Frame | None
     """None for goroutines whose stack was never seen."""
@@ -249,17 +253,20 @@ class ProcessId(NamedTuple):
 
 
 class SeenReplies(Struct, frozen=True, kw_only=True):
-    """The leases for which a keepalive reply from etcd was found in a process's memory."""
+    """The leases that have a keepalive reply from etcd in a process's memory."""
 
     new: frozenset[LeaseId] = frozenset()
     """
-    The leases for which a reply arrived during the search. The process either renews them itself,
-    or is a proxy for the client that does.
+    The leases whose keepalive reply arrived during the search.
+
+    The process either renews these leases itself, or is a proxy for the client that does.
     """
     unproven: frozenset[LeaseId] = frozenset()
     """
-    The leases whose reply proves nothing. It may be old, as in a forked child, or it may be meant
-    for a client of this process.
+    The leases whose keepalive reply does not prove that this process renews them.
+
+    The reply may be old, for example if a forked child inherited it. Or it may be meant for a
+    client of this process.
     """
 
 
@@ -283,7 +290,9 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     leases: frozenset[LeaseId] = frozenset()
     """The scanned leases that a Go client in this process keeps alive."""
     abandoned_leases: frozenset[LeaseId] = frozenset()
-    """The `leases` whose keepalive channel the client closed when etcd lost its leader."""
+    """
+    Those of `leases` for which the client closed the keepalive channel when etcd lost its leader.
+    """
     is_proxy: bool = False
     """
     Whether the process is a known proxy, which holds no locks itself. etcd's own proxy keeps

@@ -34,7 +34,7 @@ class KeptAliveBy(Evidence, frozen=True, tag="kept-alive-by"):
 
     @property
     def is_lower_bound(self) -> bool:
-        """Whether the process may keep more of the leases alive, since dumps can hide some."""
+        """Whether the process may keep more than `kept` leases alive. A dump can omit some."""
         return self.pid is None and self.kept < self.of
 
     def sentence(self) -> str:
@@ -106,7 +106,7 @@ class OpenerEnded(Evidence, frozen=True, tag="opener-ended"):
 
     process: str
     sessions: int
-    """The number of the verdict's leases with such a session."""
+    """How many of the verdict's leases belong to such sessions."""
     openers: tuple[CreatorPlace, ...]
     """Where earlier dumps showed those goroutines."""
 

@@ -69,7 +69,7 @@ class EndingDetail(str, enum.Enum):
     DELETED = "deleted"
     """A client deleted the key: its lease still existed afterwards."""
     DELETED_WITH_OTHERS = "deleted-with-others"
-    """A client deleted the key in one write with keys of other leases."""
+    """A client deleted the key in the same write as the keys of other leases."""
     REVOKED = "revoked"
     """The lease was gone before its TTL ran out."""
     RELEASED = "released"
@@ -236,7 +236,7 @@ class PossibleAbandonedKey(Evidence, frozen=True, tag="possible-phantom"):
 
 
 class Blocks(Evidence, frozen=True, tag="blocks"):
-    """The total number of blocked waiters, in this queue and in those of the locks behind it."""
+    """The total number of waiters that this hold blocks, directly or through other locks."""
 
     waiters: int
     locks: int
@@ -360,8 +360,8 @@ class HolderWaits(Evidence, frozen=True, tag="holder-waits"):
         """
         Whether the user should investigate the awaited lock first.
 
-        This is False if the holder only made an attempt on a lock that is within its limit, because
-        that lock is probably just running a job.
+        This is False if the awaited lock is within its limit, and the holder may no longer be
+        waiting for it. In that case, the awaited lock is probably just in use by a normal job.
         """
         return not self.is_attempt or self.limit_s is None
 

@@ -126,7 +126,7 @@ class SlowByDesign(Evidence, frozen=True, tag="slow-by-design"):
 
     granted_s: int
     ends_at: float | None
-    """The latest time at which the lease expires, in POSIX seconds; None if it does get renewed."""
+    """The latest time at which the lease expires, in POSIX seconds; None if its clients renew."""
 
     def sentence(self) -> str:
         ttl = duration(self.granted_s)
@@ -177,7 +177,7 @@ class ReadFailed(Evidence, frozen=True, tag="unread"):
     """The lease could not be sampled."""
 
     reason: NoSampleReason | str
-    """A string is an error message, which can quote a server."""
+    """The reason. If it is a string, it is an error message, which may quote a server."""
 
     def sentence(self) -> str:
         return f"The lease could not be sampled: {reason_text(self.reason).rstrip('.')}."

@@ -17,7 +17,7 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
     rate_per_s: float
     """The net growth per second; 0 if too few leases were added to measure a rate."""
     locks: tuple[bytes, ...] = ()
-    """The locks on which some of these sessions gave up waiting, the most frequent first."""
+    """The locks that some of these sessions gave up waiting for, the most frequent first."""
 
     @property
     def is_not_growing(self) -> bool:

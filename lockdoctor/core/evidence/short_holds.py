@@ -1,4 +1,4 @@
-"""Evidence that a hold is stuck, which relies neither on the key's name nor on keepalives."""
+"""Evidence that a hold is stuck, regardless of the key's name and of keepalives."""
 
 from __future__ import annotations
 

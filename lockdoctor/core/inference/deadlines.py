@@ -72,7 +72,8 @@ def count_min_renewals(from_deadline: Interval, to_deadline: Interval, granted_t
     result is 0 if the intervals do not prove that it moved at all.
     """
     gained_s = to_deadline.earliest - from_deadline.latest
-    # Allow for clock drift since the first sample, at most one granted TTL before its deadline.
+    # Allow for clock drift since the first sample. That sample was taken at most one granted TTL
+    # before `from_deadline`.
     max_elapsed_s = granted_ttl_s + max(0.0, to_deadline.latest - from_deadline.earliest)
     gained_s -= CLOCK_DRIFT * max_elapsed_s
     if gained_s <= 0:
@@ -84,9 +85,12 @@ CONFIRM_AFTER_S = 5.0
 """
 The minimum time between two samples that confirm an unrevoked or a missing lease.
 
-One sample is not enough. Under churn a lease and its keys can vanish between any two responses, a
-member can lag for a moment, and a mass expiry is revoked with a delay: when 4,800 leases expired at
-once, etcd 3.4 and 3.5 revoked the last of them three seconds late.
+One sample is not enough, for three reasons:
+
+- Under churn, a lease and its keys can vanish between any two responses.
+- A member can lag for a moment.
+- etcd revokes leases late if many expire at once. When 4,800 did, etcd 3.4 and 3.5 revoked the last
+  of them three seconds late.
 """
 
 

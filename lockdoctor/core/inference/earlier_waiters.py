@@ -1,9 +1,9 @@
 """
 Find waiters that gave up behind the current holder before the run began.
 
-etcd keeps old revisions until it is compacted. A key that was queued behind the holder at an old
-revision, and is gone while that holder still holds the lock, never acquired it. Only a sample of
-revisions is read, so the result is a lower bound.
+etcd keeps old revisions until it is compacted. Suppose that a key was queued behind the holder at
+an old revision. If the key is gone now, and the same holder still has the lock, the key never
+acquired it. Only a sample of revisions is read, so the number of waiters found is a lower bound.
 """
 
 from __future__ import annotations
@@ -18,7 +18,11 @@ from lockdoctor.core.locks.locks import Kind, LockKey
 from lockdoctor.core.model.prior_runs import RevisionTime
 
 MAX_LOCKS = 8
-"""How many locks one run searches in each of three groups: blocking, cached, and all others."""
+"""
+The maximum number of locks that one run searches per group.
+
+The three groups are the blocking locks, the cached locks, and all others.
+"""
 
 REVISIONS_PER_ATTEMPT = 2
 """A waiter that gave up used two revisions: one to write its key, and one to delete it."""
@@ -43,7 +47,7 @@ def find_recent_revision(revision_times: Sequence[RevisionTime], now: float) -> 
 
 
 class SearchTurn(NamedTuple):
-    """The holders for which one run searches old revisions for waiters that gave up."""
+    """The holders that one run checks for waiters that gave up, by reading old revisions."""
 
     chosen: Sequence[LockKey] = ()
     candidates: Sequence[LockKey] = ()
@@ -109,7 +113,8 @@ def choose_revisions(
     all_revisions = range(create_revision + 1, now_revision)
     if len(all_revisions) <= max_reads:
         return list(reversed(all_revisions))
-    # Random, not evenly spaced: puts and deletes alternate, and an even stride can miss every put.
+    # Pick revisions at random. Puts and deletes alternate, so evenly spaced reads could miss every
+    # put.
     choose = Random(now_revision).sample  # noqa: S311 - not a secret
     latest = range(max(recent_revision, all_revisions.start), now_revision)
     chosen = {*choose(latest, min(len(latest), max_reads // 2))}

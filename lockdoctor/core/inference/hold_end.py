@@ -23,9 +23,9 @@ MAX_BRIEF_HOLD_S = 1.0
 """
 A key that is deleted within this time of being written counts as released.
 
-It is very unlikely to have expired: etcd's minimum TTL is two seconds, and clients renew after a
-third of the TTL. So such a hold can be classified without sampling its lease. The assumption is
-wrong only if the key was written in the last second of a lease that is not kept alive.
+Such a key is very unlikely to have expired: etcd's minimum TTL is two seconds, and clients renew
+after a third of the TTL. So the hold can be classified without sampling its lease. This is wrong
+only if the key was written in the last second of a lease that is not kept alive.
 """
 
 POLLERS_FOLLOW_WITHIN_S = 5.0
@@ -33,8 +33,8 @@ POLLERS_FOLLOW_WITHIN_S = 5.0
 For this long after a longer hold ends, a very brief hold is not assumed to have been released.
 
 This applies to locks without a queue. A client may grant a lease, poll for the lock without sending
-keepalives, and acquire it just before the lease expires. Its key then disappears quickly, but
-because of the expiry.
+keepalives, and acquire it just before the lease expires. Its key then disappears quickly because
+the lease expired, not because the client released the lock.
 """
 
 
@@ -82,7 +82,7 @@ def decide_ending(facts: EndFacts) -> EndingDetail:
 
 
 def has_expired(trace: RenewalTrace | None, gone_at: float) -> bool:
-    """Return whether a lease's samples show that a holder's or waiter's key on it expired."""
+    """Return whether a holder's or waiter's key was deleted because its lease expired."""
     return trace is not None and _read_samples(trace, gone_at) is EndingDetail.EXPIRED
 
 

@@ -56,7 +56,7 @@ class HoldTimes(NamedTuple):
     can_wait: bool
     """Whether the key may have waited in a queue first, and so be older than the hold."""
     was_elsewhere: bool = False
-    """Whether the first read put the key under another lock, so it may have been held already."""
+    """Whether the first read grouped the key under another lock. It may have been a holder then."""
     began_at: float | None = None
     """When the watch saw the hold begin; None if it did not."""
     began_after: float = -math.inf
@@ -67,9 +67,10 @@ def hold_age_bounds(times: HoldTimes, prior_runs: PriorRuns) -> tuple[float, flo
     """
     Return bounds on a hold's age, from this run, earlier runs and known revision times.
 
-    A key's create revision falls between two revisions whose times were recorded by earlier runs.
-    That gives an age even for a key that no run has scanned before. If the key may have waited in a
-    queue, its creation gives only an upper bound, because the hold may have begun later.
+    Earlier runs recorded when the cluster was at certain revisions. A key's create revision falls
+    between two of those, which bounds the age even of a key that no run has scanned before. If the
+    key may have waited in a queue, its creation gives only an upper bound, because the hold may
+    have begun later.
 
     Returns:
         The minimum and the maximum in seconds. The maximum is None if there is no upper bound.
@@ -116,7 +117,7 @@ def ttl_shows_age(lock: Lock, recipes: RecipeRegistry) -> bool:
 
 def infer_held_since(refreshed: Interval) -> float:
     """
-    Return the latest time at which a hold can have begun, given when its TTL was last full.
+    Return the latest time at which a hold may have begun, given when its TTL was last full.
 
     This is valid only for a client that grants a new lease just before each hold.
 
@@ -152,7 +153,7 @@ def find_aging_since(lock: Lock, prior_runs: PriorRuns, default: float) -> float
 
 
 def was_seen_waiting(hold: Hold, prior_runs: PriorRuns) -> bool:
-    """Return whether an earlier run saw the key waiting, which makes it older than its hold."""
+    """Return whether an earlier run saw the key waiting. If so, the key is older than its hold."""
     sightings = prior_runs.holds.get(hold)
     if sightings is None:
         return False

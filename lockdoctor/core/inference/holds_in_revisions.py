@@ -31,7 +31,9 @@ REACH_GROWTH = 8
 """How much further back to read each time no previous hold is found. Some jobs run rarely."""
 
 MIN_HOLD_TO_GAP_RATIO = 5
-"""The search may stop once every gap between reads is this many times shorter than the hold."""
+"""
+The search may stop once the current hold is this many times longer than any gap between reads.
+"""
 
 LATEST_HOLD_COUNT = 5
 """How many previous holds the search must find before it may stop, and how many it reports."""
@@ -205,11 +207,14 @@ class PreviousHoldsSearch:
 
     def _find_beginning(self) -> Iterator[int]:
         """
-        Yield revisions to bisect for the current hold's start, to within a quarter of its length.
+        Bisect for the start of the current hold, yielding each revision to read.
 
-        The caller reads each one and calls `add`, which records it in `_first_key_at`, and lowers
-        `held_since_revision` if the holder already held the lock. A revision that is still missing
-        there has been compacted, which ends the search.
+        The bisection stops once the start is known to within a quarter of the hold's length.
+
+        The caller reads each revision and calls `add`. That records the revision in
+        `_first_key_at`, and lowers `held_since_revision` if the holder already held the lock. A
+        revision that is still missing from `_first_key_at` has been compacted, which ends the
+        search.
         """
         low = self.holder.create_revision
         if low < self.held_since_revision:
@@ -228,8 +233,8 @@ class PreviousHoldsSearch:
         Find a readable revision well before the current hold began, and return it.
 
         Yields each revision to try. Before resuming, the caller reads it and calls `add`, which
-        records it in `_first_key_at`. A revision that is still missing there has been compacted, so
-        the next try is halfway closer to the hold.
+        records it in `_first_key_at`. A revision that is still missing there has been compacted.
+        The next try is then halfway between that revision and the start of the hold.
 
         Args:
             reach: How far back to start, as a multiple of the current hold's length.

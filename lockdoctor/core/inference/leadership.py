@@ -22,8 +22,9 @@ PROMOTION_VISIBLE_S = 5.0
 """
 How long after a leader's promotion a sample can still reveal it (see `shows_promotion`).
 
-It allows for the election timeout, and for etcd spreading out the expiry times of many leases. This
-test is only a backup: leader changes are mainly detected from the raft term.
+This allows for the election timeout, and for etcd spreading out the expiry times of many leases.
+Detecting a promotion from TTLs is only a backup: leader changes are mainly detected from the raft
+term.
 """
 
 
@@ -37,7 +38,7 @@ class Leadership(Struct, frozen=True):
     last_asked_by_term: dict[int, float]
     """For each raft term, the send time of the last request that was answered in that term."""
     promotion_times: tuple[float, ...]
-    """The response times of the samples that reveal a new leader by their TTL alone, sorted."""
+    """The sorted response times of the samples whose TTL only a new leader can have set."""
     leaders_by_term: dict[int, set[int]]
     """The leader IDs reported for each raft term. Two IDs mean that a response had a stale term."""
     assumes_confirmed: bool = False
@@ -100,9 +101,11 @@ class Leadership(Struct, frozen=True):
         """
         Return whether a later response confirms the term, and nothing shows a new leader.
 
-        A member can report the old term just after a new leader has reset the TTLs. So the
-        confirming request must come TERM_CONFIRM_DELAY_S after the later sample. A promotion is a
-        member becoming the leader, as revealed by a TTL alone.
+        A member can still report the old term just after a new leader has reset the TTLs. So the
+        confirming request must be sent at least TERM_CONFIRM_DELAY_S after the later sample.
+
+        There must also be no promotion between the samples, meaning a leader change that shows only
+        in a TTL (see `shows_promotion`).
         """
         return (
             self.last_asked_by_term.get(later.raft_term, -math.inf)

@@ -1,4 +1,4 @@
-"""Decode from lease IDs which member granted them and when, and group sessions by that."""
+"""Decode from a lease ID which member granted the lease and when, and group sessions by origin."""
 
 from __future__ import annotations
 
@@ -11,7 +11,11 @@ from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 
 MEMBER_BITS_MASK = 0x7FFF
-"""Selects the 15 low bits of a member ID, which lease IDs contain. etcd clears the 16th."""
+"""
+Selects the low 15 bits of a member ID, which is the part that appears in a lease ID.
+
+A lease ID has room for 16 bits, but etcd clears the highest.
+"""
 
 CYCLE_MS = 1 << 40
 """The timestamp in a lease ID wraps around after this many milliseconds, about 35 years."""
@@ -46,9 +50,9 @@ def decode_lease_origin(
     """
     Decode a lease ID into the member that granted the lease, and the earliest possible grant time.
 
-    Each member generates IDs from two bytes of its member ID, five bytes of the time in
-    milliseconds at which its process started, and a counter that overflows into the time. So the
-    time in an ID is only a lower bound on when the lease was granted.
+    A member builds each ID from three parts: two bytes of its member ID, five bytes of its
+    process's start time in milliseconds, and a counter that overflows into the time. The time in an
+    ID is therefore not the grant time, but only a lower bound on it.
 
     Source: Generator in etcd's pkg/idutil/id.go, and LeaseGrant in server/etcdserver/v3_server.go,
     which clears the highest bit.
@@ -87,11 +91,11 @@ def period_at_most_s(trace: RenewalTrace) -> float | None:
     """
     Return an upper bound on the mean time between renewals; None unless two are proven.
 
-    The time from the first sample's deadline to the next renewal does not count, because a new
-    leader might have set that deadline.
+    The interval before the first proven renewal is not used. It begins when the first sample's
+    deadline was set, and a new leader may have set that deadline instead of the client.
     """
-    # Take the tightest bound. There is one across all TTL increases, and one for each increase that
-    # needed several renewals.
+    # Collect several bounds, and take the tightest. One bound spans all TTL increases. Each
+    # increase that needed several renewals gives another.
     spans = [] if trace.at_most_every_s is None else [trace.at_most_every_s]
     spans += [
         (increase.last_renewal.latest - increase.asked_at) / (increase.renewals - 1)

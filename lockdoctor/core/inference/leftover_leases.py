@@ -2,9 +2,11 @@
 Recognize keyless leases that a client has left to expire, without waiting for them to expire.
 
 python-etcd3 and etcd3gw grant a lease for each lock attempt, and never revoke it. At first, such a
-lease looks like a leaked session whose first keepalive is not due yet. But each member assigns
-lease IDs in increasing order, so leases with the same TTL that are never renewed also expire in the
-order of their IDs. A session that has been renewed breaks that order.
+lease looks like a leaked session whose first keepalive is not due yet.
+
+The order of the lease IDs distinguishes the two. Each member assigns IDs in increasing order, so
+leases that have the same TTL and are never renewed expire in the order of their IDs. A session that
+has been renewed breaks that order.
 
 The result only lets a scan finish sooner. No verdict is based on it.
 """

@@ -79,7 +79,9 @@ class WatchedEnd(NamedTuple):
     trace: RenewalTrace | None = None
     """The samples of the key's lease, if there are any. Set only in a `LockContext`."""
     may_have_polled: bool = False
-    """Whether the client may have polled for the lock, making its lease much older than the key."""
+    """
+    Whether the client may have polled for the lock. If so, its lease may be far older than the key.
+    """
 
     @property
     def is_released(self) -> bool:
@@ -142,9 +144,11 @@ class QueueState:
         Remove a key, and yield (move, key, seconds spent holding or waiting) for each change.
 
         Removing a waiter counts as giving up. Removing a holder ends its hold, and the next keys
-        become holders. The exception is a lock with nested keys (`has_nested_keys`): Go's Mutex
-        also waits for older keys of nested locks, so the front of the queue may still be waiting,
-        and no new hold is recorded.
+        become holders.
+
+        No new hold is recorded if the lock has nested keys (`has_nested_keys`). Go's Mutex also
+        waits for older keys of nested locks, so the key at the front of the queue may still be
+        waiting.
 
         Args:
             revision: The revision of the deletion. If None, the hold is not recorded in `ended`.
@@ -262,8 +266,8 @@ class Queues:
             revision: The revision of the deletion; None if the key is being replaced by a new one.
         """
         own_queue = self._queue_of.pop(key, None)
-        # Remove it from the queues in which it is a foreign holder. No revision is passed, so that
-        # its hold is recorded as ended only in its own queue.
+        # Remove the key from the queues that it blocks as a foreign holder. Pass no revision, so
+        # that the end of its hold is recorded only in its own queue.
         for queue in self._blocked_by.pop(key, []):
             state = self._state(queue)
             for move, moved_key, lasted_s in state.leave(state.members[key], seen_at, None):
@@ -437,7 +441,7 @@ def apply_event(queues: Queues, event: WatchEvent) -> Iterator[KeyMove]:
 
 
 def find_give_up_times(activity: QueueActivityIndex) -> Mapping[LeaseId, float]:
-    """Return when each lease gave up on a lock, unless several keys were created on the lease."""
+    """Return when each lease gave up on a lock. Leases that had several new keys are omitted."""
     return {
         lease_id: at
         for queue in activity.active.values()

@@ -29,7 +29,7 @@ def measure_retrying_s(attempts: Sequence[Attempt], now: float) -> float:
     """
     Return how long a session has been retrying a lock; 0 if it made one attempt or has stopped.
 
-    This is the longest period up to now during which the session was queued most of the time.
+    The result is the longest period, ending now, for most of which the session was queued.
 
     Args:
         attempts: Oldest first. For an attempt that is still in progress, `left_at` is `now`.

@@ -28,7 +28,7 @@ BATCH_WINDOW_S = 0.05
 """
 Samples that are due within this time of each other are sent in one batch.
 
-Some of them are therefore slightly early, which the schedule has enough slack to allow.
+Some of them are therefore sent slightly early. The schedule has enough slack for that.
 """
 
 KEEP_ALIVE_LOOP_S = 0.5
@@ -49,8 +49,9 @@ LATE_RENEWAL_FRACTION = 1 / 6
 """
 A renewal is late if less than this fraction of the TTL remains.
 
-A client that renews every TTL/3 normally has two thirds left. A sixth means that it has missed two
-keepalives, and is halfway from the second to the expiry.
+A client that renews every TTL/3 normally has two thirds of the TTL left. If only a sixth is left,
+the client has missed two keepalives, and half of the time between the second one and the expiry has
+passed.
 """
 
 USUAL_REVOKE_DELAY_S = 2
@@ -211,7 +212,7 @@ def renewal_visible_within_s(last: LeaseSample, renewed: Interval) -> float:
 
 def _renewal_proof_delay_s(granted_ttl_s: int) -> float:
     """
-    Return how long after a renewal a sample is sure to prove a Go client's next one.
+    Return how long after one renewal by a Go client a sample is sure to show the next.
 
     etcd truncates the remaining TTL, which hides up to one second. A reported 0 covers -1s to 1s,
     so allow two seconds if the lease might get that close to its deadline.

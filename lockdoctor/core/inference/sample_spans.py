@@ -44,9 +44,9 @@ class SampleSpan(Struct, frozen=True):
     """
     Consecutive samples of one lease, of which only two are kept.
 
-    Within one raft term, the first two samples and the last two prove everything that all of them
-    prove, except the number of renewals. The last two are needed because a leader change can
-    invalidate the very last one. A sample that shows a late renewal is kept as well.
+    Within one raft term, the first two samples and the last two prove as much as the whole series,
+    except for the number of renewals. Two are needed at the end, because a leader change can
+    invalidate the very last sample. A sample that shows a late renewal is kept as well.
 
     The kept samples never prove more renewals than really happened. They can prove fewer than the
     full series would, but that changes a check's verdict only in borderline cases, within one
@@ -58,7 +58,9 @@ class SampleSpan(Struct, frozen=True):
     samples: int = 1
     """How many samples the span represents."""
     is_opening: bool = True
-    """Whether this is the first span with its `span_key`. That span takes only two samples."""
+    """
+    Whether this is the first span with its `span_key`. Such a span is closed after two samples.
+    """
     renewed_after_s: float = 0.0
     """The longest time that the client went without renewing, according to the earlier spans."""
 
@@ -76,8 +78,11 @@ class SampleSpan(Struct, frozen=True):
         """
         Add the next sample. Return the updated span, or this span and a new one.
 
-        A span keeps only two of its samples. A new span begins if the granted TTL, the raft term or
-        the sign of a new leader changes (`span_key`), or if both samples must be kept.
+        A span keeps only two of its samples. A new span begins in either of these cases:
+
+        - The sample has a different `span_key`: another granted TTL or raft term, or a change in
+          whether its TTL reveals a new leader.
+        - Neither of this span's two samples may be dropped.
         """
         if self.span_key != span_key(sample):
             return self, SampleSpan(sample, sample)
@@ -93,7 +98,7 @@ class SampleSpan(Struct, frozen=True):
 
     @property
     def _shows_late_renewal(self) -> bool:
-        """Whether a renewal followed the first sample later than is usual for this client."""
+        """Whether the two samples show a renewal that was unusually late for this client."""
         first, last = self.first, self.last
         if not (isinstance(first, LeaseSample) and isinstance(last, LeaseSample)):
             return False
@@ -162,7 +167,8 @@ def trailing_keyless_samples(samples: Sequence[Sample]) -> tuple[Sample, ...]:
     """
     Return the trailing samples that found no keys on the lease.
 
-    A sample that did not ask for keys ends the sequence, because the lease then belonged to a lock.
+    The sequence stops at a sample that did not request the keys. Such samples are taken only while
+    the lease belongs to a lock.
     """
     return tuple(takewhile(_is_keyless, reversed(samples)))[::-1]
 

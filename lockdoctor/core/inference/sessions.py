@@ -1,8 +1,9 @@
 """
 Detect growth in the number of keyless sessions across runs.
 
-A pooled session has no key between two locks, so the count alone rises and falls without any leak.
-Growth is therefore measured as new keyless sessions minus those that ended.
+A pooled session has no key between two holds, so the number of keyless sessions rises and falls
+even without a leak. Growth is therefore measured as the new keyless sessions minus those that
+ended.
 """
 
 from __future__ import annotations
@@ -34,8 +35,7 @@ def choose_earlier_count(
     Return the count to compare the current one with, or `now` itself if there is none.
 
     Normally this is the latest count that is old enough to show a trend. But a slow leak may have
-    added too few sessions since then, so it is compared with the first count after its growth
-    began.
+    added too few sessions since then. In that case, this is the first count since the growth began.
 
     Args:
         counts: The earlier counts, oldest first.
@@ -82,14 +82,16 @@ def find_growth_over_runs(
     listings: Sequence[LeaseListDiff], renewed: AbstractSet[LeaseId], unproven: AbstractSet[LeaseId]
 ) -> Growth | None:
     """
-    Return the growth, if it spans MIN_RUNS consecutive runs and MIN_NEW_SESSIONS sessions.
+    Return the growth in keyless sessions; None if there is too little.
+
+    Growth must span at least MIN_RUNS consecutive runs, and add at least MIN_NEW_SESSIONS sessions.
 
     The first attempt uses all runs. If it finds no growth, the second uses only the runs with the
     current prefixes and limits, and adds each skipped run's changes to the next run. That way, a
     manual scan or a check of another prefix cannot hide the growth by breaking the streak.
 
-    Going back in time, the growth ends at a run in which sessions decreased, or at MIN_RUNS
-    consecutive runs that added none.
+    The runs are examined from the latest backward. The search stops at a run in which the sessions
+    decreased, or after MIN_RUNS consecutive runs that added none.
 
     Args:
         listings: What each run's lease list added, in order, with the current run last.

@@ -158,11 +158,12 @@ class RenewalTrace(Struct, frozen=True, kw_only=True):
     def renewed_within_s(self) -> float | None:
         """An upper bound on the shortest time between renewals; None without a TTL increase."""
         if self.unconfirmed and self.increases:
-            # A new leader may have reset the TTL, so the TTL that was used up does not show when
-            # the client's previous renewal was.
+            # A new leader may have reset the TTL. The amount of TTL used up then does not show when
+            # the client last renewed the lease.
             return self.at_most_every_s or math.inf
         granted_s = self.granted_ttl_s or 0
-        # The TTL that was used up by the last sample before an increase, plus the time since then.
+        # For each increase, add the TTL that had been used up at the last sample before it to the
+        # time from that sample to the renewal.
         return min(
             (
                 granted_s - increase.remaining_s + increase.last_renewal.latest - increase.asked_at
@@ -379,9 +380,10 @@ class TraceBuilder:
         renewal_count = count_min_renewals(current, sampled, granted_s)
         # The last sample that provably came before the increase, if there was one.
         before = self._last_sample_before_increase(previous, sampled) if renewal_count else previous
-        # A client that renews every second moves the deadline by one second per sample, which
-        # rounding alone could explain. Such steps add up, so compare with where they began:
-        # `_superseded` is the deadline before the first such step, and the sample that bounded it.
+        # A client that renews every second moves the deadline by only one second per sample, which
+        # rounding alone could explain. But such small steps add up. So also compare with
+        # `_superseded`, which holds the deadline from before the first step, and its bounding
+        # sample.
         if not renewal_count and self._superseded:
             renewal_count = count_min_renewals(self._superseded[0], sampled, granted_s)
             current, before = self._superseded if renewal_count else (current, before)

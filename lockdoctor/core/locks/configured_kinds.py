@@ -54,10 +54,13 @@ def _keeps_kind(lock: Lock, kind: Kind, policy: Policy) -> bool:
     A finding on a lock can lead to deleting its key, so three safeguards apply:
 
     - A known product's leader or registration never becomes a lock.
-    - A key with a value and no lease is probably data, unless it is configured by its full name.
-    - --kind applies to every key, so it never overrides a recipe to make a key a lock.
+    - A key with a value and no lease is probably data. It becomes a lock or an election only if it
+      is configured by its full name.
+    - --kind never makes a key a lock if a recipe gives it another kind, because the flag applies to
+      every key in the scan.
 
-    Any other key may be configured as a registration, because no command deletes registrations.
+    A key without a fixed kind can always be configured as a registration. That is safe, because no
+    command deletes registrations.
     """
     if lock.has_fixed_kind:
         return True

@@ -73,8 +73,8 @@ def explain_key(
     lock = next(lock for lock in grouped if key in lock.contenders)
     lock_recipe = registry.by_name(lock.layout)
     # A recipe that depends on a neighboring key is applied only during grouping, so take it from
-    # the lock. In all other cases, explain the recipe that this key matches, which can differ from
-    # the recipe of its queue.
+    # the lock. In all other cases, use the recipe that this key itself matches. That can differ
+    # from the recipe of its queue.
     matched = lock_recipe if lock_recipe.beside else registry.match_key(key)[0]
     steps = tuple(_explain_recipe(recipe, key, matched) for recipe in registry.in_order)
     return Explanation(name=key.key, key=key, lock=lock, steps=steps)

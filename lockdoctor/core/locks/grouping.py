@@ -91,8 +91,9 @@ def group_into_locks(
     _assign_foreign_keys(queues)
     grouped = _classify_by_neighbors(list(_build_locks(queues, prefix)), neighbors, policy)
     if policy.configures_kinds:
-        # Data keys must not become locks just because a kind is configured for their prefix: the
-        # state of known products such as Patroni, and the key that a mutex is named after.
+        # Data keys must not become locks just because a kind is configured for their prefix. There
+        # are two sorts: the state of a known product such as Patroni, and a key with the same name
+        # as a mutex.
         data_ids = {
             *find_product_data(grouped, registry),
             *_find_guarded_data(grouped, queues, policy),
@@ -107,8 +108,8 @@ def group_into_locks(
         """Return whether a key is the data that a mutex guards, or has another configured kind."""
         return name in queues[Recipe.GO_MUTEX] or policy.kind_of(name) not in {None, Kind.LOCK}
 
-    # Recognize locks by name last. A name is only a guess, so it must not change the `foreign_kind`
-    # of a mutex that the key blocks.
+    # Recognize locks by name last. A name is only a guess, so if the key blocks a mutex, the guess
+    # must not change that mutex's `foreign_kind`.
     grouped = recognize_hand_made(grouped, policy, is_excluded, outside.later_keys)
     return sorted(grouped, key=attrgetter("name"))
 
@@ -159,9 +160,12 @@ def queue_of(lock: Lock | LockId) -> QueueId:
     """
     Return the queue that a lock belongs to.
 
-    An election maps to the mutex queue of the same name. A lock that was recognized through its
-    neighbors, such as Patroni's /service/db/leader, maps to the same queue as `queue_of_key`
-    returns. That function sees only the one key, and the two results would otherwise not match.
+    Two cases are special:
+
+    - An election maps to the mutex queue of the same name.
+    - A lock that was recognized by its neighbors, such as Patroni's /service/db/leader, maps to the
+      queue that `queue_of_key` returns for its key. That function cannot see the neighbors, so the
+      two functions would otherwise disagree.
     """
     if lock.recipe is Recipe.GO_ELECTION:
         return QueueId(lock.name, Recipe.GO_MUTEX)
@@ -256,13 +260,15 @@ def _classify_by_neighbors(
     registry = policy.recipes
 
     def is_confirmed(recipe: LockRecipe, lock: Lock) -> bool:
-        """Return whether the required neighbor exists, or a configured kind replaces it."""
+        """Return whether the recipe's neighbor exists, or the config confirms the recipe's kind."""
         directory = recipe.directory_of(lock.name) or b""
         names = recipe.beside.names if recipe.beside else ()
         if any(Neighbor(name, directory) in neighbors for name in names):
             return True
-        # `with_configured_kind` applies a configured kind later, but it skips a product's data. So
-        # if this key looks like data, honor the configured kind here.
+        # The key has no neighbor. If it was classified as a product's data, it may really be a
+        # registration that lost its lease. Accept the recipe if the user configured its kind for
+        # this key. This must happen here, because `with_configured_kind` leaves data keys as they
+        # are.
         return lock.kind is Kind.DATA and policy.kind_of(lock.name) is recipe.kind
 
     def classify(lock: Lock) -> Lock:

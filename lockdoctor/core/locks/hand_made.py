@@ -95,8 +95,8 @@ def is_named_like_lock(name: bytes) -> bool:
     if b"lock" not in lowered and b"mutex" not in lowered:  # fast path for most keys
         return False
     segments = name.rstrip(b"/").split(b"/")
-    # A last segment that begins with "lock" usually names a lock. Inside a registry it names a
-    # process instead, as in /services/lock-service.
+    # A last segment that begins with "lock" usually names a lock. But in a service registry it
+    # names a process, as in /services/lock-service.
     may_begin = _REGISTRY_WORDS.isdisjoint(lowered.split(b"/"))
     for segment in reversed(segments):
         if segment.lower() in _REGISTRY_WORDS or _ADDRESS.fullmatch(segment):

@@ -18,7 +18,11 @@ MIN_DIGITS = 4
 """The fewest digits that are treated as a partial lease ID."""
 
 MAX_LEADING_ZEROS = 3
-"""The most leading zeros that an ID is assumed to have. Only 1 member in 4,096 issues more."""
+"""
+The most leading zeros that a lease ID is assumed to have.
+
+Only 1 etcd member in 4,096 issues IDs with more.
+"""
 
 COUNTER_DIGITS = 5
 """
@@ -88,7 +92,7 @@ def complete_lease_id(word: str, leases: Iterable[LeaseId]) -> str | None:
     """
     Expand the last digits of a lease ID to the full ID.
 
-    Return None unless exactly one of `leases` ends in those digits, or if the word already is the
+    Returns None if no lease or several leases end in those digits, or if the word is already the
     full ID.
     """
     matches = [text for text in map(padded_hex_id, leases) if text.endswith(_digits_of(word))]

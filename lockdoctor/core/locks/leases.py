@@ -19,8 +19,8 @@ QUARANTINE_MARK = 0x10CD0C70
 The upper half of the ID of every lease that lockdoctor grants for a quarantine.
 
 A quarantined key's name no longer ends in the ID of its current lease, so recipes rely on this mark
-to recognize the key as a lock. etcd will not generate an ID with this mark before 2041, because
-bits 32 to 47 of its IDs are the high bits of a timestamp.
+to recognize the key as a lock. etcd itself will not generate an ID with this mark before 2041: bits
+32 to 47 of its IDs come from a timestamp, which does not reach this value until then.
 """
 
 RESTORE_MARK = QUARANTINE_MARK + 1
@@ -97,7 +97,7 @@ def choose_lease_id(mark: int, original: LeaseId, at: float) -> LeaseId:
     """
     Return a lease ID whose upper half is `mark`, and whose lower half hashes `original` and `at`.
 
-    lockdoctor chooses the ID instead of letting etcd do so, so that it can write the ID to the
+    lockdoctor chooses the ID instead of leaving that to etcd. It can then write the ID to the
     journal before it grants the lease.
     """
     return LeaseId(mark << 32 | zlib.crc32(b"%d %f" % (original, at)))

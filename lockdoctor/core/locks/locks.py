@@ -146,8 +146,10 @@ class Seniority(enum.Enum):
     OLDEST = enum.auto()
     LATER = enum.auto()
     """
-    An older key exists, so this one may be a waiter. If it is deleted, its client could enter the
-    critical section while the holder is still there.
+    An older key exists, so this key may be a waiter.
+
+    If this key is deleted, its client could enter the critical section while the holder is still in
+    it.
     """
 
 
@@ -175,7 +177,7 @@ class KnownKind(NamedTuple):
 
 
 CONTENDED_KINDS = (Kind.LOCK, Kind.ELECTION)
-"""The kinds that clients compete for, where a key that never expires blocks everyone."""
+"""The kinds of key that clients compete for. If such a key never expires, it blocks everyone."""
 
 
 class LockKey(
@@ -310,7 +312,7 @@ class Lock(Struct, frozen=True, kw_only=True, gc=False):
 
     @property
     def hides_waiters(self) -> bool:
-        """Return whether clients may be waiting for the lock without writing a key to count."""
+        """Return whether clients may be waiting invisibly, without a key in the queue."""
         # Vitess's TryLock lists the queue and, if the queue is not empty, gives up without writing
         # a key. Vitess's named locks and elections have no TryLock.
         # Source: go/vt/topo/etcd2topo/lock.go.

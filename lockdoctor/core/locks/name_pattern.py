@@ -10,7 +10,7 @@ WILDCARD = b"*"
 """Matches any run of characters except a slash, as in a shell."""
 
 MAX_PLAIN_PATTERNS = 50
-"""Up to this many patterns, trying each one on a name is about as fast as using the index."""
+"""With at most this many patterns, trying each one is about as fast as using the index."""
 
 
 def compile_name_pattern(pattern: bytes) -> re.Pattern[bytes]:

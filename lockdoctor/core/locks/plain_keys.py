@@ -25,8 +25,9 @@ EXAMPLES_PER_DIRECTORY, MAX_EXAMPLE_DIRECTORIES = 3, 100
 
 MAX_LOCK_NAMES = 1000
 """
-How many plain keys that are named like locks to keep per top-level directory. If there are more
-than this, they are probably data.
+The maximum number of plain keys with lock-like names to keep per top-level directory.
+
+If there are more than this, they are probably data.
 """
 
 MayMatter = Callable[[bytes], bool]
@@ -176,7 +177,8 @@ def _find_data_directories(locks: Sequence[Lock], registry: RecipeRegistry) -> I
         recipe = registry.recipe_for_lock(lock)
         if not (recipe and recipe.product_info and lock.contenders):
             continue
-        # A service registry stores no data: a key without a lease there is a stale registration.
+        # A product that is only a service registry stores no data. A key without a lease in its
+        # directory is a stale registration.
         if lock.kind is not Kind.REGISTRATION or recipe.product_info.product in products_with_data:
             directory = recipe.directory_of(lock.contenders[0].key)
             if directory is not None:

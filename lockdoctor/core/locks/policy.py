@@ -27,8 +27,10 @@ DEFAULT_SUSPECT_AFTER_S = 3600.0
 
 Syntax: TypeAlias = Literal["time", "time or 0", "time or off", "count", "kind", "prefix", "url"]
 """
-The kinds of value that a limit accepts. A plain "time" rejects zero: users would write it to mean
-"no limit", but it would flag every lock.
+The kinds of value that a limit accepts.
+
+A plain "time" rejects zero. Users would write 0 to mean "no limit", but a limit of 0 would flag
+every lock.
 """
 
 
@@ -38,9 +40,11 @@ class Limit(Struct, frozen=True):
     syntax: Syntax
     about: Literal["hold", "lock", "prefix", "sessions"]
     """
-    What the limit applies to, which determines where it may be set. A [[prefix]] accepts every
-    limit. A [[lock]] accepts "hold" limits, which decide when a hold is reported, and "lock"
-    limits. Limits on keyless "sessions" belong at the top of the file.
+    What the limit applies to, which determines where it may be set.
+
+    - A [[prefix]] accepts every limit.
+    - A [[lock]] accepts "lock" limits, and "hold" limits (which decide when a hold is reported).
+    - "sessions" limits apply to keyless leases, and belong at the top of the file.
     """
     flag_help: str = ""
     """The flag's help text; empty if the limit has no flag."""
@@ -123,7 +127,8 @@ class Thresholds(Struct, frozen=True, kw_only=True):
     """
     How long a kept-alive lock may stay held before `check` and `serve` warn about it.
 
-    Applies only without `max_hold_s`. Infinity disables the warning for locks that block nobody.
+    This applies only if `max_hold_s` is not set. Infinity disables the warning for locks without
+    waiters.
     """
     pile_up: Annotated[int, Limit("count", "sessions")] = 50
     """
@@ -264,8 +269,10 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     """The limits that were set with flags."""
     is_alerting: bool = False
     """
-    True for `check` and `serve`, where a suspected leak warns only after `suspect_after`: a later
-    run will have more evidence. Someone who runs `scan` needs to see the suspicion now.
+    True for `check` and `serve`, which warn about a suspected leak only after `suspect_after`.
+
+    They can afford to wait, because a later run will have more evidence. Someone who runs `scan`
+    needs to see the suspicion now.
     """
     longer_limit_wins: bool = False
     """If a flag and a [[lock]] table both limit a hold, use the longer limit, not the table's."""
@@ -284,8 +291,12 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     """
     details_named_locks: bool = False
     """
-    Whether to analyze a named lock in more detail: check if its session is shared even if it has no
-    finding, and keep its own verdict in addition to that of a deadlock that is only likely.
+    Whether to analyze a named lock in more detail.
+
+    This has two effects:
+
+    - The lock's session is checked for sharing, even if the lock has no finding.
+    - If the lock is in a deadlock that is only likely, it keeps its own verdict as well.
     """
     warnings: tuple[str, ...] = ()
     """The parts of lockdoctor.toml that have no effect, one sentence each."""
@@ -340,7 +351,8 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
             if self.longer_limit_wins and is_flag_longer:
                 limits["max_hold_s"] = flags_limit_s
             if self.longer_limit_wins and self.flag_kind and limits["kind"] is Kind.LOCK:
-                # Other kinds have no hold limit, which counts as the longer limit.
+                # The table says "lock", but --kind may say "election" or "registration". Those
+                # kinds have no hold limit at all, which counts as the longer limit.
                 limits["kind"] = self.flag_kind
         if from_file.get("kind") is Kind.ELECTION:
             limits["kind"] = Kind.ELECTION

@@ -16,8 +16,9 @@ class CachedVerdict(NamedTuple):
     """
     A lock's verdict from an earlier check, which cannot change before a known time.
 
-    Until then, checks skip the lease. If the key still exists, so does its lease, and a lease that
-    outlives its last known expiry must have been renewed.
+    Until then, checks do not sample the lease. They can rely on two facts instead. If the key still
+    exists, its lease exists too. And a lease that outlives its last known expiry must have been
+    renewed.
     """
 
     kind: Kind
@@ -48,7 +49,7 @@ class StoredCache(Struct, frozen=True, kw_only=True):
     in_use: frozenset[LeaseId] = frozenset()
     """The cluster's leases that had keys outside the prefixes when last sampled."""
     lost: Sequence[bytes] = ()
-    """The names of the locks whose holder an earlier run saw lose its lease."""
+    """The names of the locks that were lost to a lease expiry, as seen by an earlier run."""
 
 
 class CacheUpdate(Struct, frozen=True, kw_only=True):

@@ -17,7 +17,7 @@ class StoredRun(Struct, frozen=True, kw_only=True):
     number: int
     cluster_id: int
     lineage: int
-    """The cluster's generation, which increases when its state goes back, as after a restore."""
+    """The cluster's generation. It increases when the state is rolled back, as by a restore."""
     command: str
     prefixes: tuple[bytes, ...]
     started_at: float
@@ -41,7 +41,7 @@ class StoredScan(Struct, frozen=True, kw_only=True):
 
 
 class StoredSightings(Struct, frozen=True, kw_only=True):
-    """When runs saw one key, as a holder or a waiter, as `history show` lists it."""
+    """A row of `history show`: when runs saw one key, as a holder or a waiter."""
 
     cluster_id: int
     lineage: int

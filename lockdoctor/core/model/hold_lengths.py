@@ -61,7 +61,7 @@ MIN_HOLDS = 20
 """How many released holds are needed before a report quotes their lengths."""
 
 KEPT_LATEST = 10
-"""How many of a family's latest unreported holds of each ending are kept."""
+"""How many of a family's latest unreported holds are kept for each `Ending`."""
 
 KEPT_REPORTED = 50
 """How many of a family's latest reported holds are kept."""
@@ -110,7 +110,7 @@ class PastHold(Struct, frozen=True, kw_only=True):
     was_reported: bool = False
     """Whether the hold reached the point at which `check` warns, as seen by any command."""
     count: int = 1
-    """The number of holds that this entry represents: itself, plus later ones that were dropped."""
+    """How many holds this entry represents: itself, plus later holds that were dropped."""
 
     @property
     def longest_s(self) -> float:
@@ -225,8 +225,9 @@ class HoldRecord(Struct, frozen=True, dict=True):
             return None
         least_s, greatest_s = zip(*(past.length_bounds_s for past in latest), strict=True)
         usual = UsualLength(median(least_s), median(greatest_s))
-        # If only one check saw a hold, its bounds are 0s and the time between the checks before and
-        # after it. That reflects the cron schedule, and says nothing about the lock.
+        # If only one check saw a hold, its lower bound is 0s, and its upper bound is the time from
+        # the previous check to the next. Those bounds reflect the cron schedule, and say nothing
+        # about the lock.
         return usual if usual.at_least_s >= 1 or usual.at_least_s == usual.at_most_s else None
 
     @cached_property
@@ -298,9 +299,9 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     """
     Return the subset of a family's holds that the history must keep, oldest first.
 
-    These are the latest holds, and the shortest and longest of each week. Keeping them per week
-    means that the remaining record is still accurate after the history deletes its oldest runs.
-    Each dropped hold is added to the `count` of an earlier hold that is kept.
+    These are the latest holds, and the shortest and longest of each week. Because the extremes are
+    kept per week, the record stays accurate after the history deletes its oldest runs. Each dropped
+    hold is added to the `count` of an earlier hold that is kept.
     """
     record = HoldRecord(tuple(sorted(holds, key=order_by_end)))
     by_kind: dict[object, list[PastHold]] = defaultdict(list)
@@ -312,8 +313,9 @@ def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:
     released = [past for past in record.holds if past.ending is Ending.RELEASED]
     kept = [*record.reported[-KEPT_REPORTED:], *_select_hourly(released)[:KEPT_HOURS]]
     if record.has_short_hold:
-        # Only a watch can time a short hold. Keep the latest short holds, and the last longer hold
-        # that resets their count, or the many untimed holds from checks would displace them.
+        # Only a watch can time a short hold, so the many untimed holds from checks would soon
+        # displace them. Keep the latest short holds, and the last longer hold that resets their
+        # count.
         kept += select_short_holds(record.holds)[-MIN_SHORT_HOLDS:]
         kept += [past for past in record.holds if past.resets_short_holds][-1:]
     for alike in by_kind.values():

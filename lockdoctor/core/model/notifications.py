@@ -53,8 +53,8 @@ class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """
     The leases or keys that can keep this entry open after checks stop reporting the finding.
 
-    These are the lease IDs of a session leak, or the create revisions of a pile-up's keys or of a
-    hold's waiters. None in a record that 0.6.0 wrote.
+    For a session leak, these are its lease IDs. For a pile-up, they are the create revisions of its
+    keys, and for a hold, those of its waiters. None in a record that 0.6.0 wrote.
     """
     settings: dict[str, str] = {}
     """The settings in effect when the finding was last seen, keyed by their user-facing names."""
@@ -63,14 +63,14 @@ class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
     host: str = ""
     """For a failed check in a shared history, the host on which it last failed."""
     missing_since_at: float | None = None
-    """Since when complete checks have not reported the finding; None while it is still present."""
+    """The time since which complete checks have stopped reporting it; None while they still do."""
     told: Notified | None = None
     attempted_severity: int = 0
     """The severity in a notification whose delivery is unconfirmed; 0 if there is none."""
 
     @property
     def may_be_known(self) -> bool:
-        """Whether a notification may have been delivered, so that a resolution must be sent too."""
+        """Whether a notification may have been delivered. If so, a resolution must be sent too."""
         return self.told is not None or self.attempted_severity > 0
 
 

@@ -183,15 +183,17 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     findings: tuple[PriorFinding, ...] = ()
     """The findings of the last run with the same prefixes and limits."""
     similar_prefixes: Mapping[bytes, bytes] = {}
-    """Maps an empty prefix that looks like a typo to a similar one under which runs saw keys."""
+    """Maps an empty prefix that looks like a typo to a similar prefix where runs saw keys."""
     emptied_prefixes: frozenset[bytes] = frozenset()
     """The prefixes that are empty now, but under which an earlier run saw keys."""
     pending: tuple[PriorFinding, ...] = ()
     """
-    What the last comparable run passed on for later runs to keep tracking.
+    The findings that the last comparable run passed on for later runs to keep tracking.
 
-    These are recently lost locks and queues with expiring waiters, which matter only if they recur,
-    and findings that have ended but are not yet known to be fixed.
+    There are two sorts:
+
+    - Recently lost locks, and queues with expiring waiters. These matter only if they recur.
+    - Findings that have ended, but are not yet known to be fixed.
     """
     losses: tuple[PriorFinding, ...] = ()
     """The locks that any run saw lost in the last LOSS_REPORTED_FOR_S, whatever its settings."""
@@ -235,7 +237,7 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """The last response for each raft term and leader, to confirm the terms of stored samples."""
     keyless_since: Mapping[LeaseId, float] = {}
     """
-    For each lease that was keyless in its last sample, since when its samples have been keyless.
+    For each lease whose last sample was keyless, the time since which it has been keyless.
 
     This is stored separately because the stored samples do not include keys.
     """

@@ -100,8 +100,8 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """
     Every key that was read, listed once.
 
-    If a later run does not find a key that must still exist, it treats the cluster as a different
-    one.
+    Later runs also use these to identify the cluster. If a key that must still exist is missing,
+    they treat the cluster as a different one.
     """
     ended: Sequence[PastHold] = ()
     """The holds that the run's watch saw end."""
@@ -123,7 +123,7 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     disruptions: Sequence[Disruption] = ()
     progress_pages: Iterable[PageSample] = ()
     creators: Mapping[str, Sequence[CreatorPlace]] = {}
-    """The places in the code that created each process's sessions, from its profile, by name."""
+    """For each process name, the places in its code that created sessions, from its profile."""
     findings: Sequence[FindingSeen] = ()
     facts: RunFacts | None = None
     """The facts for follow-up commands; None for `check`, `serve` and single-snapshot runs."""

@@ -252,7 +252,7 @@ class AlertStage(enum.IntEnum):
 
 
 _IS_STATUS = "is {status}"
-"""The default headline, for verdicts whose status is self-explanatory or that name no one lock."""
+"""The default headline. It suits a self-explanatory status, or a verdict not about one lock."""
 
 
 class VerdictKind(enum.Enum):
@@ -363,7 +363,7 @@ STUCK_VERDICTS = frozenset(
 """The verdicts for a lock that is not being released. Later releases show that it is fixed."""
 
 SESSION_LEAKS = frozenset({VerdictKind.LEAKED_SESSION, VerdictKind.SESSION_PILE_UP})
-"""The verdicts for session leaks. Evidence about the process that owns the sessions is added."""
+"""The verdicts for session leaks. They also get evidence on the process that owns the sessions."""
 
 SESSION_VERDICTS = frozenset(
     {
@@ -445,7 +445,7 @@ class Verdict(Struct, frozen=True, kw_only=True):
     """Whether the hold has blocked a waiter, in this run or earlier; only for suspected leaks."""
     has_few_keepalives: bool = False
     """
-    Whether too few keepalives were seen, or none, to show that the lease is orphaned.
+    Whether too few keepalives were seen to show that the lease is orphaned.
 
     The verdict is then based only on the hold's limit, or on the short holds of similar keys. Set
     for leaks only.

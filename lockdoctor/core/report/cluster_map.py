@@ -21,8 +21,9 @@ from lockdoctor.core.report.findings import LockReport, expand_locks
 
 _SAFE_NAME = re.compile(rb"[\w.:/\[\], -]{1,80}")
 """
-Owner names that are safe to show: a host, address or process, but no URL with a password or a
-query, and no long token.
+Matches the owner names that are safe to show, such as a host, an address or a process.
+
+It does not match a long token, or a URL with a password or a query.
 """
 
 
@@ -230,13 +231,13 @@ class _MapBuilder:
             # was found.
             instance.lacks_leader &= not instance.leaders
             instance.leaders.sort(key=lambda leader: leader.lock_name)
-        # Entries for plain directories have the product "". Include it, so that a directory with
-        # only data is hidden too.
+        # An entry for a plain directory has the product "". Count that product as active, so that a
+        # directory with only data is hidden too.
         active_products = {
             instance.product for instance in self._instances.values() if instance.is_active
         } | {""}
-        # Hide an entry only if it is unnamed, contains only data, and its product has an active
-        # entry.
+        # Hide an entry only if it has no name and contains only data, and its product also has an
+        # active entry.
         shown = (
             instance
             for instance in self._instances.values()

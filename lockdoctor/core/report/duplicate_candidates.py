@@ -1,5 +1,5 @@
 """
-Elections in which a waiter has the leader's value, so that the leader may wait for itself.
+Find elections in which a waiter has the leader's value: the leader may be waiting for itself.
 
 A process that campaigns again without resigning queues behind its own key. But all workers of a
 service may also write the same value, so equal values alone are not a finding. Either the value
@@ -88,8 +88,9 @@ def confirm_duplicate(report: LockReport, pids: Mapping[LeaseId, int]) -> LockRe
     """
     Reclassify an election with a repeated value, using the processes that keep its leases alive.
 
-    If one process keeps both leases alive, the election is a self-deadlock. If they belong to
-    different processes, the remark about the repeated value is removed from a healthy verdict.
+    If one process keeps both the leader's and the waiter's lease alive, the election is a
+    self-deadlock. If different processes do, the remark about the repeated value is removed from a
+    healthy verdict.
     """
     first, *others = report.verdicts
     leader, duplicates = report.lock.holder, find_duplicates(report.lock)

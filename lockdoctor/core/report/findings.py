@@ -40,8 +40,9 @@ if TYPE_CHECKING:
 
 MIN_REGULAR_RELEASES = 5
 """
-How many releases one run must see to conclude that a family's locks guard jobs, and are not leader
-locks. A deploy makes leaders release their locks too, but only a few times.
+How many releases in one run show that a family's locks guard jobs, not leadership.
+
+Leaders also release their locks during a deploy, but only a few times.
 """
 
 
@@ -156,8 +157,12 @@ class LockReport(Struct, frozen=True, kw_only=True):
         Whether a lock that looks leaked may be a leader that was elected with a mutex.
 
         Waiters prove nothing, because standbys also wait, or try and give up. A leader is ruled out
-        only if the lock or its family is regularly released, its client never renews leases, its
-        waiters leak sessions, or the operator has declared what it is.
+        only if at least one of these is true:
+
+        - The lock or its family is regularly released.
+        - Its client never renews leases.
+        - Its waiters leak sessions.
+        - The operator has declared what the lock is.
         """
         is_declared = self.is_declared_job or self.lock.kind_is_configured
         if self.leak is None or self.leaks_sessions or is_declared:
@@ -225,7 +230,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
 
     @property
     def slow_expiry(self) -> SlowExpiry | None:
-        """The evidence that a stuck hold has no proven keepalives, unlike an orphaned lease."""
+        """The evidence that a stuck hold has no proven keepalives, but will not expire soon."""
         return first_evidence(self.verdicts, SlowExpiry)
 
     @property
@@ -250,10 +255,14 @@ class SessionReport(Struct, frozen=True, kw_only=True):
     gave_up: bool
     """The session gave up waiting for a lock during the run."""
     gave_up_on: bytes | None = None
-    """The lock on which the session gave up, as seen by this run, a recent run or old revisions."""
+    """
+    The lock that the session gave up waiting for, per this run, a recent run or old revisions.
+    """
     is_abandoned: bool = False
     """
-    Whether the session stayed open after its only attempt gave up, or after its key was moved.
+    Whether the session stayed open although it was no longer needed.
+
+    Either its only lock attempt gave up, or its key was moved to another lease.
     """
     origin: LeaseOrigin | None = None
     """The member that granted the lease, and when, as decoded from its ID; None if none fits."""
@@ -325,10 +334,11 @@ def rank_finding(finding: Finding) -> tuple[int, ...]:
     """
     Return a finding's sort key, by harm: severity, then waiters that gave up, then current waiters.
 
-    Every list of findings or locks, in every format, uses this order. Ties go to the key with the
-    lowest create revision: etcd stores no times, but a leak from hours ago has a lower revision
-    than a running job. A leader is old by design, so a lock that is named like one comes last in a
-    tie.
+    Every list of findings or locks, in every format, uses this order.
+
+    Ties go to the key with the lowest create revision. etcd stores no times, but a leak from hours
+    ago has a lower revision than a running job. A lock that is named like a leader comes last in a
+    tie, because a leader is old by design.
     """
     verdict, lock = finding
     waiters = finding.total_blocked_waiters
@@ -384,8 +394,8 @@ def expand_locks(reports: Iterable[LockReport]) -> Iterator[Lock]:
 
 def expand_in_order(reports: Sequence[LockReport]) -> Iterator[tuple[Lock, LockReport]]:
     """Yield (lock, report) for every lock that sorted reports cover, in the same sort order."""
-    # The name is the last part of the sort key. Equivalent locks have to be interleaved by name
-    # with the locks of other reports that tie on the other parts.
+    # The name is the last part of the sort key. If several reports tie on the other parts, their
+    # locks must be merged by name, including the equivalent locks.
     for _, tied in groupby(reports, key=lambda report: rank_lock(report)[0]):
         pairs = [(lock, report) for report in tied for lock in (report.lock, *report.equivalents)]
         if any(report.equivalents for _, report in pairs):

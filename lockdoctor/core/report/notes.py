@@ -37,6 +37,8 @@ class CycleNote(Struct, frozen=True):
     locks: tuple[bytes, ...]
     is_excused: bool
     """
+    Why the cycle is not a deadlock.
+
     True if each hold is within the limit of its own [[lock]] table. False if the cycle has not yet
     lasted long enough.
     """
@@ -210,8 +212,8 @@ Note: TypeAlias = (
 
 def find_shared_names(reports: Sequence[LockReport]) -> list[SharedName]:
     """Find the first few names that two clients hold at once, because their layouts differ."""
-    # All locks in one report share a layout, so whole reports can be filtered out. Most runs are
-    # left with no single-key locks.
+    # All locks in one report share a layout, so filter whole reports instead of single locks. In
+    # most runs, this leaves no single-key locks at all.
     single_keys = {
         lock.name: lock.holder.lease_id
         for lock in expand_locks(filter(_is_single_key, reports))

@@ -141,7 +141,7 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each lease's session, as far as profiles show."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
-    """The process that an earlier run found behind each holder's lease."""
+    """The process that an earlier run identified as keeping each holder's lease alive."""
     session_facts: SessionFacts | None = None
     """What this run observed about the keyless leases, stored for follow-up runs."""
     previous_keyless_count: KeylessCount | None = None
@@ -234,8 +234,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         # This skips the many OK locks before their verdicts are wrapped and sorted.
         flagged = [lock for lock in self.lock_groups if lock.verdict.severity]
         # Every lock in a deadlock carries the same verdict, which names only the first lock. List
-        # the verdict once, under that lock. If the report does not include that lock, as can happen
-        # with `show`, list it under another lock of the deadlock.
+        # the verdict once, under that lock. If the report does not include the first lock, as can
+        # happen with `show`, list the verdict under another lock of the deadlock.
         listed_on = {lock.lock.id: lock.lock.id for lock in flagged}
         candidates = [
             Finding(verdict, lock)
@@ -285,8 +285,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         """
         Whether there are locks, and none of them could be classified.
 
-        False if any lock is undetermined only because it has not reached its limit yet, since that
-        is not a failure of the scan.
+        This is False if any lock is undetermined only because its hold is not yet proven to be over
+        its limit. That is not a failure of the scan.
         """
         if not 0 < self.lock_count == self.undetermined_count:
             return False
@@ -342,8 +342,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         """
         The undetermined locks' verdicts, grouped by reason.
 
-        Keyless leases are left out: one alone is never a finding, and a busy cluster always has
-        some that are too new to have shown a keepalive.
+        Keyless leases are left out. A single keyless lease is never a finding, and a busy cluster
+        always has some that are too new to have shown a keepalive.
         """
         verdicts: dict[UndeterminedReason, list[Verdict]] = defaultdict(list)
         equivalent_counts: Counter[UndeterminedReason] = Counter()

@@ -150,7 +150,7 @@ def select_unknown_rows(reports: Iterable[LockReport]) -> tuple[LockReport, ...]
 def select_traced_keys(
     unknown_rows: Sequence[LockReport], possible_locks: Sequence[LockReport]
 ) -> Sequence[LockReport]:
-    """Return the keys of unknown kind for which --local and --source look up process and code."""
+    """Return the keys of unknown kind whose process and code --local and --source should find."""
     first = (report.for_lock(lock) for lock, report in expand_in_order(possible_locks))
     return (
         unknown_rows or select_unknown_rows(possible_locks) or list(islice(first, MAX_UNKNOWN_ROWS))
@@ -161,8 +161,8 @@ def pick_key_to_declare(locks: Iterable[Lock]) -> Lock | None:
     """
     Choose a key of unknown kind to suggest declaring: a possible lock, or else a possible leader.
 
-    A key that looks like a registration is never suggested. Declared as a lock, it would look
-    leaked, and the user's next step would be to revoke it.
+    A key that looks like a registration is never suggested. If the user declared it as a lock, it
+    would look leaked, and the user might then revoke it.
     """
     leader = None
     for lock in locks:

@@ -26,7 +26,7 @@ def repeat_value(value: object) -> str:
 
 
 class UserFlags(Struct, frozen=True):
-    """What suggested commands need to reach the same cluster and files; never a secret."""
+    """The flags that suggested commands need to reach the same cluster and files. No secrets."""
 
     lockdoctor: tuple[str, ...] = ()
     etcdctl: tuple[str, ...] = ()
@@ -62,8 +62,8 @@ class UserFlags(Struct, frozen=True):
         """
         Like `for_other_machine`, but connect through the config file if possible.
 
-        That makes the command shorter. It also applies the file's limits and kinds, without which
-        the command could classify a lock differently than the page does.
+        That makes the command shorter. It also applies the file's limits and kinds. Without those,
+        the command could classify a lock differently than the web page that suggests it.
         """
         return replace(self.for_other_machine(), lockdoctor=self.configured or self.portable)
 
@@ -71,9 +71,9 @@ class UserFlags(Struct, frozen=True):
         """
         Return the flags for a command that names a lock.
 
-        In such a command, a flag overrides the lock's [[lock]] table. So drop the flags that the
-        table overrode in this run. Otherwise the suggested command could report a declared job as
-        leaked.
+        When a command names a lock, its flags override the lock's [[lock]] table. In this run it
+        may have been the other way around, so drop the flags that the table overrode. Otherwise the
+        suggested command could report a declared job as leaked.
         """
         if self.policy is None:
             return self

@@ -47,9 +47,7 @@ from lockdoctor.core.rules.wait_graph import (
 )
 
 MAX_CYCLE_NOTES = 3
-"""
-The maximum number of notes on cycles that are not deadlocks because all holds are within limits.
-"""
+"""The maximum number of notes on cycles in which every hold is still within its limit."""
 
 EXPLAINED_BY_DEADLOCK = frozenset(
     {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
@@ -109,9 +107,9 @@ def analyze_waits(
     notes = excused or notes  # the second search also finds the first search's notes
     if not (retried or excused):
         notes += analyzer.find_unconfirmed_cycle(_list_released_families(reports))
-    # A run that was interrupted, or that has no window, was too short to show whether the waits
+    # A run that was interrupted, or that has no window, is too short to show whether the waits
     # last. It reports no deadlock, but it still notes each wait that lasted for the whole run.
-    # `check` needs no such fallback, because it knows the age of a wait from earlier checks.
+    # `check` does not need this fallback, because it knows the age of a wait from earlier checks.
     recent = analyzer
     if compared_s < min_wait_age_s and analyzer.reports and (window_s or not policy.is_alerting):
         recent = _WaitAnalyzer(held, queued, policy, compared_s)
@@ -248,7 +246,7 @@ class _WaitAnalyzer:
 
     def map_tried_locks(self) -> dict[LeaseId, HolderWaits]:
         """
-        Map each session that has queued behind another session's stuck hold to that attempt.
+        Map each session that has queued behind another session's stuck hold to evidence of that.
 
         A single attempt is enough. A hold counts as stuck if it is leaked or suspect, or if it has
         lasted at least `min_wait_age_s`.
@@ -268,8 +266,8 @@ class _WaitAnalyzer:
         """
         Return the deadlock of each deadlocked lock, and notes on cycles that are not deadlocks.
 
-        A cycle gets only a note if each of its holds is within the limit of its own [[lock]] table,
-        because those jobs may still finish.
+        If every hold in a cycle is still within the limit of its own [[lock]] table, the cycle gets
+        a note instead of a verdict, because those jobs may still finish.
         """
         # The graph uses key counts to choose the session that is cheapest to revoke.
         graph = WaitGraph(among, self.count_keys, self.has_lasted, retrying)
@@ -347,11 +345,12 @@ class _WaitAnalyzer:
         kind, remedy = VerdictKind.DEADLOCK, Advice.END_NAMED_SESSION
         if len(edges) == 1:
             # The session waits for itself. Go's Mutex waits for every older key under its name, so
-            # this happens when a session holds /a/b and then locks /a. If one client uses two
-            # sessions for that, it is not recognized as a self-deadlock: renewing in step does not
-            # prove that two sessions belong to the same client.
+            # this happens when a session holds /a/b and then locks /a.
+            #
+            # A client that does the same with two sessions is not recognized. Even if their
+            # keepalives are in step, that does not prove that they belong to one client.
             kind, remedy = VerdictKind.SELF_DEADLOCK, Advice.NEVER_LOCK_ABOVE
-        elif cycle.breaker is None:  # no single session's revocation breaks every cycle
+        elif cycle.breaker is None:  # revoking one session is not enough to break every cycle
             remedy = Advice.END_SESSIONS_ONE_BY_ONE
         return Verdict(
             kind=kind,
@@ -413,8 +412,8 @@ def _add_deadlock(report: LockReport, deadlock: _Deadlock) -> LockReport:
     if report.holder_trace and deadlock.keys.issuperset(report.holder_trace.attached_keys):
         explained |= {VerdictKind.SHARED_LEASE}
     others = [verdict for verdict in report.verdicts if verdict.kind not in explained]
-    # Clear `waits_for`. It normally protects a waiting holder from being freed, but every holder in
-    # a deadlock is waiting, so the deadlock could never be broken.
+    # Clear `waits_for`, which normally prevents a waiting holder from being freed. Every holder in
+    # a deadlock is waiting, so with that protection the deadlock could never be broken.
     return replace(report, verdicts=(deadlock.verdict, *others), waits_for=None)
 
 
@@ -463,8 +462,8 @@ def note_awaited_readers(
     """
     Record which writers of a read-write lock are still waiting for a reader.
 
-    Such a writer is not safe to free: once the readers are gone, it would enter the critical
-    section at the same time as the next writer.
+    It is not safe to force-release such a writer. Once the readers are gone, it would enter the
+    critical section at the same time as the next writer.
     """
 
     def note(report: LockReport) -> LockReport:

@@ -49,7 +49,7 @@ OTHER_RULES = (
 SUPERSEDE_OK_STATE = frozenset(
     {VerdictKind.LOST_LOCK, VerdictKind.SELF_DEADLOCK, VerdictKind.STALLED_HOLDER}
 )
-"""When one of these verdicts is a warning, a state with severity OK is dropped from the report."""
+"""If one of these is a warning or worse, the lock's state verdict is dropped if it is OK."""
 
 
 def diagnose(context: LockContext) -> tuple[Verdict, ...]:

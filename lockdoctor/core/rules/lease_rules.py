@@ -144,7 +144,7 @@ def classify_quarantined(context: LockContext) -> Verdict | None:
 
 def classify_finished_task(context: LockContext) -> Verdict | None:
     """
-    Classify a ShedLock key that its task has unlocked as expiring, however old it is.
+    Classify a ShedLock key as expiring once its task has finished, however old the key is.
 
     When a task finishes before lockAtLeastFor, ShedLock rewrites the key on a new lease and lets it
     expire. ShedLock never writes a key twice for any other reason. This rule is limited to
@@ -219,8 +219,8 @@ def detect_lost_lock(context: LockContext, _: Verdict) -> Verdict | None:
 
     - A holder that was never seen to renew may have wanted the lock for only one TTL. It is
       reported only if it blocked waiters.
-    - If a hold that was already flagged expires, its process was restarted. That is a recovery, not
-      a loss.
+    - If a hold that was already flagged expires, its process was presumably restarted. That is a
+      recovery, so it is not reported.
     """
     if not context.queue.ended or context.lock.kind not in CONTENDED_KINDS:
         return None
@@ -238,8 +238,8 @@ def detect_lost_lock(context: LockContext, _: Verdict) -> Verdict | None:
         for end in context.queue.ended
         if end.how is EndingDetail.EXPIRED and end.trace and end.trace.last
         if end.key.hold not in context.history.flagged
-        # A holder with no keepalive since the recovery was just a waiter from the same stopped
-        # process.
+        # When a flagged hold's process is stopped, its waiters become holders in turn and expire
+        # too. They are part of the recovery, so require a keepalive since `recovered_at`.
         if end.trace.renewals_since(recovered_at) or (counts_unrenewed and end.blocked_s)
     ]
     if not lost:
@@ -276,8 +276,9 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
     Report a queue in which no waiter is seen kept alive, and at least one is overdue.
 
     Such a waiter cannot safely take over. Go's client does not notice that its key has expired, and
-    acts as the holder once the older keys are gone. `check` and `serve` warn only if the previous
-    run found the same problem.
+    acts as the holder once the older keys are gone.
+
+    `check` and `serve` warn only if the previous run found the same problem.
     """
     lock, queue, runs = context.lock, context.queue, context.history.expiring_waiter_runs
     # Skip this if the holder has a finding, which already mentions the waiters. Also skip it if the
@@ -313,9 +314,11 @@ def classify_slow_lease(context: LockContext) -> Verdict | None:
     """
     Classify a hold whose lease is, by design, renewed only after hours or never.
 
-    A lease that is never renewed is expiring. One that is renewed rarely is possibly healthy, if it
-    belongs to a registration or an uncontended election. An ordinary lock is never called healthy
-    this way: its holder may be gone, and no scan is long enough to find out.
+    - If the lease is never renewed, the hold is expiring.
+    - If it is renewed rarely, a registration or an uncontended election is possibly healthy.
+
+    An ordinary lock is never classified as healthy by this rule. Its holder may be gone, and no
+    scan is long enough to find out.
     """
     trace, lock = context.lease.trace, context.lock
     if (
@@ -386,8 +389,8 @@ def detect_long_ttl(context: LockContext, state: Verdict) -> Verdict | None:
     if context.lock.kind is not Kind.LOCK or granted_s is None or granted_s <= limit_s:
         return None
     evidence = [LongTtl(granted_s, limit_s), *filter(None, [find_countdown(state)])]
-    # If the hold is stuck and has no keepalives, do not advise a short TTL with keepalives. A lock
-    # that the client forgets to release would then never expire at all.
+    # If the hold is stuck and has no keepalives, do not advise a short TTL with keepalives. With
+    # keepalives, a lock that this client forgets to release would never expire.
     is_stuck = first_evidence([state], SlowExpiry) is not None
     remedy = Advice.FIT_TTL_TO_JOB if is_stuck else Advice.SHORTEN_TTL
     return context.build_verdict(VerdictKind.LONG_TTL, Severity.WARNING, evidence, remedy)
@@ -398,7 +401,7 @@ def detect_leases_left_behind(context: LockContext, _: Verdict) -> Verdict | Non
     left_behind = context.lease.left_behind
     if left_behind is None or left_behind.leases < MIN_LEASES_LEFT_BEHIND:
         return None
-    # This shares the long-ttl verdict: the old leases pile up until their TTL runs out.
+    # This uses the long-ttl verdict, because the old leases pile up until their TTL runs out.
     return context.build_verdict(
         VerdictKind.LONG_TTL, Severity.WARNING, [left_behind], Advice.KEEP_ONE_LEASE
     )

@@ -70,12 +70,13 @@ SIMILAR_FACTOR = 3
 
 MIN_YOUNG_S = 10.0
 """
-The minimum age up to which a hold counts as young. Even a lock that is normally held for
-milliseconds is sometimes held for a few seconds.
+A hold always counts as young up to this age.
+
+Even a lock that is normally held for milliseconds is sometimes held for a few seconds.
 """
 
 YOUNG_IF_UNTIMED_S = 60.0
-"""The minimum age up to which a hold counts as young, if the previous hold's length is unknown."""
+"""If the previous hold's length is unknown, a hold always counts as young up to this age."""
 
 
 class DanglingKey(NamedTuple):
@@ -214,7 +215,7 @@ class LockContext(NamedTuple):
 
     @property
     def is_changing_hands(self) -> bool:
-        """Whether the hold began after a release, and is not much longer than those the run saw."""
+        """Whether this hold followed a release, and is not much longer than the released holds."""
         activity = self.queue.activity
         if not (self.hold.is_new and self.lock.queue_is_whole and activity.releases):
             return False
@@ -258,15 +259,18 @@ class LockContext(NamedTuple):
         """
         Whether holding this lock for a long time can be a leak.
 
-        The key must be a lock, not an election or a registration, and so must a foreign key that
-        blocks it. The scanned range must also cover the whole queue.
+        All of these must be true:
+
+        - The key is a lock, not an election or a registration.
+        - If a foreign key blocks the lock, that key is a lock too.
+        - The scanned range covers the whole queue.
         """
         is_lock = self.lock.kind is Kind.LOCK and self.lock.queue_is_whole
         return is_lock and (not self.lock.foreign_holder or self.lock.foreign_kind is Kind.LOCK)
 
     @property
     def may_be_waiting(self) -> bool:
-        """Whether the key may be queued behind an older key, so that its age proves nothing."""
+        """Whether the key may be queued behind an older key. If so, its age proves nothing."""
         return self.lock.seniority is Seniority.LATER
 
     @property
@@ -300,7 +304,7 @@ class LockContext(NamedTuple):
         if trace.is_gone or trace.last.granted_ttl_s <= SLOW_EXPIRY_S or self.is_kept_alive:
             return None
         # Once a hold is flagged, keep reporting it even in the last minute of its TTL. The
-        # exception is a hold that used to have keepalives: its holder was restarted, and the user
+        # exception is a hold whose keepalives have stopped. Its holder was restarted, and the user
         # needs to see that the restart worked.
         is_open_finding = holder.hold in self.history.flagged and not trace.renewals
         if not (expires_slowly(trace.last) or is_open_finding):

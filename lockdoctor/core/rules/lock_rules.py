@@ -61,7 +61,8 @@ def detect_eternal_lock(context: LockContext) -> Verdict | None:
     if leaseless is None or context.hold.is_released:
         return None
     may_be_data = lock.may_be_data(leaseless)
-    # In some elections, candidates write no keys, so assume that an election always blocks someone.
+    # In some elections, candidates write no keys. An empty queue therefore proves nothing, so
+    # assume that an election always blocks someone.
     is_blocking = leaseless is lock.holder and (lock.waiters or lock.kind is Kind.ELECTION)
     return context.build_verdict(
         VerdictKind.ETERNAL_LOCK,
@@ -185,8 +186,8 @@ def detect_expiring(context: LockContext) -> Verdict | None:
     """
     Report a hold whose lease is running out or has expired, so that etcd releases the lock.
 
-    This does not apply to a client that rewrites its key on a fresh lease each time, although it
-    renews none of those leases.
+    This does not apply to a client that keeps its hold by rewriting the key on fresh leases. Such a
+    client never renews a lease, but its hold is not expiring.
     """
     # If the lock is free now, classify it by its last hold. That may be a later hold than the one
     # in the snapshot.
@@ -346,9 +347,12 @@ def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None
     """
     Report a lock that blocks waiters, unless its state is already a finding.
 
-    It applies if one hold has blocked others for too long, if a waiter has exceeded `max_wait_s`,
-    or if the queue advances only through expiries. In a scan it also applies to a holder that is
-    not kept alive, but whose lease will block others for a long time yet.
+    The lock is reported if any of these is true:
+
+    - One hold has blocked others for too long.
+    - A waiter has exceeded `max_wait_s`.
+    - The queue advances only because leases expire.
+    - In a scan only: the holder is not kept alive, but its lease will not expire for a long time.
     """
     if context.lock.kind is not Kind.LOCK or state.is_finding or not context.has_blocked:
         return None
@@ -359,8 +363,8 @@ def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None
     expiries = detect_expiry_driven_queue(context)
     causes = [cause for cause in (detect_long_blocking(context), expiries) if cause is not None]
     countdown = None if expiries else find_countdown(state)
-    # `check` and `serve` skip this test and warn after the usual 10 minutes. A restart also leaves
-    # a holder without keepalives, and must not trigger an alert.
+    # `check` and `serve` skip the test for a slow expiry, and warn after the usual 10 minutes. An
+    # ordinary restart also leaves a holder without keepalives, and must not trigger an alert.
     expiry = None if context.thresholds.is_alerting else _find_slow_expiry(context, state)
     if not (causes or is_waiting_long or expiry):
         return None

@@ -99,9 +99,11 @@ def detect_suspected_leak(context: LockContext) -> Verdict | None:
     wants to know now. `check` and `serve` wait until the hold is old, because most such holds are
     jobs in progress.
 
-    A hold that has not reached its limit is reported only if it blocks others. A hold that is over
-    its limit is normally handled by `detect_leaked_lock`. It reaches this rule only if its key
-    could be either a waiter or a separate lock (see `Seniority`).
+    If a limit is configured, there are two cases:
+
+    - A hold that is not yet over its limit is reported only if it blocks others.
+    - A hold that is over its limit is normally handled by `detect_leaked_lock`. It reaches this
+      rule only if its key could be either a waiter or a separate lock (see `Seniority`).
     """
     return classify_suspect(context) if _is_never_released(context) else None
 
@@ -132,8 +134,10 @@ def _is_never_released(context: LockContext) -> bool:
     """Return whether the current hold is kept alive, and so has not been released."""
     if not (context.is_kept_alive and context.can_leak_by_age and context.hold.age):
         return False
-    # One keepalive is enough in two cases. A check samples once per run, so a single keepalive
-    # spans the whole interval between runs. And a scan with a limit waits for only one.
+    # One keepalive is enough in two cases:
+    # - In a check. It samples once per run, so one keepalive covers the whole interval between
+    #   runs.
+    # - In a scan with a limit, which waits for only one keepalive.
     needs_one = context.thresholds.is_alerting or context.thresholds.configured_limit_s is not None
     return _count_keepalives(context) >= (1 if needs_one else MIN_RENEWALS_TO_SUSPECT)
 

@@ -2,9 +2,9 @@
 Rules that compare a hold with the lock's history, and with the default warning times.
 
 From etcd alone, a leak, a long job and a leader look the same at first. What is normal for a lock
-can be learned only from holds that were released before they were ever reported. Even then, history
-suppresses a warning only for a hold without waiters, because a restart that ends a leak looks just
-like the end of a job.
+can be learned only from holds that were released without ever being reported. Even those may have
+been leaks, because a restart that ends a leak looks just like the end of a job. So the history
+suppresses a warning only for a hold without waiters.
 
 The thresholds come from the simulation that docs/concepts/accuracy.md describes.
 """
@@ -44,7 +44,7 @@ the warning would come at 15m.
 """
 
 MIN_HISTORY_S = 3 * DAY_S
-"""How much history is needed to call a hold an outlier. A shorter one may miss rare long jobs."""
+"""The minimum history needed to call a hold an outlier. Less may miss rare long jobs."""
 
 FIRST_SAMPLE_DELAY_S = 1.0
 """A new holder's lease is sampled within this time, which is too soon for a keepalive."""
@@ -89,8 +89,8 @@ def compute_usual_max_s(lock: Lock, age: HoldAge | None, prior_runs: PriorRuns) 
     record, holder = prior_runs.records.get(lock.id), lock.holder
     if record is None or holder is None or age is None or age.at_most_s is None:
         return 0.0
-    # Other locks of the family can raise the usual length while this hold lasts. That must not
-    # withdraw a warning that was already given.
+    # Other locks of the family can raise the usual length while this hold lasts. If this hold was
+    # already reported, ignore the usual length, so that the warning is not withdrawn.
     if holder.hold in prior_runs.reported:
         return 0.0
     return record.usual_max_s if age.at_most_s - age.at_least_s <= MAX_BOUNDS_GAP_S else 0.0
@@ -115,7 +115,8 @@ def _compute_max_blocking_s(thresholds: Thresholds, *, with_slack: bool) -> floa
     """
     Return how long one hold may block others before it is reported.
 
-    With a hold limit but no `max_wait`, this is infinite: waiting is expected during such a hold.
+    If a hold limit is set but `max_wait` is not, this is infinite. Clients are then expected to
+    wait for as long as the hold is within its limit.
     """
     if thresholds.max_wait_s is not None:
         return thresholds.max_wait_s
@@ -155,9 +156,11 @@ def select_reporting_policy(policy: Policy, held_s: float, usual_max_s: float) -
     Return the policy that decides whether a hold is stored as reported.
 
     Suppose that a user tries `scan --max-hold 30s` while a job of usual length is running. Storing
-    that hold as reported would make `check` warn about a normal job, so the flags are ignored. For
-    any other hold the flags do count: the user saw it as leaked and may end it with a restart, so
-    it must not be recorded as healthy.
+    that hold as reported would make `check` warn about a normal job. So for a hold of usual length,
+    the flags are ignored.
+
+    For any other hold, the flags do count. The user saw it as leaked, and may end it with a
+    restart, so it must not be recorded as healthy.
     """
     return policy.for_check if held_s < usual_max_s else policy
 
@@ -188,10 +191,6 @@ def is_past_warning_age(
 ) -> bool:
     """
     Return whether `check` would have warned about a lock's hold by the time it was this old.
-
-    Args:
-        kept_alive_s: The hold's length, at least; 0 if no keepalive is proven.
-        blocking_s: How long before then it first blocked a waiter; 0 if it never did.
 
     Args:
         kept_alive_s: A lower bound on the hold's length; 0 if no keepalive is proven.
@@ -293,8 +292,8 @@ def detect_expiry_driven_queue(context: LockContext) -> MovesByExpiry | None:
     if not context.lock.waiters or context.is_recovering:
         return None
     ends = sorted(context.queue.ended, key=lambda end: end.seen_at)
-    # A dead holder expired without ever sending a keepalive. Each hold began when the previous one
-    # ended, so the first one, whose start is unknown, is in neither list.
+    # A "dead" holder is one that expired without ever sending a keepalive. Each hold began when the
+    # previous one ended. The first hold has no known start, so it goes in neither list.
     dead: list[WatchedEnd] = []
     others: list[WatchedEnd] = []
     for previous, end in pairwise(ends):

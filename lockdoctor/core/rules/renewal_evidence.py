@@ -29,8 +29,10 @@ from lockdoctor.core.model.verdict import Advice, Remedy, UndeterminedReason, Wa
 
 SLOW_EXPIRY_S = 60.0
 """
-A lease with more than this much time left counts as slow to expire. This is Go's default TTL, so a
-shorter wait is normal after any restart, and is not reported.
+A lease with more than this much time left counts as slow to expire.
+
+This is the default TTL of a Go session. Waiting up to this long for an expiry is normal after any
+restart, so it is not reported.
 """
 
 
@@ -122,7 +124,8 @@ def assess_waiters(
         if is_renewed(trace):
             return WaiterKeepalives(is_any_alive=True)
         ttl_s = trace.granted_ttl_s
-        # A new etcd leader can hide the keepalives of a waiter that merely renews late.
+        # Count unconfirmed increases too. If the waiter renews late, a new etcd leader can hide its
+        # keepalives.
         may_have_renewed = trace.renewals or trace.unconfirmed
         if ttl_s is None or trace.is_gone or (is_alerting and may_have_renewed):
             continue

@@ -52,12 +52,16 @@ class SessionContext(Struct, frozen=True, kw_only=True):
     """The session left a lock's queue during the run without acquiring the lock."""
     is_left_open: bool = False
     """
-    Whether the client left the session open after it was no longer needed. This run or a recent one
-    saw the lease granted, and later saw it renewed after its only lock attempt gave up, or after
-    its key was moved to another lease.
+    Whether the client left the session open after it was no longer needed.
+
+    This run or a recent one must have seen all of these, in order:
+
+    - The lease was granted.
+    - Its only lock attempt gave up, or its key was moved to another lease.
+    - The lease was renewed.
     """
     gave_up_on: bytes | None = None
-    """The lock on which this session gave up waiting, during the run or before it."""
+    """The lock that this session gave up waiting for, during the run or before it."""
     needed_window_s: float
     """A scan window that would have been long enough to show a keepalive."""
 

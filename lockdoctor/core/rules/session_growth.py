@@ -99,7 +99,7 @@ def _measure_growth_since(
     run: RecentRun, contexts: Sequence[SessionContext], prior_runs: PriorRuns
 ) -> Growth | None:
     """
-    Return the growth since a recent run began, if that run saw growth that still exists.
+    Return the growth since a recent run began, if the sessions that it saw appear are still there.
 
     A follow-up scan is shorter, and often ends before its own new sessions send a keepalive.
     Without the earlier run's data it would miss the leak. That data applies regardless of which
@@ -117,8 +117,8 @@ def _measure_growth_since(
     new_in_run = idle.intersection(context.trace.lease_id for context in contexts if context.is_new)
     growth = Growth(
         leases=seen.leases.union(*added, new_in_run),
-        # Take the maximum rather than the sum, because the next lease list may count the sessions
-        # that ended during the recent run a second time.
+        # Take the maximum, not the sum. Sessions that ended during the recent run may be counted
+        # again by the next lease list.
         ended=max(seen.ended, sum(listing.ended for listing in later)) + count_closed(contexts),
         since_at=run.started_at,
         steps=1 + sum(map(bool, added[:-1])) + bool(new_in_run or any(added[-1:])),

@@ -121,8 +121,8 @@ def analyze_sessions(
     Analyze all keyless leases together, and yield the session leaks among them.
 
     Growth is measured in new leases, not in how many are keyless at some moment, because pooled
-    sessions gain and lose keys all the time. Growth makes a leak likely at most: a service that is
-    scaling up grows too.
+    sessions gain and lose keys all the time. Growth never proves a leak, because a service that is
+    scaling up also adds sessions. So its confidence is at most LIKELY.
     """
     growth_verdicts = list(_detect_growth(contexts, thresholds.pile_up, window, prior_runs))
     verdicts = list(_add_orphaned_sessions(growth_verdicts, contexts, creators))
@@ -197,9 +197,9 @@ def _detect_growth(
     """
     Report a session leak if keyless sessions grew across runs or during this one.
 
-    A new session also counts if it is kept alive after it gave up on a lock, or after its key was
-    moved to another lease. That also happens while a service starts, so a few such sessions are
-    only a possible leak.
+    Even without growth, a new session is reported if it is kept alive after it gave up on a lock,
+    or after its key was moved to another lease. That also happens while a service starts, so a few
+    such sessions are only a possible leak.
     """
     growth = measure_growth(contexts, window, prior_runs)
     left_open = {
@@ -267,7 +267,9 @@ def _add_orphaned_sessions(
 
     Sessions from several exited goroutines are a likely leak even without growth. Sessions from a
     single goroutine are not, because programs often create their sessions once at startup and keep
-    them. An older session that had a key in this run is in use, and does not count.
+    them.
+
+    A session that existed before this run and had a key during it is in use, so it does not count.
     """
     idle = (context for context in contexts if context.is_unused)
     kept_alive = [context.trace.lease_id for context in idle if is_renewed(context.trace)]

@@ -6,9 +6,10 @@ client forgets to unlock, the lock blocks others until it expires. The hold is l
 its limit. It is suspect if its TTL shows that it is old, or if it is much longer than the short
 holds of this lock or of similar keys (see `core/analysis/short_holds.py`).
 
-Some keys are meant to stay until they expire, such as a key that suppresses duplicate emails. So
-these verdicts are marked with `has_few_keepalives`, and the write policy does not let scripts act
-on them.
+Some keys are meant to stay until they expire. For example, a client may write a key with a TTL of
+one day to avoid sending the same email twice. Such a key looks like a stuck hold. These verdicts
+are therefore marked with `has_few_keepalives`, and the write policy does not let scripts act on
+them.
 """
 
 from __future__ import annotations
@@ -47,7 +48,8 @@ def detect_unrenewed_hold(context: LockContext) -> Verdict | None:
     if context.thresholds.configured_limit_s is not None and context.is_within_limit:
         return None
     # A limit for a whole prefix also covers keys that are only named like locks, and that may be
-    # meant to expire. Apply it to those keys only if short holds confirm that they are locks.
+    # meant to stay until they expire. Apply such a limit to those keys only if short holds confirm
+    # that they are locks.
     has_limit = context.has_own_limit or context.short_holds or not context.lock.basis.is_hint
     is_leaked = has_limit and is_over_limit(context)
     expiry = (
@@ -81,10 +83,10 @@ def _is_old(context: LockContext) -> bool:
 
 def note_limit_ahead(context: LockContext, state: Verdict) -> Verdict:
     """
-    Add the age at which a hold without keepalives will exceed its limit to its verdict.
+    For a hold without keepalives, add evidence of when it will exceed its limit.
 
-    This applies to holds that a scan would report as suspect, based on their TTL, if they had no
-    limit.
+    This applies to a hold that is still within its limit, but whose TTL shows that it is old.
+    Without the limit, a scan would report it as suspect.
     """
     age, limit_s = context.hold.age, context.thresholds.configured_limit_s
     if limit_s is None or age is None or age.from_ttl_s is None or not context.can_leak_by_age:

@@ -1,10 +1,10 @@
 """
 The wait-for graph of sessions: find deadlock cycles, and locks blocked behind other locks.
 
-The nodes are sessions (leases). A session is not a thread: a whole process often shares one. So at
-any moment, healthy replicas can appear to wait for each other. The graph therefore contains only
-waits that have lasted: the hold ahead was unchanged for long enough, and the waiter kept its key or
-kept retrying.
+The nodes are sessions (leases). A session is not a thread: a whole process often shares one. Two
+healthy replicas can therefore appear to wait for each other for a moment, when different goroutines
+hold and wait. To rule that out, the graph contains only waits that have lasted: the hold ahead was
+unchanged for long enough, and the waiter kept its key or kept retrying.
 
 A cycle consists only of waits for holders. In Go's recipe, a waiter also waits for the waiters
 ahead of it. But a cycle through such a wait requires a session that waits in two queues at once,
@@ -50,8 +50,9 @@ class Cycle(Struct, frozen=True, kw_only=True):
     """All deadlocked sessions. If several cycles overlap, there are more than `edges` shows."""
     breaker: LeaseId | None
     """
-    The session whose revocation breaks every cycle with the least damage; None if no single one
-    does.
+    The session to revoke: it breaks every cycle, and does the least damage.
+
+    None if revoking a single session is not enough.
     """
 
 
@@ -117,8 +118,8 @@ class Link(NamedTuple):
     """
     A session that holds a contended lock and also waits for a lock.
 
-    Deadlock cycles and blocking trees are chains of such links. A link exists for as long as at
-    least one of its holds and one of its waits do.
+    Deadlock cycles and blocking trees are chains of such links. A link lasts for as long as the
+    session has at least one hold and one wait.
     """
 
     holds: list[LockKey]
@@ -212,8 +213,9 @@ class WaitGraph:
         if not any(map(self._is_in_several_queues, self._positions)):
             return []
         # Revoking a session promotes the waiters behind it, which can create a new cycle. So the
-        # breaker is chosen in a second graph, in which a waiter waits for every key ahead of it.
-        # Each cycle of the first graph lies entirely within one component of the second.
+        # session to revoke (the breaker) is chosen in a second graph, in which a waiter waits for
+        # every key ahead of it, not just the holder. Each cycle of the first graph lies entirely
+        # within one component of the second.
         components = map(frozenset, find_strong_components(_link_to_predecessors(self._queues)))
         component_of = {session: component for component in components for session in component}
         cycles = []
@@ -225,7 +227,7 @@ class WaitGraph:
 
     def find_involved_locks(self, cycle: Cycle) -> frozenset[LockId]:
         """
-        Return the locks that are both held by, and waited for by, sessions of the deadlock.
+        Return the locks whose holder and at least one waiter are sessions of the deadlock.
 
         If several cycles overlap, this includes locks that are not in `cycle.edges`.
         """
@@ -322,7 +324,7 @@ class WaitGraph:
 
 
 def _link_to_predecessors(queues: Iterable[Sequence[LeaseId]]) -> dict[LeaseId, list[LeaseId]]:
-    """Return an edge from each waiter to the key directly ahead; all other waits are transitive."""
+    """Return an edge from each waiter to the key directly ahead. These imply all other waits."""
     edges: dict[LeaseId, list[LeaseId]] = {}
     for queue in queues:
         for ahead, waiter in pairwise(queue):

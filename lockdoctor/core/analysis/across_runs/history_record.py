@@ -101,7 +101,11 @@ def _list_ended_holds(data: ScanData, report: Report) -> Iterator[PastHold]:
 
 
 def _was_reported(ended: WatchedEnd, held_s: float, lock: Lock, data: ScanData) -> bool:
-    """Return whether a hold reached the point at which `check` warns, even between reports."""
+    """
+    Return whether an ended hold lasted long enough for `check` to warn.
+
+    This can be true even if the hold ended before any report warned about it.
+    """
     prior_runs, hold = data.prior_runs, ended.key.hold
     if hold in prior_runs.reported:
         return True
@@ -207,8 +211,8 @@ def _list_holds(data: ScanData, report: Report) -> Iterator[HoldSeen]:
         if group.activity.began or group.lock.holder.hold in queue_ages_s
     }
     for seen in _merge_snapshot_holds(data):
-        # Record when the hold had not begun yet. Without this, the next interval of a continuous
-        # scan would only know that the hold began at some time in the previous interval.
+        # Record the last time at which the hold had not begun yet. Otherwise the next interval of a
+        # continuous scan would only know that the hold began at some time in this interval.
         if (max_age_s := max_ages_s.get(seen.hold)) is not None:
             seen = replace(seen, waited_until_at=seen.last_asked_at - max_age_s)  # noqa: PLW2901
         began_at, created_at = began.get(seen.hold), created.get(seen.hold)

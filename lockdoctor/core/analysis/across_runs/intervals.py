@@ -38,7 +38,8 @@ def merge_intervals(previous: ScanData, current: ScanData) -> ScanData:
         unread={**unread, **current.unread},
         leadership=current.leadership.merge(previous.leadership),
         sessions=_merge_session_data(previous, current),
-        # These are the waiters from before the merged run, which starts at the previous interval.
+        # `earlier_waiters` are the waiters from before the run. The merged run starts with the
+        # previous interval, so use that interval's value.
         earlier_waiters=previous.earlier_waiters,
     )
 
@@ -73,8 +74,9 @@ def _merge_session_data(previous: ScanData, current: ScanData) -> SessionData:
             **later.first_listed_at,
             **earlier.first_listed_at,
         },
-        # The keyless or requested leases that already existed when the earlier interval began; all
-        # others count as new. `earlier.at_start` is stale: leases have gained or lost keys since.
+        # The keyless or explicitly requested leases that already existed when the earlier interval
+        # began. All others count as new. `earlier.at_start` cannot be reused, because leases have
+        # gained or lost keys since it was computed.
         at_start=keyless.intersection(earlier.listed) | later.at_start.intersection(earlier.listed),
         keyless=keyless,
         first_count=earlier.first_count,
@@ -131,7 +133,7 @@ def advance_prior_runs(run: RunRecord, prior_runs: PriorRuns) -> PriorRuns:
 
 
 def backdate_holds(run: RunRecord, sightings: Mapping[Hold, KeySightings]) -> RunRecord:
-    """Return the run with its holds' times extended to when earlier runs first saw them."""
+    """Return the run, with each hold's times extended back to when a run first saw it."""
     # A hold that no earlier run saw is merged with itself, which changes nothing.
     merged = (
         merge_sightings(seen_hold, sightings.get(seen_hold.hold, seen_hold))

@@ -102,7 +102,7 @@ def add_ended_holds(report: Report, ended: Sequence[PastHold]) -> Report:
 
 
 def count_runs_with_expiring_waiters(prior_runs: PriorRuns, lock: LockId) -> int:
-    """Return how many consecutive runs, up to the last, found a lock's waiters not kept alive."""
+    """Return how many of the latest runs in a row found the lock's waiters not kept alive."""
     return sum(
         found.runs
         for found in prior_runs.pending

@@ -26,7 +26,7 @@ ONE_EVENT_S = 600.0
 """Losses of one lock within this time are one event, such as a rolling restart."""
 
 MIN_EVENTS = 3
-"""How many separate events within LOSS_REPORTED_FOR_S raise an alert."""
+"""The number of separate loss events within LOSS_REPORTED_FOR_S that raises an alert."""
 
 
 def list_recent_losses(reports: Iterable[LockReport], data: ScanData) -> list[PriorFinding]:
@@ -107,7 +107,8 @@ def _find_prefix(lock: LockId, data: ScanData) -> bytes | None:
 
 def _add_warning(report: LockReport, latest: PriorFinding, events: int, now: float) -> LockReport:
     """Raise this run's lost-lock verdict to a warning, or add a warning for the latest loss."""
-    # Only a lock or an election can be lost, and the config may have changed the key's kind since.
+    # Only a lock or an election can be lost. The config may have given the key another kind since
+    # the losses were recorded.
     if report.lock.kind not in CONTENDED_KINDS:
         return report
     loss = LossSeenBefore(latest.since_at, max(0.0, now - latest.since_at))

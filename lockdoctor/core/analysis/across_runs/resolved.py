@@ -32,7 +32,11 @@ FOLLOWED_FOR_S = 86_400.0
 """How long an ended finding stays pending, waiting for releases that show it is fixed."""
 
 MIN_STORED_RELEASES = 2
-"""How many releases stored by earlier runs show a fix. A single release may have been a deploy."""
+"""
+How many releases earlier runs must have stored for a finding to count as fixed.
+
+One is not enough, because a deploy also looks like a release.
+"""
 
 
 class RemainingKeys:
@@ -87,9 +91,9 @@ class FindingResolver:
         """Add a finding on a lock to `resolved`, to `pending`, to both or to neither."""
         now, can_be_fixed = self._data.ended_at, finding.kind in STUCK_VERDICTS
         if not self._remaining.has_ended(hold):
-            # The key still exists, but keep tracking the finding in two cases. An expiring hold is
-            # about to end. And a key without a lease that blocked a mutex will also block the next
-            # caller.
+            # The key still exists, but keep tracking the finding in two cases:
+            # - The hold is expiring, so it is about to end.
+            # - The key has no lease and has blocked a mutex, so it will also block the next caller.
             is_eternal = finding.kind is VerdictKind.ETERNAL_LOCK
             if is_eternal or (can_be_fixed and lock in self._expiring_locks):
                 self.pending.append(finding)
@@ -126,11 +130,18 @@ class FindingResolver:
     def _count_stored_releases(
         self, finding: PriorFinding, own: PastHold | None, lock: LockId, hold: Hold
     ) -> int:
-        """Count the releases after `hold` that earlier runs stored. `own` is its stored record."""
-        # Count a release only if it definitely came after the reported hold ended. If no watch saw
-        # the release, its time is that of the run that found its key gone, so an earlier run must
-        # already have found the reported hold gone. A watched release of the same lock always
-        # counts, because a lock has only one holder at a time.
+        """
+        Count the stored releases in the lock's family that came after `hold` ended.
+
+        Args:
+            own: The history's record of `hold` itself, if there is one.
+        """
+        # Count a release only if it definitely came after the reported hold ended:
+        # - A watched release of the same lock always counts, because a lock has one holder at a
+        #   time.
+        # - A watched release of another lock counts if it came after the hold's recorded end.
+        # - A release that no watch saw has only the time of the run that found its key gone. It
+        #   counts if an earlier run had already found the reported hold gone.
         missed_at = finding.ended_at or math.inf
         ended_at = min(own.ended_at, missed_at) if own else missed_at
         return sum(
@@ -214,6 +225,7 @@ class FindingResolver:
             return False
         if trace.is_gone or trace.has_client_exited:
             return True
-        # `is_overdue` is a heuristic. With few samples, it may have missed that this client always
-        # renews late. So also require a longer gap than the one in which it is known to renew.
+        # `is_overdue` is a heuristic, and with few samples it may misjudge a client that always
+        # renews late. So also require that the lease has gone without a keepalive for longer than
+        # this client is known to take between keepalives.
         return is_overdue(trace) and trace.unrenewed_for_s > (trace.renewed_within_s or 0.0)

@@ -1,10 +1,15 @@
 """
 Decide which verdicts can be cached, so that later checks can skip those locks.
 
-A verdict can be cached if it is not a finding, the lock has one key, and only the hold's age can
-change it. The last condition is met once the lease has been seen renewed, because a check does not
-analyze the timing of keepalives. As long as the key exists, its lease exists too, because etcd
-deletes them together.
+A verdict can be cached if all of these are true:
+
+- It is not a finding.
+- The lock has one key.
+- Only the hold's age can change the verdict. This is true once a keepalive has been seen, because a
+  check does not analyze the timing of keepalives.
+
+A later check needs no sample to know that the lease still exists. It is enough to see the key,
+because etcd deletes a lease and its keys together.
 
 A finding is never reported from the cache: the lease is sampled again before the verdict can
 change. tests/unit/core/rules/stories/test_rule_inputs.py fails if a rule reads an input that this
@@ -45,8 +50,9 @@ REFRESH_RUNS = 50
 
 _HASH_MULTIPLIER = 0x9E3779B97F4A7C15
 """
-A multiplicative hash for lease IDs, which are not evenly spread: etcd skips some at regular
-intervals.
+The multiplier for hashing lease IDs.
+
+The IDs themselves are not evenly spread, because etcd skips some at regular intervals.
 """
 
 SPOT_CHECK_COUNT = 20
@@ -141,15 +147,16 @@ def _build_entry(
         verdict.kind, verdict.undetermined_reason
     ):
         return None
-    # Do not cache a blocking lock, because an entry cannot record waiters that gave up. Do not
-    # cache a suspect that is old enough to warn either. It is OK only because a pile-up is reported
-    # in its place, and that can change at any time.
+    # Two kinds of lock are not cached:
+    # - A blocking lock, because a cache entry cannot record waiters that gave up.
+    # - A suspect that is old enough for a warning. It is OK only because a pile-up is reported in
+    #   its place, and that can change at any time.
     is_old = age.at_least_s >= compute_suspect_warning_age_s(limits, report.usual_max_s)
     awaits_keepalive = verdict.kind is VerdictKind.UNDETERMINED and report.max_hold_s is not None
     if report.is_blocking or (is_old and report.lock.kind is Kind.LOCK and not awaits_keepalive):
         return None
-    # This suspect's warning is being delayed because its previous holds were as long. An entry
-    # cannot record that delay.
+    # The warning for this suspect is delayed, because the lock's previous holds lasted at least as
+    # long. A cache entry cannot record that delay.
     if verdict.kind is VerdictKind.SUSPECTED_LEAK and age.at_least_s < report.usual_max_s:
         return None
     held_since = prefix.latest.asked_at - age.at_least_s
@@ -221,8 +228,12 @@ def select_skippable_locks(
     """
     Select the cached locks that this check can skip.
 
-    A lock is analyzed again if its entry has expired, its periodic refresh is due, its lease is no
-    longer listed, or other keys may have interacted with it.
+    A lock is analyzed again if any of these is true:
+
+    - Its cache entry has expired.
+    - Its periodic refresh is due.
+    - etcd no longer lists its lease.
+    - It is related to a key that will be analyzed (see `_find_related_keys`).
 
     Args:
         keys: All keys that the check has read, sorted.
@@ -258,11 +269,14 @@ def _find_related_keys(
     policy: Policy,
 ) -> set[bytes]:
     """
-    Return the cached keys that cannot be skipped, because they are related to `analyzed_keys`.
+    Return the cached keys that must be analyzed again because of other keys or a loss.
 
-    These are the keys in the same queues, the keys nested under the same lock names (Go's Mutex
-    waits for any older key there), and the keys on the same leases. The keys of the locks named in
-    `lost`, which an earlier run saw lost, are also returned.
+    A cached key is returned if any of these is true:
+
+    - It is in the same queue as one of `analyzed_keys`.
+    - It is nested under the lock name of one of them. Go's Mutex waits for any older key there.
+    - It shares a lease with one of them.
+    - Its lock is in `lost`, the names of the locks that an earlier run saw lost.
     """
     if not (analyzed_keys or lost):
         return set()
@@ -300,8 +314,9 @@ def has_outlived_expiry(entry: CachedVerdict, raft_term: int, now: float) -> boo
     """
     Return whether a cached lease that still exists must have been renewed since its last sample.
 
-    This assumes that etcd revokes expired leases, which can be a few seconds late when many expire
-    at once. It proves nothing in another raft term, because a new leader resets every lease.
+    This assumes that etcd revokes expired leases. etcd can be a few seconds late when many leases
+    expire at once, so the test allows for that. The result is False if the raft term has changed,
+    because a new etcd leader resets every lease.
     """
     return raft_term == entry.raft_term and now > entry.expires_by + CONFIRM_AFTER_S
 

@@ -46,7 +46,11 @@ class ValueForm(enum.Enum):
 
 
 class OwnLease(Struct, frozen=True):
-    """Requires `{lease}` to be the key's own lease ID, or to look like one if it has no lease."""
+    """
+    Requires `{lease}` to be the ID of the key's own lease.
+
+    If the key has no lease, `{lease}` only needs to look like a lease ID.
+    """
 
     form: str
 
@@ -126,8 +130,8 @@ class Beside(Struct, frozen=True):
     """
     Requires a neighboring key that matches one of the named recipes.
 
-    Neighbors have the same prefix, up to the end of the first placeholder after `{root}`. This
-    involves more than one key, so `grouping` checks it.
+    Two keys are neighbors if they have the same prefix, up to the end of the first placeholder
+    after `{root}`. This condition involves several keys, so it is checked in `grouping`, not here.
     """
 
     names: tuple[str, ...]

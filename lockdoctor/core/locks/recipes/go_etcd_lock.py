@@ -32,7 +32,8 @@ def match_readers(writers: Iterable[LockKey], readers: Iterable[LockKey]) -> dic
         writer.hold: reader.key
         for writer in writers
         if (reader := oldest.get(READERS_PREFIX + _encode_lock_name(writer)))
-        # A reader that arrives after the writer withdraws its key, so it does not block the writer.
+        # Only older readers block the writer. A reader that arrives later deletes its own key
+        # again.
         if reader.create_revision < writer.create_revision
     }
 

@@ -52,10 +52,12 @@ class LockRecipe:
     beside: Beside | None = None
     renewal: Renewal = Renewal.USUAL
     has_several_uses: bool = False
-    """Whether other programs use this layout for other purposes, so its kind can be overridden."""
+    """
+    Whether other programs use this layout for other purposes. If so, its kind is configurable.
+    """
     is_always_leased: bool = False
     """
-    Whether the product always attaches these keys to a lease, so one without a lease is stale.
+    Whether the product always attaches these keys to a lease. If so, an unleased key is stale.
     """
     records_leader: bool = False
     """Whether this is a data key whose value names a leader. Scans keep it for the cluster map."""
@@ -169,7 +171,7 @@ class LockRecipe:
         return self.product_info.describe(match, key) if match else None
 
     def example_key(self, lock: bytes) -> bytes:
-        """Make up a key name for a lock, to match the pattern against when its keys are gone."""
+        """Make up a key name for a lock whose keys are gone, so that the pattern can be matched."""
         return self.queue_prefix(lock) + b"0" if self.has_queue else lock
 
     def select_holders(self, queue: Iterable[LockKey]) -> list[LockKey]:
@@ -185,7 +187,7 @@ class LockRecipe:
         return readers
 
     def has_new_lease(self, key: LockKey) -> bool:
-        """Return whether a key's lease was granted for it, just before it was created."""
+        """Return whether the client granted a new lease just before it created this key."""
         prefix = self.new_lease_under
         return prefix is not None and key.version == 1 and key.key.startswith(prefix)
 

@@ -32,9 +32,11 @@ TYPES: Mapping[str, str] = {
 """
 The placeholder types, with their regular expressions.
 
-segment: one or more bytes without a slash. path: any bytes, or none. ns: nanoseconds since 1970, as
-Go's UnixNano prints them. int64: a decimal number the size of an etcd lease ID. url: a
-percent-encoded URL.
+- segment: one or more bytes without a slash
+- path: any bytes, or none
+- ns: nanoseconds since 1970, as Go's UnixNano prints them
+- int64: a decimal number the size of an etcd lease ID
+- url: a percent-encoded URL
 """
 
 _LEASE_TYPES: Mapping[str, str] = {

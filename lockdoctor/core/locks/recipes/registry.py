@@ -109,11 +109,11 @@ class RecipeRegistry(Struct, frozen=True, dict=True):
 
     def with_configured_names(self, names: Iterable[bytes]) -> RecipeRegistry:
         """
-        Return a registry that skips the zero-padded mutex recipe where the config names the keys.
+        Return a registry that does not group zero-padded mutex keys that the config names.
 
-        That recipe groups keys such as /job/0694d7... into one mutex named /job. A table for /job/*
-        was written for the individual keys and does not match /job, so grouping them would remove
-        the holder's protection.
+        The zero-padded mutex recipe groups keys such as /job/0694d7... into one mutex named /job. A
+        config table for /job/* was written for the individual keys, and does not match /job. If the
+        keys were grouped, that table would no longer protect the holder.
 
         Args:
             names: The names, prefixes and patterns of the config file's tables.
