@@ -2,8 +2,8 @@
 Write reports and other rows as CSV (RFC 4180) that is safe to open in a spreadsheet.
 
 Text is escaped reversibly by `printable`. A leading `=`, `+`, `-` or `@` is hex-escaped as well,
-because a spreadsheet would run the cell as a formula. So is one that follows a separator, because a
-spreadsheet may split lines on something other than the comma.
+because a spreadsheet would run the cell as a formula. These characters are also escaped after a
+separator such as `;`, because a spreadsheet may split lines on something other than the comma.
 """
 
 from __future__ import annotations

@@ -24,7 +24,7 @@ class LockFacts(Struct, frozen=True, kw_only=True):
     status: str
     """The word in the STATUS column."""
     waiter_count: int | None = 0
-    """None if no waiter was seen, but this kind of lock can have waiters that write no key."""
+    """None if no waiter was seen, but waiters for this kind of lock may not write a key."""
     gave_up_at_least: int | None = 0
     """The waiters that are known to have given up, during the run or before it."""
     releases: int | None = None
@@ -84,5 +84,7 @@ FACT_COLUMNS = (
     FactColumn("Releases", lambda facts: f"{facts.releases or 0:,}", is_numeric=True),
 )
 """
-The shared columns. On a terminal, they go last and only if they fit, unless table.py places them.
+The columns that the terminal and HTML tables share.
+
+On a terminal, a column without a fixed position in table.py goes last, and only if it fits.
 """

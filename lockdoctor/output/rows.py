@@ -66,7 +66,7 @@ class LockRow(Struct, frozen=True, kw_only=True):
     name: str
     """Escaped and safe to print. A folded row has a family and a count: /shard-* (168)."""
     stem: str | None = None
-    """For a row that folds several families ("(12 others)"): the common prefix of their names."""
+    """The common prefix of the names, if the row folds several families, as in "(12 others)"."""
     facts: LockFacts
     tone: Tone
     kind: Kind = Kind.LOCK

@@ -59,8 +59,8 @@ def verdict_status(verdict: Verdict, kind: Kind = Kind.LOCK) -> str:
     """
     Return the status word for a verdict on a key of the given kind.
 
-    A suspect that has had waiters is "blocking", and a lock that is healthy because it was seen to
-    be released is "active".
+    Two cases have a word of their own. A suspect that has had waiters is "blocking". A lock that is
+    healthy because the scan saw it released is "active".
     """
     if verdict.kind is VerdictKind.SUSPECTED_LEAK:
         return BLOCKING if verdict.has_blocked else SUSPECT

@@ -52,7 +52,7 @@ class TtlHistory(Struct, frozen=True, kw_only=True):
 
     @property
     def floor_s(self) -> int:
-        """The bottom of a chart's scale: 2/3 of the TTL, where clients usually renew, or lower."""
+        """The bottom of a chart's scale: at most 2/3 of the TTL, where clients usually renew."""
         lowest_s = min(sample.ttl_s for sample in self.samples)
         # Zooming in helps only to show a sawtooth. A long TTL that just counts down would end at
         # the bottom of a zoomed chart, and look expired.

@@ -142,8 +142,8 @@ def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
     shared = [format_target_name(target) for target in ended if target.is_session_shared]
     noun = name_session(ended)
     if not shared:
-        # Do not suggest --how release for a deadlock: the session would then continue as if it held
-        # both locks.
+        # Do not suggest --how release for a deadlock. The session would survive, and its client
+        # would continue as if it held both locks.
         if any(target.verdict in DEADLOCK_VERDICTS for target in ended):
             return "Its session ends. If the process reuses that session, every later Lock fails."
         return f"Its {noun} ends. If it needs that {noun} for other locks, use --how release."

@@ -38,7 +38,7 @@ IsApplied = Callable[[LockKey, LockKey | None], "bool | None"]
 """
 Tells whether a write was applied, given a key as planned and as it is now (None if deleted).
 
-Returns None if the key's client has changed it in the meantime, which hides the answer.
+Returns None if the answer cannot be known, because the key's client has changed the key since.
 """
 
 
@@ -238,7 +238,8 @@ def make_moved_check(lease_id: LeaseId) -> IsApplied:
     def is_applied(planned: LockKey, current: LockKey | None) -> bool | None:
         if current is not None and current.lease_id == lease_id:
             return True
-        # If its client changed or deleted the key, the move may have been applied before that.
+        # If the client changed or deleted the key, there is no telling whether the move was applied
+        # first.
         return None if [*find_key_changes(planned, current)] else False
 
     return is_applied

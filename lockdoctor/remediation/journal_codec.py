@@ -89,7 +89,7 @@ def decode_journal_line(raw: bytes) -> Line | UnreadableLine:
 
 
 def _is_from_newer_version(fields: Json) -> bool:
-    """Return whether a line has a higher format version, or a value that this version lacks."""
+    """Return whether a line has a higher format version, or a value unknown to this version."""
     return msgspec.convert(fields["lockdoctor_journal"], int) > VERSION or any(
         isinstance(fields.get(name), str) and fields[name] not in known_values
         for name, known_values in _KNOWN_VALUES.items()

@@ -165,8 +165,8 @@ async def _read_again(
         name, facts = contender.queued.key.key, contender.facts
         if contender.queued.may_be_guarded_data and await _has_lock_under_name(context, name):
             guarded.add(name)
-        # Check only single-key locks (the key is the lock's name) that are over a limit. If such a
-        # key was overwritten by a new holder, its age is not the age of the hold.
+        # If a new holder overwrote the key, the key's age is not the age of the hold. This needs
+        # checking only for single-key locks (the key is the lock's name) that are over a limit.
         is_dated = facts.is_confirmed_leak and name == facts.lock and name in keys
         if is_dated and await _has_changed_hands(context, keys[name]):
             overwritten.add(name)

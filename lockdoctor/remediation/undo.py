@@ -26,9 +26,11 @@ async def undo_quarantine(
     """
     Move quarantined keys back to their original lease, skipping any that have changed since.
 
-    Keys that are already back are not written again, so a partial undo can be completed, and a
-    partial quarantine can be undone. A changed key does not prevent the others from being moved
-    back. A requested stop takes effect only before the first write.
+    Keys that are already back are not written again. This makes it possible to complete a partial
+    undo, or to undo a partial quarantine. A changed key does not prevent the others from being
+    moved back.
+
+    A requested stop takes effect only before the first write.
 
     Raises:
         JournalError: The entry is not a quarantine, or the intent could not be written.

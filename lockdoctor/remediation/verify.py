@@ -30,7 +30,7 @@ from lockdoctor.scan.sleep import sleep_unless_stopped
 VERIFY_INTERVAL_S = 0.5
 
 UNUSUAL_HOLD_FACTOR = 3
-"""A hold is unusual once it lasts this many times as long as any that ended during --verify."""
+"""A hold is unusual once it is this many times as long as the longest that ended in --verify."""
 
 
 @dataclass(slots=True)
@@ -77,7 +77,7 @@ async def verify_released_locks(
     """
     Sample the released locks for `duration_s`, and add what happened to them to the report.
 
-    If etcd fails in the meantime, the report has what was seen until then, and the reason.
+    If etcd fails in the meantime, the report contains what was seen until then, and the error.
     """
     locks = {
         hold.lock: _ReleasedLock(hold) for hold in list_released_holds(report.results)
@@ -93,7 +93,8 @@ async def verify_released_locks(
             if remaining_s <= 0:
                 break
             await sleep_unless_stopped(clock, stop, min(VERIFY_INTERVAL_S, remaining_s))
-        # A TTL reset is a keepalive only if the raft term is confirmed unchanged afterwards.
+        # A TTL reset counts as a keepalive only if a later read shows that the raft term has not
+        # changed.
         status = await context.cluster.status()
         probes.append(LeadershipProbe(status.asked_at, status.raft_term, status.leader_id))
     except (ClusterError, WrongClusterError) as error:
@@ -152,8 +153,9 @@ def _classify_lock(
         if lock.samples:
             lease = build_trace(holder.lease_id, lock.samples, leadership)
             renewals = 0 if lease.is_gone else lease.renewals
-        # A short --verify may end before the first keepalive. In that case it is enough that
-        # waiters gave up and the hold lasted for half of the --verify period.
+        # A short --verify may end before the first keepalive. The lock then still counts as
+        # reacquired if waiters gave up, and the hold has lasted for at least half of the --verify
+        # period.
         if renewals or (lock.gave_up and lock.held_s >= duration_s / 2):
             return Reacquired(
                 lock=hold.lock.name,

@@ -94,13 +94,14 @@ def find_cluster_doubt(run: Run[SetupFlags], report: Report) -> ClusterDoubt:
     return replace(
         doubt,
         refusal=ForeignLimit(str(config.file), file_doubt is FileDoubt.REUSED_ADDRESS),
-        # `treat` itself is a setting of the file, so no flag can justify an unattended write.
+        # `treat` can be enabled only in the config file. If the file may be for another cluster, no
+        # flag can justify an unattended write.
         trusted=() if run.mode.is_alerting else trusted,
     )
 
 
 def _read_addresses(run: Run[SetupFlags], report: Report) -> tuple[set[str], set[str]]:
-    """Return the addresses known to reach this cluster, and those last seen reaching another."""
+    """Return the addresses known to reach this cluster, and those that last led elsewhere."""
     cluster_id = report.cluster.cluster_id
     with contextlib.suppress(FileRefusedError, HistoryError):
         if run.history is not None:

@@ -29,7 +29,7 @@ MAX_RECHECKED_LEASES = 500
 If at most this many leases have keys outside the prefixes, every check samples all of them.
 
 Any such lease may have lost its keys since the last check, and it is not counted as keyless until
-it is sampled again. Larger numbers are sampled in rotation.
+it is sampled again. If there are more of these leases, they are sampled in rotation.
 """
 
 
@@ -45,7 +45,7 @@ class VerdictCache:
         self.listed: LeaseList | None = None
         """The cluster's lease list, if the run also scans keyless leases."""
         self.search = SearchTurn()
-        """The cached locks that this check searches for waiters that gave up, in rotation."""
+        """The cached locks whose turn it is to be searched for waiters that gave up."""
         self._cluster = cluster
         self._request = request
         self._history = history
@@ -58,8 +58,8 @@ class VerdictCache:
         """
         Return the snapshots without the keys of locks whose cached verdicts are still valid.
 
-        The cache assumes that a lease that still exists has been kept alive. If a spot check finds
-        one that expired but was not revoked, nothing is skipped.
+        The cache assumes that a lease has been kept alive if it still exists. If a spot check finds
+        a lease that has expired but was not revoked, no lock is skipped.
         """
         if self._request.scans_sessions:
             with contextlib.suppress(ClusterError):  # `list_leases` retries, and reports it

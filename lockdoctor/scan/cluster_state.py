@@ -31,7 +31,7 @@ class ClusterState:
 
     async def read_members(self) -> None:
         """
-        Read the member IDs, which identify the member that granted a lease.
+        Read the member IDs, which are needed to tell which member granted a lease.
 
         Errors are ignored, because not every etcd role is allowed to list the members.
         """

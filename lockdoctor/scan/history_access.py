@@ -76,7 +76,9 @@ class RunHistory:
         self.expiries_after: str | None = None
         """The etcd leader's count of expired leases, before and after the keys were read."""
         self.continuous_since = math.inf
-        """The time since which the raft log has only grown, which rules out a snapshot restore."""
+        """
+        The time since which the raft log has only grown. No snapshot was restored after this time.
+        """
         self._raft_index: int | None = None
         self._history = history
         self._request = request
@@ -186,8 +188,8 @@ class RunHistory:
             lock.lock.holder
             for lock in report.lock_groups
             if any(found.severity and found.kind in FLAGGING_VERDICTS for found in lock.verdicts)
-            # A hold without keepalives stops being a finding in the last minute of its TTL, unless
-            # it is remembered as flagged.
+            # Remember holds without keepalives too. Otherwise such a hold would stop being a
+            # finding in the last minute of its TTL.
             if self._request.policy.is_alerting or lock.slow_expiry
         )
         flagged = prior_runs.flagged.union(holder.hold for holder in holders if holder)
@@ -198,8 +200,8 @@ class RunHistory:
     def prior_runs_after(self, data: ScanData, report: Report) -> PriorRuns:
         """Return what the next interval of a continuous scan needs to know about this one."""
         prior_runs = self.prior_runs or NO_PRIOR_RUNS
-        # The next interval's reports also cover this interval, so keep the marks of all holds seen
-        # here, including those that have ended.
+        # The next interval's reports also cover this interval. So keep the marks of all holds that
+        # this interval saw, including the holds that have ended.
         keys = [key for prefix in data.prefixes for key in prefix.first.keys]
         events = (event for prefix in data.prefixes for event in prefix.events)
         keys += (event.key for event in events if isinstance(event, KeyPut))

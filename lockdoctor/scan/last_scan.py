@@ -52,8 +52,9 @@ def repeat_last_scan(run: Run[_Flags]) -> Run[_Flags] | None:
     if kept_flags := format_limit_flags(LimitFlags(**kept)):
         scope += f" with {' '.join(kept_flags)}"
     text = f"Rescanning {scope}, as in the last scan ({format_datetime(scan.ended_at)})."
-    # The config file cannot be restored, because the history stores only a digest of it. The same
-    # goes for the flags of scans that earlier versions stored. So just warn if the digest differs.
+    # The last scan's config file cannot be restored, because the history stores only a digest of
+    # it. Earlier versions also stored only a digest of the flags. So just warn if the digest
+    # differs.
     if not scan.judged_by.endswith(policy_digest(run.config.build_policy(scan.limit_flags))):
         text += " That scan had other settings, such as a different config file."
     print_message(text)

@@ -28,9 +28,10 @@ from lockdoctor.scan.request import ScanRequest
 
 ACQUIRE_DEADLINES_S = (MAX_SHORT_HOLD_S, 8.0)
 """
-The times, in seconds into the scan, at which it checks whether similar keys are being acquired.
+The times, in seconds from its start, at which a scan checks for acquisitions of similar keys.
 
-If too few are, they are unlikely to complete three short holds in time, so waiting is pointless.
+If too few similar keys are being acquired, they are unlikely to complete three short holds in time,
+so waiting is pointless.
 """
 
 MAX_FOLLOWED_KEYS = 100
@@ -47,9 +48,15 @@ class LongHolds:
         self._deadlines_passed = 0
         """How many of the deadlines in ACQUIRE_DEADLINES_S have passed."""
         self._compared: list[Lock] = []
-        """The holds for which the scan is waiting to see short holds of similar keys."""
+        """
+        The holds to be compared with similar keys. The scan waits to see short holds of those keys.
+        """
         self._aging: list[tuple[float, Lock]] = []
-        """The holds that need no comparison, only more age. Sorted by when they are old enough."""
+        """
+        The holds that only have to last longer, and need no comparison.
+
+        They are sorted by the time at which they will be old enough.
+        """
         for lock in filter(self._is_candidate, reader.locks):
             self._add(lock)
         self._aging.sort(key=lambda aging: aging[0])
@@ -73,7 +80,11 @@ class LongHolds:
 
     @property
     def _next_at(self) -> float:
-        """The next deadline for similar keys or, after the last, when the holds are old enough."""
+        """
+        The time of the next deadline for similar keys.
+
+        After the last deadline, this is the time at which the holds are old enough.
+        """
         after_s = (*ACQUIRE_DEADLINES_S, MUCH_LONGER_AFTER_S)[self._deadlines_passed]
         return self._reader.first.answered_at + after_s
 
@@ -86,7 +97,7 @@ class LongHolds:
         return bool(samples and lock.queue_is_whole and expires_slowly(samples[-1]))
 
     def _add(self, lock: Lock) -> None:
-        """Register a hold to wait for: until it is old enough, for a comparison, or for both."""
+        """Wait for a hold until it is old enough, until it can be compared, or both."""
         prior_runs, first = self._collector.prior_runs, self._reader.first
         holder = lock.keys[0]
         ttl_start_at = self._collector.infer_start_from_ttl(lock)
@@ -133,8 +144,9 @@ class LongHolds:
 
         def is_on_course(lock: Lock) -> bool:
             directory = similar_keys_prefix_of(lock.name)
-            # Requests arrive at random times, so the first deadline only ends the wait in a silent
-            # directory. For a known lock, one acquisition is enough at the second deadline too.
+            # Requests arrive at random times, so the first deadline ends the wait only if no
+            # similar key has been acquired at all. For a known lock, the second deadline also needs
+            # just one acquisition.
             if is_first_deadline or (lock.kind is Kind.LOCK and not lock.basis.is_hint):
                 return directory in acquired
             # Any other key is suspected only if most of its similar keys have short holds.

@@ -73,8 +73,8 @@ class OpenHolds:
         """Return the current state of these holds, for the wait rules."""
         has_lost_keys, window_ends_at = self._sampler.has_lost_keys, self._sampler.window_ends_at
         rewrites = self._count_rewrites() if self._has_rewrites else {}
-        # A holder that rewrote its key on a new lease has no key on its first lease any more, but
-        # it still holds the lock.
+        # A holder that has moved its key to a new lease still holds the lock, although its first
+        # lease no longer has a key.
         limits = (
             at
             for lock, at in self._limits
@@ -97,8 +97,8 @@ class OpenHolds:
         """
         Return the holds that can be expected to reach their limit, with the time they will.
 
-        The holder must be keeping the lock through keepalives, by rewriting its key, or with a long
-        TTL.
+        The holder must be keeping the lock in one of three ways: with keepalives, by rewriting its
+        key, or with a long TTL.
         """
         leadership, samples = self._collector.leadership(), self._sampler.samples
         exited = self._collector.prior_runs.follow_up.exited

@@ -82,9 +82,9 @@ class Run(Generic[_Flags_co]):
         try:
             return resolve_scan_history(self.flags, os.environ, self.config)
         except FileRefusedError as error:
-            # The commands in a notification name the monitor's config, but are run on the holder's
-            # host, where the config's history may be unusable. Let read-only commands go on without
-            # it.
+            # The commands in a notification name the monitor's config file, but they are run on the
+            # holder's host. The history that the config names may be unusable there, so let
+            # read-only commands continue without it.
             is_own = self.flags.history or os.environ.get("LOCKDOCTOR_HISTORY")
             if is_own or self.config.history is None or not self.mode.is_inspection:
                 raise

@@ -43,7 +43,7 @@ class Outlook(Struct, frozen=True, kw_only=True):
 
     @property
     def is_early(self) -> bool:
-        """Whether the scan is young enough to keep waiting for a hold to begin or end."""
+        """Whether the scan started recently enough to keep waiting for a hold to begin or end."""
         return self.now - self.started_at < WHOLE_HOLD_WAIT_S
 
     @property
@@ -73,8 +73,8 @@ def expect_whole_hold(outlook: Outlook) -> str | None:
     """
     Wait for a newly acquired lock to be released.
 
-    If each job uses a new lock name, seeing old locks go is not enough. Only a hold that is seen
-    from start to end shows that the new locks are short-lived too.
+    If each job uses a new lock name, it is not enough to see the old locks disappear. Only a hold
+    that is seen from start to end shows that the new locks are short-lived too.
     """
     if outlook.is_early and any(reader.awaits_whole_hold() for reader in outlook.readers):
         return "no new lock has been released yet"

@@ -39,9 +39,9 @@ from lockdoctor.runtime.terminal import write_output
 
 CLAIM_S = 30.0
 """
-How long a check reserves the alerts that it prints, so that no overlapping check prints them.
+How long a check reserves the alerts that it is about to print.
 
-Printing takes far less time than this.
+This keeps an overlapping check from printing them too. Printing takes far less time than this.
 """
 
 NO_RECORD = "This cannot be recorded, so every check that is not OK prints it."
@@ -63,11 +63,10 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
     """
     The command that starts lockdoctor in suggested commands, usually its full path.
 
-    Root may run a command from a mail, and root's PATH does not include the cron user's pipx
-    directory.
+    Root may paste a command from a mail, and the cron user's pipx directory is not in root's PATH.
     """
     warnings: io.StringIO = field(default_factory=io.StringIO)
-    """Warnings to print: those of the config file, and the stderr that `hold_warnings` captured."""
+    """Warnings to print: the config file's, and any stderr output that `hold_warnings` captured."""
 
     def add_warnings(self, warnings: Sequence[str]) -> None:
         """Queue warnings for `print_changes`, which prints them once instead of on every check."""
@@ -101,8 +100,8 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
         """
         topics = list(list_topics(job, check, cluster, "", _READERS, at))
         is_single = not isinstance(check, ClusterChecks)
-        # Attach the warnings to the cluster's topic. With --all-clusters, they belong to no single
-        # cluster, so attach them to the command line's topic, which comes first.
+        # Attach the warnings to the cluster's topic. With --all-clusters, the warnings belong to no
+        # single cluster, so attach them to the command line's topic, which is first in the list.
         index = -1 if is_single else 0
         topics[index] = self._with_warnings(topics[index])
         if self.is_terminal:
@@ -172,9 +171,8 @@ def _build_unrecorded_message(job: Job, topic: Topic) -> Message:
     """
     Build the message to print when the record of sent alerts is unavailable.
 
-    Without the record, every finding counts as new. If there are only notes, such as config
-    warnings, the message has no alerts, so that a healthy cluster does not cause a mail from every
-    check.
+    Without the record, every finding counts as new. Notes alone, such as config warnings, produce
+    no alerts. Otherwise every check of a healthy cluster would send a mail.
     """
     plan = plan_alerts(AlertRecord(), topic.seen, job.repeat_s)
     is_ok = all(alert.lead.severity is Health.OK for alert in plan.alerts)

@@ -21,7 +21,7 @@ from lockdoctor.output.messages.steps import Step, line_steps
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
 """Verdicts with a custom description. Other verdicts are described by quoting their evidence."""
 _SUMMARIZED_EVIDENCE = (Held, LimitSource, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
-"""The evidence types that the description of a leak, deadlock or blocked queue already states."""
+"""Evidence types that the description of a leak, deadlock or blocked queue already covers."""
 
 
 def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
@@ -38,7 +38,7 @@ def describe_in_full(block: Block) -> list[str]:
 
 
 def _evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
-    """Yield the affected lease, and the evidence that the finding's description does not state."""
+    """Yield the affected lease, and any evidence that is not already in the description."""
     verdict = finding.verdict
     holder = finding.lock.lock.holder if finding.lock else None
     # A blocked-queue verdict carries the lease of the first waiter, which is not at fault. Show the
@@ -55,9 +55,11 @@ def _evidence_lines(finding: Finding, report: Report) -> Iterator[str]:
     elif isinstance(leak := verdict.reason, SessionLeak):
         # Both facts count sessions, and two different counts would look like a contradiction.
         summarized = (SessionsGrew,)
-        if not (leak.rate_per_s or leak.locks):  # without these, it only repeats the headline
+        # With neither a rate nor a lock, this evidence only repeats the headline.
+        if not (leak.rate_per_s or leak.locks):
             summarized += (SessionLeak,)
-    # If nothing is summarized, the description quotes the verdict's reason, so do not repeat it.
+    # A verdict without a custom description is described by quoting its reason, so do not repeat
+    # the reason here.
     facts = (fact for fact in verdict.evidence if summarized or fact != verdict.reason)
     context = set(finding_context(finding, report))
     sentences = (fact.sentence() for fact in facts if not isinstance(fact, summarized))

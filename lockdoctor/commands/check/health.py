@@ -105,9 +105,9 @@ class CheckResult(Struct, frozen=True, kw_only=True, dict=True):
         """
         Return the findings that count toward the status.
 
-        In a first run, only proven findings count; an unproven one can wait for the next run. A
-        deadlock always counts: it is reported in place of the leaks of the locks involved, and
-        those may be proven.
+        In a first run, only proven findings count, because an unproven one can wait for the next
+        run. The exception is a deadlock, which always counts. It replaces the leak findings of the
+        locks involved, and those leaks may be proven.
         """
         return tuple(
             finding
@@ -197,7 +197,7 @@ class ClusterChecks(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def health(self) -> Health:
-        """Return the worst cluster's status; at least UNKNOWN if an error followed the checks."""
+        """Return the worst cluster's status, but at least UNKNOWN if `problems` is not empty."""
         statuses = list(self.counts)
         if self.problems:
             statuses.append(Health.UNKNOWN)

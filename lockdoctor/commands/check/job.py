@@ -179,14 +179,16 @@ def add_clusters(job: Job, flags: CheckFlags, config: Config, environ: Mapping[s
         endpoints = values.get("endpoints") or ConnectionSettings().endpoints
         if "discovery_srv" in values:
             endpoints = [values["discovery_srv"] + values.get("discovery_srv_name", "")]
-        # If the command line gives the prefixes, an auto-discovered config only adds limits, so it
-        # is left out of the ID. Otherwise, running `init` during an incident would create a config
-        # file, change the ID, and lose that incident's RESOLVED message.
+        # If the prefixes are on the command line, an auto-discovered config only adds limits, so
+        # leave it out of the ID. Otherwise, running `init` during an incident would create a config
+        # file and change the ID, and that incident's RESOLVED message would be lost.
         file = config.file if is_config_named or name or not prefixes else None
         clusters[name or ""] = identify_job(file, name, endpoints, prefixes, history)
-        # `file_id` needs a path that identifies the file, and every <(command) has the same path,
-        # such as /dev/fd/63. The ID also includes the hostname, because the same path can hold the
-        # config of a different cluster on another host.
+        # `file_id` needs a path that identifies the file. Process substitution, as in <(command),
+        # does not provide one: every command gets the same path, such as /dev/fd/63.
+        #
+        # `file_id` also includes the hostname, because on another host the same path can contain
+        # the config of a different cluster.
         is_lasting = file is not None and not is_descriptor_path(str(file))
         has_address = config.connection.keys() & {"endpoints", "discovery_srv"}
         if is_lasting and has_address and not (name or _list_given_addresses(flags, environ)):

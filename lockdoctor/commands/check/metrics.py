@@ -40,8 +40,10 @@ class Metrics(Struct, frozen=True, kw_only=True):
     """Keyless leases, cluster-wide. None if the leases could not be listed."""
     oldest_hold_s: float
     """
-    The proven minimum age of the oldest lock hold. Accepted holds are excluded, and so are
-    elections and registrations, which are held indefinitely by design.
+    The proven minimum age of the oldest hold of a lock.
+
+    Accepted holds are excluded. Elections and registrations are excluded too, because they are held
+    indefinitely by design.
     """
     lookups: int
     """TimeToLive requests sent."""
@@ -102,7 +104,7 @@ def compute_metrics(report: Report, took_s: float, treated: int = 0) -> Metrics:
 
 
 def finding_prefix(finding: Finding, report: Report) -> bytes | None:
-    """Return the scanned prefix that a finding belongs to; None for one about keyless leases."""
+    """Return the scanned prefix of a finding; None if the finding is about keyless leases."""
     if finding.lock is not None:
         return finding.lock.prefix
     if finding.verdict.kind not in GROUP_VERDICTS:

@@ -84,7 +84,7 @@ def _format_number(value: float) -> str:
 
 
 def _detail_lines(check: CheckOutcome) -> Iterator[str]:
-    """Yield the lines that follow the status line. Each cluster's are indented under its name."""
+    """Yield the lines after the status line, with each cluster's lines indented under its name."""
     if isinstance(check, ClusterChecks):
         for name, result in check.worst_first:
             yield cluster_line(name, result)

@@ -93,8 +93,9 @@ def _add_check(gauges: CheckGauges, check: AnyCheckResult, labels: Mapping[str, 
     gauges.add(check, labels)
     gauges.set("duration_seconds", "Duration of the last check.", check.took_s)
     if isinstance(check, CheckResult) and "lock" not in labels:  # --label lock=... is allowed
-        # Within each severity, export the longest holds. Unlike the number of waiters, that order
-        # is stable, so the same locks keep their series from one check to the next.
+        # Within each severity, export the longest holds. An order by hold time is stable, unlike
+        # one by the number of waiters, so the same locks keep their series from one check to the
+        # next.
         findings = lock_findings(check.report)
         findings.sort(key=lambda finding: (-finding.severity, -finding.held_s, finding.lock))
         for finding in findings[:MAX_LOCK_SERIES]:

@@ -15,7 +15,7 @@ _RANGE = re.compile(rf"(@)?(?:(~|{_NUMBER})?:)?({_NUMBER})?", re.ASCII)
 
 
 class Range(Struct, frozen=True, kw_only=True):
-    """A Nagios threshold range. Values outside it alert or, with a leading `@`, those inside."""
+    """A Nagios threshold range. Values outside it raise an alert; a leading `@` inverts that."""
 
     low: float = 0.0
     high: float = math.inf

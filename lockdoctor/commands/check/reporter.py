@@ -50,7 +50,7 @@ _FILE_KINDS = {
     CheckFormat.JSON: files.DOCUMENT,
     CheckFormat.PROMETHEUS: files.TEXTFILE,
 }
-"""The kind of file that each format writes. An existing file must be of that kind."""
+"""The file type that each format writes. An existing file must already be of that type."""
 
 
 _LABEL_NAME = re.compile(r"[a-zA-Z_][a-zA-Z0-9_]*")
@@ -139,21 +139,22 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
             check = self._write_to_file(output_format, path, check)
         check, printing = self._write_to_stdout(check)
         status = ExitStatus.INTERRUPTED if by_signal else check.health.value
-        # If mail or a notification reports the WARNING, ping the monitoring service with OK. A
-        # warning can stay open for weeks. If the service showed a failure all that time, nobody
-        # would notice when the checks stopped running. A failed notification is not hidden by this,
-        # because it makes the status UNKNOWN.
+        # If the WARNING is delivered by mail or by a notification, ping the monitoring service with
+        # OK. A warning can stay open for weeks. If the service showed a failure all that time,
+        # nobody would notice when the checks stopped running.
+        #
+        # This does not hide a failed notification, which makes the status UNKNOWN.
         is_sent = self.notifier or (self.changes and printing is not _Printing.FAILED)
         pinged = Health.OK.value if is_sent and status == Health.WARNING.value else status
         ping_error = self.ping.end(pinged, status_line(check)) if self.ping else None
-        # Report a failed ping only along with other output. Otherwise it would make cron send a
-        # mail.
+        # Report a failed ping only if there is other output. By itself, the error would make cron
+        # send a mail.
         if ping_error and printing is not _Printing.NOT_DUE:
             print_message(ping_error)
         return status
 
     def _write_to_file(self, output_format: str, path: Path, check: CheckOutcome) -> CheckOutcome:
-        """Write the result to a file, and return it. If the write fails, its error is added."""
+        """Write the result to a file. Return the result, plus an error if the write fails."""
         try:
             kind = _FILE_KINDS[CheckFormat(output_format)]
             write_file(path, kind, partial(self._write, output_format, check))
@@ -187,7 +188,8 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
         """
         Print the result, unless --quiet or --changes suppresses it.
 
-        Return the result, with the error added if the write failed, and whether it was printed.
+        Return the result and whether it was printed. If the write failed, the error is added to the
+        result.
         """
         try:
             if self.changes and self.job:

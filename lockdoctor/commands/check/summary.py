@@ -97,8 +97,8 @@ def describe_failure(check: AnyCheckResult) -> str:
     """Say why a check failed or is incomplete, without its findings."""
     if isinstance(check, FailedCheck):
         return shorten_middle(safe(check.reason), MAX_WIDTH)
-    # A history error is a complete sentence, so it needs no "could not scan". Reading and saving
-    # can fail with the same error, so list it only once.
+    # A history error is a complete sentence, so it needs no "could not scan" in front. Reading and
+    # saving the history can fail with the same error, so list each error only once.
     of_history = [gap for gap in check.failures if gap.what in {Part.HISTORY, Part.OWN_RUN}]
     parts = [
         *dict.fromkeys(reason_text(gap.why).rstrip(".") for gap in of_history),
@@ -171,7 +171,7 @@ def build_shown_report(result: CheckResult) -> Report:
 
 def drop_sampled_count(finding: Finding) -> Finding:
     """
-    Return a finding without its count of waiters that gave up in old revisions.
+    Return a finding without the count of give-ups that came from reading old revisions.
 
     Each check samples different revisions, so the count would jump from one message to the next.
     """
@@ -298,7 +298,7 @@ def _overview_parts(result: CheckResult) -> Iterator[str]:
     counts = format_kind_counts(count_kinds(report))
     if metrics.waiters or not any(lock.lock.hides_waiters for lock in report.recognized_groups):
         counts += f", {count(metrics.waiters, 'waiter')}"
-    # The suspect closest to its warning comes first; among equals, the one held longest.
+    # Sort the suspects by how soon they will cause a warning, then by the longest hold.
     suspects = sorted(
         _find_suspects(report),
         key=lambda suspect: (suspect.warns_in_s, -suspect.held_s),
@@ -343,8 +343,10 @@ def _find_suspects(report: Report) -> Iterator[_Suspect]:
     """
     Yield the holds worth mentioning while the status is OK.
 
-    These are suspected leaks that are not findings yet, holds that will cause a warning if they
-    last, and holds whose waiters gave up.
+    These are:
+    - suspected leaks that are not findings yet
+    - holds that will cause a warning if they continue
+    - holds whose waiters gave up
     """
     for lock in report.lock_groups:
         # A first check cannot prove a keepalive, so its locks are undetermined rather than suspect.
@@ -361,7 +363,7 @@ def _find_suspects(report: Report) -> Iterator[_Suspect]:
 
 
 def _format_queue(lock: LockReport) -> str:
-    """Describe a lock's waiters. Those that gave up get no count, as a check sees only a sample."""
+    """Describe a lock's waiters. Give-ups are not counted, because a check sees only some."""
     waiters = len(lock.lock.waiters)
     if waiters:
         return count(waiters, "waiter") + ("; others gave up waiting" if lock.gave_up_count else "")

@@ -2,8 +2,8 @@
 Detect when `revoke LOCK --yes` is certain to refuse, so that it need not keep sampling.
 
 Without --force or --verdict, the command frees only a confirmed leak, a stalled holder or a
-deadlocked one. The first two require a configured limit, and a deadlock requires a second key on
-the holder's lease. One sample shows whether either exists.
+deadlocked holder. The first two require a configured limit. A deadlock requires a second key on the
+holder's lease. One sample is enough to show that there is neither a limit nor a second key.
 """
 
 from __future__ import annotations
@@ -17,7 +17,7 @@ from lockdoctor.remediation.plan.model import Selection
 
 
 def may_refuse_early(flags: RevokeFlags, selection: Selection, policy: Policy) -> bool:
-    """Return whether, given the flags and the config, one sample could rule out any write."""
+    """Return whether these flags and this config could make a refusal certain after one sample."""
     widens = flags.force or flags.verdict or flags.pid or flags.local
     if not flags.yes or widens or flags.window is not None or selection.leases:
         return False
@@ -25,7 +25,7 @@ def may_refuse_early(flags: RevokeFlags, selection: Selection, policy: Policy) -
 
 
 def is_refusal_certain(report: Report, policy: Policy) -> bool:
-    """Return whether more samples could not turn any lock in the report into a target."""
+    """Return whether no lock in the report can become a target, however long the scan runs."""
     # With several locks, keep sampling: they may be deadlocked through different sessions of one
     # client, which one sample cannot show.
     locks = report.all_locks

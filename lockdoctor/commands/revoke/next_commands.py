@@ -1,8 +1,8 @@
 """
 Build the follow-up commands that `revoke` suggests, from the flags that the user gave.
 
-A suggestion changes only the flags that it has to. It never contains --yes, so it prints its own
-plan and prompts, and it never selects a key that may be data.
+A suggestion changes only the flags that it has to. It never contains --yes, so the suggested
+command shows its own plan and asks for confirmation. It never selects a key that may be data.
 """
 
 from __future__ import annotations
@@ -85,7 +85,8 @@ class RevokeSuggestions(Struct, frozen=True):
     def override_refusal(self, refusal: Refusal) -> str | None:
         """Return a command that overrides a refusal for just that target; None if none is safe."""
         changes = self._keep_if_shared([refusal])
-        # Naming the target drops --whole-prefix, which had the effect of --force.
+        # The new command names the target instead of using --whole-prefix. That flag had the effect
+        # of --force, so add --force.
         if self.flags.whole_prefix:
             changes["--force"] = True
         for reason in refusal.reasons:
@@ -112,8 +113,8 @@ class RevokeSuggestions(Struct, frozen=True):
     def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
         """Yield commands that select the locks that this run left alone, by status or by key."""
         suggested = [lock for lock in left_alone if lock.may_be_suggested]
-        # Suggest --verdict only if every lock that it would select is safe to suggest. It might
-        # otherwise select a leader too.
+        # Suggest --verdict only if every lock that it would select is safe to suggest. Otherwise
+        # the command might select a leader too.
         is_status_safe = all(lock.may_be_suggested for lock in left_alone if lock.has_selector)
         if by_status := [lock for lock in suggested if lock.has_selector and is_status_safe]:
             flags: Flags = {"--verdict": sorted({lock.status for lock in by_status})}
@@ -171,9 +172,10 @@ class RevokeSuggestions(Struct, frozen=True):
         """
         Return the commands that check the plan's locks after they were freed.
 
-        A suggested scan never covers fewer prefixes than the user's last one, because an OK from a
-        smaller scan would be mistaken for an all-clear. This run's --kind and limit flags are
-        repeated only if they would apply to the same keys.
+        A suggested scan covers at least the prefixes of the user's last scan. Otherwise an OK from
+        the smaller scan would be mistaken for an all-clear.
+
+        This run's --kind and limit flags are repeated only if they would apply to the same keys.
         """
         user_flags, flags = self.user_flags.without("--journal"), self._pick_flags(_HISTORY_FLAGS)
         is_named = self.flags.target or self.flags.from_plan or parse_lock_keys(self.flags)
@@ -228,7 +230,7 @@ class RevokeSuggestions(Struct, frozen=True):
         return revoke_command(self.user_flags, targets, flags, prefixes=scanned)
 
     def _pick_flags(self, names: Sequence[str]) -> Flags:
-        """Return those of the named flags that the user set to a value other than the default."""
+        """Return the flags in `names` that the user set to a non-default value."""
         return {flag: value for flag, value in self._flags_to_repeat().items() if flag in names}
 
     def _flags_to_repeat(self) -> dict[str, FlagValue]:
@@ -248,7 +250,7 @@ def parse_lock_keys(flags: RevokeFlags) -> list[bytes]:
 
 
 def _find_name(target: LeftAlone | Refusal) -> bytes | None:
-    """Return the lock's name, if that can be an argument and selects exactly the target's key."""
+    """Return the lock's name if it is a valid argument that selects only the target's key."""
     name = target.lock
     return name if name is not None and target.is_sole_holder and is_nameable(name) else None
 

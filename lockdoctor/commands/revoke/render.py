@@ -302,7 +302,7 @@ def _render_other_keys(target: Target) -> Parts:
 
 
 def _render_kept_keys(target: Target) -> Parts:
-    """Render the keys that a release leaves on the lease, since one may still block clients."""
+    """Render the keys that stay on the lease after a release. They may still block clients."""
     yield Text(f"For {format_target_name(target)}, it leaves on the lease:")
     yield from (indented(display_name(key)) for key in target.kept[:MAX_KEYS])
     if more := target.kept[MAX_KEYS:]:
@@ -373,7 +373,7 @@ def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
 
 
 def _render_keep_session(targets: Sequence[Target], commands: RevokeSuggestions) -> Parts:
-    """Render how to keep a shared session that the plan would end."""
+    """Render the advice on keeping a shared session, if the plan would end one."""
     shared = [target for target in list_ended_sessions(targets) if target.is_session_shared]
     if not shared:
         return

@@ -322,7 +322,7 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
 def _scan_if_refusal_is_certain(
     run: Run[RevokeFlags], selection: Selection, request: ScanRequest | NamedRequest
 ) -> Report | None:
-    """Take one sample, and return its report if more samples could not allow a write."""
+    """Take one sample. Return its report if `revoke` is already certain to refuse."""
     if isinstance(request, ScanRequest) or not may_refuse_early(
         run.flags, selection, request.policy
     ):
@@ -444,7 +444,7 @@ def _format_yes_flags(flags: RevokeFlags, plan: RevokePlan) -> str:
 
 
 def _keeps_session_by_default(flags: RevokeFlags, plan: RevokePlan) -> bool:
-    """Return whether the plan keeps a shared session that --yes alone would end."""
+    """Return whether the plan keeps a shared session that a plain `revoke --yes` would end."""
     is_kept = any(
         target.is_session_shared and target.action is Action.RELEASE
         for target in (*plan.targets, *plan.offered)
@@ -463,7 +463,8 @@ async def _execute_and_verify(
     def on_result(result: ActionResult[Target]) -> None:
         results.append(result)
         _print(run, render_target_result(result, plan, commands))
-        # The JSON document is printed last, and not at all after a second Ctrl-C.
+        # Report each result on stderr as well. The JSON document is printed only at the end, and
+        # not at all after a second Ctrl-C.
         if run.is_json and len(plan.targets) > 1:
             progress = f"{len(results)} of {len(plan.targets)}"
             print_message(

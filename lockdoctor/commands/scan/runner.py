@@ -49,7 +49,7 @@ def run_list(flags: ListFlags) -> ExitStatus:
         _print_report(result.report, flags)
     if result.by_signal:
         return ExitStatus.INTERRUPTED
-    # A similar prefix means that the given one is empty and probably mistyped.
+    # If a similar prefix was found, the user's prefix is empty and probably mistyped.
     is_partial = result.report.interrupted is not None or result.report.similar_prefixes
     return ExitStatus.NOT_EXAMINED if is_partial else ExitStatus.NOTHING_FOUND
 
@@ -57,9 +57,9 @@ def run_list(flags: ListFlags) -> ExitStatus:
 def _build_request(run: Run[ScanFlags], flags: ScanFlags) -> ScanRequest:
     return replace(
         build_scan_request(run),
-        # Evidence from a process, log or capture can point to a single session, so every session
-        # then needs a verdict. That is not true of etcd's metrics, which are read by default, so
-        # `is_sampling=False` leaves them out.
+        # Evidence from a process, log or capture can point to a single session, so with those
+        # sources every session needs a verdict. etcd's metrics, which are read by default, cannot
+        # point to a session. `is_sampling=False` leaves them out.
         decides_all_sessions=flags.has_sources(is_sampling=False),
         options=_digest_options(run.flags),
         views=_list_views(flags),
@@ -91,7 +91,7 @@ def _digest_options(flags: ScanFlags) -> frozenset[str]:
 
 
 def _list_views(flags: ScanFlags) -> frozenset[str]:
-    """Return the given flags that add output to the table. JSON and CSV always list everything."""
+    """Return the flags in use that add output to the table. JSON and CSV always list everything."""
     if flags.format != OutputFormat.TABLE:
         return frozenset()
     names = ("shows_all", "details", "leases", "html")

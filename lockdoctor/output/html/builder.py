@@ -9,7 +9,7 @@ from lockdoctor.output.rows import EMPTY_CELL
 from lockdoctor.output.status import Tone
 
 _BLANKS = frozenset({EMPTY_CELL, "0"})
-"""The cell texts that count as empty."""
+"""The cell values that count as empty."""
 
 
 class Markup(str):

@@ -28,7 +28,11 @@ CHART_TTLS, MIN_CHART_S = 3, 60.0
 MAX_PREVIOUS_BARS = 5
 
 MAX_DRIFT_S = 1.5
-"""How much two samples may disagree on the expiry without a reset, as etcd rounds to seconds."""
+"""
+Two samples whose expiry times differ by more than this show a TTL reset.
+
+Smaller differences occur because etcd rounds TTLs to seconds.
+"""
 
 
 class Point(NamedTuple):
@@ -62,7 +66,7 @@ def ttl_lines(history: TtlHistory) -> list[list[Point]]:
 
 
 def _split_into_countdowns(samples: Sequence[TtlSample]) -> Iterator[tuple[TtlSample, TtlSample]]:
-    """Yield the first and last sample of each stretch in which the lease's expiry did not move."""
+    """Yield the first and last sample of each period in which the lease's expiry did not change."""
     first = last = samples[0]
     for sample in samples[1:]:
         has_moved = abs(sample.at + sample.ttl_s - first.at - first.ttl_s) > MAX_DRIFT_S

@@ -190,7 +190,7 @@ class _Table(NamedTuple):
 
 
 def _remark(lock: LockReport) -> Markup | None:
-    """Say how often a lock's finding has recurred, or else when a young suspect will warn."""
+    """Say how often a lock's finding has recurred, or else when a suspect will become a warning."""
     text = recurrence_text(lock)
     return tag("small", text) if text else warns_in(lock)
 

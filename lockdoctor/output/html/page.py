@@ -210,8 +210,8 @@ def render_lock_article(lock: LockReport, report: Report) -> Markup:
     if key is not None and not block.holder:
         fields.append(("Holder", lock_texts.format_holder_field(lock, report)))
     fields += _line_fields([*block.holder, *block.code, *block.also], report)
-    # `serve` does not warn about a young suspect yet, but the lock's page shows the same advice as
-    # for a finding.
+    # The lock's page gives the same advice for a suspect as for a finding, even if the hold is
+    # still too short for `serve` to warn about it.
     is_flagged = bool(main.severity) or main.kind is VerdictKind.SUSPECTED_LEAK
     reason = explain_verdict(main, lock, report)
     return tag(

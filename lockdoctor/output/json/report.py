@@ -304,7 +304,7 @@ A longer one is written only under `findings`, or the output would grow quadrati
 
 
 def _abridge(verdict: Verdict, lock: Lock) -> Verdict:
-    """Return a verdict for a lock's own entry. A huge deadlock is cut down to the lock's holder."""
+    """Return a verdict for one lock's entry, reducing a huge deadlock to that lock's holder."""
     cycle = verdict.reason
     if not isinstance(cycle, WaitCycle) or len(cycle.ring) <= MAX_REPEATED_CYCLE:
         return verdict

@@ -1,11 +1,14 @@
 """
 Expand the shorthand in the package's *.schema.json files into standard JSON Schema.
 
-A field is written as a type and a description: `"count?: Null where no watch ran."` A question mark
-allows null, and `[]` makes a list. The type `bytes` expands to two fields, text and base64. An
-object with `fields` has exactly those, and requires all that are not in `optional`. A type is a key
-of `SCALAR_TYPES`, or a definition from the same file, from common.json or from `evidence_schema`.
-Everything else is plain JSON Schema.
+The shorthand has these rules:
+- A field is written as a type and a description: `"count?: Null where no watch ran."`
+- A type is a key of `SCALAR_TYPES`, or a definition from the same file, from common.json or from
+  `evidence_schema`.
+- A question mark after the type allows null, and `[]` makes a list.
+- The type `bytes` expands to two fields, text and base64.
+- An object with `fields` has exactly those fields. All are required, except those in `optional`.
+- Everything else is plain JSON Schema.
 """
 
 from __future__ import annotations
@@ -28,7 +31,7 @@ SCHEMA_BY_COMMAND = {
     "watch": "event",
     "history": "history-runs",
 }
-"""The schema name for each command whose JSON schema is not named after the command."""
+"""Maps commands to the names of their JSON schemas, where the two differ."""
 
 Schema: TypeAlias = dict[str, Any]
 

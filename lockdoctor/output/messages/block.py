@@ -73,7 +73,7 @@ class Block(Struct, frozen=True, dict=True):
     finding: Finding
     report: Report
     alike: Sequence[Finding] = ()
-    """Findings on other locks that share this block. They are only listed by name."""
+    """Findings on other locks that share this block. The block lists only their names."""
     is_one_session: bool = False
     """Whether one session holds all the block's locks. If not, they are grouped by status."""
     has_holder_column: bool = False
@@ -133,8 +133,8 @@ class Block(Struct, frozen=True, dict=True):
         """
         Whether the block can be merged with similar blocks into one message.
 
-        That requires a report with several flagged locks, and a block with nothing particular to
-        say, such as a caveat or a second finding.
+        That is the case if the report has several flagged locks, and this block has nothing of its
+        own to add, such as a caveat or a second finding.
         """
         if not (len(self.report.flagged_locks) > 1 and is_shown_in_row(self.finding)):
             return False
@@ -171,8 +171,8 @@ class Block(Struct, frozen=True, dict=True):
         """
         if self.contrast or not self.needs_hedge:
             return []
-        # The locks of one session can be in different situations, so check each. In any other
-        # block, the first lock is representative.
+        # The locks of one session can be in different situations, so check each of them. In any
+        # other block, the first lock is representative of the rest.
         if self.is_one_session:
             hedged = [
                 one for one in self.findings if classify_finding(one) is Situation.POSSIBLE_LEAK
@@ -190,8 +190,8 @@ class Block(Struct, frozen=True, dict=True):
     @property
     def _caveats(self) -> list[str]:
         verdict, lock = underlying_leak(self.finding)
-        # Omit why a key counts as a lock. That matters only before a write, and `show` and `revoke`
-        # print it.
+        # Omit the caveats that explain why a key counts as a lock. They matter only before a write,
+        # and `show` and `revoke` print them.
         omitted = {NAME_ONLY, SHORT_HOLDS_ONLY, self.contrast}
         return [text for text in list_caveats(verdict, lock) if text not in omitted] if lock else []
 
@@ -246,7 +246,8 @@ class Block(Struct, frozen=True, dict=True):
         listed = [lock for lock in self.report.flagged_locks if lock_status(lock) == word]
         if len(locks) == len(listed):
             return count(len(locks), "lock")
-        if self.repeats_rows and locks[0] is listed[-len(locks) :][0]:  # the rest have blocks
+        # The earlier locks with this status have their own blocks, so these are the "other" locks.
+        if self.repeats_rows and locks[0] is listed[-len(locks) :][0]:
             return count(len(locks), "other lock")
         return join_names(list(map(brief_title, locks[:MAX_LISTED])), len(locks))
 
@@ -288,8 +289,8 @@ def fold_blocks(report: Report) -> list[Block]:
         elif lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
             state = finding_status(findings[0]), verdict.severity, verdict.confidence
             facts = lock.max_hold_s, lock.is_much_longer, describe_state(verdict, lock, report)
-            # A block shows the code and holder of its first lock only, so group only locks that
-            # agree on the code, and on whether their holder was found.
+            # A block shows the code and the holder of its first lock only. So group locks only if
+            # they have the same code, and if their holders were either all found or all not found.
             is_found = has_searched(report) and find_holding_client(lock, report) is not None
             cause = is_found, find_code_answer(findings[0])
             key = family_pattern(lock.lock.name), state, facts, cause, is_shown_in_row(findings[0])
@@ -339,8 +340,8 @@ def unknown_key_lines(report: Report, *, has_holder_column: bool) -> list[Holder
 def _list_unflagged_blocks(report: Report) -> Iterator[Block]:
     """Yield blocks for locks without a finding whose holder has exited or was searched for."""
     is_searched = has_searched(report)
-    # Expanding groups of equivalent locks is expensive, and needed only if their processes may be
-    # known and differ.
+    # Expanding groups of equivalent locks is expensive. It is needed only if the holders' processes
+    # may be known, because those can differ within a group.
     locks = (
         report.recognized_locks if is_searched or report.seen_holders else report.recognized_groups
     )
@@ -358,7 +359,7 @@ def _list_unflagged_blocks(report: Report) -> Iterator[Block]:
 
 
 def source_lines(report: Report) -> list[HolderLine]:
-    """Return lines on who keeps unflagged keyless leases alive, and on unreadable sources."""
+    """Return lines that name the owners of unflagged keyless leases, and any unreadable sources."""
     lines = []
     if not any(verdict.is_finding for verdict in report.session_verdicts):
         keyless = [session.trace.lease_id for session in report.sessions]

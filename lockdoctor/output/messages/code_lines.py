@@ -77,7 +77,8 @@ def locate_leak(finding: Finding) -> str:
 def find_code_answer(finding: Finding) -> _CodeAnswer | None:
     """Return what --source shows about a finding; None if it was not used."""
     answers = (fact for fact in list_evidence(finding) if isinstance(fact, _CodeAnswer))
-    # Prefer a lead. A verdict has one only if it adds to what the holder's process showed.
+    # Prefer a lead, which is a call that was found from the source alone. A verdict has a lead only
+    # if it adds to what the holder's process showed.
     return min(answers, key=lambda answer: not isinstance(answer, _Lead), default=None)
 
 
@@ -109,7 +110,7 @@ def _summarize_lead(lead: CodeLead) -> str:
 
 def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderLine]:
     """
-    Yield the cause and fix for leases that etcd's client keeps renewing after closing a channel.
+    Yield the cause and fix for leases that stay alive after their keepalive channel is closed.
 
     With WithRequireLeader, the Go client closes the keepalive channel when its member loses the
     leader. The application assumes that the lease is lost, but the client keeps it alive.
@@ -134,7 +135,7 @@ def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderL
 
 
 def _doubt(finding: Finding, answer: _CodeAnswer) -> str:
-    """Return a sentence, with a leading space, on why the process did not confirm a lead."""
+    """Return a sentence, with a leading space, on why the process did not confirm a lead's call."""
     undecided = first_evidence([finding.verdict], CodeUndecided)
     is_shared = first_evidence([finding.verdict], SharedSession) is not None
     if not isinstance(answer, CodeLead | CodeCallers) or undecided is None or is_shared:
@@ -146,7 +147,7 @@ def _doubt(finding: Finding, answer: _CodeAnswer) -> str:
 
 
 def _describe_restart(finding: Finding, report: Report) -> str:
-    """Return sentences, with a leading space, on what to restart and when the lock then expires."""
+    """Return sentences, with a leading space, on what to restart and when the lock will expire."""
     leases = set(finding.verdict.leases)
     owners = (client for client in merge_clients(report) if leases & client.leases)
     # By default a dump is named after its address, and "restart host:6060" would make no sense.

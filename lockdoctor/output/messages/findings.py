@@ -67,7 +67,7 @@ from lockdoctor.output.messages.reasons import (
 from lockdoctor.output.messages.run_notes import describe_keepalive, is_keepalive_remembered
 
 MAX_LISTED = 2
-"""How many names, reasons or gaps one message lists before it counts the rest."""
+"""How many names, reasons or gaps a message lists. The rest are only counted."""
 
 MAX_CYCLE_SESSIONS = 4
 
@@ -148,8 +148,8 @@ def describe_state(verdict: Verdict, lock: LockReport, report: Report) -> str:
     word = status.headline_status(verdict)
     if verdict.kind is VerdictKind.LEAKED_LOCK:
         return f"{word}{describe_limit(verdict, lock)}"
-    # Do not say "kept alive" if only an earlier run saw the keepalive. That claim needs a time,
-    # which the follow-up's note gives once for all locks.
+    # Do not say "kept alive" if only an earlier run saw the keepalive. That claim would have to say
+    # when, and the note on the reused scan already gives that time for all locks.
     if lock.slow_expiry or is_keepalive_remembered(lock, report):
         return word
     return KEPT_ALIVE if word == status.SUSPECT else f"{word} and {KEPT_ALIVE}"
@@ -181,7 +181,8 @@ def _is_untied_session_leak(verdict: Verdict, report: Report) -> bool:
     """Return whether a verdict is a session leak that cannot be linked to any scanned lock."""
     if not isinstance(verdict.reason, SessionLeak) or verdict.reason.locks:
         return False
-    # These sessions were seen using a lock, even if they are too few to name it as the cause.
+    # These sessions were seen using a lock, even if there are too few of them to name that lock as
+    # the cause.
     if any(isinstance(fact, AbandonedSessions | ReplacedSessions) for fact in verdict.evidence):
         return False
     gave_up = {session.trace.lease_id for session in report.sessions if session.gave_up_on}
@@ -340,8 +341,8 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -
         return "This is typical of NewSession without Close in a request handler."
     if verdict.confidence is not Confidence.POSSIBLE:
         return "These sessions were never closed."
-    # Sessions that existed before the first run do not prove that a lock leaks them, because
-    # healthy standbys also give up and keep their sessions. So only mention the lock.
+    # Only mention the lock, and do not blame it. Sessions that existed before the first run do not
+    # prove that the lock leaks them, because healthy standbys also give up and keep their sessions.
     leases = set(verdict.leases)
     gave_up = Counter(
         session.gave_up_on
@@ -404,8 +405,7 @@ def cycle_lines(verdict: Verdict) -> Iterator[str]:
     """Yield a line per session of a deadlock, up to four: what it holds and what it waits for."""
     ring = verdict.reason.ring if isinstance(verdict.reason, WaitCycle) else ()
     for index, edge in enumerate(ring[:MAX_CYCLE_SESSIONS]):
-        # The previous session in the ring waits for this one, so the lock that it waits for is the
-        # one that this session holds.
+        # Each session holds the lock that the previous session in the ring is waiting for.
         held, awaited = brief_name(ring[index - 1].waits_for), brief_name(edge.waits_for)
         yield f"{hex_id(edge.waiter)} holds {held} and waits for {awaited}"
 

@@ -46,7 +46,9 @@ MAX_OTHER_HOLDERS = 12
 """The maximum number of processes to name for locks that have no row (about four lines)."""
 
 MIN_KEYLESS_LEASES = 3
-"""A process is named if it keeps at least this many keyless leases alive. One or two are normal."""
+"""
+Name a process only if it keeps at least this many keyless leases alive. One or two are normal.
+"""
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
 _ELSEWHERE_HINT = "It may be on another host; see `lockdoctor help processes`."
@@ -56,7 +58,9 @@ _DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
     """
-    Return lines that name a finding's process from the best source, or say why none was found.
+    Return lines that name a finding's process, or that say why none was found.
+
+    If several sources name a process, the best source is used.
 
     Args:
         is_brief: Leave out how the process was identified.
@@ -239,7 +243,9 @@ def keepalive_process_lines(
     lines = []
     for client in sorted(merge_clients(report), key=lambda client: -len(counted & client.leases)):
         kept, needed = len(counted & client.leases), MIN_KEYLESS_LEASES
-        if is_leak:  # a dump can hide lease IDs, so one is enough there
+        # A goroutine dump may not show every lease ID, so one lease is enough for a process that is
+        # known only from a dump.
+        if is_leak:
             needed = min(needed, len(leases)) if client.local else 1
         if kept < needed or client.leases.isdisjoint(leases):
             continue
@@ -261,7 +267,7 @@ def keepalive_process_lines(
 
 
 def _count_lines(finding: Finding) -> list[HolderLine]:
-    """Name the processes whose dumps count their sessions, but show no lease IDs."""
+    """Name the processes whose goroutine dumps show a number of sessions, but no lease IDs."""
     return [
         HolderLine(
             HOLDER,
@@ -329,7 +335,7 @@ def _ss_command(address: str) -> str | None:
 
 
 def list_unproven(report: Report, leases: Collection[LeaseId]) -> list[Client]:
-    """Return the processes that had a keepalive reply for these leases, but maybe a stale one."""
+    """Return the processes that had a keepalive reply for these leases, which may be stale."""
     return [
         client
         for client in merge_clients(report)
@@ -344,7 +350,7 @@ def _has_watched_replies(report: Report) -> bool:
 
 
 def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[HolderLine]:
-    """Say where a search for the process behind some leases failed, and list the candidates."""
+    """Say where the search for the owner of some leases looked, and list the candidates."""
     if not (leases and has_searched(report)):
         return
     clients = list(merge_clients(report))
@@ -352,8 +358,7 @@ def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[Ho
         candidates = list_unproven(report, leases)
         hint = "" if candidates else _ELSEWHERE_HINT
         why = "has had a keepalive reply, but no new one was seen"
-        # Leave out the local processes whose replies were not watched, which are etcd's own
-        # members.
+        # Leave out etcd's own members. They are the local processes whose replies were not watched.
         clients = [client for client in clients if not client.local or client.local.replies]
     else:
         candidates = [client for client in clients if client.local and client.local.is_candidate]

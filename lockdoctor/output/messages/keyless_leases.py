@@ -13,7 +13,11 @@ MIN_KEYLESS_TO_NOTE = 10
 """Fewer keyless leases than this are normal, since a session is keyless between two holds."""
 
 MANY_KEYLESS = 100
-"""This many are mentioned even if they are expiring: a client may be granting leases in a loop."""
+"""
+This many keyless leases get a note even if they are expiring.
+
+A client may be granting leases in a loop.
+"""
 
 _STATES = {
     VerdictKind.IDLE_SESSION: "kept alive",
@@ -55,7 +59,7 @@ def _describe_ttl(report: Report) -> str:
 
 
 def has_many_keyless_leases(report: Report) -> bool:
-    """Return whether enough keyless leases are not covered by a finding to deserve a note."""
+    """Return whether the keyless leases outside any finding are numerous enough for a note."""
     if not _has_session_finding(report):
         return len(report.sessions) >= MANY_KEYLESS
     kinds = [session.verdict.kind for session in report.sessions]
@@ -83,15 +87,16 @@ def _count_possible_sessions(report: Report) -> int:
     """
     Count the keyless leases that are kept alive, or may be.
 
-    python-etcd3 and etcd3gw leave the lease of each attempt to expire, so some leases are always
-    too young to classify. Those count only if the other leases with the same TTL are not mostly
-    expiring.
+    python-etcd3 and etcd3gw grant a lease for each attempt and let it expire, so some leases are
+    always too young to classify. Young leases are not counted if most other leases with the same
+    TTL are expiring.
     """
     recipes = (Recipe.PYTHON_ETCD3, Recipe.SINGLE_KEY)
     locks = [lock for lock in report.lock_groups if lock.lock.recipe in recipes]
     unlocked = {ended.key.lease_id for lock in locks for ended in lock.activity.ended}
     # A failed attempt writes no key, so its lease cannot be linked to a lock directly. But it has
-    # the same TTL as that lock's holder, so count holders without keepalives as expiring.
+    # the same TTL as the lease of that lock's holder. So a holder without keepalives counts as one
+    # more expiring lease with that TTL.
     holders = (lock.holder_trace for lock in locks if lock.lock.kind is Kind.LOCK)
     expiring = Counter(trace.granted_ttl_s for trace in holders if trace and not trace.renewals)
     kept, young = Counter[int | None](), Counter[int | None]()

@@ -56,7 +56,7 @@ The suggested --window for a lock that is rarely used. The user can press Enter 
 """
 
 MAX_BLOCKS = 20
-"""Only this many of the worst blocks are considered, about as many as a screen has rows."""
+"""How many of the worst blocks are considered: about as many as a screen has rows."""
 
 
 def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[Step]:
@@ -75,8 +75,8 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
             others = (step for step in steps if not step.is_revoke)
             steps = [_wait_for_next_use(report), *others]
     else:
-        # Suggest freeing an expiring lock only when no key has a finding. Otherwise "Free it now"
-        # would seem to refer to that finding's lock.
+        # No key has a finding here, so it is safe to suggest freeing an expiring lock. In the
+        # branch above, a reader would take "Free it now" to mean the lock with the finding.
         steps = stopped_holder_steps(report)
         steps += filter(is_short, islice(_steps_without_findings(report), 1))
         # Keyless leases belong to the whole cluster, so their steps come last, and never push out
@@ -100,8 +100,8 @@ def _wait_for_next_use(report: Report) -> Step:
 def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps for the worst block. If it is a leak, they cover the other leaks too."""
     if any(_is_confirmed_leak(block.finding) for block in blocks):
-        # A job within its limit can rank above a confirmed leak if it has more waiters, but it
-        # needs no action.
+        # Drop the locks that are still within their limit. They need no action, but can rank above
+        # a confirmed leak if they have more waiters.
         blocks = [b for b in blocks if classify_finding(b.finding) is not Situation.BEFORE_LIMIT]
     first = blocks[0]
     leaders = [b for b in blocks if classify_finding(b.finding) is Situation.PRESUMED_LEADER]
@@ -119,7 +119,8 @@ def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
     doubtful = [
         block for block in leaks if classify_finding(block.finding) is Situation.POSSIBLE_LEAK
     ]
-    # Do not free a possibly healthy job in the same command as a known leak or a worse finding.
+    # Do not free a possibly healthy job in the same command as a known leak or a more severe
+    # finding.
     to_free = [block for block in leaks if classify_finding(block.finding) is Situation.KNOWN_LEAK]
     is_stuck = first.contrast and not is_only_suspect(first.finding)  # blocking and unusually long
     if not to_free or is_stuck or first.finding.verdict.kind is VerdictKind.LEAKED_LOCK:
@@ -158,7 +159,7 @@ def _is_confirmed_leak(finding: Finding) -> bool:
 
 
 def _find_first_unnamed(findings: Sequence[Finding], release: Step | None) -> Finding | None:
-    """Return the worst finding that a release step does not cover, if it names only some locks."""
+    """Return the worst finding that a release step leaves out, if the step names its locks."""
     if release is None or not release.named_keys:
         return None
     named = release.named_keys
@@ -202,7 +203,8 @@ def _steps_without_findings(report: Report) -> Iterator[Step]:
 def _steps_until_keepalive(report: Report) -> Iterator[Step]:
     """Yield the steps for locks whose next keepalive was not due before the scan ended."""
     lock = pick_undetermined_lock(report)
-    if lock and lock.slow_expiry and lock.max_hold_s is None:  # its keepalive may be an hour away
+    # The next keepalive may be an hour away.
+    if lock and lock.slow_expiry and lock.max_hold_s is None:
         yield inspect_step(Finding(lock.verdict, lock), report)
     window_s = suggest_window_s(report)
     if window_s is not None:
@@ -212,7 +214,7 @@ def _steps_until_keepalive(report: Report) -> Iterator[Step]:
 
 
 def _steps_at_limit(report: Report) -> Iterator[Step]:
-    """Yield steps that say when to check again on holds not yet proven to be over their limit."""
+    """Yield steps that say when to recheck holds that are not yet proven to be over their limit."""
     lock = pick_undetermined_lock(report)
     if lock and (step := scan_at_limit(Finding(lock.verdict, lock), report)):
         yield step
@@ -232,7 +234,7 @@ def _steps_at_limit(report: Report) -> Iterator[Step]:
 def _unknown_keys_steps(report: Report) -> Iterator[Step]:
     """Yield the step for a scan that found only keys that match no lock recipe."""
     # Suggest --kind only for a key with a lease, since the others are probably data. Name a single
-    # key, so that the guess does not apply to others that may be registrations or waiters.
+    # key, so that --kind does not also apply to keys that may be registrations or waiters.
     leased = [lock for lock in expand_locks(report.possible_locks) if lock.holder]
     leased.sort(key=lambda lock: lock.keys[0].create_revision)
     if oldest := pick_key_to_declare(leased):
@@ -246,7 +248,8 @@ def pick_undetermined_lock(report: Report) -> LockReport | None:
     """
     Return the undetermined lock that a report without findings should focus on, if any.
 
-    That is the report's only lock, or else the busiest undetermined one if it has waiters.
+    That is the report's only lock. If there are several, it is the busiest undetermined lock,
+    provided that it has waiters.
     """
     is_decided = report.key_findings or report.accepted
     lock = None if is_decided else find_busiest_lock(report.undetermined)
@@ -267,7 +270,8 @@ def suggest_window_s(report: Report) -> int | None:
         for verdict in undetermined.verdicts
         if isinstance(verdict.remedy, WatchLonger)
     ]
-    # A wait of hours is only worth suggesting for a lock; a registration is held by design.
+    # A wait of hours is worth suggesting only for a lock. A registration is meant to be held
+    # indefinitely.
     is_lock = lock is not None and lock.lock.kind is Kind.LOCK
     return max((wait_s for wait_s in windows if is_lock or wait_s <= MAX_WINDOW_S), default=None)
 

@@ -13,12 +13,16 @@ from lockdoctor.core.report.findings import LockReport
 
 
 def is_young_suspect(lock: LockReport) -> bool:
-    """Return whether a lock is a suspect that is still too young for a warning."""
+    """Return whether a lock is a suspect that has not been held long enough for a warning."""
     return lock.verdict.kind is VerdictKind.SUSPECTED_LEAK and not lock.verdict.severity
 
 
 def has_excused_give_ups(lock: LockReport) -> bool:
-    """Return whether waiters gave up on a lock that has a limit, and therefore no finding yet."""
+    """
+    Return whether waiters gave up on a lock that has a limit and no finding.
+
+    While a hold is within its limit, waiters that give up do not cause a finding.
+    """
     has_limit = lock.max_hold_s is not None and lock.lock.kind is Kind.LOCK
     return has_limit and lock.gave_up_count > 0 and not lock.verdict.severity
 
@@ -27,7 +31,8 @@ def time_to_warning_s(lock: LockReport) -> float:
     """
     Return the seconds until a hold becomes a warning; infinity if that is not expected.
 
-    This applies to a young suspect, and to a hold within its limit on which waiters have given up.
+    This applies to a suspect that has not been held long enough for a warning yet. It also applies
+    to a hold that is still within its limit, if waiters have given up on it.
     """
     if warns := first_evidence(lock.verdicts, WarnsAfter):
         return warns.after_s - lock.held_s

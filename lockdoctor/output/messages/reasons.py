@@ -53,7 +53,7 @@ from lockdoctor.output.messages.undetermined import REASON_TEXTS
 from lockdoctor.output.ttl_history import ttl_history
 
 MIN_WATCHED_S = 3.0
-"""A run shorter than this sees too few waiters give up, so it quotes the known total instead."""
+"""A run shorter than this sees too few give-ups, so the text uses the total known from before."""
 
 PROGRESS_HINT = "To check that a leader is also working, set `progress` in lockdoctor.toml."
 
@@ -137,7 +137,11 @@ def _explain_undetermined(reason: UndeterminedReason, lock: LockReport) -> str:
 
 
 def compare_with_limit(lock: LockReport) -> str:
-    """Describe a hold of unknown start that is not yet proven too long: held 10m+ of its 45m."""
+    """
+    Compare a hold with a limit that it is not yet proven to exceed: held 10m+ of its 45m.
+
+    The start of the hold is unknown, so its age is a lower bound.
+    """
     limit = duration(lock.max_hold_s or 0.0)
     if lock.held_s < 1:
         return f"held for an unknown part of its {limit}"

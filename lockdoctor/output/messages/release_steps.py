@@ -41,15 +41,17 @@ def release_group(
     """Return the command for a group's locks, or for the worst of them if there are too many."""
     leaks = [(lock, verdict) for verdict, lock in map(underlying_leak, findings) if lock]
     user_flags, notes = report.user_flags, report.notes
-    # Lazily, because a family can have thousands of locks.
+    # Use a generator, because a family can have thousands of locks.
     releases = (prepare_release(lock, user_flags, verdict, notes) for lock, verdict in leaks)
-    # A portable command may run on a host without this history, where a prefix would select
-    # different locks: none if the limit flag is given, and every held lock if it is not.
+    # A portable command may run on a host without this history, where a prefix would select the
+    # wrong locks. With the limit flag it would select none, and without the flag it would select
+    # every held lock.
     may_use_prefix = len(leaks) >= MAX_NAMED and not report.user_flags.is_portable
     # With --kind, a prefix would also treat any keys that appear under it later as locks.
     may_use_prefix = may_use_prefix and "--kind" not in report.user_flags.limits
-    # Selecting by prefix skips two kinds of lock: one whose holder has queued for another lock, and
-    # one whose name nearly matches a [[lock]] table. These have to be named.
+    # Selecting by prefix skips these locks, so they have to be named:
+    # - a lock whose holder has queued for another lock
+    # - a lock whose name nearly matches a [[lock]] table
     is_protected = any(lock.waits_for for lock, _ in leaks) or find_missed_locks(notes)
     may_use_prefix = may_use_prefix and not is_protected
     prefix = _find_family_prefix(findings, report) if may_use_prefix else None
@@ -66,7 +68,7 @@ def release_group(
 
 
 def release_stopped_session(lock: LockReport, report: Report) -> GroupRelease | None:
-    """Return the command for a lock that is not kept alive, and for its session's other locks."""
+    """Return the command that frees a lock without keepalives, and its session's other locks."""
     trace = lock.holder_trace
     others = (
         other
@@ -120,5 +122,5 @@ def _find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | 
 
 
 def _may_be_revoked(lock: LockReport) -> bool:
-    """Return whether `revoke` would select a lock or prompt for it, as it does for any suspect."""
+    """Return whether `revoke` would select a lock or prompt for it. It prompts for any suspect."""
     return lock.has_finding or (lock.leak is not None and not lock.leak.accepted)

@@ -1,4 +1,8 @@
-"""The RESOLVED message about findings of earlier runs. It reports observations, never a fix."""
+"""
+The RESOLVED message for findings of earlier runs.
+
+It reports only what was observed, and never claims that the bug was fixed.
+"""
 
 from __future__ import annotations
 

@@ -51,7 +51,7 @@ from lockdoctor.output.messages.suggested_commands import Flags
 from lockdoctor.output.status import SUSPECT, headline_status
 
 MAX_STEP_CHARS = 1000
-"""Longer commands are omitted, because a monitoring system could truncate them into wrong ones."""
+"""Longer commands are omitted. A monitoring system could truncate one and change its meaning."""
 
 DEFAULT_WINDOW_S = 60
 
@@ -77,7 +77,9 @@ class Step(NamedTuple):
     text: str = ""
     is_revoke: bool = False
     named_keys: tuple[LockKey, ...] = ()
-    """The keys that the step for a group of leaks frees, unless it selects them by prefix."""
+    """
+    The keys that this step frees, if it is for a group of leaks and does not select by prefix.
+    """
 
 
 class Situation(enum.Enum):
@@ -87,17 +89,17 @@ class Situation(enum.Enum):
     NOT_KEPT_ALIVE = enum.auto()
     """The holder sends no keepalives. It may be gone, paused, or a client that never renews."""
     PRESUMED_LEADER = enum.auto()
-    """The lock is named like a leader election, so it is freed only once it is over a limit."""
+    """The lock is named like a leader election. It is freed only after it exceeds a limit."""
     HOLDER_WAITS = enum.auto()
     """The holder is itself waiting for another lock, which is the real cause."""
     MAY_BE_WAITING = enum.auto()
     """
-    The key may be a waiter. An older key in its directory may be the holder, and gets the steps.
+    The key may be a waiter. The steps are for an older key in its directory, the possible holder.
     """
     BEFORE_LIMIT = enum.auto()
     """The lock blocks others, but is not proven to be over its limit."""
     KNOWN_LEAK = enum.auto()
-    """The code that leaks is known, or the hold is too long for a lock that guards jobs."""
+    """The leaking code is known, or the hold is too long to be a job."""
     POSSIBLE_LEAK = enum.auto()
     """The holder may be a leader, or a long job."""
     SLOW_HOLDER = enum.auto()
@@ -107,7 +109,7 @@ class Situation(enum.Enum):
 
 
 RELEASABLE = frozenset({Situation.KNOWN_LEAK, Situation.POSSIBLE_LEAK})
-"""The situations in which a lock may be freed by the same command as a worse one."""
+"""The situations in which one command may free a lock together with a more severe one."""
 
 
 def classify_finding(finding: Finding) -> Situation:
@@ -177,8 +179,8 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
 
     is_here = user_flags.is_in_project and not user_flags.is_portable
     lease_id = lock.lock.holder.lease_id
-    # A process is normally identified by its keepalives. Without keepalives, only a Go session can
-    # be found, and Go's locks always have a queue.
+    # A process is normally identified by its keepalives. Without them, it can be found only through
+    # a Go session. Go's locks always have a queue, so a lock without a queue is untraceable.
     is_untraceable = lock.slow_expiry is not None and not (lock.lock.has_queue or for_all)
     if is_untraceable or is_holder_known(finding, report):
         if answer or not (is_here or is_untraceable or name_lease_holder(report, lease_id)):
@@ -263,7 +265,8 @@ def release_group_step(
     """Return the step that frees the first finding's lock, and any others that may be leaked."""
     first, *others = findings
     releasable = [first, *(other for other in others if classify_finding(other) in RELEASABLE)]
-    if sum(map(is_only_suspect, releasable)) > 1:  # most of them may be jobs that just began
+    # If several locks are only suspects, most may be jobs that just began, so leave those out.
+    if sum(map(is_only_suspect, releasable)) > 1:
         releasable[1:] = [other for other in releasable[1:] if not is_only_suspect(other)]
     release = release_group(releasable, report, is_one_session=is_one_session)
     if release is None or len(release.command) > MAX_STEP_CHARS:
@@ -309,9 +312,9 @@ def _free_now(finding: Finding, report: Report) -> Step | None:
 
 
 def stopped_holder_steps(report: Report) -> list[Step]:
-    """Return the step that frees the most contended lock whose lease is just running out."""
-    # Such a lock is not a finding. It is worth a step only if its process has exited, it blocks
-    # others, or it is the only lock in the report.
+    """Return the step that frees the most contended lock among those with an expiring lease."""
+    # An expiring lock is not a finding. It is worth a step only if its process has exited, it
+    # blocks other clients, or it is the only lock in the report.
     stopped = (
         lock
         for lock in report.recognized_groups
@@ -354,7 +357,7 @@ def find_limit_time(locks: Iterable[LockReport], report: Report) -> float | None
 
 
 def scan_at_limit(finding: Finding, report: Report) -> Step | None:
-    """Return the step that says when to look again, once the hold is over its limit."""
+    """Return the step that says when to scan again: once the hold is over its limit."""
     lock = finding.lock
     if not (lock and lock.held_s and (decided_at := find_limit_time([lock], report))):
         return None
@@ -387,7 +390,7 @@ def _inspect_cause(finding: Finding, report: Report) -> Step | None:
 
 
 def advice_step(finding: Finding, _: Report) -> Step:
-    """Return the "What to do" step, which holds the advice for a finding's verdict."""
+    """Return the "What to do" step, which contains the advice for a finding's verdict."""
     return Step("What to do", text=remedy_text(finding.verdict.remedy, finding.verdict.lock))
 
 

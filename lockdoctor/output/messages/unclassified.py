@@ -23,7 +23,11 @@ from lockdoctor.core.report.unknown_keys import (
 from lockdoctor.output.messages.steps import Step, unknown_key_step
 
 MAX_KEYS = 6
-"""The maximum number of keys to name. The rest are counted by directory, in half as many rows."""
+"""
+The maximum number of keys to name.
+
+The rest are counted by directory, in at most half that many rows.
+"""
 
 MAX_SENTENCE_NAME_CHARS = 70
 """The maximum total length of the names in a note, so that it fits on two lines."""
@@ -50,10 +54,11 @@ def list_unclassified(
     rest = report.unclassified - Counter(directory_of(name) for name in names)
     for name, key_count in fold_directories(rest, max(1, max_keys // 2)):
         rows.append((name, count(key_count, "key")))
-    if in_table:  # the keys in the table are likelier to be locks, and their note has the step
+    # The keys in the table are more likely to be locks, and their note already has the step.
+    if in_table:
         return UnclassifiedList(rows, ())
-    # Do not use a key as the example if this run saw it have short holds, since it cannot be the
-    # stuck one.
+    # Do not pick a key as the example if this run saw short holds of it. Such a key cannot be the
+    # stuck lock.
     busy = {past.lock for past in report.unknown_short_holds}
     locks = (key.lock for key in chain(named, *report.unclassified_keys))
     example = pick_key_to_declare(lock for lock in locks if lock.id not in busy)

@@ -94,7 +94,7 @@ def describe_unrecognized_keys(group: UnknownGroup) -> str:
 
 
 def _suggested_window_s(remedy: object) -> int:
-    """Return the --window that a remedy suggests; 0 if it has none, or one too long to wait for."""
+    """Return the --window that a remedy suggests; 0 if there is none or it is too long."""
     window_s = remedy.window_s if isinstance(remedy, WatchLonger) else 0
     return window_s if window_s <= MAX_WINDOW_S else 0
 

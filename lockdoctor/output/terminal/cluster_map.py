@@ -31,7 +31,11 @@ from lockdoctor.output.terminal.table import (
 MAX_LEADER_WIDTH = 24
 
 RECENT_CHANGE_S = 900.0
-"""List the changes only if the latest is at most this old, and so may explain the current state."""
+"""
+List the changes only if the latest is at most this old.
+
+A change that recent may explain the current state.
+"""
 
 
 class _MapTable(PlainTable, frozen=True):
@@ -88,7 +92,8 @@ def render_map(report: Report, *, shows_all: bool = False) -> Iterator[Renderabl
     )
     if omitted := len(rows) - len(shown):
         yield Text(and_more(omitted, "more row", ALL_FLAG_HINT))
-    if has_leaders and report.findings:  # otherwise the OK message has this caveat
+    # Without findings, the OK message already includes this caveat.
+    if has_leaders and report.findings:
         yield Text(LEADER_CAVEAT, style="dim")
 
 

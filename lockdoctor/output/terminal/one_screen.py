@@ -51,10 +51,10 @@ MAX_SCREEN_LINES = 100
 """A taller terminal is treated as having this many lines."""
 
 MIN_ROWS = 3
-"""The table always keeps this many rows that need attention, even if the screen has to scroll."""
+"""The table keeps at least this many of the rows that need attention, even if it must scroll."""
 
 MIN_ROWLESS_BLOCKS = 2
-"""The screen always keeps this many findings that have no table row, such as a session leak."""
+"""The screen keeps at least this many of the findings without a row, such as a session leak."""
 
 MIN_STEPS = 2
 
@@ -66,7 +66,11 @@ A family of locks counts as a single block, however large it is.
 """
 
 MAX_FULL_BLOCKS = 3
-"""This many findings fit on a screen with their Holder and Code lines. More get a HOLDER column."""
+"""
+This many findings fit on a screen with their Holder and Code lines.
+
+With more findings, the table gets a HOLDER column.
+"""
 
 
 class _Content(Struct, frozen=True, kw_only=True):
@@ -134,7 +138,11 @@ class _Screen:
         self._content = self._choose_least_content()
 
     def _select_code_blocks(self) -> list[Block]:
-        """Return the worst block for each distinct --source result, those with a line first."""
+        """
+        Return the worst block for each distinct --source result.
+
+        Results that name a line of code come first.
+        """
         first_by_answer: dict[object, Block] = {}
         for block in self._blocks[:MAX_MERGED_BLOCKS]:
             if block.finding.lock and (answer := find_code_answer(block.finding)):
@@ -142,14 +150,15 @@ class _Screen:
         return sorted(first_by_answer.values(), key=lambda block: not names_line(block.finding))
 
     def _rank_blocks(self) -> tuple[list[Block], list[Block]]:
-        """Return the blocks that are always shown, and the others, the most important first."""
+        """Return the blocks that are always shown, and the remaining blocks by importance."""
         with_code = set(map(id, self._with_code))
         on_locks = [one for one in self._blocks if one.finding.lock and id(one) not in with_code]
         largest = max(on_locks, key=lambda block: len(block.alike), default=None)
         on_locks = [*self._with_code, *on_locks][: self._lines]
         essential = self._rowless[:MIN_ROWLESS_BLOCKS]
-        # The table cannot show the results of --source, or of --local without a HOLDER column. So
-        # always show the first block in those cases, even at the cost of the last rows.
+        # The table cannot show the results of --source. Without a HOLDER column, it cannot show
+        # those of --local either. In both cases, always show the first block, even at the cost of
+        # the last rows.
         is_asked = has_searched(self._report) and not self._has_holder_column
         if on_locks and (not self._flagged[1:] or is_asked or on_locks[0].code):
             essential.append(on_locks.pop(0))
@@ -162,7 +171,7 @@ class _Screen:
 
     @property
     def hides_holder(self) -> bool:
-        """Whether a holder that was found is missing from the screen, as its part did not fit."""
+        """Whether a holder was found, but the part of the screen that names it did not fit."""
         if self._has_holder_column:
             return False
         omitted = (block.finding.lock for block in self._by_importance[self._content.blocks :])
@@ -330,8 +339,8 @@ class _Screen:
         )
         rowless = (block.finding for block in self._rowless if id(block) not in chosen)
         unnamed.update((finding_status(found), found.verdict.severity) for found in rowless)
-        # Omitted blocks that only repeat their rows need no line of their own, unless the screen
-        # would then not show the worst severity anywhere.
+        # Skip the line on omitted blocks if they would only repeat their rows. The exception is
+        # when the worst severity would then not appear anywhere on the screen.
         has_severity = (
             shown and shown[0].finding.verdict.severity is self._report.findings[0].severity
         )
@@ -342,7 +351,7 @@ class _Screen:
 
 
 def _cut_notes(remarks: Iterable[Message], max_notes: int) -> list[Message]:
-    """Return the essential remarks, and the first of the others."""
+    """Return the essential remarks, and the first `max_notes` of the others."""
     kept = []
     for remark in remarks:
         if remark.is_essential:

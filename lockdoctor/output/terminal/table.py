@@ -208,8 +208,8 @@ class LockTable(NamedTable, frozen=True):
         )
         layout, columns = next(fitting, self.layouts[-1]), dict(columns)
         for title in ("WAITERS", "LOCK"):
-            # An unusually wide cell (a long name or hold, or many waiters that gave up) needs the
-            # room, so give up this column's reserved width.
+            # An unusually wide cell needs the room, so give up this column's reserved width. The
+            # cell may be a long name, a long hold time, or a large count of give-ups.
             if total_width(_select(columns, layout)) > width:
                 columns[title] = columns[title]._replace(min_width=0)
         if total_width(_select(columns, layout)) > width:
@@ -249,7 +249,7 @@ def _fits_with_usual_cells(columns: Sequence[Column], width: int) -> bool:
 
 
 def _shorten_lease(cell: str) -> str:
-    """Keep only the last digits of a lease ID. etcd assigns IDs sequentially, so those differ."""
+    """Keep only the last digits of a lease ID. IDs are sequential, so those digits differ most."""
     return cell if len(cell) <= SHORT_LEASE_DIGITS + 1 else f"…{cell[-SHORT_LEASE_DIGITS:]}"
 
 
@@ -257,8 +257,8 @@ def list_shared_directories(names: Sequence[str]) -> list[str]:
     """
     Return the directories that all names share and that could be moved to a caption.
 
-    The shortest comes first. It leaves at least two segments of each name, because the last segment
-    alone is often just a number.
+    The shortest directory comes first. It leaves at least two segments of each name, because the
+    last segment alone is often just a number.
     """
     stems = [name.rstrip("/") for name in names]
     directory = common_start(stems).partition("*")[0].rpartition("/")[0]

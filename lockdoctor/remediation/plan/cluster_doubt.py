@@ -2,7 +2,7 @@
 Protect locks when the config file may have been written for a different cluster.
 
 For example, a staging config with `max_hold = "1m"` must not justify freeing a production lock that
-is allowed an hour.
+may be held for an hour.
 """
 
 from __future__ import annotations
@@ -34,7 +34,7 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
     """The settings that still apply: the flags, and config tables that name no cluster."""
 
     def add_to(self, facts: Facts, lock: LockReport, verdict: Verdict | None) -> Facts:
-        """Return a key's facts, adding whether its verdict or kind depends on the config file."""
+        """Return a key's facts, plus whether its verdict or its kind depends on the config file."""
         if not (self.candidates or self.refusal):
             return facts
         return replace(
@@ -54,7 +54,7 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
         return None
 
     def _rests_on_foreign_limit(self, lock: LockReport, verdict: Verdict | None) -> bool:
-        """Return whether a finding is confirmed only by the config file that may not apply."""
+        """Return whether only a config that may be for another cluster confirms a finding."""
         if self.refusal is None or verdict is None:
             return False
         is_confirmed = any(
@@ -70,7 +70,7 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
         return all(policy.kind_of(lock.lock.name) is not lock.lock.kind for policy in self.trusted)
 
     def find_foreign_idle_limit(self, verdict: Verdict | None) -> ForeignLimit | None:
-        """Return the refusal if only the config file makes a keyless lease a leak."""
+        """Return the refusal if a keyless lease is a leak only because of the config file."""
         if verdict is None:
             return None
         limits = (policy.thresholds_for(b"") for policy in self.trusted)

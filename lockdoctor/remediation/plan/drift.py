@@ -48,8 +48,9 @@ def find_lock(locks: Sequence[Lock], approved_hold: ApprovedHold) -> Lock | None
     """
     Find the lock that an approved hold belongs to, even if its recipe has changed since the plan.
 
-    Locks are matched by queue, which a mutex and an election of the same name share. A single-key
-    lock is also matched by key, since a new lease or new neighboring keys can change its recipe.
+    Locks are matched by their queue. A mutex and an election of the same name have the same queue.
+    A single-key lock is also matched by its key, because a new lease or new neighboring keys can
+    change its recipe.
     """
     queue = queue_of(approved_hold.lock)
     for lock in locks:
@@ -87,7 +88,7 @@ def find_target_changes(
 
 
 def _find_lease_changes(target: Target, lease: Sample | FailedSample | None) -> Iterator[Drift]:
-    """Yield how a target's lease has changed since the plan: gone, granted anew, or new keys."""
+    """Yield how a target's lease has changed since the plan: gone, granted again, or new keys."""
     if isinstance(lease, LeaseNotFound):
         yield LeaseGoneAlready()
     elif isinstance(lease, LeaseSample):
@@ -101,7 +102,7 @@ def _find_lease_changes(target: Target, lease: Sample | FailedSample | None) -> 
 
 
 def _find_unapproved_keys(target: Target, lease: LeaseSample) -> Iterator[Drift]:
-    """Yield a change for each key that revoking the lease would delete, but the plan lacks."""
+    """Yield a change for each key that a revoke would delete, but that is not in the plan."""
     if lease.attached_keys is None:
         yield KeysUnseen(None)
         return

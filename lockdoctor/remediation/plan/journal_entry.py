@@ -2,7 +2,7 @@
 Journal entries: an intent is written before each action, and an outcome after it.
 
 The intent is on disk before the request is sent to etcd. An action without an outcome may or may
-not have happened, so its result is UNKNOWN, and no code may assume either.
+not have happened. Its result is UNKNOWN, and code must not assume either case.
 """
 
 from __future__ import annotations
@@ -58,7 +58,7 @@ _STORED_NAMES = {
     "treated_under": "treated_under_base64",
     "deleted": "deleted_base64",
 }
-"""Maps field names to their keys in the journal file, where they differ. The keys never change."""
+"""Maps field names to their JSON keys in the journal, where they differ. The keys never change."""
 
 
 class Intent(
@@ -79,7 +79,7 @@ class Intent(
     locks: tuple[bytes, ...]
     """The names of the affected locks."""
     keys: tuple[LockKey, ...]
-    """Every key that the action may delete or write, with its value, as read just before."""
+    """Every key that the action may delete or write, with its value from just before the action."""
     new_lease_id: LeaseId | None = None
     """The lease that a quarantine, undo or restore attaches the keys to."""
     new_ttl_s: int | None = None
@@ -88,7 +88,11 @@ class Intent(
     treated_under: bytes | None = None
     """The prefix of the [[prefix]] rule that let `check --treat` act; None if a user asked."""
     endpoints: tuple[str, ...] = ()
-    """The endpoints that were written to, since clusters can share an ID. Empty in old entries."""
+    """
+    The endpoints that were written to. Empty in old entries.
+
+    They are recorded because different clusters can have the same ID.
+    """
 
 
 class OutcomeLine(

@@ -37,7 +37,7 @@ def request_by_status(contender: Contender) -> Request:
 
 
 def _may_be_suggested(contender: Contender) -> bool:
-    """Return whether it is safe to suggest `revoke NAME` for this key, and it would be accepted."""
+    """Return whether `revoke NAME` is safe to suggest for this key, and would not be refused."""
     queued, verdict, facts = contender.queued, contender.verdict, contender.facts
     if not has_finding(facts) or facts.may_be_waiter or facts.is_new_holder:
         return False

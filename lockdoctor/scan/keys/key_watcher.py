@@ -26,7 +26,7 @@ CATCH_UP_TIMEOUT_S = 2.0
 """How long to wait for the watch to catch up with a later read of the keys."""
 
 MAX_DATA_DIRECTORIES = 1000
-"""The maximum number of directories for which the first new plain-data key is kept."""
+"""The maximum number of directories in which the watcher keeps the first new plain-data key."""
 
 
 class KeyWatcher:
@@ -115,7 +115,8 @@ class KeyWatcher:
         Raises:
             WrongClusterError: The revision is lower than that of the first snapshot.
         """
-        # Compare with the snapshot, not the watch's revision: events can overtake the checkpoint.
+        # Compare with the first snapshot, not with the watch's revision. The watch may already have
+        # delivered events that are newer than the checkpoint.
         if checkpoint.revision < self._first.revision:
             raise WrongClusterError.for_replaced_data()
         # Do not replace a pending checkpoint. On a busy cluster, a lagging watch might never catch
@@ -150,8 +151,8 @@ class KeyWatcher:
         """
         Return whether applying the events so far gives the same keys as a later read.
 
-        The revision alone does not show that: behind a proxy, another member may have reported it
-        while an event was still in flight.
+        Comparing revisions is not enough. Behind a proxy, another member may have reported the
+        revision while an event was still in flight.
         """
         if self.revision < last.revision:
             return False
@@ -221,8 +222,8 @@ class KeyWatcher:
         """
         Return whether an event concerns plain data: a key without a lease that cannot be a lock.
 
-        No verdict needs such keys, except for the first new one in each directory. Go's Mutex waits
-        for all older keys under its name, so that key can block a queue.
+        No verdict needs such keys. The exception is the first new one in each directory, which can
+        block a queue, because Go's Mutex waits for all older keys under its name.
         """
         if isinstance(event, KeyPut):
             key = event.key

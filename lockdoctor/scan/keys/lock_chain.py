@@ -20,7 +20,7 @@ async def follow_lock_chain(
     cluster: Cluster, queues: Iterable[QueueId], registry: RecipeRegistry
 ) -> frozenset[QueueId]:
     """
-    Return the queues, plus every queue that their holders also have a key in, transitively.
+    Return the given queues, plus all queues in which their holders have a key, transitively.
 
     A holder that waits for another lock may be part of a deadlock, so that lock is scanned too.
     Only queues with waiters are followed, and the search stops at about MAX_LOCKS queues.
@@ -52,7 +52,7 @@ async def _read_queue(cluster: Cluster, queue: QueueId, registry: RecipeRegistry
 async def _read_lease_queues(
     cluster: Cluster, lease_id: LeaseId, registry: RecipeRegistry
 ) -> set[QueueId]:
-    """Read which queues a lease has keys in."""
+    """Return the queues in which a lease has keys."""
     queues: set[QueueId] = set()
     async for sample in cluster.read_leases([lease_id], with_keys=True):
         if isinstance(sample, LeaseSample):

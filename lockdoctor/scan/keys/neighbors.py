@@ -20,7 +20,7 @@ async def read_neighbors(
     cluster: Cluster, keys: Iterable[LockKey], registry: RecipeRegistry
 ) -> frozenset[Neighbor]:
     """
-    Return the sibling keys that exist and reveal what kind of key one of `keys` is.
+    Return the existing sibling keys that help to identify the recipe of any of `keys`.
 
     Some recipes recognize a key only by the keys next to it, which a scan of that one key would
     miss. This sends one request per possible sibling. Keys that the user may not read are skipped.
@@ -87,8 +87,8 @@ async def read_later_keys(
             later.update(lock.name for lock in locks if lock.seniority is Seniority.LATER)
             # Once its siblings are visible, a key may turn out to be a waiter in a mutex's queue.
             later.update(key.key for lock in locks for key in lock.waiters)
-            # If the config declares only one host's prefix as locks, the other hosts' keys are of
-            # unknown kind. An older one among them may still be the real holder.
+            # The config may declare only one host's prefix as locks, so that the other hosts' keys
+            # are of unknown kind. One of those keys may be older, and may be the real holder.
             by_prefix = (lock for lock in locks if policy.specific_kind_of(lock.name) is None)
             later |= find_keys_behind(locks, by_prefix)
     return frozenset(later)

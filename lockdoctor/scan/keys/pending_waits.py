@@ -14,7 +14,7 @@ from lockdoctor.scan.keys.prefix_reader import PrefixReader
 
 class PendingWaits:
     """
-    The waits in the first read that could turn out to be a deadlock, or to block another lock.
+    The waits in the first read that may turn out to be a deadlock, or may block another lock.
 
     Between healthy replicas such waits end almost immediately, so they do not prolong the scan.
     """

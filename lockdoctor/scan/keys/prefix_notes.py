@@ -12,7 +12,7 @@ from lockdoctor.errors import AccessDeniedError
 
 MAX_KEYS_TO_COMPLETE = 10_000
 """
-The maximum number of keys under a suggested prefix for its oldest key to be looked up.
+The oldest key under a suggested prefix is looked up only if there are at most this many keys.
 
 etcd has to load all keys under a prefix to find the oldest.
 """
@@ -48,9 +48,9 @@ async def _try_suggestion(prefix: bytes, similar: bytes, cluster: Cluster) -> Si
         return note
     revision = (await cluster.read_revision(similar)).revision
     oldest = await cluster.oldest_keys(similar, revision)
-    # Suppose the user gave /locks/, which was empty, and `similar` is /locks. Its count also
-    # includes any lock under /locks/ that was acquired in the meantime. So counts cannot prove a
-    # typo. Only finding a key outside /locks/ can.
+    # Suppose the user gave /locks/, which was empty, and `similar` is /locks. The count for /locks
+    # also includes any lock that was acquired under /locks/ in the meantime. So a count cannot
+    # prove a typo. Only a key outside /locks/ can.
     if oldest is None or not oldest.keys:
         return None if includes_prefix else note
     key = oldest.keys[0].key

@@ -156,7 +156,7 @@ class PrefixReader:
 
     @property
     def single_use_leases(self) -> set[LeaseId]:
-        """The leases of clients that grant a new lease per attempt, from a sample of the keys."""
+        """The leases of clients that grant a new lease per attempt, judging by some of the keys."""
         written = (
             event.key for event in self.events[:MAX_EXAMPLE_KEYS] if isinstance(event, KeyPut)
         )
@@ -243,8 +243,10 @@ class PrefixReader:
         """
         Return whether the scan should wait to see one hold from start to end.
 
-        That is the case if keys were deleted and locks with new names were acquired, but none of
-        the keys created during the run has been deleted yet.
+        That is the case if all of these hold:
+        - Keys were deleted during the run.
+        - Locks with new names were acquired during the run.
+        - None of the keys that were created during the run has been deleted yet.
         """
         events = self.events
         deleted = {event.key for event in events if isinstance(event, KeyDeleted)}
@@ -260,10 +262,10 @@ class PrefixReader:
 
     def awaits_next_hold(self, key: LockKey) -> bool:
         """
-        Return whether the scan has yet to see a deleted key's next hold end.
+        Return whether the scan is still waiting for the end of a deleted key's next hold.
 
-        This is True until the watch reports the first deletion, and again while the key is
-        recreated but not yet deleted a second time.
+        This is True until the watch reports the first deletion. It is True again from when the key
+        is recreated until it is deleted a second time.
         """
         deleted = [event.key for event in self.events if isinstance(event, KeyDeleted)].count(
             key.key

@@ -53,8 +53,8 @@ class LeaseChooser:
         self._clock = clock
         self._stop = stop
         self._next_holders = NextHolders()
-        # One sample of a keyless lease is usually enough. If the caller needs a verdict on
-        # individual ones, make the sampler wait for a renewal of each.
+        # One sample of a keyless lease is usually enough. If the caller needs a verdict on each
+        # keyless lease, make the sampler wait until each is renewed.
         sampler.decides_sessions |= request.decides_all_sessions or bool(request.leases)
 
     def choose(self, needs_renewals: Callable[[Lock], bool]) -> None:
@@ -74,8 +74,9 @@ class LeaseChooser:
     ) -> None:
         """Track the leases of the first read's locks, then catch up with the watch."""
         self.track(self.scanned_locks(), needs_renewals, wait=wait)
-        # A watch that was handed over may already have seen some of those keys deleted. Without
-        # this, their leases would stay tracked as locks, and would not be counted as keyless.
+        # A watch that was handed over may already have seen some of these keys deleted. Report
+        # those deletions now, or the leases would stay tracked as locks and would not be counted as
+        # keyless.
         for reader in self._readers:
             for lease_id in reader.find_leases_missing_from_watch():
                 self.on_key_deleted(lease_id)
@@ -165,10 +166,12 @@ class LeaseChooser:
         """
         Handle the deletion of a lease's last key under a prefix, as reported by the watch.
 
-        The lease may now be a leaked session, so it is still sampled if the run looks for those and
-        etcd lets it list leases. If the lease may have expired, the deletion does not show that the
-        lock is healthy. The scan then also waits for the next holder's renewals (`wait=True`), and
-        shows that holder's TTL history in place of the old one's.
+        The lease may now be a leaked session. It is still sampled if the run looks for leaked
+        sessions and etcd lets it list leases.
+
+        If the lease may have expired, the deletion does not show that the lock is healthy. The scan
+        then also waits for the next holder's renewals (`wait=True`), and shows that holder's TTL
+        history in place of the old holder's.
         """
         if self._follows_sessions:
             self._sampler.track_session(lease_id, just_lost_key=True)
@@ -188,7 +191,7 @@ class LeaseChooser:
                 self._sampler.replace_charted(lease_id, holder.lease_id)
 
     def sample_moving_queues(self, now: float) -> None:
-        """Sample the leases of contended locks, so that a release can be told from an expiry."""
+        """Sample the leases of contended locks, to distinguish a release from an expiry later."""
         for key in find_keys_near_deadline(self._readers, self._sampler.samples, now):
             self._sampler.sample_once(key)
 

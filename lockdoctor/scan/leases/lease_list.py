@@ -12,7 +12,9 @@ from lockdoctor.core.model.prior_runs import KeylessCount
 
 MAX_LISTED_PER_S = 10_000
 """
-Limits how often the list is reread: 30,000 leases every 3s, and never more than once a second.
+The maximum number of listed leases to read per second.
+
+A list of 30,000 leases is reread every 3s. No list is reread more than once a second.
 """
 
 QUIET_SLOWDOWN = 5
@@ -35,15 +37,16 @@ class LeaseLists:
         """The leases granted during the run that are still in the latest list."""
         self.still_listed: dict[LeaseId, float] = {}
         """
-        The leases that TimeToLive cannot find but a list still contains, with the time of that
-        list.
+        The leases that are still listed but unknown to TimeToLive, each with the time of the list.
         """
         self.first_missing_at: dict[LeaseId, float] = {}
         """When TimeToLive first failed to find each lease."""
         self.is_awaited = False
         """
-        Whether the run waits for the next list. It shows whether a missing lease is still listed,
-        and whether keyless leases keep appearing.
+        Whether the run waits for the next list.
+
+        That list shows whether a missing lease is still listed, and whether keyless leases keep
+        appearing.
         """
         self.denied: str | None = None
         """Why the leases could not be listed."""
@@ -106,8 +109,8 @@ class LeaseLists:
     def note_gone(self, lease_id: LeaseId, at: float) -> float:
         """Record that TimeToLive did not find a lease, and return when that first happened."""
         # If every list so far contained this lease, wait for the next list to see whether it is
-        # still there. Other leases do not extend the wait, or a cluster where leases expire all the
-        # time would always need one more list.
+        # still there. Do not wait for any other lease. On a cluster where leases expire all the
+        # time, the run would always need one more list.
         self.is_awaited |= lease_id in self.at_start and lease_id not in self._unlisted
         return self.first_missing_at.setdefault(lease_id, at)
 
@@ -120,7 +123,8 @@ class LeaseLists:
             TimeToLive first failed to find it.
         """
         self.is_awaited = False  # this is the list that the run was waiting for
-        # A list requested before the lease went missing may rightly contain it.
+        # Ignore a lease that went missing after this list was requested, since the list may rightly
+        # contain it.
         missing = {lease for lease, at in self.first_missing_at.items() if at < listed.asked_at}
         missing_but_listed = missing & listed.lease_ids
         new = missing_but_listed - self.still_listed.keys()

@@ -58,9 +58,11 @@ class LeaseSampler:
     """
     Schedules and collects lease samples, and tracks which leases the scan is still waiting for.
 
-    A lease is tracked either for its lock, whose keys were read, or as a session, which matters
-    only while it has no keys. The scan waits for the *awaited* leases. Leases that appear later are
-    sampled too but not awaited, or a busy cluster would make every scan use its whole window.
+    A lease is tracked in one of two roles: as the lease of a scanned lock, or as a session. A
+    session matters only while it has no keys.
+
+    The scan waits for the *awaited* leases. Leases that appear later are sampled too, but are not
+    awaited. Otherwise every scan of a busy cluster would use its whole window.
 
     Callers choose what to track (lease_chooser.py) and which sessions to await (session_waits.py).
     """
@@ -225,8 +227,8 @@ class LeaseSampler:
         Leave every lease undecided until this run has seen it renewed.
 
         Earlier runs prove that a lease was kept alive, but not that it still is: its process may
-        have been restarted a second ago. However, if they saw a renewal, this run needs only one
-        more.
+        have been restarted a second ago. However, if an earlier run saw a renewal, this run needs
+        only one more.
 
         Args:
             probes: The raft terms that the earlier runs saw.
@@ -331,13 +333,13 @@ class LeaseSampler:
         self.decides_sessions = True
         for lease_id in sessions:
             if lease_id in self._queue:  # unscheduled ones are decided, or out of time
-                # A session marked as leaving (its key was just deleted) would be awaited for only
-                # one more sample.
+                # Clear the "leaving" mark, which means that the session's key was just deleted.
+                # With the mark, the session would be awaited for only one more sample.
                 self._tracked[lease_id].is_leaving = False
                 self._queue.awaited.add(lease_id)
 
     def resample_unconfirmed(self, leadership: Leadership) -> None:
-        """Schedule more samples of leases whose TTL resets may have been a leader change."""
+        """Schedule more samples of leases whose TTL resets may be due to a leader change."""
         # TTL increases up to this time are known to be renewals. Only later ones are in doubt.
         confirmed_until = leadership.confirmed_until
         for lease_id, lease in self._tracked.items():
@@ -541,13 +543,14 @@ class LeaseSampler:
         self._append_sample(sample)
         lease.add(sample)
         # One sample usually ends the wait for a session. There are two exceptions:
-        # `decides_sessions` asks for a renewal (unless the session's key was just deleted), or the
-        # sample shows an expired lease that etcd has not revoked, which a second sample must
-        # confirm.
+        # - `decides_sessions` asks for a renewal, and the session's key was not just deleted.
+        # - The sample shows an expired lease that etcd has not revoked. A second sample must
+        #   confirm that.
         awaits_renewal = self.decides_sessions and not lease.is_leaving
         if lease.role is LeaseRole.SESSION and not (awaits_renewal or is_expired_unrevoked(sample)):
             self._queue.awaited.discard(lease_id)
-            lease.is_leaving = False  # this was the one sample that it was awaited for
+            # The one extra sample that the scan was waiting for has arrived.
+            lease.is_leaving = False
         self._schedule_next(lease_id, lease)
 
     def _schedule_next(self, lease_id: LeaseId, lease: TrackedLease) -> None:
@@ -599,13 +602,14 @@ class LeaseSampler:
         one sample.
         """
         first_gone_at = self.lists.note_gone(lease_id, samples[-1].answered_at)
-        # Nothing to confirm if its key is gone too, or if two samples far enough apart agree.
+        # There is nothing to confirm if the key is gone too, or if two samples that are far enough
+        # apart both found the lease missing.
         if self.has_lost_keys(lease_id) or gone_since(samples) is not None:
             return None
         return first_gone_at + CONFIRM_AFTER_S + ROUND_TRIP_S
 
     def _idle_limit_at(self, samples: Sequence[Sample]) -> float | None:
-        """Return when a session will exceed max_idle_session; None if it has, or is gone."""
+        """Return when a session will exceed max_idle_session; None if it already has or is gone."""
         if self._max_idle_s is None or isinstance(samples[-1], LeaseNotFound):
             return None
         at = samples[0].answered_at + self._max_idle_s + BATCH_WINDOW_S

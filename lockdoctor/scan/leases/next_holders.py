@@ -19,7 +19,7 @@ MAX_LOCKS = 100
 """The maximum number of locks whose next holders one run samples."""
 
 EXPIRY_SLACK_S = 1.0
-"""How long before its deadline a lease may appear to expire."""
+"""A lease that ends up to this long before its deadline may still have expired."""
 
 MAX_MOVING_KEYS = 100
 """The maximum number of keys to sample per round (about 1s) for locks that may change hands."""
@@ -33,7 +33,7 @@ def find_keys_near_deadline(
     prefixes: Sequence[PrefixReader], samples: Mapping[LeaseId, Sequence[Sample]], now: float
 ) -> Iterator[LockKey]:
     """
-    Return the keys to sample now, so that a later deletion can be told apart from an expiry.
+    Return the keys to sample now, so that a later release can be distinguished from an expiry.
 
     `Session.Close` deletes a key and its lease together, just as an expiry does. Only a recent
     sample shows that the lease still had time left. So for locks with waiters or a new holder, this
@@ -77,8 +77,10 @@ class NextHolders:
         """
         Yield the lock of a lease that just lost its key, if the next holder should be sampled.
 
-        That is the case if the lease may have expired, the lock now has a holder with a lease, and
-        the limits on locks and successors are not used up.
+        That is the case if all of these hold:
+        - The lease may have expired.
+        - The lock now has a holder with a lease.
+        - Neither MAX_LOCKS nor MAX_HOLDERS has been reached.
         """
         if not _may_have_expired(samples, now):
             return

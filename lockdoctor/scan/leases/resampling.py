@@ -29,7 +29,7 @@ class Resampling(Struct, frozen=True):
 
     def next_sample_at(self, last: LeaseSample, tracked_count: int) -> float:
         """
-        Return the latest time for a sample to detect a stopped client before its lease expires.
+        Return the latest sample time that still detects a stopped client before its lease expires.
 
         Args:
             tracked_count: The number of tracked leases. With many, the rate limit takes precedence.

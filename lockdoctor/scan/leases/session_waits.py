@@ -16,7 +16,7 @@ from lockdoctor.scan.request import ScanRequest
 
 class PossibleSessions:
     """
-    The existing keyless leases, except those that a client seems to leave to expire on purpose.
+    The existing keyless leases, except those that a client seems to let expire on purpose.
 
     python-etcd3, for example, leaves one lease behind for every attempt to acquire a lock.
     """
@@ -34,8 +34,9 @@ class PossibleSessions:
 
     def __iter__(self) -> Iterator[LeaseId]:
         sampler = self._sampler
-        # The scan iterates over this several times a second, but the leases rarely change between
-        # two lists. So recompute the leftovers only if their number has changed.
+        # The scan iterates over this object several times a second, but the keyless leases rarely
+        # change between two lease lists. So recompute the leftovers only if the number of keyless
+        # leases has changed.
         if len(sampler.keyless) != self._keyless_count and not self._needs_all:
             self._keyless_count = len(sampler.keyless)
             single_use = (lease for reader in self._readers for lease in reader.single_use_leases)
@@ -53,7 +54,7 @@ def expect_growth(sampler: LeaseSampler, sessions: PossibleSessions) -> str | No
 
 def expect_more_sessions(sampler: LeaseSampler, used: Iterable[LeaseId]) -> str | None:
     """
-    Return a reason to wait if a new session stays open, but too few are decided to show a leak.
+    Return a reason to wait if a new session is still open, but too few are decided for a leak.
 
     Args:
         used: The leases that had a key under the scanned prefixes. Only these count, so that
@@ -86,8 +87,9 @@ def await_new_sessions(
     """
     Await just enough sessions to prove a leak, and return whether the run has to wait.
 
-    A few sessions that stay alive after a failed lock attempt are enough proof. Otherwise, wait for
-    every session created so far, because the first few alone would look like a service starting up.
+    A few sessions that stay alive after a failed lock attempt are enough proof. If there are not
+    enough of those, wait for every session that was created so far. The first few alone would look
+    like a service starting up.
 
     Args:
         gave_up: The leases of waiters that gave up during the run.

@@ -37,7 +37,9 @@ class TrackedLease(Struct, gc=False):
     needed_renewals: int
     """How many proven renewals are needed to decide the lease; 0 if a single sample is enough."""
     counts_from: float = -math.inf
-    """Renewals before this time are ignored, for example those from while a holder was waiting."""
+    """
+    Renewals before this time are ignored, such as those sent while the holder was still waiting.
+    """
     is_leaving: bool = False
     """Whether its key was just deleted. One more sample shows whether the lease ended too."""
     _builder: TraceBuilder | None = None

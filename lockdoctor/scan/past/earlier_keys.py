@@ -32,7 +32,11 @@ MAX_READS = 36
 
 MAX_KEYS = 100
 MAX_VALUE_BYTES = 8 << 10
-"""Directories over MAX_KEYS or MAX_VALUE_BYTES are skipped, as the gRPC proxy caches each read."""
+"""
+A directory is skipped if it exceeds MAX_KEYS or MAX_VALUE_BYTES.
+
+The limits exist because etcd's gRPC proxy caches every read.
+"""
 
 
 class _Budget(NamedTuple):
@@ -44,7 +48,7 @@ class _Budget(NamedTuple):
 
 _REPORT_BUDGET = _Budget(max_locks=4, max_s=1.0)
 """
-The budget for a report, which suggests commands for at most this many locks.
+The search budget for a report. A report suggests commands for at most `max_locks` locks.
 
 It can be small, because each suggested `revoke` searches again and shows a plan before it writes.
 """

@@ -83,7 +83,7 @@ def plan_search(
     Choose the holders whose queues to search, in groups that each get their own read budget.
 
     Holds that are known to have blocked other clients form a separate group. Their severity depends
-    on this search, and it would flap if other locks could use up the reads.
+    on this search, so it would flap if other locks could use up their reads.
 
     Args:
         cached: The holders that were already chosen among the locks with a cached verdict.

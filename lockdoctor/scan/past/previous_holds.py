@@ -32,7 +32,7 @@ MAX_SEARCH_S = 1.0
 
 MAX_EXTRA_READ_S = 0.02
 """
-How much slower than a trivial read it may be to read a lock's queue at an old revision.
+How much longer than a trivial read it may take to read a lock's queue at an old revision.
 
 Each such read makes etcd walk every key that the lock has had since the last compaction, which
 delays other clients' requests.
@@ -89,7 +89,8 @@ class PreviousHoldsReader:
             previous_holds = search.result(revision_times)
             if previous_holds is not None:
                 evidence[lock.id] = previous_holds
-            # No result: the earlier revisions were compacted, unless this is the first hold.
+            # Without a result, the earlier revisions must have been compacted. The exception is a
+            # hold that began with the cluster's first write.
             elif search.held_since_revision > FIRST_WRITE_REVISION:
                 evidence[lock.id] = PastUnread(UnreadReason.COMPACTED)
         return evidence
@@ -100,8 +101,8 @@ class PreviousHoldsReader:
         """
         Return the previous leader's key for each election whose keys identify the leader.
 
-        That is the case only for known software, such as Patroni. If a read fails, return what was
-        found until then.
+        Only the keys of known software, such as Patroni, identify the leader. If a read fails,
+        return what was found until then.
         """
         elections = (
             (lock, lock.holder)

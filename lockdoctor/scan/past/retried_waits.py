@@ -1,5 +1,5 @@
 """
-Confirm that sessions that an earlier run saw in a wait cycle are still waiting for each other.
+Check that the sessions in an earlier run's wait cycle are still waiting for each other.
 
 These clients call Lock with a timeout and retry. A single read is not enough: it may fall between
 two attempts, or catch the key of a TryLock. A single attempt is not enough either, because a
@@ -32,7 +32,7 @@ MIN_CONFIRM_S = 3.0
 """
 The minimum time to poll for a lock attempt.
 
-Together with the reads that then confirm the attempt, it must be short enough for a `check`.
+A `check` must have time both for this polling and for the reads that then confirm the attempt.
 """
 
 MIN_QUEUED_READS, COUNTED_READS = 4, 6
@@ -88,9 +88,9 @@ async def confirm_retried_waits(
         if not pending or clock.now() >= began_at + max(MIN_CONFIRM_S, pause_s) + extra_s:
             break
         await clock.sleep(MIN_WAIT_S)
-    # `check` has no time to sit out a long pause between attempts, so a reported deadlock would
-    # flap. To prevent that, keep it open if old revisions show any attempt since the previous
-    # check.
+    # `check` has no time to wait out a long pause between attempts, so a reported deadlock would
+    # flap. To prevent that, keep the deadlock open if old revisions show any attempt since the
+    # previous check.
     dated = [at.revision for at in prior_runs.latest_revision_times if at.answered_at <= seen_by]
     if dated and window_left_s <= 0 and (reported := [wait for wait in pending if wanted[wait]]):
         revisions = range(max(dated), readers[0].first.revision)

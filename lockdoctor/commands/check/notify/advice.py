@@ -30,9 +30,10 @@ from lockdoctor.output.messages.suggested_commands import show_command
 
 MIN_RECURRENCES = 3
 """
-Once a lock family has been reported this many times, its messages start with the `init` step.
+After this many reports of a lock family, its messages suggest `init` as the first step.
 
-Such locks are often healthy long jobs, and `init` stops the warnings by setting a limit.
+Locks that are reported repeatedly are often healthy long jobs, and `init` stops the warnings by
+setting a limit.
 """
 
 

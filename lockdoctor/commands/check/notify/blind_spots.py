@@ -1,8 +1,8 @@
 """
 Build the notes that say what a check cannot see.
 
-Users take a silent cron job to mean that all is well, so they need to know about any gap. A gap is
-not a failure, and does not change the exit status.
+Users take a silent cron job to mean that all is well, so they need to know about anything that it
+misses. Such a gap is not a failure, and does not change the exit status.
 
 Each note is sent only once, because a gap can come and go. For example, etcd may deny the list of
 leases whenever another team's nightly job has a leased key.

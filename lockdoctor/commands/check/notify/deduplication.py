@@ -39,14 +39,15 @@ if TYPE_CHECKING:
     from lockdoctor.history.postgres_store import PostgresHistory
 
 MAX_CLAIM_S = HOUR_S
-"""Ignore a claim that expires more than this far in the future: its clock was wrong."""
+"""A claim that expires further ahead than this was made with a wrong clock, and is ignored."""
 
 MAX_OVERLAP_S = 2 * MINUTE_S
 """
 How far apart two checks can be and still count as overlapping.
 
-If a check has a lower etcd revision than the recorded one within this time, it is just the slower
-of two overlapping runs. After this time, a lower revision means that etcd was restored.
+A check may see a lower etcd revision than the one in the alert record. Within this time, that check
+is just the slower of two overlapping runs. After this time, a lower revision means that etcd was
+restored.
 """
 
 _EMPTY = AlertRecord()
@@ -64,7 +65,9 @@ class RecordStore(contextlib.ExitStack):
         super().__init__()
         self._fallback_path = job.fallback
         self._error: HistoryError | None = None
-        """The error that made the history unusable. It is not retried: that can take seconds."""
+        """
+        The error that made the history unusable. Later calls do not retry, which can take seconds.
+        """
         self._history: SqliteHistory | PostgresHistory | None = None
         self._fallback: SqliteHistory | PostgresHistory | None = None
         self._moved: dict[str, str] = {}
@@ -96,9 +99,10 @@ class RecordStore(contextlib.ExitStack):
         """
         Let a job keep its alert record after the endpoints in its config file were edited.
 
-        A record is stored under a key, its scope, that depends on the endpoints. That cannot
-        change, because older releases may share the history. So a second record, the pointer, is
-        stored under a scope that does not depend on the endpoints, and names the record in use.
+        A record's key (its scope) depends on the endpoints, so editing them changes the key. The
+        key's format has to stay as it is, because older releases may share the history. The job
+        therefore stores a second record, the pointer, under a key that does not depend on the
+        endpoints. The pointer names the alert record that is in use.
 
         Args:
             may_create: Whether to store the pointer if there is none yet.
@@ -166,8 +170,8 @@ def _merge(saved: AlertRecord, unsaved: AlertRecord) -> AlertRecord:
     """
     Merge the record from the fallback file into the record from the history.
 
-    Taking the union cannot bring back a resolved finding, because a check that cannot use its
-    history never resolves one.
+    The result is the union of the two. That cannot bring back a resolved finding, because a check
+    never resolves a finding while it cannot use its history.
     """
     if unsaved == _EMPTY:
         return saved
@@ -195,7 +199,7 @@ class Topic(Struct, frozen=True, kw_only=True):
     old_scope: str
     """The key under which lockdoctor 0.5.0 stored the same record; empty if there is none."""
     pointer_scope: str = ""
-    """The key that leads to the record after the endpoints are edited; see `follow_edit`."""
+    """The key of the pointer that finds the record after an endpoint edit; see `follow_edit`."""
     seen: Observation
     is_superseded: bool = False
     """
@@ -269,8 +273,9 @@ class Claim:
         seen = topic.seen
         self._seen = replace(seen, notifications=[*seen.notifications, *store.take_notes()])
         if topic.pointer_scope:
-            # In Kubernetes, each check can run in a new pod with a new hostname, and so would store
-            # a new pointer. With a shared history, store one only if there is a finding.
+            # In Kubernetes, each check can run in a new pod with a new hostname. With a shared
+            # history, every such check would store a new pointer, so store one only if there is a
+            # finding.
             has_finding = any(one.severity is not Health.OK for one in seen.notifications)
             may_create = has_finding or not job.host
             store.follow_edit(topic.scope, topic.pointer_scope, may_create=may_create)

@@ -40,7 +40,7 @@ _APPRISE_TYPES = {
 _RENDER_TEXT_AS_MARKDOWN = frozenset(
     {"NotifyDiscord", "NotifyGuilded", "NotifyMattermost", "NotifyRyver", "NotifyZulip"}
 )
-"""apprise's plugins that send plain text unescaped to a service that renders it as Markdown."""
+"""The apprise plugins that do not escape plain text, although their service renders Markdown."""
 
 
 def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[Alert]]]:

@@ -53,7 +53,7 @@ from lockdoctor.output.messages.run_notes import name_unleased
 from lockdoctor.output.messages.undetermined import describe_unclassified
 
 MAX_SKIPPED = 3
-"""How many refused locks, and how many skipped locks, the note about a --treat action lists."""
+"""The maximum number of refused locks in a --treat note. Skipped locks have the same limit."""
 
 MIN_REPORTED_HOLDS = 3
 OUTLIER_FACTOR = 2
@@ -78,7 +78,9 @@ class Audience(Struct, frozen=True, kw_only=True):
     wants_events: bool = False
     """Whether to include cluster changes that are not findings, such as a new leader."""
     wants_repeats: bool = False
-    """Whether every check must resend open alerts, or Alertmanager would resolve them."""
+    """
+    Whether every check must resend open alerts. Alertmanager resolves any that are not resent.
+    """
 
 
 def collect_notifications(check: AnyCheckResult, audience: Audience) -> list[Notification]:
@@ -175,8 +177,8 @@ def notify_of_finding(finding: Finding, report: Report, audience: Audience) -> N
 def _is_outlier(lock: LockReport | None, hold: Hold | None) -> bool:
     if lock is None or lock.record is None or hold is None:
         return False
-    # Exclude the current hold. It can already be in the record: a quarantine is recorded as the end
-    # of a hold, but `revoke --undo` lets the same hold continue.
+    # Compare only with other holds. The current hold can already be in the record, because a
+    # quarantine is recorded as the end of a hold, and `revoke --undo` then lets that hold continue.
     lengths_s = [past.at_least_s for past in lock.record.reported if past.hold != hold]
     return len(lengths_s) >= MIN_REPORTED_HOLDS and lock.held_s >= OUTLIER_FACTOR * max(lengths_s)
 
@@ -191,11 +193,13 @@ def find_source_lock(verdict: Verdict) -> bytes | None:
 
 def _identify(kind: VerdictKind, finding: Finding, report: Report) -> tuple[str, bytes | None]:
     """
-    Return a finding's stable ID, and the lock name that later checks use to see if it has ended.
+    Return a finding's stable ID, and a lock name for later checks to look up.
 
-    A finding on a group of locks uses the group's pattern or directory, such as /orders/*, which
-    stays the same while the keys change. The name must be under a scanned prefix, so that only a
-    check of that prefix can resolve the finding. A finding on keyless leases has no name.
+    Later checks use the name to see whether the finding has ended. It must be under a scanned
+    prefix, so that only a check of that prefix can resolve the finding.
+
+    For a group of locks, the name is the group's pattern or directory, such as /orders/*, which
+    stays the same while the keys change. A finding on keyless leases has no name.
     """
     if finding.lock is not None:
         return subject_of(kind, finding.lock.lock.name), finding.lock.lock.name
@@ -276,7 +280,8 @@ def _list_empty_elections(check: CheckResult) -> Iterator[Notification]:
         if isinstance(change, LeaderEnded) and change.next is None
         if report.started_at - change.by_at >= MAX_HANDOVER_S
     ]
-    # An election with live candidates has a report, and its own finding.
+    # Skip the elections that are in the report. They have live candidates, and get a finding
+    # instead of a note.
     reported = {lock.name for lock in expand_locks(report.lock_groups)} if ends else set()
     for end in ends:
         name = end.before.lock_name
@@ -290,7 +295,8 @@ def _list_empty_elections(check: CheckResult) -> Iterator[Notification]:
         # Use the same ID as `_list_events`, so that a destination is not notified twice.
         if end.before.instance:
             yield make_note(text, digest(b"change", end.identity))
-        # Send one note per family: a service with an election for each job ends them all day.
+        # Send only one note per family. If a service runs one election per job, its elections end
+        # all day long.
         elif kind is Kind.ELECTION:
             yield make_note(text, digest(b"empty", family_pattern(name)))
 

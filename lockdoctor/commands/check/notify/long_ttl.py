@@ -1,8 +1,8 @@
 """
 Reword long-TTL findings for mail and chat.
 
-The long-TTL verdict appears and disappears with every hold, although the TTL is a fixed setting of
-the client. If it were mailed like other findings, a healthy lock would alternate between new and
+A TTL is a fixed setting of the client, but the long-TTL verdict appears and disappears with every
+hold. If the verdict were mailed like other findings, a healthy lock would alternate between new and
 RESOLVED all day. So the TTL itself is reported once, as a note. A hold gets its own alert only if
 it lasts a long time without a keepalive.
 """
@@ -65,9 +65,11 @@ def _is_unexplained(lock: LockReport) -> bool:
 
 
 def _note_setting(name: bytes, long_ttl: LongTtl) -> Notification:
-    # Send one note per directory and TTL, because per-tenant locks such as report-acme and
-    # report-globex are not recognized as a family. Some clients compute a new TTL for each hold, so
-    # compare only its order of magnitude.
+    # Send one note per directory and TTL. One note per family would be too many, because per-tenant
+    # locks such as report-acme and report-globex are not recognized as a family.
+    #
+    # Compare only the TTL's order of magnitude, because some clients compute a new TTL for each
+    # hold.
     directory, magnitude = directory_of(family_pattern(name)), long_ttl.granted_s.bit_length()
     return make_note(
         f"{brief_name(name)} has a long TTL.\n{long_ttl.sentence()}\n"

@@ -145,8 +145,8 @@ def _fit(
 
 
 def _describe_omitted(alerts: Sequence[Alert]) -> Iterator[str]:
-    # Count reminders separately. They include incidents that are not due yet, so the next check may
-    # not send anything about them.
+    # Count reminders separately from changes. Some of the reminders are not due yet, so the next
+    # check may not send them.
     reminders = sum(alert.event is Event.STILL_OPEN for alert in alerts)
     if changes := len(alerts) - reminders:
         yield f"\n{count(changes, 'more change')} will follow with the next check."

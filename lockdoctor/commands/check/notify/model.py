@@ -58,9 +58,10 @@ def incident_of(kind: VerdictKind, lock_name: bytes) -> str:
     Return the ID of the incident that a finding on a lock belongs to. It is unique within a job.
 
     The locks of a family, such as /orders/17 and /orders/18, share an incident: the same code
-    acquires them, so one bug leaks them one after another. Other kinds of finding get their own
-    incident. Otherwise a long TTL, for example, would keep a leak's incident open after the leak
-    had ended.
+    acquires them, so one bug leaks them one after another.
+
+    Findings of a different kind, such as a long TTL, get their own incident. Otherwise the long TTL
+    would keep a leak's incident open after the leak had ended.
     """
     return digest(b"stuck" if is_stuck(kind) else kind.value.encode(), family_pattern(lock_name))
 
@@ -140,7 +141,7 @@ class Outcome(Struct, frozen=True, kw_only=True):
     """What happened to a finding that an earlier check reported and the current check does not."""
 
     event: Event
-    """ENDED or NO_LONGER_REPORTED; or STILL_OPEN if the problem remains without a verdict."""
+    """ENDED, NO_LONGER_REPORTED, or STILL_OPEN (the problem remains, but has no verdict now)."""
     reason: str = ""
     """
     Why the finding is missing although the problem may not have ended.
@@ -153,7 +154,7 @@ class Outcome(Struct, frozen=True, kw_only=True):
     """A sentence on the lock's current state, such as whether it has a new holder."""
     ending: Ending | None = None
     is_superseded: bool = False
-    """Another finding on the same lock has taken its place."""
+    """Whether another finding on the same lock has replaced this one."""
 
 
 class Change(Struct, frozen=True, kw_only=True):
@@ -168,7 +169,7 @@ class Change(Struct, frozen=True, kw_only=True):
     """
     What happened to the finding, if the current check no longer reports it.
 
-    For CAME_BACK, this says instead how the hold in the previous message ended.
+    For CAME_BACK, this instead describes the end of the hold that the previous message reported.
     """
 
     @property
@@ -192,7 +193,9 @@ class Alert(Struct, frozen=True, kw_only=True):
 
     event: Event
     changes: Sequence[Change]
-    """The incident's open findings, changed ones first; or, if it has ended, its ended findings."""
+    """
+    The incident's open findings, changed ones first. For a closed incident, its ended findings.
+    """
     incident: Incident | None = None
     """
     The incident's state to store once this alert is sent.

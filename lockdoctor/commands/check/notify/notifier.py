@@ -55,8 +55,8 @@ class Notifier(Struct, frozen=True, kw_only=True):
             KeyboardInterrupt: A signal arrived. The next check sends the rest.
         """
         deadline = max(self.deadline, time.monotonic() + MIN_SEND_TIME_S)
-        # Every destination starts as "timed out". Its thread overwrites that when it finishes, so
-        # only a thread that hangs keeps it.
+        # Every destination starts as "timed out", and its thread overwrites that value when it
+        # finishes. The value remains only if the thread hangs.
         failures: dict[str, str | None] = {target.id: "timed out" for target in self.destinations}
 
         def send_to(target: Destination) -> None:

@@ -54,10 +54,10 @@ MAX_MISSING_S = HOUR_S
 
 MAX_WITHOUT_WAITER_S = 7 * DAY_S
 """
-How long the finding on a mutex that an unrelated key blocks stays open without any waiter.
+How long a finding stays open if an unrelated key blocks a mutex, but no client is waiting.
 
-The next client to lock the mutex would be blocked again. But after this long, the application may
-have renamed the mutex.
+The finding stays open because the next client to lock the mutex would be blocked again. After this
+long without a waiter, the application may have renamed the mutex.
 """
 
 _ENDING_VERBS = {
@@ -87,7 +87,7 @@ class OutcomeFinder:
 
     @property
     def is_complete(self) -> bool:
-        """Whether a missing finding is really gone. A partial check or first run can miss one."""
+        """Whether this check would see every finding. A partial check or first run can miss one."""
         return not (self._check.is_partial or self._check.is_first_run)
 
     def is_other_cluster(self, tracked: TrackedFinding) -> bool:
@@ -121,9 +121,8 @@ class OutcomeFinder:
             return _follow_group(tracked, set(group), missing_s)
         if tracked.hold is None:
             return self._end_without_hold(tracked)
-        # If the hold is an unrelated key that blocks a mutex, there is a finding only while a
-        # client waits. The key still exists and will block the next client, so keep the finding
-        # open.
+        # An unrelated key that blocks a mutex is reported only while a client is waiting. If that
+        # key still exists, it will block the next client, so keep the finding open.
         _, queue_name = self._check.policy.recipes.match_key(self._remaining.by_hold[tracked.hold])
         if queue_name != tracked.lock_name:
             reason = "has had no caller for a week, but the key that blocked it still exists"
@@ -133,9 +132,9 @@ class OutcomeFinder:
 
     def _name_hidden_part(self, tracked: TrackedFinding) -> str | None:
         """
-        Name the data that this check needs to follow a finding but may not read, if any.
+        Name the data that etcd denies to this check, if a finding depends on that data.
 
-        That is the list of leases for a session leak, and etcd's alarms for an alarm.
+        A session leak depends on the list of leases, and an alarm on the list of etcd's alarms.
         """
         if tracked.subject == SESSIONS_SUBJECT and is_lease_list_denied(self._report):
             return "the list of leases"
@@ -154,8 +153,8 @@ class OutcomeFinder:
         """
         Return the IDs of what a current finding affects, to store as `TrackedFinding.members`.
 
-        These are a lock's waiters, a session leak's leases, or a pile-up's keys. Later checks keep
-        the finding open while these remain.
+        The members are a lock's waiters, a session leak's leases, or a pile-up's keys. Later checks
+        keep the finding open while its members remain.
         """
         if notification.finding is None:
             return frozenset()
@@ -251,8 +250,8 @@ class OutcomeFinder:
             waiters = len(report.lock.waiters)
             queue = f", and {count(waiters, 'waiter is', 'waiters are')} queued" if waiters else ""
             return f"A new holder has it now{queue}."
-        # A lock without waiters has no report of its own if its verdict is cached or shared with
-        # equivalent locks, so search the keys.
+        # A lock without waiters may have no report of its own, because its verdict can be cached or
+        # shared with equivalent locks. So look for the lock in the keys instead.
         queue_prefix = name + b"/"
         following = self._keys[bisect_left(self._keys, name) :][:1]
         following += self._keys[bisect_left(self._keys, queue_prefix) :][:1]
@@ -270,8 +269,9 @@ class OutcomeFinder:
         if accepted := self._accepted.get(tracked.subject) or self._find_group_acceptance(tracked):
             return not_reported(f"is accepted until {accepted.until} ({safe(accepted.reason)})")
         lock = self._locks.get(tracked.lock_name or b"")
-        # Do not attribute it to a setting if the earlier settings are unknown, as in a record from
-        # 0.5.0, or if the real cause is that the holder's lease is expiring.
+        # Do not attribute the change to a setting in two cases:
+        # - The earlier settings are unknown, as in a record from 0.5.0.
+        # - The finding is really gone because the holder's lease is expiring.
         if tracked.cluster_id is None or (lock and lock.verdict.kind is VerdictKind.EXPIRING):
             return None
         before, now = tracked.settings, self.list_settings(tracked.subject, tracked.lock_name)
@@ -287,7 +287,8 @@ class OutcomeFinder:
         """
         Find the [[accept]] for a session leak or a pile-up that this check has no verdict for.
 
-        Such a finding can still be open, and the report lists an acceptance only with a verdict.
+        The report lists an acceptance only together with a verdict, but such a finding can stay
+        open without one.
         """
         today = datetime.fromtimestamp(self._report.ended_at, timezone.utc).date()
         for acceptance in self._check.acceptances:
@@ -307,8 +308,9 @@ class OutcomeFinder:
         lock = self._locks.get(name)
 
         def is_successor(kind: VerdictKind) -> bool:
-            # Only a verdict of a stuck lock replaces a finding on a hold. A long-TTL verdict does
-            # not, because the TTL stays long even after the problem is over.
+            # A finding on a hold can be replaced only by a verdict that the lock is stuck. A
+            # long-TTL verdict does not qualify, because the TTL stays long even after the problem
+            # is over.
             return is_stuck(kind) if tracked.hold else incident_of(kind, name) == tracked.incident
 
         own = lock.verdicts if lock else ()
@@ -347,7 +349,7 @@ class OutcomeFinder:
 
     @cached_property
     def _covered_subjects(self) -> set[str]:
-        """The IDs of the notifications that this check could raise, except those on locks."""
+        """The IDs of the notifications that this check could raise, except lock findings."""
         subjects = set(self._metrics)
         if self._report.has_session_list:
             subjects.update(subject_of(kind, None) for kind in VerdictKind)
@@ -389,8 +391,8 @@ def _follow_group(tracked: TrackedFinding, alive: set[int], missing_s: float) ->
     """
     Return the outcome of a session leak or a pile-up, based on how many of its members remain.
 
-    Its verdict disappears as soon as it stops growing, even if all the leaked sessions or locks
-    still exist.
+    The verdict disappears as soon as the group stops growing, even if all the leaked sessions or
+    locks still exist.
     """
     reported = tracked.members
     left = len(alive if reported is None else alive & reported)

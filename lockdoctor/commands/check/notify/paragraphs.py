@@ -126,7 +126,7 @@ def _write_open(alert: Alert, message: Message) -> Paragraph:
 
 
 def _list_caveats(finding: Finding) -> list[str]:
-    """Return a finding's caveats, omitting that it was reported before: the headline says that."""
+    """Return a finding's caveats, except "reported before", which is already in the headline."""
     verdict, lock = underlying_leak(finding)
     facts = tuple(fact for fact in verdict.evidence if not isinstance(fact, ReportedBefore))
     return list(list_caveats(replace(verdict, evidence=facts), lock)) if lock else []
@@ -213,7 +213,8 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
             lines.append(f"Its warning may not have arrived: {as_sentence(notification.text)}")
         return Paragraph("RESOLVED", f"{name}{what}", lines, brief)
     lines = [f"{count(total, 'finding')} since {since} have ended."]
-    # List only the locks that an earlier message named. The others were only part of a count.
+    # List only the locks that an earlier message named. The others were only counted there, so the
+    # reader has never seen their names.
     for change in alert.changes[:MAX_NAMED_LOCKS]:
         is_named = incident and change.notification.lock_name in incident.named
         if is_named and (line := describe_outcome(change)):

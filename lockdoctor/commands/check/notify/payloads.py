@@ -146,8 +146,9 @@ def alerts_json(message: Message) -> list[Json]:
 def _list_alert_ends(change: Change, message: Message) -> Iterator[tuple[Health, float]]:
     """Yield the severity and the `endsAt` time of each Alertmanager alert to send for a change."""
     severity = change.notification.severity
-    # To resolve an alert, its end must be in the past on Alertmanager's clock, so allow for clock
-    # skew. If the end is in the future there, Alertmanager keeps the later end that it already has.
+    # To resolve an alert, its `endsAt` must be in the past on Alertmanager's clock, so allow for
+    # clock skew. If `endsAt` is still in the future there, Alertmanager keeps the later end time
+    # that it already has.
     resolved_at = message.at - MAX_CLOCK_SKEW_S
     # Alertmanager identifies an alert by its labels, and the severity is one of them. So a new
     # severity is a new alert, and the old one must be resolved.

@@ -1,10 +1,10 @@
 """
-Send a note when a leased key of unknown kind used to change holders, and now stays unchanged.
+Send a note when a leased key of unknown kind stops changing holders.
 
-For example, jobs/export had a new create revision in several checks, and has now had the same one
-for an hour. It may be a stuck lock, but a service's registration looks the same after a crash loop
-ends. A check does not watch the keys and cannot tell the two apart, so this is a note and not a
-finding.
+For example, jobs/export had a new create revision in several checks, but has now had the same one
+for an hour. That may be a stuck lock. It may also be the registration of a service that has come
+out of a crash loop. A check does not watch the keys and cannot tell the two apart, so it sends a
+note instead of reporting a finding.
 
 A cluster can have any number of short-lived keys, so only a limited number are tracked. `python -m
 tests.benchmarks.short_lived` measures the cost.
@@ -63,8 +63,8 @@ def follow_unknown_keys(
 def _advance(entry: FollowedKey, key: UnclassifiedKey, limit_s: float, at: float) -> FollowedKey:
     revision, handovers = key.lock.keys[0].create_revision, entry.handovers
     if revision != entry.create_revision:
-        # A long hold resets the count. Keys that usually last long, such as leader keys or
-        # deduplication markers, must not be reported.
+        # A long hold resets the count of handovers. This keeps keys that usually last long, such as
+        # leader keys or deduplication markers, from being reported.
         handovers = handovers + 1 if entry.held_s < limit_s / 2 else 0
     return replace(
         entry, create_revision=revision, handovers=handovers, held_s=key.age_s, seen_at=at
@@ -92,7 +92,7 @@ def _keep_likeliest(entries: Iterable[FollowedKey], at: float) -> list[FollowedK
     def weigh(entry: FollowedKey) -> tuple[float, float]:
         if entry.handovers:
             return at - entry.seen_at, -entry.handovers
-        # Count the key's age too, so that a key that never changes eventually loses its place.
+        # Include the key's age, so that a key that never changes is eventually dropped.
         return (at - entry.seen_at + entry.held_s) * entry.rank, 0
 
     return sorted(entries, key=weigh)[:MAX_EARLIER_KEYS]

@@ -66,21 +66,24 @@ from lockdoctor.core.model.verdict import VerdictKind
 
 MIN_PAUSE_S = 9 * MINUTE_S
 """
-The minimum time between messages about more locks of one incident.
+The minimum time between two messages that report more locks in the same incident.
 
 With a check every 5m, this allows a message from every second check, despite cron's jitter.
 """
 
 MAX_FURTHER_MESSAGES = 3
 """
-The limit on messages about more locks of one incident.
+How many follow-up messages may report more locks in the same incident.
 
-After that, another is sent only if the number of affected locks doubles, or a reminder is due.
+After that, another message is sent only if the number of affected locks doubles, or if a reminder
+is due.
 """
 
 QUIET_S = HOUR_S
 """
-An incident's message limits reset after this long without a finding as severe as the last alert.
+How long an incident must be quiet before its message limits are reset.
+
+It is quiet while none of its findings is as severe as its last alert.
 """
 
 MAX_NAMED_LOCKS = 5
@@ -155,8 +158,7 @@ def _has_passed(since_at: float, at: float, duration_s: float) -> bool:
     """
     Return whether `duration_s` has passed since `since_at`.
 
-    The difference counts in both directions, so that setting the clock back does not suppress
-    alerts.
+    Time that has gone backward counts too, so that setting the clock back does not suppress alerts.
     """
     return abs(at - since_at) >= duration_s
 
@@ -180,7 +182,8 @@ def _advance_findings(record: AlertRecord, seen: Observation) -> tuple[AlertReco
             event = outcome.event if tracked.told or outcome.event.is_end else Event.OPENED
             changes.append(build_missing_change(tracked, event, outcome))
         elif tracked.told and seen.audience.wants_repeats and seen.is_cluster_named:
-            # Otherwise Alertmanager would resolve the alert during an outage.
+            # This check cannot tell whether the finding has ended, as during an outage. Resend the
+            # alert anyway, or Alertmanager would resolve it.
             unknown = still_open("is not known to have ended")
             changes.append(build_missing_change(tracked, Event.STILL_OPEN, unknown))
     return replace(record, findings=tuple(findings)), changes
@@ -197,7 +200,8 @@ def _compare(
     if notified is None:
         event = Event.CAME_BACK if find_recurrence(notification.finding) else Event.OPENED
     # The lock has a new hold with the same problem. Webhooks and Alertmanager identify a finding by
-    # its lock and got no message that it had ended, so for them it is still the same finding.
+    # its lock, and were never notified that the previous hold ended. For them, this is still the
+    # same finding.
     elif (
         seen.audience.is_people
         and finder
@@ -235,8 +239,8 @@ def _follow_missing(
         outcome = finder.find_outcome(tracked, seen.at - since_at)
     else:
         return tracked, None
-    # Stop trying to deliver the finding's end, or the record of an unreachable destination would
-    # grow forever.
+    # Eventually give up on delivering the message that the finding has ended. Otherwise the alert
+    # record of an unreachable destination would grow forever.
     if seen.at - since_at >= MAX_UNSENT_S:
         tracked = replace(tracked, attempted_severity=0)
     remains = outcome is not None and not outcome.event.is_end
@@ -286,9 +290,9 @@ def _plan_by_incident(
     alerts: list[Alert] = []
     waiting: list[Alert] = []
     for planner in planners.values():
-        # A leaked lock and the session leak or pile-up that it causes may be found in different
-        # checks. If the lock was already reported, the later finding does not cause a message by
-        # itself, but is included in the next one.
+        # A leaked lock can cause a session leak or a pile-up that only a later check finds. If the
+        # lock was already reported, that later finding does not trigger a message. It is included
+        # in the next one instead.
         cause = planners.get(planner.findings[0].source)
         is_implied = cause is not None and cause.already_covers(planner)
         (waiting if is_implied else alerts).extend(planner.list_due_alerts())
@@ -303,7 +307,8 @@ def _plan_by_incident(
     ]
     reminders.sort(key=lambda pair: (pair[0], -pair[1].lead.severity.weight))
     not_due = [alert for _, alert in reminders]
-    # If any reminder is due, send all of them together. Otherwise each incident would send its own.
+    # If any reminder is due, send the reminders of all incidents together. Otherwise each incident
+    # would cause a separate message.
     if reminders and not reminders[0][0]:
         alerts, not_due = [*alerts, *not_due], []
     incidents = [planner.incident for planner in planners.values() if planner.incident]
@@ -351,15 +356,17 @@ class _IncidentPlanner:
 
     @property
     def is_open(self) -> bool:
-        """Whether an alert about the incident was sent, and no alert about its end."""
+        """Whether an alert was sent for the incident, and no alert for its end yet."""
         return self.incident is not None and self.incident.closed_at is None
 
     def already_covers(self, other: _IncidentPlanner) -> bool:
         """
         Return whether this incident's alert already covers `other`, an incident that it caused.
 
-        That is the case if this incident is open, `other` has had no alert yet, and `other` is no
-        more severe.
+        That is the case if all of these hold:
+        - This incident is open.
+        - No alert has been sent for `other` yet.
+        - `other` is no more severe than this incident.
         """
         if not (self.incident and self.is_open and other.present) or self._is_over or other.is_open:
             return False
@@ -381,7 +388,7 @@ class _IncidentPlanner:
         """
         Return whether to send an alert about a finding's end.
 
-        A lock family gets one RESOLVED, when the finding on its last lock ends.
+        A lock family gets only one RESOLVED, which is sent when its last open finding ends.
         """
         if not (self.is_open or self._may_be_known) or (end.outcome and end.outcome.is_superseded):
             return False
@@ -462,9 +469,9 @@ class _IncidentPlanner:
             )
         elif before and names[0] is not None and names[0] not in before.named:
             returns = before.returns + 1
-            # The incident has reopened on another lock soon after it resolved. After
-            # MAX_FURTHER_MESSAGES such returns, treat them as one incident that has used up its
-            # messages.
+            # The incident has reopened on another lock soon after it was resolved. Once that has
+            # happened MAX_FURTHER_MESSAGES times, treat the whole series as one incident that has
+            # reached its message limit.
             further = returns if returns >= MAX_FURTHER_MESSAGES else 0
             after = replace(after, further_messages=further, returns=returns)
         return Alert(event=event, changes=changes, incident=after)

@@ -37,7 +37,7 @@ MAX_UNSENT_S = 7 * DAY_S
 """How long to keep trying to send a note or a RESOLVED to an unreachable destination."""
 
 MAX_LASTING_NOTES = 1000
-"""How many never-repeated notes a record remembers. The least recently seen are dropped first."""
+"""How many notes with `is_lasting` a record remembers. The least recently seen go first."""
 
 
 class Observation(Struct, frozen=True, kw_only=True):
@@ -76,7 +76,7 @@ def track_finding(
     held_s = lock.held_s if lock else 0.0
     if before and before.cluster_id is None and hold:
         # In 0.5.0, two clusters could share a record. An imported entry that is older than this
-        # hold belongs to the other cluster.
+        # hold must have come from a different cluster.
         before = before if seen.at - held_s <= before.since_at + MINUTE_S else None
     elif before and before.cluster_id not in {None, cluster_id}:
         before = None

@@ -1,4 +1,8 @@
-"""Import the notifications that lockdoctor 0.5.0 and earlier sent. They stored no incidents."""
+"""
+Import the notifications that lockdoctor 0.5.0 and earlier sent.
+
+Those releases did not store incidents.
+"""
 
 from __future__ import annotations
 
