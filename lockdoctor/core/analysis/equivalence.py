@@ -167,7 +167,7 @@ def _make_history_key(lock: LockId, hold: Hold, prior_runs: PriorRuns) -> Hashab
 
 def _group_by_lease(locks: list[Lock], contexts: LockContextBuilder) -> dict[Hashable, list[Lock]]:
     """
-    Split locks with equivalent holds by what their lease samples prove.
+    Divide a group of equivalent locks into subgroups whose lease samples prove the same facts.
 
     The locks that must be analyzed individually are returned under the key None.
     """

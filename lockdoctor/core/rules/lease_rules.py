@@ -165,9 +165,9 @@ def detect_reset_by_elections(context: LockContext) -> Verdict | None:
     """
     Report a hold that may have outlasted its limit only because etcd keeps electing leaders.
 
-    A new etcd leader resets every lease to its full TTL. The verdict is likely if a sample shows
-    that a keepalive, expected every third of the TTL, was overdue. Otherwise it is only possible,
-    because the resets may hide a keepalive.
+    A new etcd leader resets every lease to its full TTL. The verdict's confidence is LIKELY if a
+    sample shows that a keepalive, expected every third of the TTL, was overdue. Otherwise it is
+    POSSIBLE, because the resets may hide a keepalive.
     """
     trace, limit_s = context.lease.trace, context.thresholds.configured_limit_s
     if trace is None or trace.last is None or not trace.unconfirmed:

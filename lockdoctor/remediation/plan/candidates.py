@@ -32,7 +32,11 @@ class Contender(Struct, frozen=True):
 
 
 class Candidate(Struct, frozen=True, kw_only=True):
-    """A chosen lease, or a chosen key without a lease, before it is read again."""
+    """
+    A lease, or a key without a lease, that was selected for deletion from a scan's report.
+
+    The planner reads its current state from etcd before it becomes a target of the plan.
+    """
 
     lease_id: LeaseId
     contenders: tuple[Contender, ...] = ()
