@@ -191,12 +191,12 @@ def kind_from_another_config(facts: Facts, _: Request) -> Risk:
 
 
 def waiter(facts: Facts, _: Request) -> Risk:
-    """The key is waiting in a queue. If it is deleted, its client and the holder can both run."""
+    """The key is a waiter. If it is deleted, its client may run at the same time as the holder."""
     return reasons.IsWaiter() if facts.is_waiter else None
 
 
 def possible_waiter(facts: Facts, _: Request) -> Risk:
-    """The key may be waiting behind an older one, in a hand-made queue of random names."""
+    """The key may be a waiter: an older key has the same name, except for a random ID."""
     return reasons.MayBeWaiting() if facts.may_be_waiter else None
 
 
@@ -217,7 +217,7 @@ def within_limit(facts: Facts, _: Request) -> Risk:
 
 
 def no_finding(facts: Facts, _: Request) -> Risk:
-    """The key is healthy, a leader, a registration or a waiter, or the scan could not tell."""
+    """The key is healthy, a leader, a registration or a waiter, or it could not be classified."""
     if has_finding(facts) or facts.pending_limit_s or facts.has_stopped or facts.may_never_renew:
         return None
     if facts.is_sampled_once:
@@ -239,7 +239,7 @@ def not_kept_alive(facts: Facts, _: Request) -> Risk:
 
 
 def nearly_declared(facts: Facts, _: Request) -> Risk:
-    """A `[[lock]]` has almost this lock's name, and may be meant to declare a leader or a job."""
+    """A `[[lock]]` has a very similar name. It may be a mistyped declaration of this lock."""
     if facts.nearly_declared_by is not None and has_finding(facts):
         return reasons.NearlyDeclared(facts.nearly_declared_by)
     return None
@@ -278,7 +278,7 @@ def unselected_finding(facts: Facts, request: Request) -> Risk:
 
 
 def allowed_elsewhere(facts: Facts, _: Request) -> Risk:
-    """The config file allows this hold in a named cluster, and the endpoint may belong to it."""
+    """The config file allows this hold in a named cluster, and this may be that cluster."""
     cluster = facts.allowed_by_cluster
     return None if cluster is None else reasons.DeclaredElsewhere(cluster)
 
@@ -289,7 +289,7 @@ def limit_from_another_config(facts: Facts, _: Request) -> Risk:
 
 
 def holder_is_waiting(facts: Facts, _: Request) -> Risk:
-    """The holder is queued for another lock, or is a writer behind a reader. It is a victim."""
+    """The holder is itself blocked: it waits for another lock, or (as a writer) for a reader."""
     wait = facts.waits_for
     return reasons.HolderIsWaiting.of(wait) if wait and not wait.is_attempt else None
 
@@ -308,7 +308,7 @@ def accepted(facts: Facts, _: Request) -> Risk:
 
 
 def changed_hands(facts: Facts, _: Request) -> Risk:
-    """A leaked single key was overwritten by another holder, so its age includes earlier holds."""
+    """A new holder overwrote this one-key lock, so the reported age includes earlier holds."""
     return reasons.KeyChangedHands() if facts.has_changed_hands else None
 
 
