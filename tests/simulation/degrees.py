@@ -63,9 +63,12 @@ def lines(counts: Counter[Degree], proven: int, proven_wrong: int) -> Iterator[s
     """
     seen = {work: counts[Degree(None, work)] for work in Work}
     leaked = sum(number for work, number in seen.items() if work.is_leak)
-    yield f"`leaked` (over `max_hold`) was false in {proven_wrong:,} of {proven:,} reports.\n"
     yield (
-        f"Without `max_hold`, {sum(seen.values()):,} locks with a history were caught in a long"
+        f"The status `leaked` (over `max_hold`) was wrong in {proven_wrong:,} of {proven:,}"
+        " reports.\n"
+    )
+    yield (
+        f"Without `max_hold`, {sum(seen.values()):,} locks with a history were seen during a long"
         f" hold, and {leaked:,} of them had leaked:\n\n"
     )
     yield "| status | locks | really leaked | the others are mostly |\n"
