@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Container, Iterator, Sequence
 
 from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.scope import Prefixes
@@ -19,7 +19,7 @@ _FILE_WIDE_LIMITS = {name for name, _ in TOP.values()}
 
 
 def find_missing_prefixes(
-    declared: Sequence[Family], policy: Policy, configured: Prefixes, scanned: Prefixes
+    declared: Sequence[Family], policy: Policy, configured: Prefixes, report: Report
 ) -> dict[bytes, bytes]:
     """
     Return each prefix that the config file lacks, with the lock or pattern that needs it.
@@ -29,11 +29,14 @@ def find_missing_prefixes(
             counts too, if the command line names it.
         configured: The file's prefixes. Without any, the cron line selects the keys.
     """
-    names = {prefix.rstrip(b"/") for prefix in scanned}
+    names = {prefix.rstrip(b"/") for prefix in report.prefixes}
+    locks = [held.lock for held in report.all_locks]
+    locks += (lock for family in declared for lock in family.freed)
+    directories = {*report.prefixes, *(lock.name + b"/" for lock in locks if lock.has_queue)}
     tables = [family.new_table for family in declared]
     tables += (table for table in policy.tables if find_table_start(table).rstrip(b"/") in names)
     needed = {
-        _find_narrowest_prefix(table, scanned): table.prefix
+        _find_narrowest_prefix(table, directories): table.prefix
         for table in list_unchecked_locks(tables if configured else (), ())
         if not any(is_under_prefix(find_table_start(table), prefix) for prefix in configured)
     }
@@ -41,10 +44,15 @@ def find_missing_prefixes(
     return {prefix: needed[prefix] for prefix in prefixes if not _hides_settings(prefix, policy)}
 
 
-def _find_narrowest_prefix(table: ConfigTable, scanned: Prefixes) -> bytes:
-    """Return a prefix for a table. The slash that the user typed after /jobs excludes /jobs-old."""
+def _find_narrowest_prefix(table: ConfigTable, directories: Container[bytes]) -> bytes:
+    """
+    Return the narrowest prefix that covers the keys of a table's locks.
+
+    The prefix /jobs also covers /jobs-old. So if the lock's keys are known to be under /jobs/,
+    because it is a mutex or because the user typed that slash, the prefix is /jobs/.
+    """
     start = find_table_start(table)
-    return start + b"/" if table.scope is Scope.NAME and start + b"/" in scanned else start
+    return start + b"/" if table.scope is Scope.NAME and start + b"/" in directories else start
 
 
 def _hides_settings(prefix: bytes, policy: Policy) -> bool:
@@ -60,8 +68,7 @@ def describe_gap(subject: bytes) -> str:
 
 def describe_prefix(prefix: bytes, subject: bytes, report: Report) -> Iterator[str]:
     """Yield why a prefix is offered, and what else it covers according to a scan of it."""
-    keys = (key.key for key in report.keys)
-    others = sorted(key for key in keys if key != subject and not key.startswith(subject + b"/"))
+    others = sorted(key.key for key in report.keys if _is_other_key(key.key, subject))
     covered = (
         f"also covers {count(len(others), 'key')} now:" if others else "covers no other key now."
     )
@@ -73,10 +80,14 @@ def describe_prefix(prefix: bytes, subject: bytes, report: Report) -> Iterator[s
     yield "`revoke --yes` reads the file's prefixes too."
 
 
-def covers_other_lock(prefix: bytes, subject: bytes, report: Report) -> bool:
-    """Return whether the prefix for one lock covers another, as /job covers /jobs/leader."""
-    locks = (group.lock for group in report.all_locks if group.lock.kind is Kind.LOCK)
-    return prefix == subject and any(lock.name.rstrip(b"/") != subject for lock in locks)
+def covers_other_leased_key(prefix: bytes, subject: bytes, report: Report) -> bool:
+    """Return whether one lock's prefix covers another leased key, as /job covers /jobs/leader."""
+    keys = (key.key for key in report.keys if key.has_lease)
+    return prefix == subject and any(_is_other_key(key, subject) for key in keys)
+
+
+def _is_other_key(key: bytes, subject: bytes) -> bool:
+    return key != subject and not key.startswith(subject + b"/")
 
 
 def names_freed_locks(scanned: Prefixes, families: Sequence[Family]) -> bool:

@@ -120,9 +120,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
     tables = _choose_tables(survey, file, dialog)
     declared = [family for family in tables if family.doubt or family is survey.answered]
     if not is_doubted:
-        missing = coverage.find_missing_prefixes(
-            declared, survey.policy, configured, report.prefixes
-        )
+        missing = coverage.find_missing_prefixes(declared, survey.policy, configured, report)
         added = _offer_prefixes(run, missing, out, None if flags.write else dialog)
         file = replace(file, added_prefixes=tuple(added))
     show(out, "", _update(file, families, tables, survey.policy, dialog, writes=flags.write))
@@ -290,15 +288,14 @@ def _offer_prefixes(
     """
     Yield the prefixes to add to the file: those that the user confirms.
 
-    Without a dialog, a prefix is added unless it would expose another lock to `revoke --yes`.
+    Without a dialog, a prefix is added unless it would expose other leased keys to `revoke --yes`.
 
     Args:
         missing: Each prefix, with the name or pattern of the lock that needs it.
     """
-    policy = run.config.build_policy(Limits())  # --kind describes one lock, not its neighbors
     for prefix, subject in missing.items():
         # It can be wider than this run. One that the role cannot read would fail every check.
-        request = replace(build_scan_request(run), prefixes=(prefix,), window_s=0.0, policy=policy)
+        request = replace(build_scan_request(run), prefixes=(prefix,), window_s=0.0)
         try:
             result = execute_scan(run, request)
         except ClusterError as error:
@@ -307,8 +304,8 @@ def _offer_prefixes(
         if result.by_signal:
             raise KeyboardInterrupt
         show(out, *coverage.describe_prefix(prefix, subject, result.report))
-        if dialog is None and coverage.covers_other_lock(prefix, subject, result.report):
-            show(out, "It is not added, because it covers another lock. To add it, omit --write.")
+        if dialog is None and coverage.covers_other_leased_key(prefix, subject, result.report):
+            show(out, "It is not added, because those keys may be locks. Omit --write to confirm.")
         elif dialog is None or dialog.confirm("Add this prefix?"):
             yield prefix
 

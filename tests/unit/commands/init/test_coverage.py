@@ -260,7 +260,8 @@ def test_prefix_is_offered_for_a_declared_lock_outside_all_others(
 
 def test_offer_lists_the_other_keys_and_the_existing_cron_line_then_warns(incident):
     FILE.write_text(SLASH)
-    put(incident, "rx/manifest", "rx/manifest-cache", "rx/other")
+    put(incident, "rx/manifest", "rx/other")
+    incident.cluster.put(b"rx/manifest-cache", b"data", 0)
 
     screen = incident.run("init rx/manifest --kind lock --max-hold 5m --write")
 
@@ -269,15 +270,29 @@ def test_offer_lists_the_other_keys_and_the_existing_cron_line_then_warns(incide
     assert "rx/manifest is leaked" in run_cron(incident, "check --changes")
 
 
-def test_write_adds_no_prefix_that_would_let_a_script_revoke_another_lock(incident):
+@pytest.mark.parametrize("is_mutex", [True, False])
+def test_write_adds_no_prefix_that_would_let_a_script_revoke_another_lock(incident, is_mutex):
     FILE.write_text(SLASH.replace("/", "/other/"))
     put(incident, "/x/job")
-    incident.lock("/x/jobs/nightly")
+    if is_mutex:
+        incident.lock("/x/jobs/nightly")
+    else:
+        put(incident, "/x/job-west")
 
     screen = incident.run("init /x/job --kind lock --max-hold 5m --write")
 
     assert prefixes() == ["/other/"]
-    assert "It is not added, because it covers another lock" in screen
+    assert "It is not added, because those keys may be locks" in screen
+
+
+def test_prefix_for_a_mutex_leaves_out_the_names_that_begin_with_its_own(incident):
+    FILE.write_text(SLASH.replace("/", "/other/"))
+    incident.lock("/x/sync")
+
+    incident.run("init /x/sync --max-hold 5m --write")
+
+    assert prefixes() == ["/other/", "/x/sync/"]
+    assert "/x/sync is leaked" in run_cron(incident, "check --changes")
 
 
 def test_prefix_that_the_role_cannot_read_is_not_added(incident):
