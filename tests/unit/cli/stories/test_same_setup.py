@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import fcntl
 import os
 import re
 from contextlib import contextmanager
@@ -44,6 +45,9 @@ EXECUTORS = {
 }
 """Each command line, and the first function that gets its run and its request."""
 
+PIPE_DESCRIPTOR = 250
+"""Far above the descriptors that other tests open and close, and under macOS's limit of 256."""
+
 
 @pytest.fixture
 def incident(tmp_path, capfd):
@@ -59,10 +63,14 @@ def from_pipe():
     reader, writer = os.pipe()
     os.write(writer, Path("shop.toml").read_bytes())
     os.close(writer)
+    # The config's path is part of a job's ID, and a shell passes the same path on every run. The
+    # number from os.pipe() changes whenever anything else in this process closes a file.
+    descriptor = fcntl.fcntl(reader, fcntl.F_DUPFD_CLOEXEC, PIPE_DESCRIPTOR)
+    os.close(reader)
     try:
-        yield f"/dev/fd/{reader}"
+        yield f"/dev/fd/{descriptor}"
     finally:
-        os.close(reader)
+        os.close(descriptor)
 
 
 def test_every_command_gets_the_same_policy_history_and_job(incident, tmp_path, monkeypatch):
