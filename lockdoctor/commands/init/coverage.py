@@ -77,6 +77,8 @@ def describe_prefix(prefix: bytes, subject: bytes, report: Report) -> Iterator[s
     yield from (f"  {brief_name(key)}" for key in others[:MAX_LISTED_LOCKS])
     if rest := others[MAX_LISTED_LOCKS:]:
         yield f"  and {len(rest):,} more"
+    # The prefix for the single key n/eu reads like that lock's name, but it also covers n/eu-west.
+    yield f"It will cover any later key that begins with {brief_name(prefix)}."
     yield "`revoke --yes` reads the file's prefixes too."
 
 

@@ -267,6 +267,7 @@ def test_offer_lists_the_other_keys_and_the_existing_cron_line_then_warns(incide
 
     assert re.findall(r"^  (rx/\S+)$", screen, re.MULTILINE) == ["rx/manifest-cache"]
     assert "`revoke --yes` reads" in screen
+    assert "any later key that begins with rx/manifest" in screen
     assert "rx/manifest is leaked" in run_cron(incident, "check --changes")
 
 
