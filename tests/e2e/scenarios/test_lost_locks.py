@@ -40,7 +40,9 @@ def test_holder_paused_until_its_lease_expires_is_lost_lock(
             holder.pause()
             result = finish_scan(running)
 
-    assert result.verdicts[name] == "lost-lock"
+    # If etcd stalls and revokes the lease more than MAX_REVOKE_DELAY_S late, the verdict is
+    # "undetermined". Only the report can tell that from a bug, so print it on failure.
+    assert result.verdicts[name] == "lost-lock", result.stdout
     finding = result.finding("lost-lock")
     assert (finding["severity"], finding["lease"]) == ("warning", locked["lease"])
     assert {"hold-expired", "renewed"} <= {evidence["kind"] for evidence in finding["evidence"]}
