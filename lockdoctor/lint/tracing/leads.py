@@ -99,6 +99,8 @@ class NameMatches:
 
     def find_shared_session(self) -> SharedSession | None:
         """Return the first of the calls that fit best, if all of them reuse their session."""
+        # If no call contains a part of the name, `NewMutex(shared, name)` fits best, although the
+        # holder may be another program. That errs on the safe side: `revoke` leaves the lease.
         best = [match.site for match in self._matches if self._is_best(match)]
         if not best or not all(site.shares_session for site in best):
             return None

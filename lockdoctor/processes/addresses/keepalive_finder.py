@@ -37,7 +37,9 @@ _DATA_FRAME = re.compile(
 An HTTP/2 DATA frame with a gRPC message whose first field is a varint.
 
 The frame must not have END_STREAM set. Revoke and TimeToLive requests have the same encoding as a
-keepalive, but they end their stream, while a keepalive stream stays open.
+keepalive, but they end their stream, while a keepalive stream stays open. A client that ended the
+stream in a later packet would have these requests mistaken for keepalives. The Go, Python and Node
+clients do not.
 
 Source: RFC 9113, section 6.1; LeaseKeepAliveRequest in etcd's rpc.proto.
 """
