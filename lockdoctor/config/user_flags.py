@@ -21,7 +21,9 @@ from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Policy, to_flag
 from lockdoctor.core.report.user_flags import UserFlags, repeat_value
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
+from lockdoctor.options.formats import OutputFormat
 from lockdoctor.output.messages.suggested_commands import prefix_argument
+from lockdoctor.runtime.program import PROGRAM, name_program
 
 if TYPE_CHECKING:
     from lockdoctor.config.file import Config
@@ -68,7 +70,10 @@ def build_user_flags(
         name: value for name, value in effective.items() if value != getattr(defaults, name)
     }
     not_in_env = {name: value for name, value in non_default.items() if value != from_env.get(name)}
+    # Scripts parse the other formats, so their commands do not depend on PATH.
+    is_for_people = getattr(flags, "format", None) == OutputFormat.TABLE
     return UserFlags(
+        program=name_program() if is_for_people else PROGRAM,
         lockdoctor=tuple(format_flags(repeated)),
         etcdctl=tuple(format_flags(not_in_env.items())),
         portable=tuple(format_flags(with_absolute_paths(non_default).items())),

@@ -31,10 +31,10 @@ from lockdoctor.commands.check.notify.messages import format_mail
 from lockdoctor.commands.check.notify.model import Alert, Message, make_note
 from lockdoctor.commands.check.notify.state_machine import plan_alerts, rank_alert
 from lockdoctor.commands.check.options import CheckFlags, CheckFormat
-from lockdoctor.commands.check.program import PROGRAM, find_program
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.model.notifications import AlertRecord
 from lockdoctor.errors import ConfigError, HistoryError
+from lockdoctor.runtime.program import PROGRAM, find_program
 from lockdoctor.runtime.terminal import write_output
 
 CLAIM_S = 30.0

@@ -17,7 +17,6 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import NamedTuple
 
-from lockdoctor.commands.check.program import find_program
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.config.connection import ConnectionValues, find_differences, with_absolute_paths
 from lockdoctor.config.file import Config
@@ -30,6 +29,7 @@ from lockdoctor.history.database.paths import default_path
 from lockdoctor.options.cluster import EVERY_KEY, list_configured_prefixes
 from lockdoctor.options.run import LookupFlags
 from lockdoctor.runtime.http_client import parse_address
+from lockdoctor.runtime.program import find_program
 
 SCHEDULE = "*/5 * * * *"
 

@@ -53,6 +53,7 @@ from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.plan.journal_entry import Entry, Intent, OutcomeLine, is_value_truncated
 from lockdoctor.remediation.plan.messages import RESULT_MESSAGES
 from lockdoctor.runtime.exit_status import ExitStatus
+from lockdoctor.runtime.program import name_program
 from lockdoctor.runtime.terminal import write_output, write_result
 
 MAX_KEYS = 50
@@ -357,4 +358,5 @@ def show_entry(entry: EntryFlags, form: FormatFlags, journal: JournalFlags) -> E
 
 def _build_user_flags(flags: JournalFlags) -> UserFlags:
     """Return the flags that suggested commands must repeat to use the same journal."""
-    return UserFlags(lockdoctor=("--journal", str(flags.journal)) if flags.journal else ())
+    journal = ("--journal", str(flags.journal)) if flags.journal else ()
+    return UserFlags(lockdoctor=journal, program=name_program())

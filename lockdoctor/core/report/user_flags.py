@@ -48,6 +48,8 @@ class UserFlags(Struct, frozen=True):
     """The absolute path of the config file in use, if there is one; FILE for a pipe."""
     is_in_project: bool = False
     """The working directory is the root of a project, which `--source .` could read."""
+    program: str = "lockdoctor"
+    """How a command begins, shell-quoted: with the program's path if its name is not in PATH."""
 
     @property
     def cluster(self) -> str:
@@ -56,7 +58,10 @@ class UserFlags(Struct, frozen=True):
 
     def for_other_machine(self) -> UserFlags:
         """Return the flags for someone who will run the command on another machine."""
-        return replace(self, lockdoctor=self.portable, etcdctl=self.portable, is_portable=True)
+        flags = self.portable
+        return replace(
+            self, program="lockdoctor", lockdoctor=flags, etcdctl=flags, is_portable=True
+        )
 
     def for_page(self) -> UserFlags:
         """

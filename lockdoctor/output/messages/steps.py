@@ -202,7 +202,7 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
     label = "Find the holder"
     endpoint = report.cluster.endpoint
     if endpoint.startswith("https:") or any(map(_TLS_FLAG.match, user_flags.portable)):
-        return Step(label, "lockdoctor help processes", "with TLS: --etcd-log")
+        return Step(label, f"{user_flags.program} help processes", "with TLS: --etcd-log")
     port = re.findall(r"[0-9]+", endpoint)[-1]
     # The capture must include a keepalive, which most clients send every third of the TTL.
     ttl_s = lock.holder_trace.granted_ttl_s if lock.holder_trace else None
@@ -218,7 +218,7 @@ def find_process(finding: Finding | None, report: Report) -> Step | None:
     if finding and is_holder_known(finding, report):
         return None
     if report.local_processes is not None:
-        return Step(label, "lockdoctor help processes")
+        return Step(label, f"{report.user_flags.program} help processes")
     return Step(label, rescan_command(report, {"--local": True}), ON_EACH_HOST)
 
 
@@ -370,7 +370,7 @@ def scan_at_limit(finding: Finding, report: Report) -> Step | None:
 def inspect_step(finding: Finding, report: Report) -> Step:
     """Return the step that shows more about a finding."""
     if finding.lock is None or finding.lock.lock.holder is None:
-        return Step("Learn more", f"lockdoctor explain {finding_status(finding)}")
+        return Step("Learn more", f"{report.user_flags.program} explain {finding_status(finding)}")
     return Step(INSPECT, commands.show_command(finding.lock.lock, report.user_flags))
 
 

@@ -7,8 +7,12 @@ from collections.abc import Iterator, Sequence
 from lockdoctor.commands.check.finding_details import block_lines, format_step, login_lines
 from lockdoctor.commands.check.health import CheckResult
 from lockdoctor.commands.check.notify.long_ttl import MIN_UNRENEWED_S
-from lockdoctor.commands.check.notify.model import SESSIONS_SUBJECT, Change, Message
-from lockdoctor.commands.check.program import with_program
+from lockdoctor.commands.check.notify.model import (
+    SESSIONS_SUBJECT,
+    UNKNOWN_KEYS_SUBJECT,
+    Change,
+    Message,
+)
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.hand_made import has_leader_word
@@ -26,7 +30,8 @@ from lockdoctor.output.messages.steps import (
     rescan_command,
     unknown_key_step,
 )
-from lockdoctor.output.messages.suggested_commands import show_command
+from lockdoctor.output.messages.suggested_commands import scan_command, show_command
+from lockdoctor.runtime.program import with_program
 
 MIN_RECURRENCES = 3
 """
@@ -61,6 +66,10 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
 
     if notification.advice:
         return [f"What to do: {notification.advice}."]
+    if notification.subject == UNKNOWN_KEYS_SUBJECT:
+        report = check.report
+        command = scan_command(report.prefixes, report.user_flags, {"--all": True}, name="list")
+        return [format_step(locate(Step("List the keys", command)))]
     if notification.lock_to_show:
         return [format_step(locate(_show_step(notification.lock_to_show, check.report)))]
     block = find_block(change, message)

@@ -18,10 +18,10 @@ from lockdoctor.commands.check.notify.paragraphs import (
     write_paragraph,
 )
 from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
-from lockdoctor.commands.check.program import with_program
 from lockdoctor.core.formatting import and_more, count, safe
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.steps import rescan_command
+from lockdoctor.runtime.program import with_program
 
 MAX_MAIL_CHARS = 50_000
 """The maximum length of a mail's body: several hundred incidents."""

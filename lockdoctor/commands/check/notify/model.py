@@ -11,7 +11,6 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import CheckResult, Health
 from lockdoctor.commands.check.metrics import LONG_HOLD_VERDICTS
-from lockdoctor.commands.check.program import PROGRAM
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.locks import Hold, Lock
@@ -20,6 +19,7 @@ from lockdoctor.core.model.notifications import Incident, Notified
 from lockdoctor.core.model.verdict import SESSION_VERDICTS, STUCK_VERDICTS, AlertStage, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.runtime.program import PROGRAM
 
 FAILURE_SUBJECT = digest(b"unknown")
 """The ID of the notification for a check that failed or is incomplete."""

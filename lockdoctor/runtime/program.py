@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import re
+import shlex
 import shutil
 import sys
 from pathlib import Path
@@ -21,6 +22,16 @@ Suggested commands escape any | in their arguments, so a literal | is always a p
 def with_program(command: str, program: str) -> str:
     """Replace "lockdoctor" in a suggested command with `program`, such as its full path."""
     return _PROGRAM_WORD.sub(lambda _: program, command)
+
+
+def name_program() -> str:
+    """Return how to start lockdoctor from this shell: by name, or by path if it is not in PATH."""
+    started = Path(sys.argv[0])
+    # `python -m lockdoctor` starts lockdoctor/__main__.py. Anything else has imported lockdoctor.
+    is_own_process = started.name.startswith(PROGRAM) or started.parent.name == PROGRAM
+    if shutil.which(PROGRAM) or not is_own_process:
+        return PROGRAM
+    return shlex.join(find_program())
 
 
 def find_program() -> list[str]:
