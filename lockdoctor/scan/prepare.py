@@ -56,6 +56,7 @@ from lockdoctor.scan.request import ScanMode, ScanRequest
 
 _Flags_co = TypeVar("_Flags_co", bound=SetupFlags, covariant=True)
 _LockFlags = TypeVar("_LockFlags", bound=LockFlags)
+_PrefixFlags = TypeVar("_PrefixFlags", bound=PrefixFlags)
 _Flags = TypeVar("_Flags", bound=SetupFlags)
 
 
@@ -227,6 +228,15 @@ def prepare_interactive_run(
         return prepare_run(flags, mode, config)
     print_message(f"{verb} all keys, because no prefix was given.")
     return prepare_run(dataclasses.replace(flags, all_keys=True), mode, config)
+
+
+def default_to_all_keys(flags: _PrefixFlags, config: Config) -> _PrefixFlags:
+    """Select all keys for a monitoring command if its config has settings, but no prefixes."""
+    # An empty config does not count: that is what <(sops -d FILE) yields when it fails.
+    has_settings = config.connection or config.clusters or config.tables or config.history
+    if flags.selects_keys or list_configured_prefixes(config.tables) or not has_settings:
+        return flags
+    return dataclasses.replace(flags, all_keys=True)
 
 
 def build_scan_request(run: Run[LockFlags]) -> ScanRequest:

@@ -18,7 +18,7 @@ from lockdoctor.commands.check.health import (
     FailedCheck,
 )
 from lockdoctor.commands.check.metrics import DURATION_METRICS, METRIC_NAMES, MetricLimits
-from lockdoctor.commands.check.options import CheckFlags, StatusFlags
+from lockdoctor.commands.check.options import CheckFlags, CheckFormat, StatusFlags
 from lockdoctor.commands.check.ranges import Range, convert_range_to_seconds, parse_range
 from lockdoctor.commands.check.reporter import CheckReporter, build_reporter, error_text, load_job
 from lockdoctor.config.file import Config
@@ -34,6 +34,7 @@ from lockdoctor.scan.bootstrap import execute_scan, execute_scan_async
 from lockdoctor.scan.prepare import (
     Run,
     build_scan_request,
+    default_to_all_keys,
     load_config,
     prepare_run,
     split_by_cluster,
@@ -95,7 +96,7 @@ class _Check:
     def _check_one(self, config: Config, limits: MetricLimits) -> CheckResult:
         """Check the one cluster that the flags select, and run --treat."""
         flags = self._flags
-        run = prepare_run(flags, ScanMode.CHECK, config)
+        run = prepare_run(self._select_keys(config), ScanMode.CHECK, config)
         self._reporter = replace(self._reporter, cluster=run.cluster_label)
         self._reporter = self._reporter.with_config(flags, config)
         if flags.treat:
@@ -114,10 +115,11 @@ class _Check:
 
     def _check_all(self, config: Config, limits: MetricLimits) -> ClusterChecks:
         """Check up to --parallel clusters at a time. A failure affects only its own cluster."""
-        clusters = split_by_cluster(self._flags, config)
+        selected = self._select_keys(config)
+        clusters = split_by_cluster(selected, config)
         # Validate the settings that all clusters share first, so that an error in them is reported
         # once and not for each cluster.
-        select_prefixes(self._flags, config.tables)
+        select_prefixes(selected, config.tables)
         resolve_scan_history(self._flags, os.environ, config)
         self._reporter = self._reporter.with_config(self._flags, config)
         stop, slots = _BroadcastStop(), asyncio.Semaphore(self._flags.parallel)
@@ -160,6 +162,13 @@ class _Check:
         unfinished = self._fail(INTERRUPTED_MESSAGE, self._started_at)
         by_name = {name: results.get(name, unfinished) for name in clusters}
         return ClusterChecks(by_name=by_name, took_s=unfinished.took_s)
+
+    def _select_keys(self, config: Config) -> CheckFlags:
+        """Return the flags for the scan. The job is still identified by the flags as given."""
+        # --treat deletes keys, and a script may act on JSON, so neither gets all keys by default.
+        if self._flags.treat or self._flags.format == CheckFormat.JSON:
+            return self._flags
+        return default_to_all_keys(self._flags, config)
 
     def _build_request(self, run: Run[CheckFlags]) -> ScanRequest:
         return replace(build_scan_request(run), uses_verdict_cache=not self._reporter.lists_locks)

@@ -7,6 +7,7 @@ from functools import partial
 
 from msgspec.structs import replace
 
+from lockdoctor.core.formatting import brief_name, count
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.safe_writes import HTML, check_output_path
@@ -33,7 +34,7 @@ def run_scan(flags: ScanFlags) -> ExitStatus:
         check_output_path(flags.html, HTML)  # fail before the scan if the page cannot be written
     run = prepare_interactive_run(flags, ScanMode.SCAN, config, "Scanning")
     result = execute_scan(run, _build_request(run, flags))
-    _render(result.report, flags)
+    _render(_note_configured_scope(result.report, run.flags), flags)
     return scan_exit_status(result.report, by_signal=result.by_signal)
 
 
@@ -64,6 +65,17 @@ def _build_request(run: Run[ScanFlags], flags: ScanFlags) -> ScanRequest:
         options=_digest_options(run.flags),
         views=_list_views(flags),
     )
+
+
+def _note_configured_scope(report: Report, flags: ScanFlags) -> Report:
+    """Add a note if the config file chose the prefixes, since a bare `scan` otherwise reads all."""
+    # A scan of / has its own note, which counts the keys that it skipped.
+    if flags.selects_keys or flags.format != OutputFormat.TABLE or report.prefixes == (b"/",):
+        return report
+    first, *others = report.prefixes
+    scope = count(len(report.prefixes), "prefix", "prefixes") if others else brief_name(first)
+    note = f"The config limits this scan to {scope}. --all-keys scans the rest."
+    return replace(report, notes=(*report.notes, note))
 
 
 def _render(report: Report, flags: ScanFlags) -> None:

@@ -25,7 +25,7 @@ from lockdoctor.history.database.paths import HISTORY
 from lockdoctor.history.location import resolve_history_place
 from lockdoctor.history.reader import open_reader
 from lockdoctor.options.cluster import ConnectionFlags, PrefixFlags, select_prefixes
-from lockdoctor.options.formats import FormatFlags
+from lockdoctor.options.formats import FormatFlags, OutputFormat
 from lockdoctor.options.run import HistoryFlags, JournalFlags
 from lockdoctor.options.sources import MetricsFlags
 from lockdoctor.processes.server_metrics.expiry_probe import probe_expiry_count
@@ -35,7 +35,7 @@ from lockdoctor.runtime.diagnostics import installed_versions
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import write_result
-from lockdoctor.scan.prepare import load_config, resolve_connection_settings
+from lockdoctor.scan.prepare import default_to_all_keys, load_config, resolve_connection_settings
 
 
 def run_selfcheck(
@@ -48,6 +48,8 @@ def run_selfcheck(
 ) -> ExitStatus:
     """Check everything that a scan needs, and print the results."""
     config = load_config(connection)
+    if form.format == OutputFormat.TABLE:
+        targets = default_to_all_keys(targets, config)
     scan_prefixes = select_prefixes(targets, config.tables)
     settings = resolve_connection_settings(connection, config, os.environ)
     reads_metrics = metrics.reads_metrics()

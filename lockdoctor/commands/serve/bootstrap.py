@@ -22,6 +22,7 @@ from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.scan.prepare import (
     Run,
     build_scan_request,
+    default_to_all_keys,
     load_config,
     prepare_run,
     split_by_cluster,
@@ -55,6 +56,7 @@ def load_setup(
         may_ask: Whether a missing password may be prompted for on the terminal.
     """
     config = read_config()
+    flags = default_to_all_keys(flags, config)
     web = read_web_config(flags.web_config) if flags.web_config else WebConfig()
     config_files = tuple(filter(None, (config.file, flags.web_config)))
     clusters = split_by_cluster(flags, config).values() if flags.all_clusters else [flags]
