@@ -52,16 +52,22 @@ def _section(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
 
 
 def _options(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
-    """Yield a table per option group, or a link to the topic that lists the same options."""
+    """Yield a table per option group. Options that a topic describes are only named and linked."""
     for heading, records in page.options.items():
-        topic = next((t for t in topics if set(records) <= set(t.options.get(heading, ()))), None)
-        if topic is None:
-            rows = ((f"`{_cell(flags)}`", URL.sub(r"`\g<0>`", text)) for flags, text in records)
+        topic = next((t for t in topics if heading in t.options), None)
+        described = topic.options[heading] if topic else ()
+        own = [record for record in records if record not in described]
+        shared = [record for record in records if record in described]
+        if own and len(shared) == 1:  # a link would be as long as the row that it replaces
+            own, shared = list(records), []
+        if own:
+            rows = ((f"`{_cell(flags)}`", URL.sub(r"`\g<0>`", text)) for flags, text in own)
             yield _table((heading, "meaning"), rows)
-            continue
-        names = ", ".join(f"`{_flag(flags)}`" for flags, _ in records)
-        which = "all" if records == topic.options[heading] else names
-        yield f"{heading}: {which} of [{_name(topic)}](#{_name(topic)}).\n"
+        if topic and shared:
+            names = ", ".join(f"`{_flag(flags)}`" for flags, _ in shared)
+            which = "all" if len(shared) == len(described) else names
+            label = "Also" if own else f"{heading}:"
+            yield f"{label} {which} of [{_name(topic)}](#{_name(topic)}).\n"
 
 
 def _table(heads: tuple[str, str], rows: Iterable[tuple[str, str]]) -> str:
