@@ -14,6 +14,7 @@ from msgspec import Struct
 from lockdoctor.lint.findings import Cause, LintRule, Place, Related, Role, Severity, Violation
 from lockdoctor.lint.lock_names.name_patterns import NamePattern
 from lockdoctor.lint.lock_names.python_names import Variables, find_lock_name
+from lockdoctor.lint.rules.python_sharing import PythonFile, Sharing, has_decorator, index_reads
 
 USES_ETCD = re.compile(
     rb"(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)etcd3(?:gw)?\b",
@@ -21,9 +22,16 @@ USES_ETCD = re.compile(
 )
 """Matches an import of either client, even in `import contextlib, etcd3`."""
 _CLIENT = re.compile(r"etcd3(gw)?\b")
-_LOG_CALL = re.compile(r"print|.*\.(debug|info|warn|warning|error|exception|critical|log)")
+_SAFE_CALL = re.compile(
+    r"print|.*\.(debug|info|warn|warning|error|exception|critical|log)|traceback\.\w+"
+    r"|time\.(time|monotonic|perf_counter)|((threading|asyncio)\.)?(Event|Thread|Timer)"
+)
+"""Calls that are assumed not to raise. Correct code makes them between `acquire` and `try`."""
+_HEARTBEAT_CALL = re.compile(r".*(Thread|Timer|\.(start|set|cancel|join|submit|create_task))")
+"""Calls that start or stop a heartbeat. If the lock has one, these are assumed not to raise."""
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _EXITS = (ast.Return, ast.Raise)
+_JUMPS = (*_EXITS, ast.Continue, ast.Break)
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
 
 
@@ -52,11 +60,11 @@ def check_python(
     findings: list[Violation] = []
     locks: list[PythonLock] = []
     followed = {node.context_expr for node in ast.walk(tree) if isinstance(node, ast.withitem)}
-    module_variables = Variables(tree)
+    file = PythonFile(tree, Variables(tree))
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):
             scope = _Scope(path, lines, getattr(function, "name", ""))
-            uses, variables = _VariableUses(function), (Variables(function), module_variables)
+            uses, variables = _VariableUses(file, function), (Variables(function), file.variables)
             acquired_at: dict[ast.expr, Place] = {}
             for name, assigned in _find_lock_variables(function, constructors).items():
                 tracker = _LockTracker(scope, uses, name)
@@ -72,7 +80,7 @@ def check_python(
                     name=find_lock_name(call, variables),
                     acquired_at=acquired_at.get(call),
                 )
-                for call in _walk_body(function)
+                for call in _walk_body(function.body)
                 if isinstance(call, ast.Call) and call in constructors
             )
     return findings, {Place(path, call.lineno): call in followed for call in constructors}, locks
@@ -138,7 +146,7 @@ def _check_with_blocks(
     scope: _Scope, function: _Function, constructors: set[ast.expr]
 ) -> Iterator[Violation]:
     """Yield a warning for each `with` on a lock, whose block runs even if `acquire` fails."""
-    for node in _walk_body(function):
+    for node in _walk_body(function.body):
         if isinstance(node, ast.With) and "is_acquired" not in ast.unparse(node):
             for call in (item.context_expr for item in node.items):
                 if isinstance(call, ast.Call) and call in constructors:
@@ -146,9 +154,9 @@ def _check_with_blocks(
                     yield scope.finding(call, rule, severity, Cause.ENTERED)
 
 
-def _walk_body(function: _Function) -> Iterator[ast.AST]:
-    """Yield a function's nodes, without descending into nested functions and classes."""
-    todo: list[ast.AST] = list(function.body)
+def _walk_body(body: Sequence[ast.stmt]) -> Iterator[ast.AST]:
+    """Yield the nodes of statements, without descending into nested functions and classes."""
+    todo: list[ast.AST] = list(body)
     while todo:
         node = todo.pop()
         yield node
@@ -165,7 +173,7 @@ def _find_lock_variables(
 ) -> dict[str, list[ast.expr]]:
     """Return the calls that create an etcd lock, by the variable that a function assigns it to."""
     calls: dict[str, list[ast.expr]] = {}
-    for node in _walk_body(function):
+    for node in _walk_body(function.body):
         if isinstance(node, ast.Assign) and node.value in constructors:
             for target in node.targets:
                 if isinstance(target, ast.Name):
@@ -177,40 +185,27 @@ def _find_lock_variables(
 class _VariableUses:
     """How a function uses its variables, indexed once for all of its locks."""
 
+    file: PythonFile
     function: _Function
-
-    @cached_property
-    def parents(self) -> dict[ast.AST, ast.AST]:
-        nodes = ast.walk(self.function)
-        return {child: node for node in nodes for child in ast.iter_child_nodes(node)}
 
     @cached_property
     def method_calls(self) -> dict[str, list[tuple[str, ast.Call]]]:
         """For each variable, the name and node of each method call on it."""
         calls: dict[str, list[tuple[str, ast.Call]]] = defaultdict(list)
-        for node in _walk_body(self.function):
+        for node in _walk_body(self.function.body):
             match node:
                 case ast.Call(ast.Attribute(ast.Name(variable), method)):
                     calls[variable].append((method, node))
         return calls
 
     @cached_property
-    def escaping(self) -> set[str]:
-        """The variables that are passed, stored or returned, so other code may release them."""
-        owners = {
-            node.value for node in _walk_body(self.function) if isinstance(node, ast.Attribute)
-        }
-        return {
-            node.id
-            for node in ast.walk(self.function)
-            if isinstance(node, ast.Name) and isinstance(node.ctx, ast.Load) and node not in owners
-        }
+    def reads(self) -> dict[str, list[ast.Name]]:
+        return index_reads(self.function)
 
     @cached_property
     def is_fixture(self) -> bool:
         """Whether it is a pytest fixture, which pytest resumes normally even after a failure."""
-        decorators = getattr(self.function, "decorator_list", ())
-        return any("fixture" in ast.unparse(decorator) for decorator in decorators)
+        return has_decorator(self.function, "fixture")
 
 
 @dataclass
@@ -221,9 +216,11 @@ class _LockTracker:
     uses: _VariableUses
     name: str
     acquire_call: ast.Call | None = None
-    """The most recent `acquire` call seen."""
+    """The most recent `acquire` call seen; None if the lock is not followed."""
     leaks: dict[int, Role] = field(default_factory=dict)
     """The lines that can leave the function while the lock is held, and how."""
+    has_leaking_exit: bool = False
+    """Whether any of those lines is a `return` or `raise` statement."""
 
     def analyze(self) -> Iterator[Violation]:
         """Yield findings for an ignored `acquire` result, and for exits without a release."""
@@ -233,19 +230,65 @@ class _LockTracker:
             return
         is_checked = any(method == "is_acquired" for method, _ in calls)
         for call in acquired:
-            is_ignored = isinstance(self.uses.parents[call], ast.Expr) and not is_checked
+            is_ignored = isinstance(self.uses.file.parents[call], ast.Expr) and not is_checked
             if is_ignored and "timeout=None" not in ast.unparse(call):
                 yield self.scope.finding(
                     call, LintRule.IGNORED_LOCK_ERROR, Severity.ERROR, Cause.RESULT
                 )
-        if self.name in self.uses.escaping:
+        if not self._must_release():
             return
         if self._walk_statements(body, held=False, guarded=False):
             self.leaks[body[-1].end_lineno or body[-1].lineno] = Role.LEAVES
+        if self.leaks and self._may_only_start_heartbeat():
+            self.acquire_call = None
         if self.leaks and self.acquire_call is not None:
-            severity = Severity.WARNING  # these clients send no keepalives, so the lease expires
-            rule, why = LintRule.LOCK_NOT_RELEASED, Cause.EXPIRES
+            # These clients send no keepalives, so the lease expires unless a heartbeat is running.
+            # The path may have stopped the heartbeat, so that case is only a warning too.
+            rule, severity = LintRule.LOCK_NOT_RELEASED, Severity.WARNING
+            why = Cause.REFRESHED if self._heartbeat_uses else Cause.EXPIRES
             yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks.items())
+
+    @cached_property
+    def _sharing(self) -> dict[ast.Name, Sharing]:
+        """What each use of the lock lets other code do with it."""
+        file, function = self.uses.file, self.uses.function
+        return {use: file.classify_use(use, function) for use in self.uses.reads[self.name]}
+
+    @cached_property
+    def _heartbeat_uses(self) -> set[ast.Name]:
+        return {use for use, sharing in self._sharing.items() if sharing is Sharing.HEARTBEAT}
+
+    def _may_only_start_heartbeat(self) -> bool:
+        """
+        Return whether the leaks are just calls before a `try` whose `finally` releases the lock.
+
+        Correct code starts its heartbeat there, in more ways than `_is_safe` can recognize.
+        """
+        if self.has_leaking_exit or not self._heartbeat_uses:
+            return False
+        blocks = (node for node in self._calls_in if isinstance(node, ast.Try))
+        last_leak = max(self.leaks)
+        return any(block.lineno > last_leak and self._releases(block.finalbody) for block in blocks)
+
+    def _must_release(self) -> bool:
+        """Return whether this function, and no other code, is responsible for the release."""
+        if Sharing.MAY_RELEASE in self._sharing.values():
+            return False
+        shared_at = [use.lineno for use, how in self._sharing.items() if how is not Sharing.NONE]
+        if not shared_at:
+            return True
+        # A leader starts a heartbeat and returns, to keep the lock for the life of the process. It
+        # releases the lock only if its startup fails, and a `finally` would end its leadership.
+        in_handlers = {
+            call
+            for node, calls in self._calls_in.items()
+            if isinstance(node, ast.ExceptHandler)
+            for _, call in calls
+        }
+        return any(
+            method == "release" and call.lineno >= min(shared_at) and call not in in_handlers
+            for method, call in self.uses.method_calls[self.name]
+        )
 
     @cached_property
     def _calls_in(self) -> dict[ast.AST, list[tuple[str, ast.Call]]]:
@@ -253,10 +296,10 @@ class _LockTracker:
         calls: dict[ast.AST, list[tuple[str, ast.Call]]] = {}
         # `_walk_body` goes backward through the source.
         for method, call in reversed(self.uses.method_calls[self.name]):
-            node: ast.AST | None = call
-            while node is not None:
+            node: ast.AST = call
+            while node is not self.uses.function:
                 calls.setdefault(node, []).append((method, call))
-                node = self.uses.parents.get(node)
+                node = self.uses.file.parents[node]
         return calls
 
     def _releases(self, body: Sequence[ast.stmt]) -> bool:
@@ -286,6 +329,7 @@ class _LockTracker:
                 held = self._apply_calls(statement, held=held)
             if isinstance(statement, _EXITS):
                 if held and not guarded:
+                    self.has_leaking_exit = True
                     is_return = isinstance(statement, ast.Return)
                     self.leaks[statement.lineno] = Role.LEAVES if is_return else Role.RAISES
                 return False
@@ -302,17 +346,25 @@ class _LockTracker:
         } | {f"{self.name}.is_acquired()"}
 
     def _can_raise(self, statement: ast.stmt) -> bool:
-        """Return whether a statement yields, or calls anything but the lock, a logger or print."""
+        """Return whether a statement yields, or makes a call that is likely to fail sometimes."""
         own = {call for _, call in self._calls_in.get(statement, ())}
-        for node in ast.walk(statement):
+        for node in _walk_body([statement]):
             # An exception in the caller's `with` block is raised at the `yield`, and so is
             # GeneratorExit when a caller leaves its loop early.
             if isinstance(node, ast.Yield | ast.YieldFrom) and not self.uses.is_fixture:
                 return True
-            called = node.func if isinstance(node, ast.Call) and node not in own else None
-            if called and not _LOG_CALL.fullmatch(ast.unparse(called)):
+            if isinstance(node, ast.Call) and node not in own and not self._is_safe(node):
                 return True
         return False
+
+    def _is_safe(self, call: ast.Call) -> bool:
+        """Return whether a call only logs, reads a clock, or starts or stops the heartbeat."""
+        name = ast.unparse(call.func)
+        if _SAFE_CALL.fullmatch(name):
+            return True
+        if self._heartbeat_uses and _HEARTBEAT_CALL.fullmatch(name):
+            return True
+        return not self._heartbeat_uses.isdisjoint(call.args)
 
     def _apply_calls(self, node: ast.AST, *, held: bool) -> bool:
         """Return whether the lock is held after the `acquire` and `release` calls in a node."""
@@ -338,10 +390,21 @@ class _LockTracker:
         held_after_else = self._walk_statements(
             statement.orelse, held=after and not (tests_acquire and not is_negated), guarded=guarded
         )
-        body_exits = isinstance(
-            statement.body[-1], (ast.Return, ast.Raise, ast.Continue, ast.Break)
-        )
+        body_exits = isinstance(statement.body[-1], _JUMPS)
         return held_after_else if body_exits else held_after_body and held_after_else
+
+    def _recovers(self, handler: ast.ExceptHandler, *, is_still_held: bool) -> bool:
+        """
+        Return whether a handler releases the lock, or continues to the code that must release it.
+
+        Args:
+            is_still_held: Whether the lock is held after the `try` statement if nothing raises.
+        """
+        # `except Exception: lock.release(); raise` does the job of a `finally` block. A release
+        # that is nested in the handler, such as under an `if`, may not run.
+        if self._releases([step for step in handler.body if isinstance(step, ast.Expr)]):
+            return True
+        return is_still_held and not any(isinstance(node, _JUMPS) for node in ast.walk(handler))
 
     def _walk_try(self, statement: ast.Try, *, held: bool, guarded: bool) -> bool:
         """Walk a `try` statement, and return whether the lock is held afterwards."""
@@ -349,11 +412,9 @@ class _LockTracker:
         is_guarded = guarded or releases
         earlier_leaks = set(self.leaks)
         after = self._walk_statements(statement.body, held=held, guarded=is_guarded)
-        # `except Exception: lock.release(); raise` does the job of a `finally` block. A release
-        # that is nested in the handler, such as under an `if`, may not run.
+        is_still_held = after and not self._releases(statement.orelse)
         if any(map(_catches_all, statement.handlers)) and all(
-            self._releases([step for step in handler.body if isinstance(step, ast.Expr)])
-            for handler in statement.handlers
+            self._recovers(handler, is_still_held=is_still_held) for handler in statement.handlers
         ):
             self.leaks = {
                 line: role

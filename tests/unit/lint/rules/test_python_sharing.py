@@ -1,0 +1,129 @@
+"""A Python lock is followed into a heartbeat, but not into code that may release it."""
+
+import pytest
+
+from lockdoctor.lint.engine import lint_sources
+from lockdoctor.lint.findings import Cause, Role
+from lockdoctor.lint.source_files import Source
+
+HEAD = """import etcd3
+def beat(held, done=None):
+  while not done.wait(held.ttl / 3) and held.is_acquired(): held.refresh()
+async def beat_async(held): held.lease.refresh()
+def tick(held):
+  held.refresh()
+  Timer(5, tick, [held]).start()
+def start_beat(held): Thread(target=lambda: beat(held)).start()
+def swap(kept, ended):
+  kept.refresh()
+  ended.release()
+def passes_on(held): elsewhere(held)
+@releasing
+def decorated(held): held.refresh()
+def replaced(held): held.refresh()
+class Job:
+ def _beat(self, held): held.refresh()
+ @staticmethod
+ def _swap(ended, kept): swap(kept, ended)
+ async def run(self, client, replaced):
+  lock = client.lock("a")
+  if not lock.acquire(): return
+  done = threading.Event()
+"""
+THREAD = "threading.Thread(target=beat, args=(lock, done), daemon=True).start()"
+HEARTBEATS = [
+    THREAD,
+    "Thread(target=beat, kwargs={'held': lock}).start()",
+    "Thread(target=beat, args=[lock.lease]).start()",
+    "Thread(target=self._beat, args=(lock,)).start()",
+    "Thread(target=swap, args=(lock, previous)).start()",
+    "Thread(target=lambda: beat(lock, done)).start()",
+    "def renew(): lock.refresh()\n  thread = Thread(target=renew)\n  thread.start()",
+    "RepeatTimer(5, lock.refresh).start()",
+    "Timer(5, tick, args=(lock,)).start()",
+    "tick(lock)",
+    "start_beat(lock)",
+    "pool.submit(beat, lock, done)",
+    "asyncio.create_task(beat_async(lock))",
+]
+EARLY_RETURN = "if empty: return\n  done.set()\n  lock.release()"
+FINALLY = "try: work()\n  finally: done.set(); lock.release()"
+
+
+def lint(*statements):
+    code = HEAD + "".join(f"  {statement}\n" for statement in statements)
+    report = lint_sources([Source("a.py", code.encode())])
+    assert report.lock_calls == 1
+    return report
+
+
+@pytest.mark.parametrize("heartbeat", HEARTBEATS)
+def test_early_return_leaks_a_lock_with_a_heartbeat(heartbeat):
+    (finding,) = lint(heartbeat, EARLY_RETURN).findings
+
+    assert finding.cause is Cause.REFRESHED
+    assert [related.role for related in finding.related] == [Role.LEAVES]
+
+
+@pytest.mark.parametrize("heartbeat", HEARTBEATS)
+def test_starting_a_heartbeat_before_the_try_is_no_leak(heartbeat):
+    report = lint(heartbeat, FINALLY)
+
+    assert (report.findings, report.checked_calls) == ((), 1)
+
+
+@pytest.mark.parametrize(
+    ("statement", "is_leak"),
+    [("scheduler.add(renew)", False), ("if empty: return", True), ("if empty: raise Empty", True)],
+)
+def test_only_an_exit_between_a_heartbeat_and_its_try_is_reported(statement, is_leak):
+    report = lint("def renew(): lock.refresh()", statement, FINALLY)
+
+    assert (bool(report.findings), bool(report.not_followed)) == (is_leak, not is_leak)
+
+
+@pytest.mark.parametrize(
+    "use", ["lock.refresh()", "beat(lock)", "await beat_async(lock)", "put(lease=lock.lease)"]
+)
+def test_lock_that_is_not_refreshed_in_the_background_expires(use):
+    assert [finding.cause for finding in lint(use, EARLY_RETURN).findings] == [Cause.EXPIRES]
+
+
+@pytest.mark.parametrize(
+    "use",
+    [
+        "Thread(target=swap, args=(other, lock)).start()",
+        "Thread(target=swap, args=(*others, lock)).start()",
+        "Thread(target=self._swap, args=(lock, other)).start()",
+        "Thread(target=imported, args=(lock,)).start()",
+        "Thread(target=other.beat, args=(lock,)).start()",
+        "run_and_release(beat, lock)",
+        "passes_on(lock)",
+        "decorated(lock)",
+        "replaced(lock)",
+        "beat([lock])",
+        "def end(): lock.release()",
+        "def end(): lock.lease.revoke()",
+        "def end(): client.delete(lock.key)",
+        "stack.callback(lock.release)",
+        "self.lock = lock",
+    ],
+)
+def test_lock_that_other_code_may_release_is_not_followed(use):
+    report = lint(THREAD, use, EARLY_RETURN)
+
+    assert (report.findings, report.checked_calls) == ((), 0)
+
+
+@pytest.mark.parametrize(
+    "statements",
+    [
+        [THREAD, "serve()"],
+        ["if unfit: lock.release(); return", THREAD],
+        [THREAD, "try: prepare()\n  except Exception: lock.release(); raise"],
+    ],
+)
+def test_leader_that_keeps_its_lock_is_not_told_to_release_it(statements):
+    report = lint(*statements)
+
+    assert (report.findings, report.checked_calls) == ((), 0)
