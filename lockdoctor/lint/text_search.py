@@ -145,12 +145,14 @@ def _select_places(name: bytes, found: Sequence[_Found]) -> tuple[Mention, ...]:
     Return the lines with the most of a name: first the program's, then those of the rest.
 
     The program's longest beginning is always among them. For `/invoice/acme`, the string "acme"
-    may be the lock under a namespace, or only a tenant in a list.
+    may be the lock under a namespace, or only a tenant in a list. On a line about locks, a
+    beginning may follow a namespace, as in `lock(f"invoice/{tenant}")` for `/locks/invoice/acme`.
     """
     own = [(way, hit) for way, hit in found if not hit.is_secondary]
-    beginning = _keep_first_spelling([(way, hit) for way, hit in own if not way.start])
+    beginnings = [(way, hit) for way, hit in own if _is_beginning(name, way, hit)]
+    beginning = _keep_first_spelling(beginnings)
     farthest = _keep_first_spelling(own)
-    if beginning and farthest != beginning:
+    if beginning and beginning[0] not in farthest:
         is_likelier = farthest[0][1].lacks_lock_word < beginning[0][1].lacks_lock_word
         first, second = (farthest, beginning) if is_likelier else (beginning, farthest)
         farthest = first[: MAX_CANDIDATES - 1] + second
@@ -158,6 +160,14 @@ def _select_places(name: bytes, found: Sequence[_Found]) -> tuple[Mention, ...]:
     others = _keep_first_spelling([(way, hit) for way, hit in found if not (own and way.start)])
     best = farthest + [(way, hit) for way, hit in others if hit.is_secondary]
     return tuple(_to_mention(name, way, hit) for way, hit in best[:MAX_CANDIDATES])
+
+
+def _is_beginning(name: bytes, spelling: _Spelling, hit: _Hit) -> bool:
+    if spelling.start == 0:
+        return True
+    # "invoice/" awaits the rest of a name, whereas `lock("invoice")` is another lock.
+    is_unfinished = spelling.end < len(name) and not spelling.text[-1:].isalnum()
+    return is_unfinished and not hit.lacks_lock_word
 
 
 def _keep_first_spelling(found: Sequence[_Found]) -> list[_Found]:

@@ -57,11 +57,15 @@ class LockCallers:
         for lock in sorted(self.analysis.python_locks, key=lambda lock: lock.place):
             place = lock.acquired_at or lock.place
             found = self._findings.get((place, LintRule.LOCK_NOT_RELEASED))
+            is_followed = self.analysis.lock_calls[Place(place.file, lock.place.line)]
+            is_checked = is_followed and place not in self._ignored_places
             yield CallerSite(
-                place=place,
-                function=lock.function,
+                place=place if found else lock.place,
+                function=lock.function or "<module>",  # as in a traceback
                 names=(lock.name,),
                 release="releasing it",
+                is_released=is_checked and not found,
+                is_checked=is_checked,
                 leak=LockLeak(found, found) if found else None,
             )
 

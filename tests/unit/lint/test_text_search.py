@@ -117,6 +117,18 @@ def test_ending_hides_no_beginning_and_leads_only_on_a_line_about_locks(
 
 
 @pytest.mark.parametrize(
+    ("line", "files"),
+    [("lock(`roster/${area}`)", "ba"), ('open("roster/" + day)', "a"), ('lock("roster")', "a")],
+)
+def test_lock_call_under_a_namespace_precedes_a_list_with_the_ending(line, files, tmp_path):
+    lock = PAYOUTS._replace(name=b"/locks/roster/north")
+
+    places = search(tmp_path, {"a": 'areas = ["north"]', "b": line}, lock)
+
+    assert "".join(file for file, _, _ in places) == files
+
+
+@pytest.mark.parametrize(
     "other",
     [
         "a/test/Pay.java",

@@ -74,9 +74,9 @@ def test_python_without_a_lint_finding_gets_its_line(tmp_path):
 
     report, _ = scan(tmp_path, {"pay.py": PYTHON}, lock)
 
-    assert report.all_locks[0].verdict.evidence[-1].places == (
-        Mention(str(tmp_path / "pay.py"), 3, ending="payouts"),
-    )
+    assert added(report) == [CodeCallers]
+    calls = report.all_locks[0].verdict.evidence[-1]
+    assert [call.line for call in calls.callers] == [call.line for call in calls.handed_on] == [3]
 
 
 @pytest.mark.parametrize(
@@ -214,7 +214,7 @@ def describe_python_lock(root, name, statement="pass"):
         (b"/locks/report-acme", "report (jobs.py:4) acquires"),
         (b"/locks/report-all", "report (jobs.py:4) may acquire"),
         (b"/own/report-acme", "report (jobs.py:4) may acquire"),
-        (b"/locks/backfill", "jobs.py:10 mentions"),
+        (b"/locks/backfill", "backfill (jobs.py:10) acquires"),
         (b"/locks/old/report-acme", "jobs.py:3 mentions"),
     ],
 )
@@ -241,3 +241,58 @@ def test_python_leak_is_a_lead_for_the_single_keys_of_etcd3gw_only(layout, is_le
     report, _ = scan(tmp_path, {"jobs.py": REPORTS}, replace(LOCK, lock=key))
 
     assert ("without releasing it" in code_lines(report)[0].text) is is_lead
+
+
+ROSTER = """import etcd3
+AREAS = ["north", "south"]
+def publish(client, area):
+    lock = client.lock(NAME)
+    if lock.acquire():
+        try: work()
+        finally: lock.release()
+"""
+HELD = """import etcd3
+@contextmanager
+def held(name):
+    lock = client.lock(name)
+    if not lock.acquire(): raise Busy()
+    timer = Timer(5, lambda: lock.refresh())
+    timer.start()
+    yield lock
+    timer.cancel()
+    lock.release()
+"""
+
+
+def list_python_evidence(root, files, name):
+    lock = replace(LOCK, lock=replace(LOCK.lock, name=name, recipe=Recipe.PYTHON_ETCD3))
+    report, _ = scan(root, files, lock)
+    return report.all_locks[0].verdict.evidence[len(LOCK.verdict.evidence) :]
+
+
+@pytest.mark.parametrize("template", ["roster/{area}", "{area}/roster"])
+def test_python_call_that_fits_comes_before_a_mention(template, tmp_path):
+    files = {"roster.py": ROSTER.replace("NAME", f"f{template!r}")}
+    name = f"/locks/{template}".format(area="north").encode()
+
+    calls, mentions = list_python_evidence(tmp_path, files, name)
+
+    assert ([call.line for call in calls.callers], calls.handed_on) == ([4], ())
+    assert [place.line for place in mentions.places] == [2]
+
+
+def test_python_call_without_a_leak_is_not_listed_if_it_fits_every_name(tmp_path):
+    files = {"roster.py": ROSTER.replace("NAME", "area")}
+
+    (mentions,) = list_python_evidence(tmp_path, files, b"/locks/north")
+
+    assert [place.line for place in mentions.places] == [2]
+
+
+def test_leaking_context_manager_is_named_with_its_yield_and_its_caller(tmp_path):
+    files = {"locks.py": HELD, "jobs.py": 'with held("reminders"): send()'}
+
+    lead, mentions = list_python_evidence(tmp_path, files, b"/locks/reminders")
+
+    assert (lead.function, lead.problem) == ("held", "can raise at line 8 without releasing it")
+    assert mentions.places == (Mention(str(tmp_path / "jobs.py"), 1, ending="reminders"),)
