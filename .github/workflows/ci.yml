@@ -59,7 +59,7 @@ jobs:
   whole:
     name: What a change must pass
     runs-on: ubuntu-24.04
-    timeout-minutes: 60
+    timeout-minutes: 120 # twice what it takes on two cores
     steps:
       - uses: actions/checkout@v6
         with:
@@ -80,7 +80,7 @@ jobs:
     name: Coverage, simulated clusters and interrupted runs
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 180
+    timeout-minutes: 300 # `make audit` alone searches for 30 minutes
     steps:
       - uses: actions/checkout@v6
         with:
@@ -102,7 +102,7 @@ jobs:
     name: Each Python, with the newest libraries
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 90
+    timeout-minutes: 180 # six Pythons, one after another
     steps:
       - uses: actions/checkout@v6
         with:
