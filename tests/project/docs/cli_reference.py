@@ -22,6 +22,7 @@ def markdown(pages: Iterable[ManPage]) -> str:
     program, *others = pages
     topics = [page for page in others if page.is_topic]
     commands = [page for page in others if not page.is_topic]
+    scan, *other_commands = commands
     parts = [
         INTRO,
         _table(
@@ -29,7 +30,9 @@ def markdown(pages: Iterable[ManPage]) -> str:
             ((f"[{_name(p)}](#{'-'.join(p.words)})", p.summary) for p in commands),
         ),
         *_options(program, ()),
-        *(part for page in commands for part in _section(page, topics)),
+        *_section(scan, topics),
+        # No topic describes the options that select keys, so the other commands link to `scan`.
+        *(part for page in other_commands for part in _section(page, [*topics, scan])),
         "## Options of several commands\n",
         *(part for page in topics for part in _section(page, ())),
     ]
@@ -65,7 +68,7 @@ def _options(page: ManPage, topics: Iterable[ManPage]) -> Iterator[str]:
             yield _table((heading, "meaning"), rows)
         if topic and shared:
             names = ", ".join(f"`{_flag(flags)}`" for flags, _ in shared)
-            which = "all" if len(shared) == len(described) else names
+            which = "all" if topic.is_topic and records == described else names
             label = "Also" if own else f"{heading}:"
             yield f"{label} {which} of [{_name(topic)}](#{_name(topic)}).\n"
 

@@ -189,7 +189,7 @@ def test_suspended_etcd_shows_inferred_renewals_but_no_close_one() -> None:
     """
     Suspending etcd for ten minutes makes an unrenewed lease outlive its TTL.
 
-    See docs/concepts/how-it-decides.md.
+    See docs/reference/limitations.md.
     """
     lease_trace = traced(sample(0, 55), sample(20, 35), sample(620, 34), sample(640, 14))
 
