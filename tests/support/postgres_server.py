@@ -19,13 +19,13 @@ from lockdoctor.files.history_location import DatabaseAddress
 from lockdoctor.history.sqlite_store import open_history
 from tests.support.etcd.certificates import Pair
 from tests.support.factories.history import a_clock
+from tests.support.tmpfs import find_tmpfs
 
 if TYPE_CHECKING:
     import psycopg
 
 PASSWORD = "p@ss:w/rd?"
 ESCAPED = "p%40ss%3Aw%2Frd%3F"
-MEMORY_BYTES = 2_000_000_000
 _numbers = itertools.count(1)
 
 
@@ -47,9 +47,8 @@ class PostgresServer:
     def __init__(self, programs: Path) -> None:
         """Create the data directory. Call start() to start the server."""
         self._programs = programs
-        self._directory = Path(
-            tempfile.mkdtemp(prefix="lockdoctor-postgres-", dir=_memory_directory())
-        )
+        # In memory, because each database has about a thousand files.
+        self._directory = Path(tempfile.mkdtemp(prefix="lockdoctor-postgres-", dir=find_tmpfs()))
         self._user = None if os.getuid() else unprivileged()
         if self._user:
             shutil.chown(self._directory, self._user)
@@ -191,13 +190,6 @@ class PostgresServer:
             stdin=subprocess.DEVNULL,
             env={"PATH": os.environ["PATH"], "LC_ALL": "C.UTF-8", "PGPASSWORD": PASSWORD},
         )
-
-
-def _memory_directory() -> str | None:
-    """Return /dev/shm if it has room, else None. Each database has about a thousand files."""
-    memory = Path("/dev/shm")  # noqa: S108  # mkdtemp makes a folder of its own there
-    has_room = memory.is_dir() and shutil.disk_usage(memory).free > MEMORY_BYTES
-    return str(memory) if has_room else None
 
 
 def unprivileged() -> str:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import tempfile
 from collections.abc import Iterator
 from pathlib import Path
 
@@ -11,6 +12,7 @@ from tests.support.commands.scan import finish_scan, start_scan
 from tests.support.etcd.connections import lookups, watchers
 from tests.support.etcd.servers import EtcdServer
 from tests.support.lock_clients import GoClient, eventually
+from tests.support.tmpfs import find_tmpfs
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow, pytest.mark.timeout(300)]
 
@@ -20,16 +22,28 @@ UNTIL_RENEWED = 1 + TTL_S // 3 + 4
 
 
 @pytest.fixture
-def etcd(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServer]:
+def directory() -> Iterator[Path]:
+    """
+    A directory in memory, so that a busy disk can delay neither etcd nor the scan.
+
+    etcd writes a revoke to its WAL before it deletes the key. Even without fsync, that write can
+    block while the kernel flushes other tests' files.
+    """
+    with tempfile.TemporaryDirectory(prefix="lockdoctor-etcd-", dir=find_tmpfs()) as name:
+        yield Path(name)
+
+
+@pytest.fixture
+def etcd(etcd_binary: Path, directory: Path) -> Iterator[EtcdServer]:
     """A private etcd, so that the scan does not also sample the leases of other tests."""
-    with EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server:
+    with EtcdServer(directory / "etcd", binary=etcd_binary) as server:
         yield server
 
 
 def test_holder_paused_until_its_lease_expires_is_lost_lock(
-    go: GoClient, etcd: EtcdServer, prefix: bytes, tmp_path: Path
+    go: GoClient, etcd: EtcdServer, prefix: bytes, directory: Path
 ) -> None:
-    name, history = prefix + b"orders", f"--history={tmp_path / 'history'}"
+    name, history = prefix + b"orders", f"--history={directory / 'history'}"
     with go.start("leak", name, ttl=TTL_S) as holder:
         (locked,) = holder.wait_for("locked")
         with go.start("leak", name, ttl=TTL_S) as waiter:
