@@ -94,11 +94,11 @@ def detect_lock_pile_ups(
         pile = [lock for lock in members if not record or lock.since_at > record.last_ended_at]
         if evidence := _measure_pile_up(family, pile, data.ended_at):
             holders = [lock.holder for lock in pile]
-            verdicts.append(
-                _build_group_verdict(
-                    VerdictKind.LOCK_PILE_UP, evidence, holders, Advice.RELEASE_EACH_LOCK
-                )
+            verdict = _build_group_verdict(
+                VerdictKind.LOCK_PILE_UP, evidence, holders, Advice.RELEASE_EACH_LOCK
             )
+            # A batch of long jobs looks the same until the first of them finishes.
+            verdicts.append(replace(verdict, confidence=Confidence.POSSIBLE))
             piled_up.update(key.hold for key in holders)
     return verdicts, [_downgrade_if_piled_up(report, piled_up) for report in reports]
 

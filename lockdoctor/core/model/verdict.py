@@ -173,7 +173,7 @@ class Advice(enum.Enum):
     )
     RELEASE_EACH_LOCK = (
         "Find the code that acquires a lock with a new name and never releases it. If these locks"
-        " are held by design, set their kind or max_hold in lockdoctor.toml."
+        " are long jobs or held by design, set their kind or max_hold in lockdoctor.toml."
     )
     REGISTER_ONCE = (
         "Find the code that registers again without revoking its previous lease, then restart the"
