@@ -6,10 +6,7 @@ from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.core.evidence.queue import SimilarReleased
 from lockdoctor.core.model.verdict import VerdictKind
 from tests.simulation.predicates.reasons import RELEASED, without_ids
-from tests.simulation.predicates.registry import NEAR_S, Claim, holds
-
-WATCH_LAG_S = 0.55
-"""The simulated watch delivers events twice a second."""
+from tests.simulation.predicates.registry import NEAR_S, WATCH_LAG_S, Claim, holds
 
 
 @holds(VerdictKind.LOCK_PILE_UP, VerdictKind.DUPLICATE_REGISTRATION)

@@ -10,7 +10,7 @@ from __future__ import annotations
 import re
 
 from lockdoctor.core.locks.locks import Kind
-from tests.simulation.predicates.registry import NEAR_S, Claim, holds
+from tests.simulation.predicates.registry import NEAR_S, WATCH_LAG_S, Claim, holds
 from tests.simulation.truth import End, Purpose
 
 REASON = "healthy for a reason"
@@ -46,7 +46,11 @@ def _is_within_limit(claim: Claim) -> bool:
 def _is_like_released_hold(claim: Claim) -> bool:
     if claim.stated.hold_s is not None or claim.held_s is None:
         return False
-    return claim.held_s < SIMILAR * longest_released_s(claim) + NEAR_S
+    held_s, longest_s = claim.held_s, longest_released_s(claim)
+    if longest_s and claim.run.look.window_s:
+        # A watch times both holds, and learns of each start and end up to WATCH_LAG_S late.
+        held_s, longest_s = held_s - WATCH_LAG_S, longest_s + WATCH_LAG_S
+    return held_s < SIMILAR * longest_s + NEAR_S
 
 
 def longest_released_s(claim: Claim) -> float:

@@ -21,6 +21,8 @@ from tests.simulation.world import Limits
 
 NEAR_S = 0.05
 """Timing tolerance: a run takes a few milliseconds, during which anything can change."""
+WATCH_LAG_S = 0.55
+"""The simulated watch delivers events twice a second."""
 
 
 @dataclass(frozen=True)
