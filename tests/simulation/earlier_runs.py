@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.interfaces import Clock, History
 from lockdoctor.core.locks.locks import Hold, LockId, Recipe
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.cached_verdicts import StoredCache
 from lockdoctor.core.model.hold_lengths import (
     MAX_WATCH_JITTER_S,
@@ -31,6 +32,7 @@ from lockdoctor.core.model.prior_runs import (
     merge_sightings,
 )
 from lockdoctor.core.model.run_record import RunRecord
+from lockdoctor.core.rules.outlier_rules import compute_suspect_warning_age_s
 from tests.simulation.clients.aged import Aged
 from tests.simulation.companies import Use
 from tests.simulation.truth import START, Truth
@@ -41,6 +43,8 @@ RUN_S = 300.0
 
 def list_past_holds(lock: LockId, past: Iterable[Use], since: float) -> Iterator[PastHold]:
     """Yield what runs since a moment recorded of a family's holds."""
+    # A hold of over an hour was reported, so it never shows what is usual for its lock.
+    warns_at_s = compute_suspect_warning_age_s(Policy().thresholds_for(lock.name), usual_max_s=0.0)
     for number, use in enumerate(use for use in past if use.end > since):
         seen_s = use.end - max(use.start, since)
         yield PastHold(
@@ -50,6 +54,7 @@ def list_past_holds(lock: LockId, past: Iterable[Use], since: float) -> Iterator
             ended_at=use.end,
             at_least_s=max(0.0, seen_s - MAX_WATCH_JITTER_S),
             at_most_s=seen_s + MAX_WATCH_JITTER_S if use.start >= since else None,
+            was_reported=seen_s >= warns_at_s,
         )
 
 

@@ -9,6 +9,7 @@ from typing import NamedTuple
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.model.verdict import VerdictKind
 from tests.simulation.play import Played, Run
+from tests.simulation.predicates.past import SUSPECT_AFTER_S
 from tests.simulation.truth import KeyLife, Purpose
 
 MISSED = "missed"
@@ -38,6 +39,8 @@ def recalled(played: Played) -> Iterator[Recall]:
     cached = {group.verdict for group in last.report.cached}  # counted, not listed
     for name in played.truth.prefixes:
         members = played.truth.queue_at(name, last.read_at)
+        if not any(life.queue == name for life in members):
+            continue  # only a nested lock's keys are left, and they count under its own name
         old_keys = [life for life in members if life.created_at < before.started_at]
         if old_keys and old_keys[0] is members[0] and members[0].proves_itself:
             for kind in _detectable_verdicts(played, last, before, members[0]):
@@ -68,10 +71,24 @@ def _detectable_verdicts(
         for earlier, later in pairwise(played.runs[-3:])
     )
     if first.purpose is Purpose.LOCK and is_renewed and is_observable and lease.renewer:
-        limit_s = limits.hold_s
+        limit_s, has_leaked = limits.hold_s, first.forgotten_at < before.started_at
         if limit_s is not None and held_s > limit_s + 1.0:
             yield VerdictKind.LEAKED_LOCK
-        elif limit_s is None and first.forgotten_at < before.started_at:
+        elif limit_s is None and has_leaked and not _looks_usual(played, last, first):
             yield VerdictKind.SUSPECTED_LEAK
     if first.purpose is Purpose.LOCK and lease.ttl_s > (limits.max_ttl_s or 600.0):
         yield VerdictKind.LONG_TTL
+
+
+def _looks_usual(played: Played, last: Run, first: KeyLife) -> bool:
+    """
+    Return whether a leak blocks nobody, and is under twice as long as three unreported holds.
+
+    Earlier leaks that a restart ended before any warning look just like jobs in etcd.
+    """
+    aged = played.truth.aged.get(first.queue)
+    if aged is None or played.truth.queue_at(first.queue, last.read_at)[1:]:
+        return False
+    seen = (use for use in aged.past if use.start >= aged.since and not use.has_lapsed)
+    held_s = last.read_at - first.held_from
+    return sum(held_s / 2 < use.end - use.start < SUSPECT_AFTER_S for use in seen) >= 3

@@ -4,12 +4,20 @@ from __future__ import annotations
 
 import pytest
 
+from tests.simulation.batch import check_batch
 from tests.simulation.draw import smallest, world
 from tests.simulation.judge import check_worlds
 from tests.simulation.world import FAULTS, World
 
 WORLDS = 20
 """Enough to catch an obvious regression. `python -m tests.simulation` runs more."""
+
+RARE_WORLDS = {
+    7310667: "leak no longer than earlier unreported leaks",
+    7310960: "hold of just over three times its family's longest",
+    7311060: "batch of long jobs with new names",
+    20000306: "outer lock whose only key is gone",
+}
 
 
 @pytest.mark.slow
@@ -18,6 +26,12 @@ def test_random_worlds_have_no_false_statement_or_unsafe_target() -> None:
 
     assert tally.first_false == []
     assert tally.worlds == WORLDS
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("seed", RARE_WORLDS, ids=RARE_WORLDS.values())
+def test_world_with_a_rare_case_passes(seed: int) -> None:
+    assert check_batch(range(seed, seed + 1)).first_false == []
 
 
 def test_failing_world_shrinks_to_one_client_fault_and_run() -> None:
