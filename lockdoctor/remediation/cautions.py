@@ -27,6 +27,9 @@ _RISK_TEXTS = {
         "is a lock only by how such keys come and go, and may be a registration"
     ),
     Doubt.MAY_HAVE_WAITED: "may be a key in a queue, so its age may include waiting",
+    Doubt.JUST_UNBLOCKED: (
+        "may be in use again: its holder was stuck behind another lock until recently"
+    ),
     Doubt.STILL_WORKING: (
         "may still be in use: its client may be paused, cut off, or one that never renews"
     ),

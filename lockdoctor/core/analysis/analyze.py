@@ -6,6 +6,10 @@ from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
 
+from lockdoctor.core.analysis.across_runs.grace_period import (
+    mark_grace_periods,
+    track_blocked_holds,
+)
 from lockdoctor.core.analysis.across_runs.recurring import RecurringFindings, add_family_history
 from lockdoctor.core.analysis.across_runs.repeated_losses import (
     list_recent_losses,
@@ -35,9 +39,9 @@ from lockdoctor.core.evidence.coverage import CoverageGap, Part
 from lockdoctor.core.inference.lease_origin import decode_lease_origin, group_by_origin
 from lockdoctor.core.inference.sessions import find_previous_count
 from lockdoctor.core.locks.leases import LeaseId, NoSampleReason
-from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
+from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Hold, Kind
 from lockdoctor.core.model.hold_lengths import PastHold
-from lockdoctor.core.model.prior_runs import PriorFinding
+from lockdoctor.core.model.prior_runs import BlockedHold, PriorFinding
 from lockdoctor.core.model.verdict import Verdict
 from lockdoctor.core.report.blocking_tree import BlockedLock
 from lockdoctor.core.report.cluster_map import Instance, build_cluster_map
@@ -60,6 +64,7 @@ class _LockAnalysis(NamedTuple):
 
     reports: list[LockReport]
     blocking: list[BlockedLock]
+    blocked_holds: dict[Hold, BlockedHold]
     notes: list[CycleNote]
     group_verdicts: list[Verdict]
     ownerships: tuple[OwnershipPeriod, ...]
@@ -97,6 +102,8 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
     reports = unify_foreign_holder_verdicts(
         note_awaited_readers(waits.reports, data.awaited_readers)
     )
+    blocked_holds = track_blocked_holds(reports, waits.blockers, data)
+    reports = list(mark_grace_periods(reports, blocked_holds, data))
     losses = list_recent_losses(reports, data) if data.policy.is_alerting else []
     if losses:
         reports = list(warn_of_repeated_losses(reports, losses, data))
@@ -105,6 +112,7 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
     return _LockAnalysis(
         reports=list(add_missing_leaders(reports, data, periods)),
         blocking=waits.blocking,
+        blocked_holds=blocked_holds,
         notes=waits.notes,
         group_verdicts=[*pile_ups, *detect_duplicate_registrations(reports, data)],
         ownerships=periods,
@@ -170,6 +178,7 @@ def _build_report(
         ),
         seen_holders=data.current_holders,
         pending=(*locks.losses, *expiring_waiters, *resolver.pending),
+        blocked_holds=locks.blocked_holds,
         resolved=tuple(resolver.resolved),
         notes=(
             *describe_reuse(locks.reports, sessions.verdicts, data),

@@ -132,9 +132,11 @@ class _SpecialCases:
         # other lock needs its own analysis too.
         self._leases.update(key.lease_id for keys in data.earlier_waiters.values() for key in keys)
         self._leases.update(*prior_runs.queued_since.values())
-        with_give_ups = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
-        keys = (key for prefix in data.prefixes for key in prefix.latest.keys if with_give_ups)
-        self._leases.update(key.lease_id for key in keys if key.hold in with_give_ups)
+        # So does a lock whose holder waited in an earlier run, since it may be in its grace period.
+        with_past = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
+        with_past.update(prior_runs.blocked_holds)
+        keys = (key for prefix in data.prefixes for key in prefix.latest.keys if with_past)
+        self._leases.update(key.lease_id for key in keys if key.hold in with_past)
         self._holds, self._recipes = contexts.hold_ages, data.policy.recipes
 
     def needs_own_analysis(self, lock: Lock, holder: LockKey) -> bool:

@@ -154,6 +154,15 @@ class KeylessCount(NamedTuple):
     leases: int
 
 
+class BlockedHold(NamedTuple):
+    """The state of a hold whose holder was seen waiting behind a stuck lock."""
+
+    blocker_revision: int
+    """The create revision of the hold that it waited for."""
+    unblocked_at: float | None = None
+    """When a run first saw it without that wait, which began its grace period."""
+
+
 class PriorRuns(Struct, frozen=True, kw_only=True):
     """Everything that earlier runs saw. All fields are empty if there was no earlier run."""
 
@@ -213,6 +222,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
 
     Only sessions that still have a key, on any lock, are included.
     """
+    blocked_holds: Mapping[Hold, BlockedHold] = {}
+    """The holds that a run saw blocked behind a stuck lock. Some may have ended since."""
     flagged: frozenset[Hold] = frozenset()
     """The current holds that any earlier run showed as leaked, suspect or blocking."""
     reported: frozenset[Hold] = frozenset()

@@ -16,7 +16,7 @@ from lockdoctor.core.locks.policy import Limits
 from lockdoctor.core.locks.progress_page import PageSample
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.hold_lengths import PastHold
-from lockdoctor.core.model.prior_runs import KeySightings, PriorFinding, RevisionTime
+from lockdoctor.core.model.prior_runs import BlockedHold, KeySightings, PriorFinding, RevisionTime
 from lockdoctor.core.model.recent_runs import RunFacts, SeenHolder
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 
@@ -111,6 +111,8 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """The same token after the keys were read. If two tokens match, no lease expired in between."""
     blocking_since: Mapping[Hold, float] = {}
     """For each hold that has blocked waiters, when it began to block them."""
+    blocked_holds: Mapping[Hold, BlockedHold] = {}
+    """The holds that are blocked behind a stuck lock, or were in an earlier run."""
     reported: Collection[Hold] = ()
     """The holds that have reached the point at which `check` warns."""
     once_leased: Collection[Hold] = ()

@@ -79,6 +79,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """A lower bound on the number of waiters that gave up behind this holder before the run."""
     waits_for: HolderWaits | None = None
     """The lock or reader for which the holder's own session is waiting, whatever the verdict."""
+    is_in_grace_period: bool = False
+    """Whether the holder was stuck behind another lock until less than one limit ago."""
     max_hold_s: float | None = None
     """The configured hold limit; None if there is none."""
     is_released: bool = False

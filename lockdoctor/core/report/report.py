@@ -51,7 +51,12 @@ if TYPE_CHECKING:
     from lockdoctor.core.locks.leases import LeaseId
     from lockdoctor.core.locks.locks import Hold, LockKey
     from lockdoctor.core.model.hold_lengths import PastHold
-    from lockdoctor.core.model.prior_runs import KeylessCount, PriorFinding, ResolvedFinding
+    from lockdoctor.core.model.prior_runs import (
+        BlockedHold,
+        KeylessCount,
+        PriorFinding,
+        ResolvedFinding,
+    )
     from lockdoctor.core.model.recent_runs import SeenHolder, SessionFacts
     from lockdoctor.core.report.blocking_tree import BlockedLock
     from lockdoctor.core.report.findings import CachedLocks
@@ -134,6 +139,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The keys that held their locks when `revoke` first read them; None for other commands."""
     pending: tuple[PriorFinding, ...] = ()
     """What the next run needs to know besides the findings; see `PriorRuns.pending`."""
+    blocked_holds: Mapping[Hold, BlockedHold] = {}
+    """The holds that are blocked behind a stuck lock, or were in an earlier run."""
     processes: tuple[ProcessReport, ...] = ()
     """The processes whose goroutines were read."""
     local_processes: tuple[LocalProcess, ...] | None = None

@@ -68,6 +68,8 @@ class WaitAnalysis(NamedTuple):
     """The adjusted reports."""
     blocking: list[BlockedLock]
     notes: list[CycleNote]
+    blockers: dict[LeaseId, list[int]]
+    """For each session, the create revisions of the stuck holds that it has queued behind."""
 
 
 def compute_min_wait_age_s(window_s: float, policy: Policy) -> float:
@@ -140,7 +142,8 @@ def analyze_waits(
 
     tried = recent.map_tried_locks()
     adjusted = [_add_attempts(adjust(report), tried, retried, policy) for report in reports]
-    return WaitAnalysis(adjusted, rows, notes)
+    # Not `recent`: to a follow-up run of a tenth of a second, every busy lock looks stuck.
+    return WaitAnalysis(adjusted, rows, notes, analyzer.map_blockers())
 
 
 def _add_attempts(
@@ -244,20 +247,32 @@ class _WaitAnalyzer:
         is_leaked = report.leak is not None and report.leak.kind is VerdictKind.LEAKED_LOCK
         return HolderWaits(lock_id.name, is_attempt, None if is_leaked else report.max_hold_s)
 
-    def map_tried_locks(self) -> dict[LeaseId, HolderWaits]:
+    def _list_stuck_locks(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
         """
-        Map each session that has queued behind another session's stuck hold to evidence of that.
+        Yield each lock whose hold is stuck, with the other sessions that have queued behind it.
 
         A single attempt is enough. A hold counts as stuck if it is leaked or suspect, or if it has
         lasted at least `min_wait_age_s`.
         """
-        tried: dict[LeaseId, HolderWaits] = {}
         for lock_id, sessions in self.queued.items():
             report = self.reports[lock_id]
-            if not report.leak and report.held_s < self.min_wait_age_s:
-                continue
-            attempt = self.describe_wait(lock_id, is_attempt=True)
-            for session in sessions.keys() - {key.lease_id for key in report.lock.owners}:
+            if report.leak or report.held_s >= self.min_wait_age_s:
+                yield report.lock, sessions.keys() - {key.lease_id for key in report.lock.owners}
+
+    def map_blockers(self) -> dict[LeaseId, list[int]]:
+        """Map each session that has queued behind stuck holds to their create revisions."""
+        blockers: dict[LeaseId, list[int]] = {}
+        for lock, sessions in self._list_stuck_locks():
+            for session in sessions:
+                blockers.setdefault(session, []).append(lock.keys[0].create_revision)
+        return blockers
+
+    def map_tried_locks(self) -> dict[LeaseId, HolderWaits]:
+        """Map each session that has queued behind a stuck hold to evidence of that."""
+        tried: dict[LeaseId, HolderWaits] = {}
+        for lock, sessions in self._list_stuck_locks():
+            attempt = self.describe_wait(lock.id, is_attempt=True)
+            for session in sessions:
                 if session not in tried or not tried[session].is_likely_cause:
                     tried[session] = attempt
         return tried

@@ -104,6 +104,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     """The key acquired the lock after the command first read that lock."""
     waits_for: HolderWaits | None = None
     """The lock or reader for which the holder's session waits. Never set within a deadlock."""
+    is_in_grace_period: bool = False
+    """The holder was stuck behind another lock until less than one limit ago."""
     held_s: float = 0.0
     """A lower bound on the hold's age, from lockdoctor's own observations."""
 

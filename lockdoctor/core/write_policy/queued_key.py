@@ -69,6 +69,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             waits_for=report.waits_for
             if is_first_holder and not report.has_holder_exited
             else None,
+            is_in_grace_period=is_first_holder and report.is_in_grace_period,
             held_s=report.observed_held_s if is_first_holder else 0.0,
             verdict=verdict.kind if verdict else None,
             status=status,
@@ -175,7 +176,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
 
 
 def is_refused_by_name(report: LockReport, key: LockKey, notes: Collection[Note]) -> bool:
-    """Return whether `revoke` would refuse this key by name, so that no report suggests that."""
+    """Return whether no report may suggest `revoke`: it would refuse, or cut a grace period."""
     name = report.lock.name
     queued = QueuedKey(report=report, key=key, missed_by=find_missed_locks(notes).get(name))
     facts = replace(
@@ -183,7 +184,7 @@ def is_refused_by_name(report: LockReport, key: LockKey, notes: Collection[Note]
         has_lock_under_name=queued.may_be_guarded_data and SharedName(name) in notes,
     )
     request = Request(caller=Caller.PROMPT, keys=(key.key,))
-    return decide(facts, request).outcome is Outcome.REFUSE
+    return facts.is_in_grace_period or decide(facts, request).outcome is Outcome.REFUSE
 
 
 def _resembles_other_kind(key: LockKey) -> bool:

@@ -244,6 +244,13 @@ class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
         return WayOut(USE_FORCE.advice)
 
 
+class InGracePeriod(RefusalReason, frozen=True, tag="grace-period"):
+    """The holder was stuck behind another lock until less than one limit ago."""
+
+    def sentence(self) -> str:
+        return "Its holder was stuck behind another lock, and now has a grace period to finish."
+
+
 class KindUnknown(RefusalReason, frozen=True, tag="kind-unknown"):
     """The key may be data: neither its recipe nor the configuration identifies it as a lock."""
 
@@ -421,6 +428,7 @@ class TreatSkip(enum.Enum):
     )
     HELD_TOO_BRIEFLY = "held for less than treat_min_held"
     IN_TOO_FEW_RUNS = "leaked in fewer than treat_min_runs consecutive checks"
+    IN_GRACE_PERIOD = "its holder was stuck behind another lock, and has a grace period to finish"
     ENOUGH_TODAY = "treat_max_per_day was reached"
     ENOUGH_IN_THIS_RUN = "treat_max_per_run was reached"
     RENEWAL_UNSEEN = "this check saw no keepalive"

@@ -300,6 +300,11 @@ def holder_has_queued(facts: Facts, _: Request) -> Risk:
     return reasons.HolderIsWaiting.of(wait) if wait and wait.is_attempt else None
 
 
+def grace_period(facts: Facts, _: Request) -> Risk:
+    """The holder was stuck behind another lock until less than one limit ago, and may finish."""
+    return reasons.InGracePeriod() if facts.is_in_grace_period else None
+
+
 def accepted(facts: Facts, _: Request) -> Risk:
     """An `[[accept]]` in the config file covers the finding."""
     if facts.accepted is None:
@@ -458,6 +463,7 @@ KEY_RULES = (
     Rule(limit_from_another_config, ASK,     ASK,       OK,      FORCEABLE),
     Rule(holder_is_waiting,         REFUSE,  REFUSE,    OK,      FORCEABLE),
     Rule(holder_has_queued,         OK,      REFUSE,    OK,      FORCEABLE),
+    Rule(grace_period,              OK,      OFFER,     OK),
     Rule(accepted,                  REFUSE,  SKIP,      OK,      FORCEABLE),
     Rule(changed_hands,             REFUSE,  REFUSE,    OK,      FORCEABLE),
     Rule(impossible_write,          REFUSE,  REFUSE,    REFUSE),
@@ -501,6 +507,7 @@ def _find_treat_skip(facts: Facts, treat: TreatFacts) -> TreatSkip | None:
         TreatSkip.NEVER_RELEASED: may_be_leader,
         TreatSkip.HELD_TOO_BRIEFLY: facts.held_s < settings.min_held_s,
         TreatSkip.IN_TOO_FEW_RUNS: treat.leaked_runs < settings.min_runs,
+        TreatSkip.IN_GRACE_PERIOD: facts.is_in_grace_period,
         TreatSkip.ENOUGH_TODAY: treat.actions_today >= settings.max_per_day,
         TreatSkip.ENOUGH_IN_THIS_RUN: treat.actions_this_run >= settings.max_per_run,
         # This comes last, so that only locks that meet every other condition are sampled further.

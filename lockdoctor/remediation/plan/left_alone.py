@@ -43,6 +43,8 @@ def _may_be_suggested(contender: Contender) -> bool:
         return False
     if queued.report.is_presumed_leader or (facts.waits_for and facts.waits_for.is_likely_cause):
         return False
+    if facts.is_in_grace_period:
+        return False
     # Revoking the cheapest session in a cycle ends the deadlock.
     if verdict and verdict.kind in DEADLOCK_VERDICTS:
         cheapest = first_evidence([verdict], CheapestBreak)

@@ -45,6 +45,7 @@ def build_run_record(data: ScanData, report: Report, command: str, judged_by: st
         holds=tuple(_list_holds(data, report)),
         ended=(*_list_ended_holds(data, report), *report.unknown_short_holds),
         blocking_since=dict(_find_blocking_holds(data, report)),
+        blocked_holds=report.blocked_holds,
         reported=list_reported_holds(report) | data.prior_runs.reported,
         once_leased=data.once_leased,
         samples={lease_id: data.get_own_samples(lease_id) for lease_id in data.samples},

@@ -147,13 +147,17 @@ def _build_entry(
         verdict.kind, verdict.undetermined_reason
     ):
         return None
-    # Two kinds of lock are not cached:
+    # Three kinds of lock are not cached:
+    # - A lock whose holder has queued for another lock. The history would not load its earlier
+    #   attempts, so its grace period could begin between two retries.
     # - A blocking lock, because a cache entry cannot record waiters that gave up.
     # - A suspect that is old enough for a warning. It is OK only because a pile-up is reported in
     #   its place, and that can change at any time.
     is_old = age.at_least_s >= compute_suspect_warning_age_s(limits, report.usual_max_s)
     awaits_keepalive = verdict.kind is VerdictKind.UNDETERMINED and report.max_hold_s is not None
-    if report.is_blocking or (is_old and report.lock.kind is Kind.LOCK and not awaits_keepalive):
+    if report.waits_for or report.is_blocking:
+        return None
+    if is_old and report.lock.kind is Kind.LOCK and not awaits_keepalive:
         return None
     # The warning for this suspect is delayed, because the lock's previous holds lasted at least as
     # long. A cache entry cannot record that delay.

@@ -329,7 +329,7 @@ def test_lost_lock_verdict_ignores_what_the_current_holder_blocks() -> None:
         report = a_lock_report(lock, a_verdict(VerdictKind.LOST_LOCK, lock=lock))
         reports.append(replace(report, waited_s=(45.0,)))
 
-    analyzed, tree, _ = analyze_waits(reports, {}, Policy(), window_s=60.0, compared_s=45.0)
+    analyzed, tree, *_ = analyze_waits(reports, {}, Policy(), window_s=60.0, compared_s=45.0)
     assert (analyzed, len(tree)) == (reports, 2)
 
 

@@ -64,6 +64,7 @@ ALLOWED, REFUSED = "allow allow allow allow", "refuse refuse refuse refuse"
 ASKED, OFFERED = "ask refuse ask refuse", "ask refuse ask skip"
 ONLY_BY_FORCE, ONLY_BY_NAME = "refuse refuse skip skip", "allow allow skip skip"
 ASKED_BY_NAME, REFUSED_BY_PREFIX = "ask refuse skip skip", "allow allow refuse refuse"
+OFFERED_BY_PREFIX = "allow allow ask skip"
 
 KEY_CASES = {
     # rule: the facts and flags of its risk, its outcomes, and the nearest facts without the risk
@@ -98,6 +99,7 @@ KEY_CASES = {
         REFUSED_BY_PREFIX,
         {},
     ),
+    "grace_period": ({"is_in_grace_period": True}, {}, OFFERED_BY_PREFIX, {}),
     "accepted": ({"accepted": ACCEPTED}, {}, ONLY_BY_FORCE, {}),
     "changed_hands": ({"has_changed_hands": True}, {}, REFUSED, {}),
     "impossible_write": (revoked(alarm="CORRUPT"), {}, REFUSED, revoked(alarm="NOSPACE")),

@@ -121,6 +121,7 @@ REASONS = {
     "not-judged",
     "not-over-limit",
     "may-be-waiting",
+    "grace-period",
     "key-changed-hands",
     "declared-elsewhere",
     "foreign-limit",

@@ -1,0 +1,166 @@
+"""A worker holds /v/orders and waits for the leaked /v/stock. Once unblocked, it may finish."""
+
+from __future__ import annotations
+
+from pathlib import Path
+
+import pytest
+
+from tests.support.commands.incident import keys_of, open_incident, revoke_steps, unwrapped
+from tests.support.fakes import cluster as fakes
+
+LIMIT_S = 600
+CONFIG = f'[[prefix]]\nprefix = "/v/"\nkind = "lock"\nmax_hold = "{LIMIT_S}s"\n'
+SCRIPT = "revoke -p /v/ --how release --yes"
+CAUTION = "its holder was stuck behind another lock"
+
+
+@pytest.fixture
+def incident(tmp_path, capfd, monkeypatch):
+    monkeypatch.setattr(fakes, "POLL_S", 0.25)
+    with open_incident(tmp_path, capfd) as incident:
+        Path("lockdoctor.toml").write_text(CONFIG)
+        yield incident
+
+
+def check_after(incident, seconds, flags=""):
+    incident.cluster.clock.advance(seconds)
+    return incident.run(f"check {flags}")
+
+
+def block_worker(incident):
+    """Return the leases of the leak and the worker, once a check has seen both over the limit."""
+    leak = incident.lock("/v/stock")
+    worker = incident.lock("/v/stock", incident.lock("/v/orders"))
+    incident.run("check")
+    check_after(incident, LIMIT_S + 1)
+    return leak, worker
+
+
+def unblock_worker(incident):
+    """Free the leak, and return the lease of the worker, which then has only /v/orders."""
+    leak, worker = block_worker(incident)
+    incident.cluster.revoke(leak)
+    incident.unlock("/v/stock", worker)
+    return worker
+
+
+def is_freed_by(incident, command=SCRIPT):
+    incident.run(command)
+    return not any(key.startswith("/v/orders/") for key in keys_of(incident))
+
+
+def test_second_script_leaves_the_worker_that_the_first_unblocked(incident):
+    _, worker = block_worker(incident)
+    incident.run(SCRIPT)
+
+    screen = incident.run(SCRIPT)
+
+    assert keys_of(incident) == {f"/v/orders/{worker:x}", f"/v/stock/{worker:x}"}
+    assert (incident.status, revoke_steps(screen)) == (0, [])
+    assert "grace period" in unwrapped(screen)
+
+
+def test_period_lasts_one_limit_from_the_first_run_without_the_wait(incident):
+    unblock_worker(incident)
+    check_after(incident, 2 * LIMIT_S)
+
+    incident.cluster.clock.advance(LIMIT_S - 30)
+    assert not is_freed_by(incident)
+    incident.cluster.clock.advance(30)
+    assert is_freed_by(incident)
+
+
+def test_later_wait_does_not_restart_the_period(incident):
+    worker = unblock_worker(incident)
+    incident.run("check")
+    other = incident.lock("/v/stock")
+    incident.lock("/v/stock", worker)
+    incident.run("check")
+    check_after(incident, LIMIT_S + 1)
+    incident.cluster.revoke(other)
+
+    assert is_freed_by(incident)
+
+
+def test_run_that_does_not_read_the_blocker_does_not_use_up_the_period(incident):
+    block_worker(incident)
+    incident.run("check /v/orders/")
+    incident.cluster.clock.advance(LIMIT_S + 1)
+    incident.run(SCRIPT)
+
+    assert not is_freed_by(incident)
+
+
+def test_period_of_a_lock_with_a_cached_verdict_begins_on_time(incident):
+    worker = incident.lock("/v/orders")
+    incident.run("check")
+    check_after(incident, 30)
+    leak = incident.lock("/v/stock")
+    incident.lock("/v/stock", worker)
+    incident.run("scan")
+    incident.cluster.clock.advance(30)
+    incident.run("scan")
+    incident.cluster.revoke(leak)
+    incident.unlock("/v/stock", worker)
+    check_after(incident, 60)
+
+    incident.cluster.clock.advance(LIMIT_S - 30)
+    assert not is_freed_by(incident)
+    incident.cluster.clock.advance(30)
+    assert is_freed_by(incident)
+
+
+def test_follow_up_that_sees_a_wait_for_a_busy_lock_gives_no_period(incident):
+    session = incident.lock("/v/orders")
+    incident.run("check")
+    check_after(incident, LIMIT_S + 1)
+    incident.run("scan")
+    job = incident.lock("/v/stock")
+    incident.lock("/v/stock", session)
+    incident.run("scan --all --window 0")
+    incident.cluster.revoke(job)
+
+    assert is_freed_by(incident)
+
+
+def test_survivor_of_a_deadlock_gets_a_period(incident):
+    worker, other = incident.lock("/v/orders"), incident.lock("/v/stock")
+    incident.lock("/v/stock", worker)
+    incident.lock("/v/orders", other)
+    incident.run("check")
+    check_after(incident, LIMIT_S + 1)
+    incident.cluster.revoke(other)
+
+    assert not is_freed_by(incident)
+
+
+def test_deadlock_during_the_period_is_still_broken(incident):
+    worker = unblock_worker(incident)
+    incident.run("check")
+    other = incident.lock("/v/stock")
+    incident.lock("/v/stock", worker)
+    incident.lock("/v/orders", other)
+
+    assert revoke_steps(incident.run("scan"))
+    assert CAUTION not in unwrapped(incident.run("revoke /v/orders --dry-run"))
+
+
+def test_named_lock_gets_only_a_caution(incident):
+    unblock_worker(incident)
+
+    assert CAUTION in unwrapped(incident.run("revoke /v/orders", typed="\n"))
+    assert is_freed_by(incident, "revoke /v/orders --yes")
+
+
+@pytest.mark.parametrize("command", ["scan", "scan --all", "show /v/orders", "check"])
+def test_report_keeps_the_status_and_suggests_no_revoke(incident, command):
+    unblock_worker(incident)
+    incident.lock("/v/orders")
+
+    screen = incident.run(command)
+
+    assert "leaked" in screen
+    assert revoke_steps(screen) == []
+    incident.cluster.clock.advance(LIMIT_S)
+    assert revoke_steps(incident.run("scan"))
