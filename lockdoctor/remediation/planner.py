@@ -42,7 +42,13 @@ from lockdoctor.remediation.plan.approval import (
     list_attached_keys,
 )
 from lockdoctor.remediation.plan.candidates import Candidate
-from lockdoctor.remediation.plan.model import Refusal, RevokePlan, Selection, Target
+from lockdoctor.remediation.plan.model import (
+    MAX_UNCOUNTED_REFUSALS,
+    Refusal,
+    RevokePlan,
+    Selection,
+    Target,
+)
 from lockdoctor.remediation.plan.selection import select_candidates
 from lockdoctor.scan.resolve_target import reject_mistyped_lease
 
@@ -59,34 +65,24 @@ async def plan_revocation(
         NotFoundError: A named lease does not exist, and its ID looks mistyped or incomplete.
     """
     selected = select_candidates(report, selection)
-    leases = await _read_leases(context.cluster, selected.candidates)
     alarms = report.cluster.alarms or ()
     version = parse_version(report.cluster.version)
     targets: list[Target] = []
     offered: list[Target] = []
-    refused = list(selected.refused)
-    arguments = dict(selection.lease_arguments)
-    for candidate in selected.candidates:
-        lease = leases.get(candidate.lease_id)
-        if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
-            argument = arguments.get(candidate.lease_id, hex_id(candidate.lease_id).encode())
-            await reject_mistyped_lease(context.cluster, argument, is_lease=True)
-        try:
-            fresh = await _read_again(context, candidate, lease, selection)
-        except AccessDeniedError as error:
-            refused.append(candidate.build_refusal(KeysUnseen(str(error))))
-            continue
-        fresh = replace(fresh, alarms=alarms)
-        planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
-        if isinstance(planned, Refusal):
-            refused.append(planned)
-        else:
-            target = replace(
-                planned,
-                process=_name_holder(report, candidate),
-                own_waiters=_count_own_waiters(report, candidate),
-            )
-            (offered if candidate.needs_answer else targets).append(target)
+    refused: list[Refusal] = []
+    remaining, room = selected.candidates, selection.max_targets
+    while remaining and room:
+        batch, remaining = remaining[:room], remaining[room:]
+        leases = await _read_leases(context.cluster, batch)
+        for candidate in batch:
+            lease = leases.get(candidate.lease_id)
+            planned = await _plan_candidate(context, report, selection, candidate, lease)
+            if isinstance(planned, Refusal):
+                refused.append(planned)
+            else:
+                (offered if candidate.needs_answer else targets).append(planned)
+            if isinstance(planned, Target) or len(refused) > MAX_UNCOUNTED_REFUSALS:
+                room -= 1
     may_end_shared_session = any(
         target.action is Action.REVOKE and not target.is_session_shared
         for target in (*targets, *offered)
@@ -100,9 +96,9 @@ async def plan_revocation(
         quarantine_s=selection.quarantine_s,
         targets=tuple(targets),
         offered=tuple(offered),
-        refused=tuple(refused),
+        refused=(*selected.refused, *refused),
         too_young=selected.too_young,
-        beyond_most=selected.beyond_most,
+        beyond_most=len(remaining),
         left_alone=tuple(selected.left_alone),
         idle_sessions=selected.idle_sessions,
         has_session_leak=selected.has_session_leak,
@@ -121,6 +117,33 @@ async def plan_revocation(
         might_refuse_deletes=(
             has_alarm(NOSPACE, alarms) and version is not None and not can_delete_when_full(version)
         ),
+    )
+
+
+async def _plan_candidate(
+    context: RemediationContext,
+    report: Report,
+    selection: Selection,
+    candidate: Candidate,
+    lease: Sample | FailedSample | None,
+) -> Target | Refusal:
+    """Read a candidate's keys again, and return it as a target or a refusal."""
+    if isinstance(lease, LeaseNotFound) and not candidate.was_seen:
+        arguments = dict(selection.lease_arguments)
+        argument = arguments.get(candidate.lease_id, hex_id(candidate.lease_id).encode())
+        await reject_mistyped_lease(context.cluster, argument, is_lease=True)
+    try:
+        fresh = await _read_again(context, candidate, lease, selection)
+    except AccessDeniedError as error:
+        return candidate.build_refusal(KeysUnseen(str(error)))
+    fresh = replace(fresh, alarms=report.cluster.alarms or ())
+    planned = approve_candidate(candidate, fresh, selection, report.prefixes, context.recipes)
+    if isinstance(planned, Refusal):
+        return planned
+    return replace(
+        planned,
+        process=_name_holder(report, candidate),
+        own_waiters=_count_own_waiters(report, candidate),
     )
 
 

@@ -55,11 +55,11 @@ def two_leaks() -> Report:
     return a_report(*reports)
 
 
-def test_oldest_holds_are_selected_first_and_the_excess_is_counted() -> None:
-    result = select_candidates(two_leaks(), Selection(max_targets=1))
+def test_oldest_holds_are_selected_first() -> None:
+    result = select_candidates(two_leaks(), Selection())
 
-    assert [candidate.lease_id for candidate in result.candidates] == [1]
-    assert (result.beyond_most, result.too_young, result.refused) == (1, 0, [])
+    assert [candidate.lease_id for candidate in result.candidates] == [1, 2]
+    assert (result.too_young, result.refused) == (0, [])
 
 
 @pytest.mark.parametrize(("min_held_s", "selected"), [(45.0, [1, 2]), (45.1, [1]), (90.1, [])])
