@@ -56,6 +56,7 @@ from lockdoctor.remediation.history_update import record_released_holds
 from lockdoctor.remediation.journal_file import FileJournal, journal_path
 from lockdoctor.remediation.not_found import explain_not_found, look_up_name_records
 from lockdoctor.remediation.plan.journal_entry import Entry
+from lockdoctor.remediation.plan.lock_prefixes import find_neighbors
 from lockdoctor.remediation.plan.messages import RESULT_MESSAGES, format_target_name
 from lockdoctor.remediation.plan.model import (
     ActionResult,
@@ -308,6 +309,8 @@ def _scan_and_plan(run: _RevokeRun, selection: Selection) -> RevokePlan:
         report = early or _scan(setup, request)
         doubt = find_cluster_doubt(run.setup, report)  # uses the history even if this scan did not
         selection = replace(selection, is_unsampled=early is not None, doubt=doubt)
+        if not (run.flags.selects_keys or selection.is_named):  # the config's prefixes were used
+            selection = replace(selection, neighbors=find_neighbors(report, setup.config.tables))
         plan = run.runner.run_read_only(lambda context: plan_revocation(context, report, selection))
     except NotFoundError as error:
         raise NotFoundError(_explain_not_found(run, error, setup.history)) from error

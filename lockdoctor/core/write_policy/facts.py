@@ -1,4 +1,9 @@
-"""The facts about one target that the write policy uses. None of them depends on the request."""
+"""
+The facts about one target that the write policy uses.
+
+The request can affect which facts are gathered. For example, `describe_contender` picks a named
+key's deadlock over its suspected leak, and `LeaseFacts` depends on --how and on the selected keys.
+"""
 
 from __future__ import annotations
 
@@ -142,6 +147,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     accepted: Accepted | None = None
     nearly_declared_by: bytes | None = None
     """The name or pattern of a [[lock]] that nearly matches the lock, but has no effect."""
+    neighbor_of: bytes | None = None
+    """The other lock whose [[prefix]] is the only reason why this lock was scanned."""
     allowed_by_cluster: str | None = None
     """The name of a configured cluster that this may be, and whose settings allow the hold."""
     foreign_limit: ForeignLimit | None = None

@@ -182,6 +182,15 @@ class NearlyDeclared(RefusalReason, frozen=True, tag="nearly-declared"):
         )
 
 
+class PrefixOfAnotherLock(RefusalReason, frozen=True, tag="prefix-of-another-lock"):
+    """The lock was scanned only because of a [[prefix]] that is the name of another lock."""
+
+    prefix: bytes
+
+    def sentence(self) -> str:
+        return f'The [[prefix]] "{display_name(self.prefix)}" is only for the lock of that name.'
+
+
 class DeclaredElsewhere(RefusalReason, frozen=True, tag="declared-elsewhere"):
     """The address may lead to a cluster whose [[lock]] tables protect the hold."""
 

@@ -277,6 +277,15 @@ def unselected_finding(facts: Facts, request: Request) -> Risk:
     return reasons.NotFlagged(facts.verdict, facts.status)
 
 
+def prefix_of_another_lock(facts: Facts, _: Request) -> Risk:
+    """
+    Only a `[[prefix]]` for one other lock selects it, as `n/eu` matches `n/eu-west`.
+
+    Such a prefix has no settings and no final slash, and is exactly the name of a [[lock]].
+    """
+    return None if facts.neighbor_of is None else reasons.PrefixOfAnotherLock(facts.neighbor_of)
+
+
 def allowed_elsewhere(facts: Facts, _: Request) -> Risk:
     """The config file allows this hold in a named cluster, and this may be that cluster."""
     cluster = facts.allowed_by_cluster
@@ -459,6 +468,7 @@ KEY_RULES = (
     Rule(few_keepalives,            ASK,     OFFER,     OK,      FORCEABLE),
     Rule(unselected_leak,           ASK,     OFFER,     OK,      FORCEABLE),
     Rule(unselected_finding,        ASK,     SKIP,      OK,      FORCEABLE),
+    Rule(prefix_of_another_lock,    OK,      OFFER,     OK),
     Rule(allowed_elsewhere,         REFUSE,  REFUSE,    OK,      FORCEABLE),
     Rule(limit_from_another_config, ASK,     ASK,       OK,      FORCEABLE),
     Rule(holder_is_waiting,         REFUSE,  REFUSE,    OK,      FORCEABLE),

@@ -91,6 +91,7 @@ def describe_contender(
         facts = replace(
             queued.gather_facts(verdict, _describe_status(queued, verdict)),
             has_lock_under_name=queued.key.key in queue_names and queued.may_be_guarded_data,
+            neighbor_of=selection.neighbors.get(queued.report.lock.name),
             is_sampled_once=selection.is_unsampled and queued.report.is_undetermined,
         )
         return Contender(queued, verdict, selection.doubt.add_to(facts, queued.report, verdict))

@@ -100,6 +100,7 @@ KEY_CASES = {
         {},
     ),
     "grace_period": ({"is_in_grace_period": True}, {}, OFFERED_BY_PREFIX, {}),
+    "prefix_of_another_lock": ({"neighbor_of": b"/l/j"}, {}, OFFERED_BY_PREFIX, {}),
     "accepted": ({"accepted": ACCEPTED}, {}, ONLY_BY_FORCE, {}),
     "changed_hands": ({"has_changed_hands": True}, {}, REFUSED, {}),
     "impossible_write": (revoked(alarm="CORRUPT"), {}, REFUSED, revoked(alarm="NOSPACE")),

@@ -122,6 +122,7 @@ REASONS = {
     "not-over-limit",
     "may-be-waiting",
     "grace-period",
+    "prefix-of-another-lock",
     "key-changed-hands",
     "declared-elsewhere",
     "foreign-limit",
