@@ -62,7 +62,19 @@ def _beside_brief_turns(**client: Any) -> tuple[Leak | Workers, ...]:
 
 _UNRENEWED = _beside_brief_turns(layout=Layout.PYTHON, ttl_s=600, renewed=1.0)
 
+
+def _stuck_during_scan() -> World:
+    """Return a busy mutex that leaks 3s into a scan, which a job with a long TTL keeps running."""
+    clients = (
+        Workers(ttl_s=60, job_s=0.3, rest_s=0.3, closes=True),
+        Leak(ttl_s=60, from_s=8.513),
+        Job(home=b"/l/1/", ttl_s=170, job_s=55.0),
+    )
+    return World(clients, (RunSpec(5.5, window_s=60.0), *CHECKS[1:]))
+
+
 SCENES: dict[str, World] = {
+    "a busy mutex that leaks during a scan": _stuck_during_scan(),
     "the reference leak, followed up": World((Leak(waiters=1),), FOLLOWED_UP),
     "the per-request leak, followed up": World((Requests(every_s=1.0, count=40),), FOLLOWED_UP),
     "the reference leak, on the lock's first acquisition": World((Leak(ttl_s=60),), SCAN),

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Callable, Iterator
+from functools import cached_property
 
 from lockdoctor.core.analysis.scan_data import PrefixData
 from lockdoctor.core.inference.queue_activity import (
@@ -15,7 +16,15 @@ from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
 from lockdoctor.core.locks.configured_kinds import Surroundings
 from lockdoctor.core.locks.grouping import group_into_locks, queue_of, queue_of_key
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, KeySnapshot, Kind, Lock, LockId, LockKey
+from lockdoctor.core.locks.locks import (
+    CONTENDED_KINDS,
+    Hold,
+    KeySnapshot,
+    Kind,
+    Lock,
+    LockId,
+    LockKey,
+)
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.rules.session_rules import find_replaced_leases
 from lockdoctor.errors import WrongClusterError
@@ -234,10 +243,17 @@ class PrefixReader:
         if (keys := self._watch.snapshot(now).keys) is self.first.keys:
             yield from (lock for lock in self.locks if lock.waiters)
             return
-        first_holds = {lock.holder.hold for lock in self.locks if lock.holder}
         for lock in self._group_into_locks(keys):
-            if lock.waiters or (lock.holder and lock.holder.hold not in first_holds):
+            if lock.waiters or self.has_new_holder(lock):
                 yield lock
+
+    def has_new_holder(self, lock: Lock) -> bool:
+        """Return whether a lock's holder acquired it after the first read."""
+        return lock.holder is not None and lock.holder.hold not in self._first_holds
+
+    @cached_property
+    def _first_holds(self) -> set[Hold]:
+        return {lock.holder.hold for lock in self.locks if lock.holder}
 
     def awaits_whole_hold(self) -> bool:
         """

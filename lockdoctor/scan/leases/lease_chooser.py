@@ -23,7 +23,12 @@ from lockdoctor.core.locks.locks import (
 from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 from lockdoctor.scan.leases.lease_sampler import LeaseSampler
-from lockdoctor.scan.leases.next_holders import NextHolders, find_keys_near_deadline
+from lockdoctor.scan.leases.next_holders import (
+    MAX_STAYING_KEYS,
+    NextHolders,
+    StayingHolders,
+    find_keys_near_deadline,
+)
 from lockdoctor.scan.request import ScanRequest
 
 MAX_FOLLOWED_WAITERS = 3
@@ -53,6 +58,7 @@ class LeaseChooser:
         self._clock = clock
         self._stop = stop
         self._next_holders = NextHolders()
+        self._staying_holders = StayingHolders(request.max_charted_holders)
         # One sample of a keyless lease is usually enough. If the caller needs a verdict on each
         # keyless lease, make the sampler wait until each is renewed.
         sampler.decides_sessions |= request.decides_all_sessions or bool(request.leases)
@@ -191,9 +197,35 @@ class LeaseChooser:
                 self._sampler.replace_charted(lease_id, holder.lease_id)
 
     def sample_moving_queues(self, now: float) -> None:
-        """Sample the leases of contended locks, to distinguish a release from an expiry later."""
-        for key in find_keys_near_deadline(self._readers, self._sampler.samples, now):
+        """
+        Sample the leases of locks that have waiters or a new holder. The run does not wait.
+
+        The samples distinguish a release from an expiry later, and show whether a new holder that
+        stays is kept alive.
+        """
+        acquired: list[Lock] = []
+        moving: list[Lock] = []
+        for reader in self._readers:
+            locks = list(reader.find_moving_queues(now))
+            moving += locks
+            acquired += filter(reader.has_new_holder, locks)
+        for key in find_keys_near_deadline(moving, self._sampler.samples, now):
             self._sampler.sample_once(key)
+        # An unattended `revoke` does not look for more leaks than it was started for.
+        if self._request.awaits_stuck_holds:
+            self._follow_new_holders(acquired, now)
+
+    def _follow_new_holders(self, acquired: Iterable[Lock], now: float) -> None:
+        holders = [
+            lock.holder
+            for lock in acquired
+            if lock.kind in CONTENDED_KINDS and lock.holder and lock.holder.has_lease
+            if lock.holder.lease_id not in self._sampler.unread
+        ]
+        self._staying_holders.update(holders, now)
+        due = self._staying_holders.find_due(self._sampler.samples, now)
+        for key in islice(due, MAX_STAYING_KEYS):
+            self._sampler.follow(key)
 
     async def sample_lost_in_gap(self, reader: PrefixReader) -> None:
         """Sample the leases that lost their keys during a gap in the watch. They may be leaked."""

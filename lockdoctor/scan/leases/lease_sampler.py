@@ -301,6 +301,7 @@ class LeaseSampler:
             lease = self._tracked[lease_id] = TrackedLease(LeaseRole.SESSION, 1)
         was_holder = lease.role is LeaseRole.LOCK and lease.needed_renewals > 0
         lease.role, lease.needed_renewals = LeaseRole.SESSION, 1
+        lease.is_followed = False
         # If this lease belonged to a holder or was already awaited, wait for one more sample. That
         # sample shows whether the lease ended along with its key.
         lease.is_leaving = was_holder or lease_id in self._queue.awaited
@@ -313,6 +314,20 @@ class LeaseSampler:
         if key.lease_id not in self._queue and key.lease_id not in self.unread:
             self.track(key, 0)
             self._schedule(key.lease_id, self._clock.now())
+
+    def follow(self, key: LockKey) -> None:
+        """Sample a new holder's lease now, without making the scan wait for its keepalives."""
+        self.track(key, 0)
+        lease = self._tracked[key.lease_id]
+        if not lease.is_followed:
+            # The hold may become a finding, which must show what else a revoke would delete.
+            lease.is_followed = lease.needs_keys = True
+        self._schedule(key.lease_id, self._clock.now())
+
+    def is_only_followed(self, lease_id: LeaseId) -> bool:
+        """Return whether a lease is sampled for keepalives only because of `follow`."""
+        lease = self._tracked.get(lease_id)
+        return lease is not None and lease.is_followed and not lease.needed_renewals
 
     def skip_decided(self, follow_up: FollowUp) -> None:
         """Stop waiting for the leases that recent runs have decided. They are still sampled."""
@@ -508,9 +523,9 @@ class LeaseSampler:
     def _wants_keys(self, lease_id: LeaseId) -> bool:
         """Return whether to request a lease's keys: always for a session, once for a holder."""
         lease = self._tracked[lease_id]
-        return lease.role is LeaseRole.SESSION or (
-            lease.needed_renewals > 0 and lease_id not in self.samples
-        )
+        if lease.role is LeaseRole.SESSION or lease.needs_keys:
+            return True
+        return lease.needed_renewals > 0 and lease_id not in self.samples
 
     async def _request_samples(self, lease_ids: set[LeaseId], *, with_keys: bool) -> None:
         """Send one TimeToLive request per lease, and record each response as it arrives."""
@@ -570,8 +585,10 @@ class LeaseSampler:
             # Sample once more when the session has been keyless for longer than max_idle_session.
             next_at = self._idle_limit_at(lease.counted_samples(samples))
         if next_at is not None and next_at <= self.window_ends_at:
-            # A missing lease is awaited until a second sample confirms that it is gone.
-            self._schedule(lease_id, next_at, wait=isinstance(last, LeaseNotFound))
+            # A missing lease is awaited until a second sample confirms that it is gone. A followed
+            # one is not: it is often sampled just as its job ends, before the watch reports that.
+            is_awaited = isinstance(last, LeaseNotFound) and not self.is_only_followed(lease_id)
+            self._schedule(lease_id, next_at, wait=is_awaited)
             return
         if lease.needed_renewals and lease_id in self._queue.awaited:
             outcome = "decided" if next_at is None else "cannot be decided within the window"

@@ -7,9 +7,11 @@ from collections.abc import Iterator, Mapping, Sequence
 from itertools import chain, islice
 
 from lockdoctor.core.inference.deadlines import infer_deadline, is_usable
+from lockdoctor.core.inference.sample_schedule import next_sample_at
 from lockdoctor.core.locks.hand_made import may_be_unnamed_lock
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, Sample
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockId, LockKey
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, Kind, Lock, LockId, LockKey
+from lockdoctor.core.rules.lock_context import MIN_YOUNG_S
 from lockdoctor.scan.keys.prefix_reader import PrefixReader
 
 MAX_HOLDERS = 4
@@ -24,13 +26,18 @@ EXPIRY_SLACK_S = 1.0
 MAX_MOVING_KEYS = 100
 """The maximum number of keys to sample per round (about 1s) for locks that may change hands."""
 
+MAX_STAYING_KEYS = 10
+"""The maximum number of new holders to sample per round for their keepalives, oldest first."""
+
+MAX_CHARTED_STAYING_KEYS = 5
+"""How many of those are sampled in every round, so that the table can show their TTL history."""
 
 MAX_MOVING_UNKNOWN_KEYS = 10
 """The maximum number of new keys of unknown kind to sample per round, to detect short holds."""
 
 
 def find_keys_near_deadline(
-    prefixes: Sequence[PrefixReader], samples: Mapping[LeaseId, Sequence[Sample]], now: float
+    locks: Sequence[Lock], samples: Mapping[LeaseId, Sequence[Sample]], now: float
 ) -> Iterator[LockKey]:
     """
     Return the keys to sample now, so that a later release can be distinguished from an expiry.
@@ -39,7 +46,6 @@ def find_keys_near_deadline(
     sample shows that the lease still had time left. So for locks with waiters or a new holder, this
     returns the keys whose leases have no sample, or are near their last known deadline.
     """
-    locks = [lock for reader in prefixes for lock in reader.find_moving_queues(now)]
     keys = (key for lock in locks if lock.kind in CONTENDED_KINDS for key in lock.keys)
     due = (
         key
@@ -53,6 +59,41 @@ def find_keys_near_deadline(
         if may_be_unnamed_lock(lock, lock.holder)
     )
     return chain(islice(due, MAX_MOVING_KEYS), islice(unknown, MAX_MOVING_UNKNOWN_KEYS))
+
+
+class StayingHolders:
+    """
+    Finds the holders that acquired a lock during the scan, and have kept it.
+
+    A busy lock can get stuck at any time. Its earlier releases show that it is healthy only while
+    the new hold is young. After that, the verdict depends on the new holder's keepalives.
+    """
+
+    def __init__(self, max_charted: int) -> None:
+        self._max_charted = min(max_charted, MAX_CHARTED_STAYING_KEYS)
+        self._seen_at: dict[Hold, float] = {}
+        """When each new holder was first seen holding its lock."""
+        self._staying: list[LockKey] = []
+        """The new holders that have kept their lock for MIN_YOUNG_S, oldest first."""
+
+    def update(self, holders: Sequence[LockKey], now: float) -> None:
+        """Record the current new holders, and forget those that have left."""
+        keys = {key.hold: key for key in holders}
+        self._seen_at = {hold: self._seen_at.get(hold, now) for hold in keys}
+        staying = (hold for hold, at in self._seen_at.items() if now - at >= MIN_YOUNG_S)
+        self._staying = [keys[hold] for hold in sorted(staying, key=self._seen_at.__getitem__)]
+
+    def find_due(
+        self, samples: Mapping[LeaseId, Sequence[Sample]], now: float
+    ) -> Iterator[LockKey]:
+        """Yield the holders to sample now: the oldest few, and those whose keepalive is due."""
+        for rank, key in enumerate(self._staying):
+            taken = samples.get(key.lease_id)
+            due_at = next_sample_at(taken[-1:], 1) if taken else now
+            if due_at is None:  # the lease is gone
+                continue
+            if due_at <= now or rank < self._max_charted:
+                yield key
 
 
 class NextHolders:

@@ -42,6 +42,10 @@ class TrackedLease(Struct, gc=False):
     """
     is_leaving: bool = False
     """Whether its key was just deleted. One more sample shows whether the lease ended too."""
+    is_followed: bool = False
+    """Whether it acquired a lock during the scan, and is sampled for as long as it keeps it."""
+    needs_keys: bool = False
+    """Whether the next sample must request the attached keys."""
     _builder: TraceBuilder | None = None
     """The renewals so far, updated with each sample. Freed once the lease is decided."""
     _estimate: tuple[int, float] | None = None
@@ -64,6 +68,7 @@ class TrackedLease(Struct, gc=False):
 
     def add(self, sample: Sample) -> None:
         """Update the renewal count with a new sample."""
+        self.needs_keys = False
         self._estimate = None
         if self._builder is not None:
             self._builder.add(sample)

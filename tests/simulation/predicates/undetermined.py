@@ -7,6 +7,10 @@ from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import Purpose, looks_like_data
 
 TERM_LAG_S = 1.0
+NOTICED_WITHIN_S = 15.0
+"""How long a scan may take to notice that a new holder has kept its lock, and to sample it."""
+SAMPLED_WITHIN_S = 5.0
+"""How soon after a keepalive a scan must have sampled the lease."""
 
 
 @holds(UndeterminedReason.KIND_UNKNOWN)
@@ -80,7 +84,31 @@ def _few_renewals(claim: Claim) -> bool | None:
 
 @holds(UndeterminedReason.NO_RENEWAL_SEEN)
 def _no_renewal_seen(claim: Claim) -> bool | None:
-    return claim.trace is not None and not claim.trace.renewals
+    if claim.trace is None or claim.trace.renewals:
+        return False
+    return not _has_overlooked_keepalive(claim)
+
+
+def _has_overlooked_keepalive(claim: Claim) -> bool:
+    """
+    Return whether a lock's holder sent a keepalive that the scan had ample time to see.
+
+    "No keepalive seen" always agrees with the report's own samples, even if the scan stopped taking
+    them. So compare it with the keepalives that were really sent.
+    """
+    key, lease, run = claim.key, claim.lease, claim.run
+    if key is None or lease is None or key.purpose is not Purpose.LOCK or not run.look.window_s:
+        return False
+    if any(run.started_at <= at <= run.ended_at for at in claim.truth.elections):
+        return False  # a new etcd leader hides keepalives
+    since = max(key.held_from, run.started_at) + NOTICED_WITHIN_S
+    until = min(claim.at, run.started_at + run.look.window_s)
+    # A lease that is not charted is sampled when Go's client would have renewed it, and then only
+    # near its deadline. So a later keepalive may go unseen.
+    return any(
+        claim.truth.left_s(lease, at - NEAR_S) >= lease.ttl_s * 2 / 3
+        for at in lease.renewed_between(since, until - SAMPLED_WITHIN_S)
+    )
 
 
 def _first_read_at(claim: Claim) -> float:
