@@ -2,32 +2,33 @@
 
 from __future__ import annotations
 
-from collections.abc import Container, Iterator, Sequence
+from collections.abc import Container, Iterator, Mapping, Sequence
 
 from lockdoctor.commands.init.family import Family
-from lockdoctor.commands.init.scope import Prefixes
+from lockdoctor.commands.init.scope import reaches
 from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS
 from lockdoctor.config.tables import TOP
 from lockdoctor.config.unchecked_locks import find_table_start, list_unchecked_locks
-from lockdoctor.core.formatting import brief_name, count
+from lockdoctor.core.formatting import brief_name, count, format_datetime
 from lockdoctor.core.locks.grouping import QueueId, build_released_lock
-from lockdoctor.core.locks.locks import Kind, Lock, outermost_prefixes
-from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope, is_under_prefix
+from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.locks.name_pattern import compile_name_pattern
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
+from lockdoctor.core.model.history_rows import StoredRun
 from lockdoctor.core.report.report import Report
 
 _FILE_WIDE_LIMITS = {name for name, _ in TOP.values()}
 
 
-def find_missing_prefixes(
-    declared: Sequence[Family], policy: Policy, configured: Prefixes, report: Report
-) -> dict[bytes, bytes]:
+def find_lock_prefixes(
+    declared: Sequence[Family], policy: Policy, report: Report
+) -> dict[bytes, list[ConfigTable]]:
     """
-    Return each prefix that the config file lacks, with the lock or pattern that needs it.
+    Return each prefix that checks must read, with the [[lock]] tables that need it.
 
     Args:
         declared: The families that a person has just given a table. A lock that has one already
             counts too, if the command line names it.
-        configured: The file's prefixes. Without any, the cron line selects the keys.
     """
     names = {prefix.rstrip(b"/") for prefix in report.prefixes}
     locks = [held.lock for held in report.all_locks]
@@ -35,13 +36,11 @@ def find_missing_prefixes(
     directories = {*report.prefixes, *(lock.name + b"/" for lock in locks if lock.has_queue)}
     tables = [family.new_table for family in declared]
     tables += (table for table in policy.tables if find_table_start(table).rstrip(b"/") in names)
-    needed = {
-        _find_narrowest_prefix(table, directories): table.prefix
-        for table in list_unchecked_locks(tables if configured else (), ())
-        if not any(is_under_prefix(find_table_start(table), prefix) for prefix in configured)
-    }
-    prefixes = outermost_prefixes(sorted(filter(None, needed)))
-    return {prefix: needed[prefix] for prefix in prefixes if not _hides_settings(prefix, policy)}
+    needed: dict[bytes, list[ConfigTable]] = {}
+    for table in list_unchecked_locks(tables, ()):
+        if prefix := _find_narrowest_prefix(table, directories):
+            needed.setdefault(prefix, []).append(table)
+    return needed
 
 
 def _find_narrowest_prefix(table: ConfigTable, directories: Container[bytes]) -> bytes:
@@ -55,7 +54,7 @@ def _find_narrowest_prefix(table: ConfigTable, directories: Container[bytes]) ->
     return start + b"/" if table.scope is Scope.NAME and start + b"/" in directories else start
 
 
-def _hides_settings(prefix: bytes, policy: Policy) -> bool:
+def hides_settings(prefix: bytes, policy: Policy) -> bool:
     """Return whether a new [[prefix]] would take its keys from another, such as an ignored one."""
     around = policy.settings_for(prefix).prefix_table
     return around is not None and not around.limits.keys() <= _FILE_WIDE_LIMITS
@@ -63,7 +62,10 @@ def _hides_settings(prefix: bytes, policy: Policy) -> bool:
 
 def describe_gap(subject: bytes) -> str:
     """Say that checks miss a declared lock or pattern."""
-    return f"No [[prefix]] in the file covers {brief_name(subject)}, so cron will not check it."
+    return (
+        f"No [[prefix]] in the file covers {brief_name(subject)}, so cron will not check it unless"
+        " a line lists it."
+    )
 
 
 def describe_prefix(prefix: bytes, subject: bytes, report: Report) -> Iterator[str]:
@@ -82,20 +84,38 @@ def describe_prefix(prefix: bytes, subject: bytes, report: Report) -> Iterator[s
     yield "`revoke --yes` reads the file's prefixes too."
 
 
-def covers_other_leased_key(prefix: bytes, subject: bytes, report: Report) -> bool:
-    """Return whether one lock's prefix covers another leased key, as /job covers /jobs/leader."""
-    keys = (key.key for key in report.keys if key.has_lease)
-    return prefix == subject and any(_is_other_key(key, subject) for key in keys)
+def covers_other_leased_key(tables: Sequence[ConfigTable], report: Report) -> bool:
+    """
+    Return whether the scan of a prefix found a leased key that none of the tables is about.
+
+    The prefix for the lock /job covers /jobs/leader, and that for /t/*/export covers /t/a/leader.
+    """
+    names = {key.key: held.lock.name for held in report.all_locks for key in held.lock.keys}
+    others = [key.key for key in report.keys if key.has_lease]
+    for table in tables:
+        if table.scope is Scope.PATTERN:
+            pattern = compile_name_pattern(table.prefix)
+            others = [key for key in others if not pattern.fullmatch(names.get(key, key))]
+        else:
+            others = [key for key in others if _is_other_key(key, table.prefix)]
+    return bool(others)
 
 
 def _is_other_key(key: bytes, subject: bytes) -> bool:
     return key != subject and not key.startswith(subject + b"/")
 
 
-def names_freed_locks(scanned: Prefixes, families: Sequence[Family]) -> bool:
-    """Return whether each scanned prefix is the name of a force-released lock."""
-    names = {lock.name.rstrip(b"/") for family in families for lock in family.freed}
-    return all(prefix.rstrip(b"/") in names for prefix in scanned)
+def describe_last_checks(
+    needed: Mapping[bytes, Sequence[ConfigTable]], checks: Sequence[StoredRun]
+) -> Iterator[str]:
+    """Yield when a check last read each declared lock or pattern, or that none has."""
+    for prefix, tables in needed.items():
+        times = [check.ended_at for check in checks if reaches(check.prefixes, prefix)]
+        for name in dict.fromkeys(brief_name(table.prefix) for table in tables):
+            if times:
+                yield f"A check read {name} at {format_datetime(max(times))}."
+            else:
+                yield f"No check in the history has read {name}."
 
 
 def list_silent_leaks(families: Sequence[Family], policy: Policy) -> Iterator[str]:

@@ -21,6 +21,7 @@ from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.config.connection import ConnectionValues, find_differences, with_absolute_paths
 from lockdoctor.config.file import Config
 from lockdoctor.config.user_flags import format_flags, format_limit_flags
+from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.locks import outermost_prefixes
 from lockdoctor.core.report.user_flags import is_descriptor_path
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
@@ -74,7 +75,8 @@ def replace_secrets(
         is_in_environ = value is not None and environ.get(variable) == value
         waits = "" if is_in_environ else " (this waits for it)"
         command = _build_save_command(path, variable if is_in_environ else None)
-        preparations.append(Instruction(f"First save the {noun} for cron{waits}:", command))
+        whose = f" of {safe(values['user'])}" if is_prompted else ""
+        preparations.append(Instruction(f"First save the {noun}{whose} for cron{waits}:", command))
     return with_absolute_paths(values), preparations
 
 

@@ -104,7 +104,8 @@ def widen(family: Family, longest_s: Mapping[bytes, float], policy: Policy) -> F
             if other != name and policy.specific_kind_of(other) in {None, Kind.LOCK}
         )
         wider = replace(family, subject=pattern, scope=Scope.PATTERN, also_matches=others)
-        is_alike = any(longest_s[other] >= alike_s for other in others)
+        # How long a leak lasted says nothing about that lock's healthy holds.
+        is_alike = any(family.freed or longest_s[other] >= alike_s for other in others)
         # The bug that leaked /orders/17 will leak /orders/18 next, which no run has seen yet.
         is_next_leak = family.freed and pattern == family_pattern(name) != name
         if (is_alike or is_next_leak) and not find_overridden_table(wider, policy):

@@ -4,52 +4,41 @@ from __future__ import annotations
 
 import dataclasses
 import os
-import shlex
 import sys
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
-from typing import NamedTuple, TextIO
+from typing import TextIO
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.init import changes, coverage, cron_line
-from lockdoctor.commands.init.answers import apply_flags, find_answered_lock
+from lockdoctor.commands.init import changes, coverage, cron_line, cron_steps, login
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.cron_line import Instruction
 from lockdoctor.commands.init.family import Family
-from lockdoctor.commands.init.grouping import (
-    find_families,
-    measure_history_s,
-    measure_longest_holds,
-)
 from lockdoctor.commands.init.options import InitFlags
-from lockdoctor.commands.init.proposals import propose_all
+from lockdoctor.commands.init.plan import Line, Login, Selection, Setup, plan_setup
 from lockdoctor.commands.init.questions import ask_for_tables
-from lockdoctor.commands.init.scope import Prefixes, covers, find_wider_prefixes
+from lockdoctor.commands.init.scope import Prefixes, covers
 from lockdoctor.commands.init.screen import Dialog, render_families, show, show_steps
+from lockdoctor.commands.init.survey import Survey, build_survey
 from lockdoctor.commands.init.toml_text import format_beginning
 from lockdoctor.config import clusters
-from lockdoctor.config.connection import ConnectionValues
+from lockdoctor.config.connection import ConnectionValues, with_absolute_paths
 from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.formatting import count, safe
-from lockdoctor.core.locks.locks import LockId, outermost_prefixes
-from lockdoctor.core.locks.policy import Limits, Policy
-from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
-from lockdoctor.core.model.hold_lengths import HoldRecord
+from lockdoctor.core.locks.locks import outermost_prefixes
+from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import count_leased_keys
-from lockdoctor.errors import AccessDeniedError, ClusterError, FileRefusedError, HistoryError
+from lockdoctor.errors import AccessDeniedError, ClusterError, FileRefusedError
 from lockdoctor.files.inputs import CONFIG, read_bytes
-from lockdoctor.history.reader import open_reader
-from lockdoctor.options.cluster import LimitFlags, list_configured_prefixes
+from lockdoctor.options.cluster import EVERY_KEY, LimitFlags, list_configured_prefixes
 from lockdoctor.output.messages.run_notes import similar_prefix_text
-from lockdoctor.output.messages.suggested_commands import scan_command
 from lockdoctor.output.messages.undetermined import describe_unclassified
 from lockdoctor.processes.server_metrics.expiry_probe import probe_expiry_count
 from lockdoctor.remediation.which_cluster import find_cluster_doubt
-from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
@@ -58,26 +47,9 @@ from lockdoctor.scan.prepare import Run, build_scan_request, prepare_run
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
-HAS_LINE = "If a line already checks these locks, add that --config to it instead."
+SAME_LOGIN = "The line below logs in as this run did. A read-only etcd user is enough for it."
+UNKNOWN_LOGIN = "The config has no login to test. If cron's cannot read this prefix, checks fail."
 OWN_FILE = "For settings and a cron line, run init with --config and a file for this cluster."
-
-
-class _Survey(NamedTuple):
-    """What the scan and the history show, before any question is asked."""
-
-    report: Report
-    families: list[Family]
-    policy: Policy
-    """That of the config file, without the flags: it is the file that changes."""
-    longest_s: Mapping[bytes, float]
-    """The longest hold of each lock that the scan or the history has seen."""
-    answered: Family | None
-    """The lock that --max-hold or --kind is about, with its new table."""
-    wider: Prefixes
-    """The prefixes in use, if this run covers only a part of them."""
-    has_checks: bool
-    """Whether `check` has run with this history, so that a cron line probably exists."""
-    history_s: float
 
 
 def run_init(flags: InitFlags) -> ExitStatus:
@@ -86,15 +58,22 @@ def run_init(flags: InitFlags) -> ExitStatus:
     may_write = flags.write or is_interactive
     out = sys.stdout if may_write else sys.stderr  # otherwise, standard output is the TOML
     file, config = _open_config(flags, may_write=may_write)
-    configured = _list_prefixes(config)
-    is_bare = not (flags.selects_keys or configured)
-    if is_bare:
-        flags = dataclasses.replace(flags, all_keys=True)
-
-    run = prepare_run(flags, ScanMode.INIT, config)
-    report = _scan_all_keys(run) if is_bare else _scan(run, build_scan_request(run))
+    if flags.selects_keys or _list_prefixes(config):
+        run = prepare_run(flags, ScanMode.INIT, config)
+        report = _scan(run, build_scan_request(run))
+    else:
+        run = prepare_run(dataclasses.replace(flags, all_keys=True), ScanMode.INIT, config)
+        report = _scan_all_keys(run)
+    setup = Setup(
+        selection=Selection.PREFIXES if flags.selects_keys else Selection.NOTHING,
+        scanned=report.prefixes,
+        is_terminal=is_interactive,
+        writes=flags.write,
+        is_new_file=file.is_new,
+        configured=_list_prefixes(config),
+    )
     is_other = clusters.is_other_cluster(config, flags, os.environ)
-    survey = _survey(run, report, configured, is_other=is_other)
+    survey = build_survey(run, report, setup, is_other=is_other)
     families = survey.families
     notes = [*_list_scan_notes(run, report), *_list_file_notes(families, file, is_other=is_other)]
     show(
@@ -106,67 +85,66 @@ def run_init(flags: InitFlags) -> ExitStatus:
     is_foreign = is_other and is_doubted
     if is_foreign and survey.answered:
         raise FileRefusedError(f"{file.path} is for another cluster. {OWN_FILE}")
-    if is_foreign and is_interactive and not flags.write:
+    if is_foreign and setup.prompts:
         show(out, f"\n{file.name} is left as it is. {OWN_FILE}")
         return ExitStatus.NOTHING_FOUND
 
-    if file.is_new and not survey.wider:
-        configured = report.prefixes
-    # A script may go on to run `check` or `revoke --yes` without a prefix, which needs one in the
-    # file. The cron line covers all keys either way.
-    in_file = (b"/",) if is_bare and not is_interactive else configured
-    file, connection, steps = _prepare_connection(run, config, file, in_file)
     dialog = Dialog(sys.stdin, sys.stderr) if is_interactive else None
     tables = _choose_tables(survey, file, dialog)
-    declared = [family for family in tables if family.doubt or family is survey.answered]
-    if not is_doubted:
-        missing = coverage.find_missing_prefixes(declared, survey.policy, configured, report)
-        added = _offer_prefixes(run, missing, out, None if flags.write else dialog)
-        file = replace(file, added_prefixes=tuple(added))
-    show(out, "", _update(file, families, tables, survey.policy, dialog, writes=flags.write))
-
-    # The `init` that `revoke` suggests repeats its flags, which were about the freed locks alone.
-    is_about_freed = is_interactive and coverage.names_freed_locks(report.prefixes, families)
-    if survey.answered or (is_about_freed and declared):
-        flags = dataclasses.replace(flags, **Limits(kind=None, max_hold_s=None))
-    checked = survey.wider or (configured if covers(configured, report.prefixes) else ())
-    if is_about_freed or (checked and set(checked) != set(report.prefixes)):
-        flags = _drop_limit_flags(flags, out)
     if is_doubted:  # with --config, its limits would let `revoke --yes` act on this cluster
+        show(out, "", _update(file, families, tables, survey.policy, dialog, writes=flags.write))
         show(out, f"\n{file.name} may be for another cluster. {OWN_FILE}")
     else:
-        config = read_config(file.path) if may_write and file.path.is_file() else config
-        run = dataclasses.replace(run, flags=flags)
-        show_steps(out, _list_cron_steps(run, survey, file, config, connection, steps))
+        _set_up(run, survey, file, tables, out, dialog)
     return ExitStatus.NOTHING_FOUND
+
+
+def _set_up(
+    run: Run[InitFlags],
+    survey: Survey,
+    file: ConfigFile,
+    tables: list[Family],
+    out: TextIO,
+    dialog: Dialog | None,
+) -> None:
+    """Write the tables and the prefixes that they need, and print the steps for cron."""
+    declared = [family for family in tables if family.doubt or family is survey.answered]
+    needed = coverage.find_lock_prefixes(declared, survey.policy, survey.report)
+    setup = replace(survey.setup, lock_prefixes=tuple(needed), has_answers=bool(declared))
+    setup, access = _test_login(run, setup)
+    if needed:
+        show(out, "", *coverage.describe_last_checks(needed, survey.checks))
+    if access.failure:
+        show(out, f"\nCannot test whether cron may read these keys. {safe(access.failure)}.")
+
+    plan = plan_setup(setup)
+    connection, secret_steps = _prepare_connection(run, plan.login, is_new=file.is_new)
+    if file.is_new:
+        in_file = login.without_user(connection) if plan.login is Login.LINE_ONLY else connection
+        # Even the default history is named, so that root finds it when it runs a mail's command.
+        history = run.history.absolute() if isinstance(run.history, Path) else run.history
+        file = replace(file, beginning=format_beginning(in_file, history, plan.initial))
+    offered = {prefix: needed[prefix] for prefix in plan.offered}
+    added = _offer_prefixes(run, survey, offered, out, dialog if setup.prompts else None)
+    file = replace(file, added_prefixes=tuple(added))
+    outcome = _update(file, survey.families, tables, survey.policy, dialog, writes=setup.writes)
+    show(out, "", outcome)
+
+    may_have_changed = (setup.writes or setup.is_terminal) and file.path.is_file()
+    config = read_config(file.path) if may_have_changed else run.whole_config
+    config = replace(config, file=file.path if file.path.is_file() or file.path.is_fifo() else None)
+    # The user may have declined a prefix or the whole change, so the line is planned again.
+    setup = replace(setup, saved=_list_prefixes(config))
+    flags = _choose_line_limits(run.flags, setup, out, is_answer=survey.answered is not None)
+    policy = clusters.select_cluster(config, flags, os.environ).build_policy(flags.limits())
+    if warnings := list(coverage.list_silent_leaks(survey.families, policy)):
+        show(out, "", *warnings)
+    run = dataclasses.replace(run, flags=flags, whole_config=config)
+    show_steps(out, list(_list_cron_steps(run, setup, access, connection, secret_steps)))
 
 
 def _list_prefixes(config: Config) -> Prefixes:
     return outermost_prefixes(list_configured_prefixes(config.tables))
-
-
-def _survey(
-    run: Run[InitFlags], report: Report, configured: Prefixes, *, is_other: bool
-) -> _Survey:
-    """Join a scan with the history, and propose what each family of locks should get."""
-    records, runs, sightings = _read_history(run, report.cluster.cluster_id)
-    longest_s = measure_longest_holds(report, records.values(), sightings)
-    wider = find_wider_prefixes(report.prefixes, configured, longest_s, runs)
-    named = find_answered_lock(run.flags, report.prefixes, longest_s, is_part=bool(wider))
-    policy = run.config.build_policy(Limits())
-    found = find_families(report, records, runs, policy, named)
-    answered = [apply_flags(family, run.flags) for family in found if family.subject == named]
-    others = (family for family in found if family.subject != named)
-    return _Survey(
-        report=report,
-        families=answered + propose_all(others, policy, is_other_cluster=is_other),
-        policy=policy,
-        longest_s=longest_s,
-        answered=next(iter(answered), None),
-        wider=wider,
-        has_checks=any(stored.command == ScanMode.CHECK.value for stored in runs),
-        history_s=max(measure_history_s(runs, prefix) for prefix in report.prefixes),
-    )
 
 
 def _open_config(flags: InitFlags, *, may_write: bool) -> tuple[ConfigFile, Config]:
@@ -214,22 +192,6 @@ def _scan(run: Run[InitFlags], request: ScanRequest) -> Report:
     return report
 
 
-def _read_history(
-    run: Run[InitFlags], cluster_id: int
-) -> tuple[Mapping[LockId, HoldRecord], Sequence[StoredRun], Sequence[StoredSightings]]:
-    """Return a cluster's ended holds, runs and seen keys; all empty without a usable history."""
-    if run.history is None:
-        return {}, (), ()
-    try:
-        with open_reader(run.history, SystemClock().read_anchor()) as reader:
-            runs = [stored for stored in reader.runs() if stored.cluster_id == cluster_id]
-            records = reader.hold_records(cluster_id, run.history_addresses)
-            return records, runs, reader.sightings(cluster_id, run.history_addresses)
-    except HistoryError as error:
-        print_message(str(error))
-        return {}, (), ()
-
-
 def _list_scan_notes(run: Run[InitFlags], report: Report) -> Iterator[str]:
     """Yield what checks will not see."""
     unasked = (lock for lock in report.lock_groups if lock.lock.name not in report.prefixes)
@@ -259,22 +221,46 @@ def _list_file_notes(families: list[Family], file: ConfigFile, *, is_other: bool
         )
 
 
+def _read_connections(run: Run[InitFlags]) -> tuple[ConnectionValues, ConnectionValues]:
+    """Return this run's connection, and that of the config file alone."""
+    config, name = run.whole_config, run.flags.cluster
+    own = clusters.merge_connection(config, run.flags, os.environ, name)
+    in_file = config.cluster(name) if name else config.connection
+    return with_absolute_paths(own), with_absolute_paths(in_file)
+
+
+def _test_login(run: Run[InitFlags], setup: Setup) -> tuple[Setup, login.Access]:
+    """Find out which prefixes cron may not read. One such prefix would fail its whole check."""
+    own, in_file = _read_connections(run)
+    for_cron = login.with_config_login(own, in_file)
+    is_other = login.identify(for_cron) != login.identify(own)
+    prefixes = {*setup.scanned, *setup.lock_prefixes, *setup.wider, *setup.configured}
+    if setup.had_all_keys and setup.selection is Selection.NOTHING:
+        prefixes.add(EVERY_KEY)
+    untested = sorted(
+        prefix for prefix in prefixes if is_other or not prefix.startswith(setup.scanned)
+    )
+    access = login.Access()
+    if untested:
+        access = login.probe_access(for_cron if is_other else run.settings, untested)
+    return replace(setup, has_other_login=is_other, denied=frozenset(access.denied)), access
+
+
 def _prepare_connection(
-    run: Run[InitFlags], config: Config, file: ConfigFile, prefixes: Prefixes
-) -> tuple[ConfigFile, ConnectionValues, list[Instruction]]:
-    """Return the file, begun if it is new, the connection for checks, and how to save secrets."""
-    connection = clusters.merge_connection(config, run.flags, os.environ, run.flags.cluster)
-    if not file.is_new:
-        return file, *cron_line.replace_secrets(connection, os.environ)
-    # The limits of a file without an address would confirm leaks on every other cluster too.
-    connection, steps = cron_line.replace_secrets(clusters.with_address(connection), os.environ)
-    # Even the default history is named, so that root finds it when it runs a command from a mail.
-    history = run.history.absolute() if isinstance(run.history, Path) else run.history
-    beginning = format_beginning(connection, history, prefixes)
-    return replace(file, beginning=beginning), connection, steps
+    run: Run[InitFlags], whose: Login, *, is_new: bool
+) -> tuple[ConnectionValues, list[Instruction]]:
+    """Return the connection for checks, and how to save its secrets."""
+    connection, in_file = _read_connections(run)
+    if whose is Login.CONFIG:
+        connection = login.with_config_login(connection, in_file)
+        if in_file.keys() & {"password_file", "auth_token_file"}:
+            return connection, []  # that file may be visible only to cron's account
+    if is_new:  # the limits of a file without an address would confirm leaks on every cluster
+        connection = clusters.with_address(connection)
+    return cron_line.replace_secrets(connection, os.environ)
 
 
-def _choose_tables(survey: _Survey, file: ConfigFile, dialog: Dialog | None) -> list[Family]:
+def _choose_tables(survey: Survey, file: ConfigFile, dialog: Dialog | None) -> list[Family]:
     """Return the families that get a table: those with a proposal, and those with an answer."""
     if dialog is None:
         return [family for family in survey.families if family.table]
@@ -283,7 +269,11 @@ def _choose_tables(survey: _Survey, file: ConfigFile, dialog: Dialog | None) -> 
 
 
 def _offer_prefixes(
-    run: Run[InitFlags], missing: Mapping[bytes, bytes], out: TextIO, dialog: Dialog | None
+    run: Run[InitFlags],
+    survey: Survey,
+    missing: Mapping[bytes, Sequence[ConfigTable]],
+    out: TextIO,
+    dialog: Dialog | None,
 ) -> Iterator[bytes]:
     """
     Yield the prefixes to add to the file: those that the user confirms.
@@ -291,10 +281,14 @@ def _offer_prefixes(
     Without a dialog, a prefix is added unless it would expose other leased keys to `revoke --yes`.
 
     Args:
-        missing: Each prefix, with the name or pattern of the lock that needs it.
+        missing: Each prefix, with the tables that need it.
     """
-    for prefix, subject in missing.items():
-        # It can be wider than this run. One that the role cannot read would fail every check.
+    own, in_file = _read_connections(run)
+    for prefix, tables in missing.items():
+        subject = tables[0].prefix
+        if coverage.hides_settings(prefix, survey.policy):
+            show(out, f"\n{coverage.describe_gap(subject)}")
+            continue
         request = replace(build_scan_request(run), prefixes=(prefix,), window_s=0.0)
         try:
             result = execute_scan(run, request)
@@ -304,7 +298,9 @@ def _offer_prefixes(
         if result.by_signal:
             raise KeyboardInterrupt
         show(out, *coverage.describe_prefix(prefix, subject, result.report))
-        if dialog is None and coverage.covers_other_leased_key(prefix, subject, result.report):
+        if survey.checks and login.identify(own) and not login.identify(in_file):
+            show(out, UNKNOWN_LOGIN)
+        if dialog is None and coverage.covers_other_leased_key(tables, result.report):
             show(out, "It is not added, because those keys may be locks. Omit --write to confirm.")
         elif dialog is None or dialog.confirm("Add this prefix?"):
             yield prefix
@@ -331,8 +327,18 @@ def _update(
     return changes.write_change(file, tables, comments, None if writes else dialog) + hint
 
 
-def _drop_limit_flags(flags: InitFlags, out: TextIO) -> InitFlags:
-    """Return the flags for steps that cover more than this run. A limit stays with its locks."""
+def _choose_line_limits(
+    flags: InitFlags, setup: Setup, out: TextIO, *, is_answer: bool
+) -> InitFlags:
+    """Return the flags for the cron line. A limit that was meant for some locks stays with them."""
+    # The `init` that `revoke` suggests repeats its flags, which were about the freed locks alone.
+    is_about_freed = setup.is_terminal and setup.selection is Selection.FREED_LOCKS
+    if is_answer or (is_about_freed and setup.has_answers):
+        flags = dataclasses.replace(flags, **Limits(kind=None, max_hold_s=None))
+    is_whole_setup = setup.selection is Selection.NOTHING and not setup.wider
+    is_same_scope = covers(setup.scanned, plan_setup(setup).line_prefixes)
+    if (is_whole_setup or is_same_scope) and not is_about_freed:
+        return flags
     if unsaved := format_limit_flags(flags):
         show(
             out,
@@ -344,50 +350,31 @@ def _drop_limit_flags(flags: InitFlags, out: TextIO) -> InitFlags:
 
 def _list_cron_steps(
     run: Run[InitFlags],
-    survey: _Survey,
-    file: ConfigFile,
-    config: Config,
+    setup: Setup,
+    access: login.Access,
     connection: ConnectionValues,
     secret_steps: list[Instruction],
-) -> list[Instruction]:
+) -> Iterator[Instruction]:
     """
-    Return which leaks cron would still miss, and then the cron line or how to change it.
+    Yield the cron line or how to change the existing one, and then the grants that cron lacks.
 
     Args:
-        config: The config file as `init` has left it.
+        run: Has the config file as `init` has left it.
     """
-    flags, report, wider = run.flags, survey.report, survey.wider
-    has_file = file.path.is_file() or file.path.is_fifo()
-    config = replace(config, file=file.path if has_file else None)
-    configured = _list_prefixes(config)
-    policy = clusters.select_cluster(config, flags, os.environ).build_policy(flags.limits())
-    warnings = "\n".join(coverage.list_silent_leaks(survey.families, policy))
-    steps = [Instruction(warnings)] if warnings else []
-    if wider and survey.has_checks:
-        if has_file:
-            # A new file names the password's file, so the checks that read it need that too.
-            steps += secret_steps if file.is_new else []
-            steps += _list_one_lock_steps(file, report, wider, configured)
-        return steps
-    prefixes = configured if covers(configured, report.prefixes) else wider or report.prefixes
-    steps += secret_steps
-    steps += cron_line.list_cron_instructions(
-        flags, config, connection, run.history, prefixes, os.environ
-    )
-    if has_file and (file.is_new or wider):
-        steps.insert(-1, Instruction(HAS_LINE))
-    return steps
-
-
-def _list_one_lock_steps(
-    file: ConfigFile, report: Report, wider: Prefixes, configured: Prefixes
-) -> Iterator[Instruction]:
-    """Yield how the checks get an answer about one lock. A line of its own would miss the rest."""
-    sentence = "Your checks must read this file. If their cron line lacks this flag, add it:"
-    yield Instruction(sentence, f"--config {shlex.quote(str(file.path.absolute()))}")
-    command = scan_command(wider, replace(report.user_flags, limits=()), name="init")
-    yield Instruction("If you have no cron line yet, this prints one:", command)
-    if configured and not covers(configured, report.prefixes):
-        yield Instruction(
-            "No [[prefix]] in the file covers this. Add one, unless the cron line names it."
+    plan, flags, config = plan_setup(setup), run.flags, run.whole_config
+    if config.file:
+        # A new file names the password's file, so the checks that read it need that too.
+        if plan.line is Line.EXISTING and setup.is_new_file and plan.login is Login.THIS_RUN:
+            yield from secret_steps
+        yield from cron_steps.list_existing_line_steps(setup, plan, config.file, run.user_flags)
+    if plan.line in {Line.WHOLE, Line.NEW_LOCKS}:
+        yield from cron_steps.list_line_caveats(setup, plan, has_file=config.file is not None)
+        if setup.has_freed_locks and plan.login is not Login.CONFIG and secret_steps:
+            yield Instruction(SAME_LOGIN)
+        yield from secret_steps
+        if plan.line is Line.NEW_LOCKS:
+            flags = dataclasses.replace(flags, no_sessions=True)
+        yield from cron_line.list_cron_instructions(
+            flags, config, connection, run.history, plan.line_prefixes, os.environ
         )
+    yield from cron_steps.list_grant_steps(plan, access, run.user_flags)

@@ -55,7 +55,7 @@ def format_beginning(
     if connection:
         blocks.append(["[connection]", *format_settings(connection)])
     texts = ["\n".join((*block, "")) for block in blocks]
-    texts += map(format_prefix, filter(None, prefixes))  # no table can select every key
+    texts += map(format_prefix, prefixes)
     return "\n".join(texts)
 
 

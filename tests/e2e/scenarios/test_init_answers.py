@@ -13,7 +13,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.commands.init import runner
+from lockdoctor.commands.init import survey
 from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.locks import Kind, LockId, Recipe
 from lockdoctor.core.model.hold_lengths import HoldRecord, family_of
@@ -39,7 +39,7 @@ class Team:
     def __init__(self, endpoint: str, prefix: str, patch: pytest.MonkeyPatch) -> None:
         self.endpoint, self.prefix, self._patch = endpoint, prefix, patch
         self.file, self._holds = Path("lockdoctor.toml"), []
-        patch.setattr(runner, "_read_history", self._read_history)
+        patch.setattr(survey, "_read_history", self._read_history)
 
     def _read_history(self, *_):
         families = {family_of(hold.lock) for hold in self._holds}
@@ -47,7 +47,8 @@ class Team:
             family: HoldRecord(tuple(h for h in self._holds if family_of(h.lock) == family))
             for family in families
         }
-        return records, a_week_of_checks(time.time(), self.prefix.encode()), ()
+        checks = a_week_of_checks(time.time(), self.prefix.encode())
+        return records, checks, (), checks[0].lineage
 
     def held(self, name: str, *lengths_s: float, **fields) -> None:
         lock = LockId(f"{self.prefix}{name}".encode(), Recipe.GO_MUTEX)

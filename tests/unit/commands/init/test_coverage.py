@@ -2,6 +2,7 @@
 
 import re
 import shlex
+import uuid
 from pathlib import Path
 
 import pytest
@@ -176,10 +177,10 @@ def test_unrecognized_keys_of_one_family_are_declared_only_by_name(incident):
     assert "still skip other keys like jobs/*" in unwrapped(screen)
 
 
-def test_one_numbered_lock_is_offered_its_family_and_a_prefix_for_it(incident):
+def test_one_numbered_lock_is_offered_its_family_and_a_line_for_it(incident):
     leak_and_free(incident, "/orders/17")
 
-    screen = incident.run("init /orders/17/", "5m\ny\ny\ny\n")
+    screen = incident.run("init /orders/17/", "5m\ny\ny\n")
     incident.lock("/orders/18")
 
     assert "/orders/18 is leaked" in run_cron(incident, check_of(screen))
@@ -304,7 +305,7 @@ def test_prefix_that_the_role_cannot_read_is_not_added(incident):
     screen = incident.run("init /orders/17/", "5m\ny\ny\n")
 
     assert (prefixes(), tables()) == (["/other/"], {"/orders/*": LIMIT})
-    assert "cron will not check it" in unwrapped(screen)
+    assert "Cron will not check /orders/:" in unwrapped(screen)
 
 
 def test_signal_during_the_scan_of_an_offered_prefix_changes_nothing(incident, monkeypatch):
@@ -321,3 +322,78 @@ def test_signal_during_the_scan_of_an_offered_prefix_changes_nothing(incident, m
     incident.run("init /jobs/a/ --max-hold 5m --write")
 
     assert (len(scans), incident.status, FILE.read_text()) == (2, 130, config)
+
+
+@pytest.mark.parametrize(("neighbor", "added"), [("/t/b/export", ["/t/"]), ("/t/b/leader", [])])
+def test_write_adds_a_patterns_prefix_only_if_it_covers_no_other_lock(incident, neighbor, added):
+    pattern = '[[lock]]\npattern = "/t/*/export"\nmax_hold = "5m"\n'
+    FILE.write_text(SLASH.replace("/", "/other/") + pattern)
+    incident.lock("/t/a/export")
+    incident.lock(neighbor)
+
+    incident.run("init /t/ --write --window 0")
+
+    assert prefixes() == ["/other/", *added]
+
+
+@pytest.mark.parametrize("config", ["# no prefixes\n", SLASH.replace("/", "/pay/")])
+def test_lock_that_no_check_reads_gets_a_line_of_its_own(incident, config):
+    FILE.write_text(config)
+    incident.run("check /pay/ --no-sessions")
+    incident.run("scan --all-keys --window 0")
+    leak_and_free(incident, "/jobs/a")
+
+    screen = incident.run("init /jobs/a/", "5m\ny\ny\n")
+    incident.lock("/jobs/a")
+
+    assert "No check in the history has read /jobs/a." in screen
+    assert ("is needed only if" in unwrapped(screen)) is bool(prefixes())
+    assert re.match("check /jobs/a/ --config .* --no-sessions", check_of(screen))
+    assert "/jobs/a is leaked" in run_cron(incident, check_of(screen))
+    again = incident.run("init /jobs/a/ --max-hold 1h --write")
+    assert ("A check read /jobs/a at" in again, "*/5" in again) == (True, False)
+
+
+def test_bare_scan_still_finds_other_locks_after_the_init_for_a_freed_one(incident):
+    leak_and_free(incident, "/jobs/export")
+    incident.run("init /jobs/export/", "5m\ny\n")
+    incident.lock("/pay/settle")
+
+    assert "/pay/settle" in incident.run("scan")
+    assert (incident.status, tables()) == (1, {"/jobs/export": LIMIT})
+
+
+def test_freed_lock_is_offered_a_pattern_however_long_its_leak_lasted(incident):
+    for area in (b"north", b"south"):
+        value = uuid.uuid1(node=1).bytes  # as python-etcd3 writes it
+        incident.cluster.put(b"/locks/roster/" + area, value, incident.cluster.session(60))
+    incident.run("scan --window 0")
+    incident.cluster.delete(b"/locks/roster/south")
+    incident.cluster.clock.advance(CRON_S)
+    free(incident, "/locks/roster/north")
+
+    incident.run("init /locks/roster/north", "5m\ny\ny\n")
+
+    assert tables() == {"/locks/roster/*": LIMIT}
+
+
+def test_second_bare_init_of_a_script_prints_the_same_line(incident):
+    put(incident, "/services/a")
+
+    assert check_of(incident.run("init --write")) == check_of(incident.run("init --write"))
+
+
+@pytest.mark.parametrize(
+    ("flags", "typed", "added"), [("", "5m\n\ny\n", []), ("--max-hold 5m --write", None, ["/a/"])]
+)
+def test_config_login_that_cannot_be_tested_is_still_the_one_for_cron(
+    incident, flags, typed, added
+):
+    leak_and_free(incident, "/a")
+    login = '[connection]\nuser = "cron"\npassword_file = "/nonexistent"\n'
+    FILE.write_text(login + SLASH.replace("/", "/pay/"))
+
+    screen = incident.run(f"init /a/ --user root:secret {flags}", typed)
+
+    assert ("Cannot test whether cron" in screen, prefixes()) == (True, ["/pay/", *added])
+    assert ("--user" in check_of(screen), "umask" in screen) == (False, False)

@@ -1,0 +1,77 @@
+"""Word the steps around the cron line: grants, whose login it has, and whether it is needed."""
+
+from __future__ import annotations
+
+import shlex
+from collections.abc import Iterator
+from pathlib import Path
+
+from msgspec.structs import replace
+
+from lockdoctor.commands.init.cron_line import Instruction
+from lockdoctor.commands.init.login import USER_SETTINGS, Access
+from lockdoctor.commands.init.plan import Line, Login, Plan, Setup
+from lockdoctor.commands.init.scope import Prefixes, reaches
+from lockdoctor.core.formatting import brief_name, safe
+from lockdoctor.core.locks.policy import to_flag
+from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.messages.suggested_commands import scan_command
+from lockdoctor.runtime.program import name_program
+
+
+def list_grant_steps(plan: Plan, access: Access, user_flags: UserFlags) -> Iterator[Instruction]:
+    """Yield the grants that cron lacks, and the command that then completes the setup."""
+    for prefix in plan.grants:
+        # The command gets a line of its own, because a wrapped one cannot be pasted.
+        error, _, grant = access.denied[prefix].partition(" Run: ")
+        advice = " Grant that, with its role as ROLE:" if grant else ""
+        sentence = f"Cron will not check {_name(prefix)}: {safe(error)}{advice}"
+        yield Instruction(sentence, grant.strip("`"))
+    if plan.grants:
+        yield Instruction("Then run:", _build_init(plan.grants, plan, user_flags))
+
+
+def list_existing_line_steps(
+    setup: Setup, plan: Plan, file: Path, user_flags: UserFlags
+) -> Iterator[Instruction]:
+    """Yield how the checks that already read a named lock get its new settings."""
+    is_read = any(reaches(setup.checked, prefix) for prefix in setup.scanned)
+    if is_read and plan.line is not Line.WHOLE:
+        sentence = "Your checks must read this file. If their cron line lacks this flag, add it:"
+        yield Instruction(sentence, f"--config {shlex.quote(str(file.absolute()))}")
+    if plan.line is Line.EXISTING:
+        command = _build_init(plan.line_prefixes, plan, user_flags)
+        yield Instruction("If you have no cron line yet, this prints one:", command)
+
+
+def list_line_caveats(setup: Setup, plan: Plan, *, has_file: bool) -> Iterator[Instruction]:
+    """Yield when the printed line would repeat an existing one. `init` cannot see the crontab."""
+    is_in_file = all(reaches(setup.saved or (), prefix) for prefix in plan.line_prefixes)
+    shared = [prefix for prefix in setup.checked if prefix.startswith(plan.line_prefixes)]
+    if plan.line is Line.NEW_LOCKS and is_in_file and not setup.is_new_file:
+        yield Instruction(
+            "A check that uses the file's prefixes now covers this. The line below is needed only"
+            " if your existing line lists its own prefixes."
+        )
+    if plan.line is Line.WHOLE and has_file and (setup.is_new_file or setup.wider):
+        yield Instruction(
+            "If a line already checks these locks, only add the --config below to it."
+        )
+    elif shared:
+        yield Instruction(
+            f"A check has already read {_name(shared[0])}. Two lines that cover a lock both mail"
+            " its leaks."
+        )
+
+
+def _name(prefix: bytes) -> str:
+    return brief_name(prefix) if prefix else "all keys"
+
+
+def _build_init(prefixes: Prefixes, plan: Plan, user_flags: UserFlags) -> str:
+    """Return an `init` command without this run's limits, or a login that cron must not get."""
+    if plan.login is Login.CONFIG:
+        for name in USER_SETTINGS:
+            user_flags = user_flags.without(to_flag(name))
+    user_flags = replace(user_flags, limits=(), program=name_program())
+    return scan_command(prefixes, user_flags, name="init")

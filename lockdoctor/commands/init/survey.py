@@ -1,0 +1,114 @@
+"""Join a scan with the history: which locks there are, and which checks read them."""
+
+from __future__ import annotations
+
+from collections.abc import Mapping, Sequence
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from lockdoctor.commands.init.answers import apply_flags, find_answered_lock
+from lockdoctor.commands.init.family import Family
+from lockdoctor.commands.init.grouping import (
+    find_families,
+    measure_history_s,
+    measure_longest_holds,
+)
+from lockdoctor.commands.init.options import InitFlags
+from lockdoctor.commands.init.plan import Selection, Setup
+from lockdoctor.commands.init.proposals import propose_all
+from lockdoctor.commands.init.scope import find_wider_prefixes, names_locks
+from lockdoctor.core.locks.locks import LockId, outermost_prefixes
+from lockdoctor.core.locks.policy import Limits, Policy
+from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
+from lockdoctor.core.model.hold_lengths import HoldRecord
+from lockdoctor.core.report.report import Report
+from lockdoctor.errors import HistoryError
+from lockdoctor.history.reader import open_reader
+from lockdoctor.options.cluster import EVERY_KEY
+from lockdoctor.runtime.clock import SystemClock
+from lockdoctor.runtime.terminal import print_message
+from lockdoctor.scan.prepare import Run
+from lockdoctor.scan.request import ScanMode
+
+
+class Survey(NamedTuple):
+    """What the scan and the history show, before any question is asked."""
+
+    report: Report
+    families: list[Family]
+    policy: Policy
+    """That of the config file, without the flags: it is the file that changes."""
+    longest_s: Mapping[bytes, float]
+    """The longest hold of each lock that the scan or the history has seen."""
+    answered: Family | None
+    """The lock that --max-hold or --kind is about, with its new table."""
+    setup: Setup
+    checks: Sequence[StoredRun]
+    history_s: float
+
+
+class _History(NamedTuple):
+    """What the history has about one cluster."""
+
+    records: Mapping[LockId, HoldRecord] = {}
+    runs: Sequence[StoredRun] = ()
+    sightings: Sequence[StoredSightings] = ()
+    lineage: int | None = None
+
+
+def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other: bool) -> Survey:
+    """Join a scan with the history, and propose what each family of locks should get."""
+    records, runs, sightings, lineage = _read_history(run, report.cluster.cluster_id)
+    longest_s = measure_longest_holds(report, records.values(), sightings)
+    wider = find_wider_prefixes(report.prefixes, setup.configured, longest_s, runs)
+    named = find_answered_lock(run.flags, report.prefixes, longest_s, is_part=bool(wider))
+    policy = run.config.build_policy(Limits())
+    found = find_families(report, records, runs, policy, named)
+    answered = [apply_flags(family, run.flags) for family in found if family.subject == named]
+    others = (family for family in found if family.subject != named)
+
+    freed = {lock.name for family in found for lock in family.freed}
+    selection = setup.selection
+    if selection is Selection.PREFIXES and names_locks(report.prefixes, longest_s):
+        selection = (
+            Selection.FREED_LOCKS if names_locks(report.prefixes, freed) else Selection.LOCKS
+        )
+    own_runs = [stored for stored in runs if stored.lineage == lineage]
+    checks = [stored for stored in own_runs if stored.command == ScanMode.CHECK.value]
+    check_scopes = {check.prefixes for check in checks}
+    init_scopes = {stored.prefixes for stored in own_runs if stored.command == ScanMode.INIT.value}
+    setup = replace(
+        setup,
+        selection=selection,
+        checked=outermost_prefixes(sorted(prefix for scope in check_scopes for prefix in scope)),
+        wider=wider,
+        has_freed_locks=bool(freed),
+        had_all_keys=(EVERY_KEY,) in init_scopes or check_scopes == {(EVERY_KEY,)},
+    )
+    return Survey(
+        report=report,
+        families=answered + propose_all(others, policy, is_other_cluster=is_other),
+        policy=policy,
+        longest_s=longest_s,
+        answered=next(iter(answered), None),
+        setup=setup,
+        checks=checks,
+        history_s=max(measure_history_s(runs, prefix) for prefix in report.prefixes),
+    )
+
+
+def _read_history(run: Run[InitFlags], cluster_id: int) -> _History:
+    """Return a cluster's ended holds, runs and seen keys; all empty without a usable history."""
+    if run.history is None:
+        return _History()
+    try:
+        with open_reader(run.history, SystemClock().read_anchor()) as reader:
+            runs = [stored for stored in reader.runs() if stored.cluster_id == cluster_id]
+            records = reader.hold_records(cluster_id, run.history_addresses)
+            sightings = reader.sightings(cluster_id, run.history_addresses)
+            lineage = reader.find_lineage(cluster_id, run.history_addresses)
+            return _History(records, runs, sightings, lineage)
+    except HistoryError as error:
+        print_message(str(error))
+        return _History()
