@@ -22,7 +22,7 @@ from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.locks.recipes.go_etcd_lock import name_intent_key
+from lockdoctor.core.locks.recipes.companions import name_companion_key
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, first_evidence
 from lockdoctor.core.report.findings import LockReport
 
@@ -44,11 +44,10 @@ def is_session_shared(lock: LockReport, key: LockKey | None = None) -> bool:
     holder = lock.lock.holder
     if holder is None or (key or holder) != holder or _must_end_session(lock):
         return False
-    # In Scalingo's read-write lock, a writer also has an intent key on its lease. That key is part
-    # of the same hold, and would keep blocking readers if it were left behind.
-    intent = OtherKeys(1, (name_intent_key(holder),))
+    # A companion key is part of the same hold, so it does not show that the session is shared.
+    companion = OtherKeys(1, (name_companion_key(holder),))
     facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
-    return any(isinstance(fact, _SHARING) and fact != intent for fact in facts)
+    return any(isinstance(fact, _SHARING) and fact != companion for fact in facts)
 
 
 def is_breaker_shared(cycle: WaitCycle, breaker: CheapestBreak) -> bool:
@@ -146,8 +145,8 @@ def mark_reused_leases(
     def mark(lock: LockReport, holder: LockKey | None) -> LockReport:
         if holder is None:
             return lock
-        own, intent = holder.hold, name_intent_key(holder)
-        others = (hold for hold in holds[holder.lease_id] if hold != own and hold.key != intent)
+        own, companion = holder.hold, name_companion_key(holder)
+        others = (hold for hold in holds[holder.lease_id] if hold != own and hold.key != companion)
         other = next(others, None)
         if other is None or find_holder_to_trace(lock, policy) is None:
             return lock

@@ -29,8 +29,8 @@ class OtherKey(NamedTuple):
     Without --prefix, naming a lock scans only that lock and the locks that its holder waits for.
     Naming a lease scans all of the lease's keys.
     """
-    is_intent: bool = False
-    """Whether it is the selected go-etcd-lock writer's intent key, and so part of the same hold."""
+    is_companion: bool = False
+    """Whether it is part of a selected hold, such as a go-etcd-lock writer's intent key."""
 
 
 class LeaseFacts(Struct, frozen=True, kw_only=True):

@@ -379,10 +379,10 @@ def _list_lost_keys(facts: Facts, request: Request) -> list[OtherKey]:
     """
     Return the unselected keys that the write would delete.
 
-    A writer's intent key is left out at a prompt, where the user sees it in the plan.
+    A key that is part of the same hold is left out at a prompt, where the user sees it in the plan.
     """
     others = facts.lease.other_keys if facts.lease.action_revokes else ()
-    return [key for key in others if not (key.is_intent and request.caller is Caller.PROMPT)]
+    return [key for key in others if not (key.is_companion and request.caller is Caller.PROMPT)]
 
 
 # Keyless leases

@@ -158,7 +158,7 @@ def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session
         ),
         ({}, {"statuses": frozenset({"blocking"})}, ONLY_BY_FORCE),
         ({**UNKNOWN, "has_stopped": True, "waits_for": HolderWaits(b"/r")}, {}, ONLY_BY_FORCE),
-        (revoked(OUTSIDE._replace(is_intent=True)), {}, "allow refuse allow refuse"),
+        (revoked(OUTSIDE._replace(is_companion=True)), {}, "allow refuse allow refuse"),
         (revoked(OUTSIDE), {"outside_keys": True}, ALLOWED),
         ({"is_quarantine_futile": True}, {"action": Action.QUARANTINE}, REFUSED),
     ],

@@ -7,7 +7,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.remediation.plan.model import MAX_UNCOUNTED_REFUSALS
-from tests.support.commands.incident import keys_of, open_incident
+from tests.support.commands.incident import keys_of
 
 CONFIG = """
 [[prefix]]
@@ -17,12 +17,6 @@ max_hold = "30s"
 treat = "revoke"
 treat_min_held = "30s"
 """
-
-
-@pytest.fixture
-def incident(tmp_path, capfd):
-    with open_incident(tmp_path, capfd) as incident:
-        yield incident
 
 
 def leak_locks(incident, refused, settings=""):

@@ -105,3 +105,30 @@ def test_key_that_is_often_rewritten_gets_no_revoke_step(incident, every_s, has_
 
     assert bool(revoke_steps(screen)) == has_revoke
     assert ("stop its process" in unwrapped(screen)) != has_revoke
+
+
+def hold_reentrant_lock(incident, other_key="_locks/job/holders"):
+    """Acquire etcd3-py's reentrant lock, which keeps its depth in a second key."""
+    lease = incident.cluster.session(15)
+    incident.cluster.put(b"_locks/job", b"web-1:proc:12", lease)
+    incident.cluster.put(other_key.encode(), b"1", lease)
+
+
+@pytest.mark.parametrize(
+    ("other_key", "is_kept"), [("_locks/job/holders", False), ("_locks/mail/holders", True)]
+)
+def test_step_for_a_reentrant_lock_deletes_only_its_own_counter(incident, other_key, is_kept):
+    hold_reentrant_lock(incident, other_key)
+
+    (step,) = revoke_steps(incident.run("scan _locks/"))
+    incident.run(step, "_locks/job\n")
+
+    assert keys_of(incident) == ({other_key} if is_kept else set())
+
+
+def test_script_deletes_no_counter_and_is_not_suggested(incident):
+    hold_reentrant_lock(incident)
+
+    assert "--yes" not in incident.run("revoke _locks/job --dry-run")
+    incident.run("revoke _locks/job --verdict suspect --yes")
+    assert keys_of(incident) == {"_locks/job", "_locks/job/holders"}
