@@ -4,9 +4,9 @@ from __future__ import annotations
 
 from lockdoctor.core.model.verdict import Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.rules import lease_rules, lock_rules, orphaned_leases, stuck_holds
-from lockdoctor.core.rules.lock_context import LockContext, Rule
+from lockdoctor.core.rules.lock_context import LockContext, StateRule
 
-STATE_RULES: tuple[Rule, ...] = (
+STATE_RULES: tuple[StateRule, ...] = (
     lock_rules.detect_eternal_lock,
     lock_rules.detect_eternal_registration,
     lease_rules.detect_dangling_holder,

@@ -447,4 +447,4 @@ def _contains(sorted_keys: Sequence[bytes], key: bytes) -> bool:
     return index < len(sorted_keys) and sorted_keys[index] == key
 
 
-Rule = Callable[[LockContext], "Verdict | None"]
+StateRule = Callable[[LockContext], "Verdict | None"]

@@ -137,7 +137,7 @@ def make_note(text: str, subject: str = "", *, is_lasting: bool = False) -> Noti
 LOWEST_RANK = Health.WARNING.value, AlertStage.SUSPECT.value
 
 
-class Outcome(Struct, frozen=True, kw_only=True):
+class FindingOutcome(Struct, frozen=True, kw_only=True):
     """What happened to a finding that an earlier check reported and the current check does not."""
 
     event: Event
@@ -165,7 +165,7 @@ class Change(Struct, frozen=True, kw_only=True):
     since_at: float
     """When a check first saw the finding, as a POSIX timestamp."""
     notified: Notified | None = None
-    outcome: Outcome | None = None
+    outcome: FindingOutcome | None = None
     """
     What happened to the finding, if the current check no longer reports it.
 

@@ -27,8 +27,8 @@ from lockdoctor.commands.check.notify.findings import (
 from lockdoctor.commands.check.notify.model import (
     SESSIONS_SUBJECT,
     Event,
+    FindingOutcome,
     Notification,
-    Outcome,
     incident_of,
     is_stuck,
     subject_of,
@@ -68,14 +68,14 @@ _ENDING_VERBS = {
 }
 
 
-def not_reported(reason: str) -> Outcome:
+def not_reported(reason: str) -> FindingOutcome:
     """Return an outcome that closes a finding without claiming that the problem has ended."""
-    return Outcome(event=Event.NO_LONGER_REPORTED, reason=reason)
+    return FindingOutcome(event=Event.NO_LONGER_REPORTED, reason=reason)
 
 
-def still_open(reason: str) -> Outcome:
+def still_open(reason: str) -> FindingOutcome:
     """Return an outcome that keeps a finding open, although this check does not report it."""
-    return Outcome(event=Event.STILL_OPEN, reason=reason)
+    return FindingOutcome(event=Event.STILL_OPEN, reason=reason)
 
 
 class OutcomeFinder:
@@ -94,7 +94,7 @@ class OutcomeFinder:
         """Return whether a finding was recorded on a cluster with a different ID."""
         return tracked.cluster_id not in {None, self._report.cluster.cluster_id}
 
-    def find_outcome(self, tracked: TrackedFinding, missing_s: float) -> Outcome | None:
+    def find_outcome(self, tracked: TrackedFinding, missing_s: float) -> FindingOutcome | None:
         """
         Return what happened to a finding that this check does not report; None if that is unclear.
 
@@ -226,7 +226,7 @@ class OutcomeFinder:
             if (LIMITS[name].about == "sessions") is is_sessions and not name.startswith("progress")
         }
 
-    def describe_end(self, name: bytes, hold: Hold, held_s: float) -> Outcome:
+    def describe_end(self, name: bytes, hold: Hold, held_s: float) -> FindingOutcome:
         """Describe an ended hold: how it ended, how long it lasted, and the lock's state now."""
         past = self._report.ended_holds.get(hold)
         ending = past.ending if past else Ending.UNKNOWN
@@ -237,7 +237,7 @@ class OutcomeFinder:
         # not have scanned.
         if ending is Ending.FORCE_RELEASED and name.startswith(WRITERS_PREFIX):
             lock_state += " If a go-etcd-lock intent key was left, readers are still blocked."
-        return Outcome(
+        return FindingOutcome(
             event=Event.ENDED,
             hold_end=f"{_ENDING_VERBS[ending]}{after}",
             lock_state=lock_state,
@@ -264,7 +264,7 @@ class OutcomeFinder:
             return tracked.subject in self._covered_subjects
         return any(is_under_prefix(tracked.lock_name, prefix) for prefix in self._report.prefixes)
 
-    def _find_setting(self, tracked: TrackedFinding) -> Outcome | None:
+    def _find_setting(self, tracked: TrackedFinding) -> FindingOutcome | None:
         """Return the outcome if a finding is gone because of an [[accept]] or a new setting."""
         if accepted := self._accepted.get(tracked.subject) or self._find_group_acceptance(tracked):
             return not_reported(f"is accepted until {accepted.until} ({safe(accepted.reason)})")
@@ -302,7 +302,7 @@ class OutcomeFinder:
                 return acceptance
         return None
 
-    def _find_successor(self, tracked: TrackedFinding) -> Outcome | None:
+    def _find_successor(self, tracked: TrackedFinding) -> FindingOutcome | None:
         """Return the outcome if another finding on the lock, or a pile-up, replaced this one."""
         name = tracked.lock_name or b""
         lock = self._locks.get(name)
@@ -323,17 +323,19 @@ class OutcomeFinder:
         for verdict in verdicts:
             if verdict.is_finding:
                 reason = f"is reported as {verdict_status(verdict)} instead"
-                return Outcome(event=Event.NO_LONGER_REPORTED, reason=reason, is_superseded=True)
+                return FindingOutcome(
+                    event=Event.NO_LONGER_REPORTED, reason=reason, is_superseded=True
+                )
         return None
 
-    def _end_without_hold(self, tracked: TrackedFinding) -> Outcome:
+    def _end_without_hold(self, tracked: TrackedFinding) -> FindingOutcome:
         """Return the outcome of a finding that is about neither a known hold nor a group."""
         name = tracked.lock_name
         was_stuck = name is not None and tracked.incident == incident_of(
             VerdictKind.LEAKED_LOCK, name
         )
         if name is None or not was_stuck or tracked.cluster_id is not None:
-            return Outcome(event=Event.ENDED)
+            return FindingOutcome(event=Event.ENDED)
         # This finding comes from 0.5.0, which stored neither its hold nor its cluster. Report it as
         # ended only if the history has an ended hold from the time of the finding.
         for past in self._past_holds_by_name.get(name, ()):
@@ -387,7 +389,9 @@ class OutcomeFinder:
         return by_name
 
 
-def _follow_group(tracked: TrackedFinding, alive: set[int], missing_s: float) -> Outcome | None:
+def _follow_group(
+    tracked: TrackedFinding, alive: set[int], missing_s: float
+) -> FindingOutcome | None:
     """
     Return the outcome of a session leak or a pile-up, based on how many of its members remain.
 
@@ -397,7 +401,7 @@ def _follow_group(tracked: TrackedFinding, alive: set[int], missing_s: float) ->
     reported = tracked.members
     left = len(alive if reported is None else alive & reported)
     if not left:
-        return Outcome(event=Event.ENDED)
+        return FindingOutcome(event=Event.ENDED)
     noun, state = ("lock", "held") if tracked.lock_name else ("keyless lease", "kept alive")
     if reported is None:
         return not_reported(f"may still have {count(left, noun)} {state}")

@@ -43,8 +43,8 @@ from lockdoctor.commands.check.notify.model import (
     Alert,
     Change,
     Event,
+    FindingOutcome,
     Notification,
-    Outcome,
     subject_of,
 )
 from lockdoctor.commands.check.notify.outcomes import OutcomeFinder, not_reported, still_open
@@ -226,13 +226,13 @@ def _compare(
 
 def _follow_missing(
     tracked: TrackedFinding, seen: Observation, finder: OutcomeFinder | None
-) -> tuple[TrackedFinding, Outcome | None]:
+) -> tuple[TrackedFinding, FindingOutcome | None]:
     """Return the updated entry of a finding that this check does not report, and its outcome."""
     since_at = tracked.missing_since_at or seen.at
     if tracked.subject == FAILURE_SUBJECT:
         is_own = tracked.host == seen.host or seen.at - since_at >= OTHER_HOST_S
         is_over = is_own and (seen.check is None or not is_failing(seen.check))
-        outcome = Outcome(event=Event.ENDED) if is_over else None
+        outcome = FindingOutcome(event=Event.ENDED) if is_over else None
     elif finder and finder.is_other_cluster(tracked):
         outcome = not_reported("was on another cluster: the endpoints have a new cluster ID")
     elif finder and finder.is_complete:
@@ -247,7 +247,9 @@ def _follow_missing(
     return replace(tracked, missing_since_at=None if remains else since_at), outcome
 
 
-def _is_dropped(tracked: TrackedFinding, outcome: Outcome | None, finder: OutcomeFinder) -> bool:
+def _is_dropped(
+    tracked: TrackedFinding, outcome: FindingOutcome | None, finder: OutcomeFinder
+) -> bool:
     """Return whether to remove a missing finding from the record without sending a message."""
     # A lost lock is reported for only an hour. Its disappearance does not mean that the cause was
     # fixed, so send no RESOLVED.

@@ -17,8 +17,8 @@ from lockdoctor.commands.check.notify.model import (
     Alert,
     Change,
     Event,
+    FindingOutcome,
     Notification,
-    Outcome,
     incident_of,
     make_note,
 )
@@ -111,7 +111,7 @@ def track_finding(
     )
 
 
-def build_missing_change(tracked: TrackedFinding, event: Event, outcome: Outcome) -> Change:
+def build_missing_change(tracked: TrackedFinding, event: Event, outcome: FindingOutcome) -> Change:
     """Build a Change from the stored entry of a finding that this check does not report."""
     notified = tracked.told
     severity, stage = notified.rank if notified else LOWEST_RANK
