@@ -83,10 +83,10 @@ def _is_old(context: LockContext) -> bool:
 
 def note_limit_ahead(context: LockContext, state: Verdict) -> Verdict:
     """
-    For a hold without keepalives, add evidence of when it will exceed its limit.
+    Compare a hold without keepalives with its limit, if its TTL shows its age.
 
-    This applies to a hold that is still within its limit, but whose TTL shows that it is old.
-    Without the limit, a scan would report it as suspect.
+    If the hold is old, also add when it will exceed the limit. Without the limit, a scan would
+    report that hold as suspect.
     """
     age, limit_s = context.hold.age, context.thresholds.configured_limit_s
     if limit_s is None or age is None or age.from_ttl_s is None or not context.can_leak_by_age:
@@ -96,13 +96,16 @@ def note_limit_ahead(context: LockContext, state: Verdict) -> Verdict:
         or not context.slow_expiry
     ):
         return state
-    if not (SUSPECT_AFTER_S < age.at_least_s < limit_s and outlasts_age(context, limit_s)):
+    if not (age.at_least_s < limit_s and outlasts_age(context, limit_s)):
         return state
+    is_young = age.at_least_s <= SUSPECT_AFTER_S
+    if is_young and context.thresholds.is_alerting:
+        return state  # every check finds jobs that have just begun
     # Do not advise waiting for a keepalive: the limit applies to this hold even without one.
     if state.undetermined_reason is UndeterminedReason.NO_RENEWAL_SEEN:
         reason, remedy = UndeterminedReason.LIMIT_NOT_PASSED, Advice.SCAN_AGAIN_PAST_LIMIT
         state = replace(state, reason=reason, remedy=remedy)
-    return state.with_evidence(WarnsAfter(limit_s))
+    return state if is_young else state.with_evidence(WarnsAfter(limit_s))
 
 
 def detect_much_longer_hold(context: LockContext) -> Verdict | None:

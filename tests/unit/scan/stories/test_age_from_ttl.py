@@ -163,6 +163,18 @@ def test_reports_say_when_the_limit_is_reached(incident, key, value, age_s, limi
     assert any(words in screen for words in ("warns in", "again after")) is is_reached
 
 
+@pytest.mark.parametrize(("limit", "is_reached"), [("5m", True), ("1h", False)])
+def test_young_hold_is_compared_with_a_limit_that_it_can_reach(incident, limit, is_reached):
+    hold(incident, *PYTHON, age_s=30)
+
+    screen = unwrapped(incident.run(f"scan --all-keys --max-hold {limit}"))
+
+    assert (f"of its {limit}" in screen) is is_reached
+    assert ("Sample for longer" in screen) is not is_reached
+    text = incident.run(f"check --all-keys --max-hold {limit}")
+    assert not any(words in text for words in ("warns in", "may already be over"))
+
+
 def test_scan_waits_only_for_the_rest_of_the_limit(incident):
     hold(incident, *PYTHON, age_s=100)
 
