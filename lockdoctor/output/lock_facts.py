@@ -57,11 +57,6 @@ class LockFacts(Struct, frozen=True, kw_only=True):
         )
 
     @property
-    def is_wanted(self) -> bool:
-        """Whether any client is known to be waiting for the lock, or to have given up on it."""
-        return bool(self.waiter_count or self.gave_up_at_least)
-
-    @property
     def waiters_text(self) -> str:
         """The WAITERS cell: 5, "5, 37+ gave up", or ? if waiters cannot be seen."""
         if self.waiter_count is None:

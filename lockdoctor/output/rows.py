@@ -2,9 +2,7 @@
 
 from __future__ import annotations
 
-import copy
 import math
-from bisect import bisect_left
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -13,12 +11,14 @@ from typing import TYPE_CHECKING, AnyStr, NamedTuple
 from msgspec import Struct
 
 from lockdoctor.core import formatting
+from lockdoctor.core.evidence.holds import FarBeyondPast, UsualLength
+from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.locks.leases import LeaseId, hex_id
 from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.locks.recipes.owner_notes import NoteKind, extract_owner_notes
 from lockdoctor.core.locks.recipes.process_names import identifies_process
 from lockdoctor.core.model.hold_lengths import family_pattern
-from lockdoctor.core.model.verdict import Severity
+from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.core.report.findings import LockReport, expand_in_order
 from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.status import (
@@ -27,7 +27,6 @@ from lockdoctor.output.status import (
     kind_status,
     lock_status,
     lock_tone,
-    main_verdict,
     verdict_status,
     verdict_tone,
 )
@@ -38,13 +37,10 @@ if TYPE_CHECKING:
     from lockdoctor.core.report.report import Report
 
 MAX_ROWS = 12
-"""With this many rows, the summary and the findings still fit on a 24-line screen."""
+"""The most rows or blocks that a report shows without --all."""
 
 EMPTY_CELL = "-"
 """The text of a cell that has no value."""
-
-MIN_HOLDER_CHARS = 7
-"""The minimum width for a holder's program name. Anything shorter is unrecognizable."""
 
 _KIND_NOUNS = {
     Kind.LOCK: "lock",
@@ -80,8 +76,6 @@ class LockRow(Struct, frozen=True, kw_only=True):
     """Whether the run saw the hold begin, so that `held_s` is its actual age."""
     holder: str = ""
     """The holding process, if a profile or the key's value names it. Safe to print."""
-    pid: int | None = None
-    """The PID of `holder`, if --local or --pid found it."""
     is_accepted: bool = False
     report: LockReport | None = None
     """The lock's full report; None for a folded row."""
@@ -100,18 +94,6 @@ class LockRow(Struct, frozen=True, kw_only=True):
     def ttl_text(self) -> str:
         """The TTL cell: 58/60s, or 58m/1h for a long lease."""
         return ttl_text(self.ttl)
-
-    def format_holder(self, width: int) -> str:
-        """Return the HOLDER cell: orders (4711). The name is cut to fit, but never the PID."""
-        if self.pid is None:
-            return (
-                formatting.shorten_middle(self.holder, max(width, MIN_HOLDER_CHARS)) or EMPTY_CELL
-            )
-        for suffix in (f" ({self.pid})", f" {self.pid}"):
-            if (room := width - len(suffix)) >= MIN_HOLDER_CHARS:
-                name = self.holder if len(self.holder) <= room else f"{self.holder[: room - 1]}…"
-                return name + suffix
-        return str(self.pid)
 
     @property
     def is_held_bound(self) -> bool:
@@ -138,6 +120,24 @@ def ttl_text(history: TtlHistory | None) -> str:
     # Round a long remainder down to whole minutes, to keep the cell short.
     rounded_s = remaining_s // 60 * 60 if remaining_s >= formatting.MINUTES_FROM_S else remaining_s
     return f"{formatting.duration(rounded_s)}/{formatting.duration(granted_s)}"
+
+
+def format_usual_length(lock: LockReport) -> str:
+    """Return how long this lock, or similar ones, are usually held: 0.4s; "" if unknown."""
+    if lock.short_holds and lock.is_much_longer:
+        return lock.short_holds.text
+    if usual := first_evidence(lock.verdicts, UsualLength):
+        return usual.text
+    if lock.leak and isinstance(past := lock.leak.reason, FarBeyondPast):
+        return f"{formatting.at_most(past.longest_s)} max"
+    short_holds = first_evidence(lock.verdicts, ShortHolds)
+    return short_holds.text if short_holds else ""
+
+
+def list_usual_cells(rows: Sequence[LockRow]) -> list[str]:
+    """Return the cells of the USUAL column; empty if no row has a usual length."""
+    cells = [(format_usual_length(row.report) or "?") if row.report else EMPTY_CELL for row in rows]
+    return cells if set(cells) - {"?", EMPTY_CELL} else []
 
 
 def lock_row(
@@ -349,75 +349,10 @@ def split_by_family(report: LockReport) -> Iterator[tuple[bytes, list[Lock]]]:
 
 def family_row(family: bytes, parts: Sequence[tuple[LockReport, Sequence[Lock]]]) -> LockRow:
     """Return the folded row of a family. Each of `parts` is a report and the locks it covers."""
-    return _add_up(_Fold.of(family, locks[0], report, len(locks)) for report, locks in parts).row()
-
-
-def _add_up(folds: Iterable[_Fold]) -> _Fold:
-    first, *others = folds
-    total = copy.copy(first)
+    total, *others = (_Fold.of(family, locks[0], report, len(locks)) for report, locks in parts)
     for other in others:
         total.add(other)
-    return total
-
-
-class WorstRows:
-    """Builds the table rows for a report's findings, when there may not be room for all of them."""
-
-    def __init__(self, report: Report, max_rows: int) -> None:
-        """Group the findings by family. `max_rows` is the most that `take` will be asked for."""
-        self._report = report
-        positions: dict[tuple[bytes, str, Tone], list[int]] = defaultdict(list)
-        self.statuses: Counter[tuple[str, Severity]] = Counter()
-        """How many of the locks have each status and severity, the worst first."""
-        for index, lock in enumerate(report.flagged_locks):
-            verdict = main_verdict(lock)
-            word = verdict_status(verdict, lock.lock.kind)
-            positions[family_pattern(lock.lock.name), word, verdict_tone(verdict)].append(index)
-            self.statuses[word, verdict.severity] += 1
-        self._families = [(family, indexes) for (family, _, _), indexes in positions.items()]
-        """
-        For each combination of family and status, the indexes of its locks in `flagged_locks`.
-        """
-        self._max_rows = max_rows
-        self._tails: dict[int, list[_Fold]] = {}
-        """
-        Cached folds of each family's locks beyond `max_rows`, keyed by the family's first index.
-        """
-
-    def take(self, max_rows: int) -> list[LockRow]:
-        """
-        Return up to `max_rows` rows: the worst locks one by one, then the rest folded by family.
-
-        If the folded rows would take half of the table or more, they are left out instead.
-        """
-        for singles in range(max_rows, max_rows // 2, -1):
-            rest = [family for family in self._families if family[1][-1] >= singles]
-            if singles + len(rest) <= max_rows:
-                break
-        else:
-            singles, rest = max_rows, []
-        rest.sort(key=lambda family: next(index for index in family[1] if index >= singles))
-        folds = [self._fold(family, positions, singles) for family, positions in rest]
-        return [
-            *map(self._row, self._report.flagged_locks[:singles]),
-            *(self._row(fold.first_report) if fold.count == 1 else fold.row() for fold in folds),
-        ]
-
-    def _row(self, lock: LockReport) -> LockRow:
-        return lock_row(lock, self._report.sampled_since, self._report.creators)
-
-    def _fold(self, family: bytes, positions: Sequence[int], start: int) -> _Fold:
-        """Fold the locks of a family whose index is `start` or higher."""
-        locks = self._report.flagged_locks
-
-        def fold_each(begin: int, end: int) -> list[_Fold]:
-            selected = positions[bisect_left(positions, begin) : bisect_left(positions, end)]
-            return [_Fold.of(family, locks[index].lock, locks[index], 1) for index in selected]
-
-        if positions[0] not in self._tails:
-            tail = fold_each(self._max_rows, len(locks))
-            self._tails[positions[0]] = [_add_up(tail)] if tail else []
-        return _add_up([*fold_each(start, self._max_rows), *self._tails[positions[0]]])
+    return total.row()
 
 
 def count_kinds(report: Report) -> Counter[Kind]:

@@ -18,7 +18,7 @@ from lockdoctor.commands.check.health import (
 )
 from lockdoctor.commands.check.summary import build_shown_report, cluster_line, status_line
 from lockdoctor.output.terminal.layout import write_renderables
-from lockdoctor.output.terminal.summary import DEFAULT_VIEW, View, scan_parts
+from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.remediation.messages import describe_unattended
 
 
@@ -44,7 +44,4 @@ def _report_parts(result: AnyCheckResult) -> Iterator[RenderableType]:
         treated = tuple(describe_unattended(result.remediation)) if result.remediation else ()
         yield Text("")
         report = build_shown_report(result)
-        # Every action of --treat must be shown without pushing a finding off the screen, so allow
-        # about three more lines for each.
-        view = View(height=DEFAULT_VIEW.height + 3 * len(treated))
-        yield from scan_parts(replace(report, notes=(*treated, *report.notes)), view)
+        yield from scan_parts(replace(report, notes=(*treated, *report.notes)))

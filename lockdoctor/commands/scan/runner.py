@@ -16,8 +16,6 @@ from lockdoctor.options.run import ListFlags, ScanFlags
 from lockdoctor.runtime.exit_status import ExitStatus, scan_exit_status
 from lockdoctor.runtime.signals import FinishingReport
 from lockdoctor.runtime.terminal import (
-    terminal_height,
-    terminal_width,
     write_output,
     write_rendered,
 )
@@ -129,12 +127,6 @@ def _print_report(report: Report, flags: ListFlags | ScanFlags) -> None:
         from lockdoctor.output.terminal import summary  # noqa: PLC0415  # loads rich
 
         details = isinstance(flags, ScanFlags) and flags.details
-        view = summary.View(
-            shows_all=flags.shows_all,
-            leases=flags.leases,
-            details=details,
-            width=terminal_width(),
-            height=terminal_height(),
-        )
+        view = summary.View(shows_all=flags.shows_all, leases=flags.leases, details=details)
         render_parts = summary.scan_parts if isinstance(flags, ScanFlags) else summary.list_parts
         write_rendered(render_parts(report, view), "the report")

@@ -14,9 +14,14 @@ class ShortHolds(Evidence, frozen=True, tag="brief-turns"):
     is_own: bool
     """True if the holds are of this lock or its family, False if they are of similar keys."""
 
+    @property
+    def text(self) -> str:
+        """The usual length: 0.4s."""
+        return duration(max(self.median_s, 0.1))
+
     def sentence(self) -> str:
         subject = "It is usually" if self.is_own else "Similar locks are"
-        return f"{subject} held for {duration(max(self.median_s, 0.1))}."
+        return f"{subject} held for {self.text}."
 
 
 class SlowExpiry(Evidence, frozen=True, tag="slow-expiry"):

@@ -8,18 +8,14 @@ disagree. Its parts are computed lazily, because a report can have thousands of 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
 from itertools import islice
 
 from msgspec import Struct
-from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import StillRunning
 from lockdoctor.core.formatting import count
-from lockdoctor.core.locks.hand_made import possible_queue_of
-from lockdoctor.core.locks.locks import Seniority
-from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
@@ -31,40 +27,33 @@ from lockdoctor.output.messages.code_lines import (
     find_code_answer,
 )
 from lockdoctor.output.messages.findings import (
-    KEPT_ALIVE,
-    MAX_LISTED,
-    NAME_ONLY,
-    SHORT_HOLDS_ONLY,
     brief_title,
     cycle_lines,
-    describe_state,
-    find_leaking_lease,
     finding_headline,
-    finding_status,
     finding_text,
-    is_shown_in_row,
     join_names,
-    list_caveats,
-    list_look_alikes,
     underlying_leak,
 )
 from lockdoctor.output.messages.holder import (
-    HOLDER,
     NOT_READ,
-    describe_own_waiters,
     describe_source_gaps,
-    find_holding_client,
     has_exited,
     has_searched,
     holder_lines,
     is_holder_known,
     keepalive_process_lines,
 )
-from lockdoctor.output.messages.steps import Situation, Step, classify_finding, finding_steps
-from lockdoctor.output.status import lock_status, main_verdict
+from lockdoctor.output.messages.steps import Step, finding_steps
+from lockdoctor.output.rows import MAX_ROWS
+from lockdoctor.output.status import main_verdict
 
 MAX_UNFOLDED = 3
-"""With more findings than this, locks of the same family and status share one block."""
+"""How many locks without a finding get their Holder and Code lines."""
+
+MAX_LISTED_NAMES = 5
+"""How many locks a list names. A longer list names two, and counts the rest."""
+
+ALSO = "Also"
 
 
 class Block(Struct, frozen=True, dict=True):
@@ -72,12 +61,8 @@ class Block(Struct, frozen=True, dict=True):
 
     finding: Finding
     report: Report
-    alike: Sequence[Finding] = ()
-    """Findings on other locks that share this block. The block lists only their names."""
-    is_one_session: bool = False
-    """Whether one session holds all the block's locks. If not, they are grouped by status."""
-    has_holder_column: bool = False
-    """Whether the table has a HOLDER column, so that the block need not name the process."""
+    is_brief: bool = False
+    """Whether to omit the remarks that each of several blocks would repeat."""
 
     @classmethod
     def of_lock(cls, lock: LockReport, report: Report) -> Block:
@@ -87,26 +72,12 @@ class Block(Struct, frozen=True, dict=True):
     @cached_property
     def holder(self) -> list[HolderLine]:
         """The Holder lines; empty if the process is unknown and no search was made."""
-        return holder_lines(self.finding, self.report)
-
-    @cached_property
-    def brief_holder(self) -> list[HolderLine]:
-        """A shorter form of `holder`, for a screen that shows several locks."""
-        lock = self.finding.lock
-        if self.has_holder_column and lock and find_holding_client(lock, self.report):
-            waiters = describe_own_waiters(lock, self.report)
-            return [HolderLine(HOLDER, waiters)] if waiters else []
-        return holder_lines(self.finding, self.report, is_brief=True)
+        return holder_lines(self.finding, self.report, is_brief=self.is_brief)
 
     @cached_property
     def code(self) -> list[HolderLine]:
         """The Code and Fix lines."""
-        return code_lines(underlying_leak(self.finding), self.report)
-
-    @cached_property
-    def brief_code(self) -> list[HolderLine]:
-        """A shorter form of `code`, for a screen that shows several locks."""
-        return code_lines(underlying_leak(self.finding), self.report, is_brief=True)
+        return code_lines(underlying_leak(self.finding), self.report, is_brief=self.is_brief)
 
     @cached_property
     def steps(self) -> list[Step]:
@@ -124,78 +95,6 @@ class Block(Struct, frozen=True, dict=True):
         return not isinstance(find_code_answer(self.finding), Fixable | StillRunning)
 
     @property
-    def findings(self) -> list[Finding]:
-        """The block's own finding, followed by those in `alike`."""
-        return [self.finding, *self.alike]
-
-    @cached_property
-    def is_plain(self) -> bool:
-        """
-        Whether the block can be merged with similar blocks into one message.
-
-        That is the case if the report has several flagged locks, and this block has nothing of its
-        own to add, such as a caveat or a second finding.
-        """
-        if not (len(self.report.flagged_locks) > 1 and is_shown_in_row(self.finding)):
-            return False
-        if self.is_one_session and self.alike:
-            return False
-        holders = (replace(self, finding=other, alike=()).brief_holder for other in self.alike)
-        if self.brief_holder and any(lines != self.brief_holder for lines in holders):
-            return False
-        return not (self._caveats or self._lesser_findings)
-
-    @property
-    def repeats_rows(self) -> bool:
-        """Whether the block would only repeat what the table already shows."""
-        if self.brief_holder or self.code:
-            return False
-        if self.finding.verdict.kind is VerdictKind.LONG_TTL:
-            return not self.finding.blocked_waiters
-        return self.is_plain and not self.contrast
-
-    @property
-    def contrast(self) -> str:
-        """The sentence that compares the hold with the usual short holds; "" if not applicable."""
-        lock = self.finding.lock
-        return (
-            lock.short_holds.sentence() if lock and lock.short_holds and lock.is_much_longer else ""
-        )
-
-    @cached_property
-    def possibly_healthy_locks(self) -> list[LockReport]:
-        """
-        The block's locks that may be healthy after all, such as long jobs or leaders.
-
-        Empty if a Code line or the comparison with short holds already gives better evidence.
-        """
-        if self.contrast or not self.needs_hedge:
-            return []
-        # The locks of one session can be in different situations, so check each of them. In any
-        # other block, the first lock is representative of the rest.
-        if self.is_one_session:
-            hedged = [
-                one for one in self.findings if classify_finding(one) is Situation.POSSIBLE_LEAK
-            ]
-        else:
-            hedged = (
-                self.findings if classify_finding(self.finding) is Situation.POSSIBLE_LEAK else []
-            )
-        return [finding.lock for finding in hedged if finding.lock]
-
-    @cached_property
-    def _look_alikes(self) -> str:
-        return list_look_alikes(self.possibly_healthy_locks)
-
-    @property
-    def _caveats(self) -> list[str]:
-        verdict, lock = underlying_leak(self.finding)
-        # Omit the caveats that explain why a key counts as a lock. They matter only before a write,
-        # and `show` and `revoke` print them.
-        omitted = {NAME_ONLY, SHORT_HOLDS_ONLY, self.contrast}
-        return [text for text in list_caveats(verdict, lock) if text not in omitted] if lock else []
-
-    @property
     def _lesser_findings(self) -> list[Finding]:
         verdict, lock = self.finding
         return [
@@ -210,103 +109,51 @@ class Block(Struct, frozen=True, dict=True):
 
     @property
     def also(self) -> list[HolderLine]:
-        """The "Also" lines: the lock's other findings, and the other locks in this block."""
-        texts = [finding_headline(other, self.report) for other in self._lesser_findings]
-        if self.alike and not self.is_plain:
-            titles = [brief_title(other.lock) for other in self.alike[:MAX_LISTED] if other.lock]
-            names = join_names(titles, len(self.alike))
-            texts.append(f"the same session holds {names}." if self.is_one_session else f"{names}.")
-        return [HolderLine("Also", text) for text in texts]
+        """The "Also" lines: the lock's other findings."""
+        return [
+            HolderLine(ALSO, finding_headline(other, self.report))
+            for other in self._lesser_findings
+        ]
 
-    def describe(self, *, is_brief: bool = False, with_hedge: bool = True) -> str:
+    def describe(self, *, with_hedge: bool = True) -> str:
         """Say what is wrong. A deadlock adds a line for each of its sessions."""
-        verdict, lock = underlying_leak(self.finding)
-        if not (is_brief and lock and is_shown_in_row(self.finding)):
-            with_hedge = with_hedge and self.needs_hedge
-            text = finding_text(self.finding, self.report, with_hedge=with_hedge)
-            return "\n".join([text, *cycle_lines(self.finding.verdict)])
-        subject, pronoun = f"{brief_title(lock)} is", "It"
-        if self.is_plain and self.alike:
-            subject, pronoun = f"{self._lock_names} are", "Each"
-        state = describe_state(verdict, lock, self.report)
-        if pronoun == "Each" and state == KEPT_ALIVE and not self.contrast:
-            state += ", so they will not expire"
-        sentences = [f"{subject} {state}."]
-        if self.contrast:
-            sentences.append(self.contrast.replace("It", pronoun))
-        if with_hedge and self._look_alikes:
-            sentences.append(f"{pronoun} may be {self._look_alikes}.")
-        return " ".join([*sentences, *self._caveats])
-
-    @cached_property
-    def _lock_names(self) -> str:
-        """The subject of a merged message: "5 locks" if that is unambiguous, or their names."""
-        locks = [finding.lock for finding in self.findings if finding.lock]
-        word = lock_status(locks[0])
-        listed = [lock for lock in self.report.flagged_locks if lock_status(lock) == word]
-        if len(locks) == len(listed):
-            return count(len(locks), "lock")
-        # The earlier locks with this status have their own blocks, so these are the "other" locks.
-        if self.repeats_rows and locks[0] is listed[-len(locks) :][0]:
-            return count(len(locks), "other lock")
-        return join_names(list(map(brief_title, locks[:MAX_LISTED])), len(locks))
-
-
-def merge_plain_blocks(blocks: Sequence[Block]) -> list[Block]:
-    """Merge the blocks that would say the same thing about their locks. See `Block.is_plain`."""
-    groups: dict[object, list[Block]] = defaultdict(list)
-    for block in blocks:
-        verdict, lock = underlying_leak(block.finding)
-        key: object = id(block)
-        if lock and block.is_plain:
-            state = block.finding.verdict.severity, describe_state(verdict, lock, block.report)
-            lines = *block.brief_holder, *block.brief_code
-            key = state, lines, block.contrast, bool(block.possibly_healthy_locks)
-        groups[key].append(block)
-    merged = []
-    for first, *others in groups.values():
-        alike = [*first.alike, *(finding for other in others for finding in other.findings)]
-        merged.append(replace(first, alike=alike, is_one_session=False) if others else first)
-    return merged
+        text = finding_text(self.finding, self.report, with_hedge=with_hedge and self.needs_hedge)
+        return "\n".join([text, *cycle_lines(self.finding.verdict)])
 
 
 def list_blocks(report: Report) -> list[Block]:
     """Return a block for each lock with findings and each finding without a lock, worst first."""
-    return [Block(finding, report) for finding in _worst_of_each_lock(report)]
-
-
-def fold_blocks(report: Report) -> list[Block]:
-    """Like `list_blocks`, but with one block for all locks of a session or of a large family."""
-    by_session: dict[object, list[Finding]] = defaultdict(list)
-    for index, finding in enumerate(_worst_of_each_lock(report)):
-        by_session[find_leaking_lease(finding) or (index,)].append(finding)
-    groups: dict[object, list[list[Finding]]] = defaultdict(list)
-    for index, findings in enumerate(by_session.values()):
-        verdict, lock = findings[0]
-        key: object = index
-        if lock and lock.lock.seniority is not Seniority.NONE:
-            key = possible_queue_of(lock.lock.name), finding_status(findings[0])
-        elif lock and len(findings) == 1 and len(by_session) > MAX_UNFOLDED:
-            state = finding_status(findings[0]), verdict.severity, verdict.confidence
-            facts = lock.max_hold_s, lock.is_much_longer, describe_state(verdict, lock, report)
-            # A block shows the code and the holder of its first lock only. So group locks only if
-            # they have the same code, and if their holders were either all found or all not found.
-            is_found = has_searched(report) and find_holding_client(lock, report) is not None
-            cause = is_found, find_code_answer(findings[0])
-            key = family_pattern(lock.lock.name), state, facts, cause, is_shown_in_row(findings[0])
-        groups[key].append(findings)
-    blocks = []
-    for sessions in groups.values():
-        first, *alike = (finding for findings in sessions for finding in findings)
-        blocks.append(Block(first, report, alike, is_one_session=len(sessions) == 1))
-    return blocks
-
-
-def _worst_of_each_lock(report: Report) -> list[Finding]:
     worst: dict[int, Finding] = {}
     for finding in report.located_findings:
         worst.setdefault(id(finding.lock or finding), finding)
-    return list(worst.values())
+    return [Block(finding, report) for finding in worst.values()]
+
+
+def name_locks(blocks: Sequence[Block]) -> str:
+    """List the locks of some blocks: "/a, /b, /c", or "/a, /b and 40 more"."""
+    locks = (block.finding.lock for block in blocks[:MAX_LISTED_NAMES])
+    names = [brief_title(lock) for lock in locks if lock]
+    return join_names(names, len(blocks)) if blocks[MAX_LISTED_NAMES:] else ", ".join(names)
+
+
+def merge_lines(
+    details: Iterable[tuple[Block, Sequence[HolderLine]]], lock_count: int
+) -> list[HolderLine]:
+    """Return each line of several blocks once. It names its locks, unless it applies to all."""
+    by_line: dict[HolderLine, list[Block]] = defaultdict(list)
+    for block, lines in details:
+        for line in lines:
+            by_line[line].append(block)
+    merged = []
+    for line, blocks in islice(by_line.items(), MAX_ROWS):
+        # An "Also" line is a headline, which begins with its lock's name.
+        if len(blocks) == lock_count or line.is_command or line.label == ALSO:
+            merged.append(line)
+        else:
+            merged.append(line._replace(text=f"{name_locks(blocks)}: {line.text}"))
+    if more := len(by_line) - len(merged):
+        merged.append(HolderLine(ALSO, f"{count(more, 'more line')}; `show` prints a lock's own."))
+    return merged
 
 
 def unflagged_lines(report: Report) -> list[HolderLine]:
@@ -320,21 +167,12 @@ def unflagged_lines(report: Report) -> list[HolderLine]:
     return lines + source_lines(report)
 
 
-def unknown_key_lines(report: Report, *, has_holder_column: bool) -> list[HolderLine]:
+def unknown_key_lines(report: Report) -> list[HolderLine]:
     """Return the --local and --source results for keys of unknown kind."""
     keys = select_traced_keys(report.unknown_rows, report.possible_locks)
-    by_line: dict[HolderLine, list[str]] = defaultdict(list)
-    for key in keys:
-        block = Block(Finding(key.verdict, key), report, has_holder_column=has_holder_column)
-        for line in (*block.brief_holder, *block.brief_code):
-            by_line[line].append(brief_title(key))
+    blocks = (Block(Finding(key.verdict, key), report, is_brief=True) for key in keys)
     key_count = count_covered_locks(report.unknown_rows or report.possible_locks)
-    return [
-        line
-        if len(titles) == key_count or line.is_command
-        else line._replace(text=f"{join_names(titles)}: {line.text}")
-        for line, titles in by_line.items()
-    ]
+    return merge_lines(((block, [*block.holder, *block.code]) for block in blocks), key_count)
 
 
 def _list_unflagged_blocks(report: Report) -> Iterator[Block]:

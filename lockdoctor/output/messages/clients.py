@@ -18,8 +18,6 @@ from lockdoctor.core.report.report import Report
 
 T = TypeVar("T")
 
-_SCRIPTS = (".py", ".js", ".cjs", ".mjs", ".ts", ".jar")
-
 
 class HolderLine(NamedTuple):
     """One labeled line. The text is safe to print, and may be wrapped unless it is a command."""
@@ -48,12 +46,6 @@ class Client(NamedTuple):
         if self.dump and (self.local is None or ":" not in self.dump.name):
             return shorten_name(self.dump.name)
         return shorten_name(self.local.title) if self.local else ""
-
-    @property
-    def short_program(self) -> str:
-        """The name for a table cell. A script is shown without its interpreter: `reminders.py`."""
-        script = self.local.script if self.local else None
-        return shorten_name(script) if script and script.endswith(_SCRIPTS) else self.program
 
     @property
     def name(self) -> str:

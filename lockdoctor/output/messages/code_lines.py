@@ -52,7 +52,7 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
     # that mention this lock's name.
     mentions = (fact for fact in collect_evidence(finding, CodeMentions) if fact is not answer)
     also = "".join(f" {fact.describe(_format_path)}" for fact in mentions)
-    code = answer.describe(_format_path) + _doubt(finding, answer) + also
+    code = answer.describe(_format_path) + _doubt(finding, answer, is_brief=is_brief) + also
     if not isinstance(answer, Fixable):
         return [HolderLine(CODE, code)]
     fix = safe(answer.fix[:1].lower() + answer.fix[1:])
@@ -60,8 +60,6 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
         fix = f"if it is not one, {fix}"
     if not is_brief:
         fix += _describe_restart(finding, report)
-    elif isinstance(answer, CodeLead) and not answer.may_be_for_life:
-        code = _summarize_lead(answer) + also
     return [HolderLine(CODE, code), HolderLine(FIX, fix)]
 
 
@@ -100,14 +98,6 @@ def names_leaking_line(finding: Finding) -> bool:
     return False
 
 
-def _summarize_lead(lead: CodeLead) -> str:
-    """Summarize a lead in one line. It is hedged, since nothing proves that this call ran."""
-    place = lead.helper[0] if lead.helper else lead
-    hedge = "possibly" if lead.fit is Fit.POSSIBLE_NAME or lead.candidates else "probably"
-    where = f"{_format_path(place.file)}:{place.line}"
-    return f"{hedge} {where}: {safe(place.function)} {safe(lead.problem)}."
-
-
 def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderLine]:
     """
     Yield the cause and fix for leases that stay alive after their keepalive channel is closed.
@@ -134,12 +124,14 @@ def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderL
             return
 
 
-def _doubt(finding: Finding, answer: _CodeAnswer) -> str:
+def _doubt(finding: Finding, answer: _CodeAnswer, *, is_brief: bool) -> str:
     """Return a sentence, with a leading space, on why the process did not confirm a lead's call."""
     undecided = first_evidence([finding.verdict], CodeUndecided)
     is_shared = first_evidence([finding.verdict], SharedSession) is not None
     if not isinstance(answer, CodeLead | CodeCallers) or undecided is None or is_shared:
         return ""
+    if is_brief and undecided.why is CodeDoubt.NO_STACK:
+        return ""  # without --pprof, this is true of every Go process
     if undecided.why is CodeDoubt.SEVERAL_CALLS:
         return " The function has returned; GODEBUG=tracebackancestors=1 would show which it was."
     doubt = undecided.describe_doubt(_format_path)

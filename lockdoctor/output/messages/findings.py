@@ -58,20 +58,17 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.reasons import (
     describe_kept_alive_lease,
-    describe_limit,
     explain_blocking,
     explain_countdown,
     explain_reason,
     explain_verdict,
 )
-from lockdoctor.output.messages.run_notes import describe_keepalive, is_keepalive_remembered
+from lockdoctor.output.messages.run_notes import describe_keepalive
 
 MAX_LISTED = 2
 """How many names, reasons or gaps a message lists. The rest are only counted."""
 
 MAX_CYCLE_SESSIONS = 4
-
-KEPT_ALIVE = "kept alive"
 
 NAME_ONLY = "Only its name says that it is a lock."
 SHORT_HOLDS_ONLY = "Nothing else shows that it is a lock."
@@ -126,42 +123,6 @@ def find_leaking_lease(finding: Finding) -> LeaseId | None:
         return None
     is_leak = verdict.kind in LOCK_LEAKS and not lock.lock.foreign_holder
     return verdict.leases[0] if is_leak and verdict.leases else None
-
-
-def is_shown_in_row(finding: Finding) -> bool:
-    """Return whether the table row already shows all of a finding's numbers (age and waiters)."""
-    verdict, lock = underlying_leak(finding)
-    if lock is None or verdict.kind not in LOCK_LEAKS:
-        return False
-    if lock.is_not_kept_alive and not lock.slow_expiry:
-        return False
-    is_before_limit = lock.max_hold_s is not None and verdict.kind is VerdictKind.SUSPECTED_LEAK
-    return not (is_before_limit or isinstance(verdict.reason, FarBeyondPast))
-
-
-def describe_state(verdict: Verdict, lock: LockReport, report: Report) -> str:
-    """
-    Return a short state, such as "blocking and kept alive", to follow "/my-lock/ is".
-
-    It omits the hold time and the waiters, which the table already shows.
-    """
-    word = status.headline_status(verdict)
-    if verdict.kind is VerdictKind.LEAKED_LOCK:
-        return f"{word}{describe_limit(verdict, lock)}"
-    # Do not say "kept alive" if only an earlier run saw the keepalive. That claim would have to say
-    # when, and the note on the reused scan already gives that time for all locks.
-    if lock.slow_expiry or is_keepalive_remembered(lock, report):
-        return word
-    return KEPT_ALIVE if word == status.SUSPECT else f"{word} and {KEPT_ALIVE}"
-
-
-def list_look_alikes(locks: Sequence[LockReport]) -> str:
-    """Return the harmless explanations for these locks, such as "a long job or a leader", or ""."""
-    guesses = {
-        "a long job": any(status.lock_status(lock) != status.LEAKED for lock in locks),
-        "a leader": any(lock.may_be_leader for lock in locks),
-    }
-    return " or ".join(guess for guess, applies in guesses.items() if applies)
 
 
 def finding_text(finding: Finding, report: Report, *, with_hedge: bool = True) -> str:

@@ -4,10 +4,8 @@ from __future__ import annotations
 
 import ipaddress
 import math
-from collections.abc import Collection, Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterator
 from itertools import takewhile
-
-from msgspec.structs import replace
 
 from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
 from lockdoctor.core.evidence.process_data import LocalProcess, ProcessReport
@@ -34,16 +32,13 @@ from lockdoctor.output.messages.clients import (
     merge_clients,
     shorten_name,
 )
-from lockdoctor.output.rows import LockRow, read_holder_name
+from lockdoctor.output.rows import read_holder_name
 
 HOLDER = "Holder"
 CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
 
 MAX_LISTED = 3
 """The maximum number of processes, addresses or code locations to list. JSON lists all."""
-
-MAX_OTHER_HOLDERS = 12
-"""The maximum number of processes to name for locks that have no row (about four lines)."""
 
 MIN_KEYLESS_LEASES = 3
 """
@@ -128,35 +123,16 @@ def describe_own_waiters(lock: LockReport, report: Report) -> str:
     return f"the next {subject} in the holder's process too." if waiter_count else ""
 
 
-def add_holders(rows: Iterable[LockRow], report: Report) -> list[LockRow]:
-    """Return the rows with the processes that this run found, for the HOLDER column."""
-    filled = []
-    for row in rows:
-        client = find_holding_client(row.report, report) if row.report else None
-        pid = client.local.pid if client and client.local else None
-        filled.append(replace(row, holder=client.short_program, pid=pid) if client else row)
-    return filled
-
-
-def list_other_holders(report: Report, rows: Sequence[LockRow]) -> list[HolderLine]:
-    """Name the processes that hold a flagged lock but are not in the table, worst first."""
-    shown = {row.pid for row in rows}
-    found = (find_holding_client(lock, report) for lock in report.flagged_locks)
-    names = list(
-        dict.fromkeys(
-            f"{client.short_program} ({client.local.pid})"
-            for client in found
-            if client and client.local and client.local.pid not in shown
-        )
-    )
-    if more := len(names[MAX_OTHER_HOLDERS:]):
-        names[MAX_OTHER_HOLDERS:] = [f"and {more:,} more"]
-    return [HolderLine(HOLDER, f"also {', '.join(names)}.")] if names else []
-
-
 def has_searched(report: Report) -> bool:
     """Return whether this run inspected any process."""
     return report.local_processes is not None or bool(report.processes)
+
+
+def is_holder_found(finding: Finding, report: Report) -> bool:
+    """Return whether this run, and not only an earlier one, found a lock's process or address."""
+    if finding.lock and find_holding_client(finding.lock, report):
+        return True
+    return any(_address_lines(finding))
 
 
 def is_holder_known(finding: Finding, report: Report) -> bool:

@@ -2,15 +2,15 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
-from itertools import islice
+from itertools import chain, islice
 
 from lockdoctor.core.formatting import duration, format_time
 from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
 from lockdoctor.core.model.verdict import (
     MAX_WINDOW_S,
     UndeterminedReason,
-    VerdictKind,
     WatchLonger,
 )
 from lockdoctor.core.report.findings import Finding, LockReport, expand_locks, find_busiest_lock
@@ -18,8 +18,9 @@ from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
-from lockdoctor.output.messages.block import Block, fold_blocks, unflagged_lines
+from lockdoctor.output.messages.block import list_blocks, unflagged_lines
 from lockdoctor.output.messages.findings import (
+    brief_title,
     finding_status,
     underlying_leak,
 )
@@ -29,47 +30,57 @@ from lockdoctor.output.messages.resolved import list_unused_locks
 from lockdoctor.output.messages.steps import (
     DEFAULT_WINDOW_S,
     RELEASABLE,
+    LeakSign,
     Situation,
     Step,
     classify_finding,
     find_holder,
+    find_leak_sign,
     find_limit_time,
     find_process,
-    healthy_step,
+    finding_steps,
     inspect_step,
     is_only_suspect,
+    is_releasable,
     is_short,
     line_steps,
-    release_group_step,
+    release_by_sign,
+    release_step,
     rescan_command,
     scan_at_limit,
+    stop_rewriter,
     stopped_holder_steps,
     unknown_key_step,
 )
 from lockdoctor.output.messages.suggested_commands import Flags
+from lockdoctor.output.status import lock_status
 
 MAX_STEPS = 3
+MAX_STEPS_FOR_SEVERAL = 4
+"""The limit if several locks have a finding."""
 
 NEXT_USE_WINDOW_S = 300
 """
 The suggested --window for a lock that is rarely used. The user can press Enter to stop sooner.
 """
 
-MAX_BLOCKS = 20
-"""How many of the worst blocks are considered: about as many as a screen has rows."""
+_COVERED_BY_RELEASES = frozenset({Situation.BEFORE_LIMIT, Situation.HOLDER_EXITED})
+"""The situations that need no steps of their own if there is evidence to free a lock."""
 
 
-def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[Step]:
-    """
-    Return the steps for the worst findings, or else a step that could lead to a verdict.
-
-    Args:
-        blocks: The result of `fold_blocks`, if the caller has it.
-    """
-    blocks = fold_blocks(report) if blocks is None else blocks
-    if on_keys := [block for block in blocks if block.finding.lock or block.finding.verdict.key]:
-        steps = _steps_for_blocks(on_keys[:MAX_BLOCKS], report)
-        if list_unused_locks(report) and all(is_only_suspect(block.finding) for block in on_keys):
+def next_steps(report: Report) -> list[Step]:
+    """Return the steps for the worst findings, or else a step that could lead to a verdict."""
+    blocks = list_blocks(report)
+    has_several = len(report.flagged_locks) > 1
+    if on_keys := [
+        block.finding for block in blocks if block.finding.lock or block.finding.verdict.key
+    ]:
+        steps = (
+            _steps_for_several(on_keys, report)
+            if has_several
+            else finding_steps(on_keys[0], report)
+        )
+        if list_unused_locks(report) and all(map(_is_guess, on_keys)):
             # The user has just freed a lock and is checking the result. The remaining suspects
             # block no waiters and are probably jobs, so do not suggest freeing them.
             others = (step for step in steps if not step.is_revoke)
@@ -88,7 +99,8 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
             report, keyless, is_leak=False
         ):
             steps += filter(None, [find_process(None, report)])
-    return [*line_steps(unflagged_lines(report)), *steps[:MAX_STEPS]]
+    max_steps = MAX_STEPS_FOR_SEVERAL if has_several else MAX_STEPS
+    return [*line_steps(unflagged_lines(report)), *steps[:max_steps]]
 
 
 def _wait_for_next_use(report: Report) -> Step:
@@ -97,82 +109,98 @@ def _wait_for_next_use(report: Report) -> Step:
     return Step(label, rescan_command(report, {"--window": duration(NEXT_USE_WINDOW_S)}))
 
 
-def _steps_for_blocks(blocks: Sequence[Block], report: Report) -> list[Step]:
-    """Return the steps for the worst block. If it is a leak, they cover the other leaks too."""
-    if any(_is_confirmed_leak(block.finding) for block in blocks):
-        # Drop the locks that are still within their limit. They need no action, but can rank above
-        # a confirmed leak if they have more waiters.
-        blocks = [b for b in blocks if classify_finding(b.finding) is not Situation.BEFORE_LIMIT]
-    first = blocks[0]
-    leaders = [b for b in blocks if classify_finding(b.finding) is Situation.PRESUMED_LEADER]
-    if leaders and blocks[1:]:
-        # A presumed leader can rank first because its standbys count as waiters. That must not hide
-        # the steps for a real leak.
-        rest = [block for block in blocks if not any(block is leader for leader in leaders)]
-        declarations = [step for leader in leaders for step in leader.steps[:1]]
-        ahead = 1 if leaders[0] is first else 0
-        others = _steps_for_blocks(rest, report) if rest else []
-        return declarations[:ahead] + others + declarations[ahead:]
-    leaks = [block for block in blocks if classify_finding(block.finding) in RELEASABLE]
-    if not leaks or leaks[0] is not first or not (first.alike or leaks[1:]):
-        return first.steps
+def _is_guess(finding: Finding) -> bool:
+    """Return whether a hold blocks no waiters, and nothing shows that it has leaked."""
+    return is_only_suspect(finding) and find_leak_sign(finding) is None
+
+
+def _steps_for_several(findings: Sequence[Finding], report: Report) -> list[Step]:
+    """Return the steps for several findings. The last ones are the least important."""
+    by_situation: dict[Situation, list[Finding]] = defaultdict(list)
+    for finding in findings:
+        by_situation[classify_finding(finding)].append(finding)
+    causes = _drop_bystanders(findings, report) or findings
+    releases = list(_release_by_evidence(causes, report))
+    situation = classify_finding(causes[0])
+    steps: list[Step | None]
+    if situation in RELEASABLE or (releases and situation in _COVERED_BY_RELEASES):
+        steps = list(_steps_for_holds(causes, releases, report))
+    else:  # such as a deadlock, which has steps of its own
+        steps = [*finding_steps(causes[0], report), *releases]
+    for deadlock in by_situation[Situation.DEADLOCK][:1]:
+        steps.append(release_step(deadlock, report))
+    for key in report.unknown_rows[:1]:
+        steps.append(unknown_key_step(key.lock, report, brief_title(key)))
+    for leader in by_situation[Situation.PRESUMED_LEADER][:MAX_STEPS]:
+        steps += finding_steps(leader, report)[:1]
     doubtful = [
-        block for block in leaks if classify_finding(block.finding) is Situation.POSSIBLE_LEAK
+        finding
+        for finding in by_situation[Situation.POSSIBLE_LEAK]
+        if find_leak_sign(finding) is not LeakSign.FAR_LONGER
     ]
-    # Do not free a possibly healthy job in the same command as a known leak or a more severe
-    # finding.
-    to_free = [block for block in leaks if classify_finding(block.finding) is Situation.KNOWN_LEAK]
-    is_stuck = first.contrast and not is_only_suspect(first.finding)  # blocking and unusually long
-    if not to_free or is_stuck or first.finding.verdict.kind is VerdictKind.LEAKED_LOCK:
-        status = finding_status(first.finding)
-        to_free = [block for block in leaks if finding_status(block.finding) == status]
-    if to_free[0].is_one_session and to_free[0].alike:
-        to_free = to_free[:1]  # free one session's locks together, without other locks
-    findings = [finding for block in to_free for finding in block.findings]
-    is_one_session = len(to_free) == 1 and to_free[0].is_one_session
-    # If an earlier run identified one holder, still suggest how to find the holders that are
-    # unknown.
-    causes = [underlying_leak(block.finding) for block in leaks]
-    unknown = (cause for cause in causes if not is_holder_known(cause, report))
-    has_several = bool(leaks[1:] or (first.alike and not first.is_one_session))
-    steps = [find_holder(next(unknown, causes[0]), report, for_all=has_several)]
-    if _are_all_guesses(findings):  # `show` will print the `revoke` command for that lock
-        steps.append(inspect_step(findings[0], report)._replace(label="Inspect the first"))
-    else:
-        steps.append(release_group_step(findings, report, is_one_session=is_one_session))
-    covered = set(map(id, to_free))
-    left = [block.finding for block in doubtful if id(block) not in covered]
-    if left and not _are_all_guesses(findings):
-        following = _find_first_unnamed(findings, steps[-1]) or left[0]
-        steps.append(inspect_step(following, report)._replace(label="Inspect the next"))
-    elif doubtful[1:]:
+    if doubtful:
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")
         steps.append(Step("If one is healthy", command, "asks about each"))
-    elif doubtful:
-        steps.append(healthy_step(doubtful[0].finding, report))
-    return [step for step in steps if step and is_short(step)]
+    return [step for step in dict.fromkeys(steps) if step and is_short(step)]
 
 
-def _is_confirmed_leak(finding: Finding) -> bool:
-    is_leaked = finding.verdict.kind is VerdictKind.LEAKED_LOCK
-    return is_leaked and classify_finding(finding) in RELEASABLE
+def _drop_bystanders(findings: Sequence[Finding], report: Report) -> list[Finding]:
+    """
+    Drop the holds that must not hide the steps for a real leak, although they can rank above it.
+
+    A presumed leader's standbys count as waiters. A holder that waits for another reported lock,
+    or did until a moment ago, can finish by itself.
+    """
+    reported = {lock.lock.name for lock in report.flagged_locks}
+    kept = []
+    for finding in findings:
+        lock, situation = finding.lock, classify_finding(finding)
+        blocker = lock.waits_for.lock if lock and lock.waits_for else None
+        is_stuck = situation is Situation.HOLDER_WAITS and blocker in reported
+        is_finishing = situation in RELEASABLE and not is_releasable(finding)
+        if not (is_stuck or is_finishing or situation is Situation.PRESUMED_LEADER):
+            kept.append(finding)
+    return kept
 
 
-def _find_first_unnamed(findings: Sequence[Finding], release: Step | None) -> Finding | None:
-    """Return the worst finding that a release step leaves out, if the step names its locks."""
-    if release is None or not release.named_keys:
-        return None
-    named = release.named_keys
-    left = (found for found in findings if found.lock and found.lock.lock.holder not in named)
-    return next(left, None)
+def _release_by_evidence(findings: Sequence[Finding], report: Report) -> Iterator[Step]:
+    """Yield a `revoke` for each kind of evidence, strongest first."""
+    exited = (found for found in findings if found.lock and found.lock.has_holder_exited)
+    for finding in islice(exited, 1):
+        for step in finding_steps(finding, report):
+            yield step._replace(label="Free what an exited process held")
+    by_sign: dict[LeakSign | None, list[Finding]] = defaultdict(list)
+    for finding in findings:
+        by_sign[find_leak_sign(finding)].append(finding)
+    for sign in LeakSign:
+        if release := release_by_sign(sign, by_sign[sign], report):
+            yield release
 
 
-def _are_all_guesses(findings: Sequence[Finding]) -> bool:
-    """Return whether there are several findings, and even the worst two are only suspects."""
-    return len(findings) > 1 and all(
-        is_only_suspect(finding) and classify_finding(finding) is Situation.POSSIBLE_LEAK
-        for finding in findings[:2]
-    )
+def _steps_for_holds(
+    findings: Sequence[Finding], releases: Sequence[Step], report: Report
+) -> Iterator[Step | None]:
+    """Yield how to find the holders, inspect the worst doubtful hold, and free the leaks."""
+    holds = [underlying_leak(found) for found in findings if classify_finding(found) in RELEASABLE]
+    # If an earlier run identified one holder, still suggest how to find the others.
+    unknown = (hold for hold in holds if not is_holder_known(hold, report))
+    for hold in islice(chain(unknown, holds), 1):
+        yield find_holder(hold, report, for_all=True)
+    doubtful = [hold for hold in holds if find_leak_sign(hold) is None]
+    for worst in doubtful[:1]:
+        word = finding_status(worst)
+        is_only = sum(lock_status(lock) == word for lock in report.flagged_locks) == 1
+        label = f"Inspect {'the' if is_only else 'a'} {word} lock"
+        yield inspect_step(worst, report)._replace(label=label)
+    yield from releases
+    # Most of several mere suspects are jobs, so it is left to `show` to print a `revoke`.
+    if releases or (holds[1:] and _is_guess(holds[0])):
+        return
+    if step := release_step(holds[0], report):
+        leader = " or a leader" if holds[0].lock and holds[0].lock.may_be_leader else ""
+        yield step._replace(label=f"If it is not a long job{leader}, free it")
+    else:
+        yield stop_rewriter(holds[0], report)
 
 
 def _steps_without_findings(report: Report) -> Iterator[Step]:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, LockKey
+from lockdoctor.core.locks.locks import CONTENDED_KINDS
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
@@ -21,8 +21,8 @@ from lockdoctor.output.messages.suggested_commands import (
     revoke_command,
 )
 
-MAX_NAMED = 3
-"""The maximum number of locks of different sessions that one command names."""
+MIN_FOR_PREFIX = 3
+"""Fewer locks than this are always named, instead of being selected by a prefix."""
 
 
 class GroupRelease(NamedTuple):
@@ -31,13 +31,9 @@ class GroupRelease(NamedTuple):
     command: str
     lock_count: int
     keeps_session: bool
-    named_keys: tuple[LockKey, ...] = ()
-    """The keys that the command frees; empty if it selects them by prefix."""
 
 
-def release_group(
-    findings: Sequence[Finding], report: Report, *, is_one_session: bool
-) -> GroupRelease | None:
+def release_group(findings: Sequence[Finding], report: Report) -> GroupRelease | None:
     """Return the command for a group's locks, or for the worst of them if there are too many."""
     leaks = [(lock, verdict) for verdict, lock in map(underlying_leak, findings) if lock]
     user_flags, notes = report.user_flags, report.notes
@@ -46,7 +42,7 @@ def release_group(
     # A portable command may run on a host without this history, where a prefix would select the
     # wrong locks. With the limit flag it would select none, and without the flag it would select
     # every held lock.
-    may_use_prefix = len(leaks) >= MAX_NAMED and not report.user_flags.is_portable
+    may_use_prefix = len(leaks) >= MIN_FOR_PREFIX and not report.user_flags.is_portable
     # With --kind, a prefix would also treat any keys that appear under it later as locks.
     may_use_prefix = may_use_prefix and "--kind" not in report.user_flags.limits
     # Selecting by prefix skips these locks, so they have to be named:
@@ -56,8 +52,7 @@ def release_group(
     may_use_prefix = may_use_prefix and not is_protected
     prefix = _find_family_prefix(findings, report) if may_use_prefix else None
     if prefix is None:
-        max_named = DEFAULT_MAX_TARGETS if is_one_session else MAX_NAMED
-        return _release_by_name(releases, report, max_named)
+        return _release_by_name(releases, report)
     first = next(releases)
     if first is None:
         return None
@@ -80,12 +75,10 @@ def release_stopped_session(lock: LockReport, report: Report) -> GroupRelease | 
         prepare_release(held, report.user_flags, notes=report.notes)
         for held in chain([lock], others)
     )
-    return _release_by_name(releases, report, DEFAULT_MAX_TARGETS)
+    return _release_by_name(releases, report)
 
 
-def _release_by_name(
-    releases: Iterator[Release | None], report: Report, max_named: int
-) -> GroupRelease | None:
+def _release_by_name(releases: Iterator[Release | None], report: Report) -> GroupRelease | None:
     """
     Build a command that names the first lock, and the others that need the same limit flags.
 
@@ -95,11 +88,10 @@ def _release_by_name(
     if first is None:
         return None
     alike = (other for other in releases if other and other.limits == first.limits)
-    named = [first, *islice(alike, max_named - 1)]
+    named = [first, *islice(alike, DEFAULT_MAX_TARGETS - 1)]
     command = release_command(named, report.user_flags)
     keeps_session = any(release.keeps_session for release in named)
-    keys = tuple(release.key for release in named)
-    return GroupRelease(command, len(named), keeps_session, keys) if command else None
+    return GroupRelease(command, len(named), keeps_session) if command else None
 
 
 def _find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | None:

@@ -11,17 +11,18 @@ import enum
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
+from itertools import dropwhile
 from typing import NamedTuple
 
 from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
-from lockdoctor.core.evidence.holds import FreedBefore, MovesByExpiry
+from lockdoctor.core.evidence.holds import FarBeyondPast, FreedBefore, MovesByExpiry
 from lockdoctor.core.evidence.leads import CodeLead
 from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
 from lockdoctor.core.formatting import format_time
 from lockdoctor.core.locks.hand_made import has_leader_word
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, LockKey, Seniority
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, Seniority
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
@@ -43,6 +44,7 @@ from lockdoctor.output.messages.findings import (
 )
 from lockdoctor.output.messages.holder import is_holder_known, list_unproven, name_lease_holder
 from lockdoctor.output.messages.release_steps import (
+    GroupRelease,
     release_group,
     release_stopped_session,
 )
@@ -76,10 +78,6 @@ class Step(NamedTuple):
     """A short remark on the command, without parentheses."""
     text: str = ""
     is_revoke: bool = False
-    named_keys: tuple[LockKey, ...] = ()
-    """
-    The keys that this step frees, if it is for a group of leaks and does not select by prefix.
-    """
 
 
 class Situation(enum.Enum):
@@ -139,6 +137,41 @@ def classify_finding(finding: Finding) -> Situation:
         Situation.DEADLOCK: verdict.kind is VerdictKind.DEADLOCK and CheapestBreak in facts,
     }
     return next((name for name, applies in situations.items() if applies), Situation.OTHER)
+
+
+def is_releasable(finding: Finding) -> bool:
+    """Return whether a hold may be leaked, and has no excuse such as waiting for another lock."""
+    is_finishing = finding.lock is not None and finding.lock.is_in_grace_period
+    return classify_finding(finding) in RELEASABLE and not is_finishing
+
+
+class LeakSign(enum.Enum):
+    """
+    The evidence that justifies freeing a lock, strongest first. A value completes "Free those".
+
+    Waiters are no such evidence: they show urgency, and queue behind a healthy job too.
+    """
+
+    OVER_LIMIT = "over the limit"
+    CODE = "with a leak in the code"
+    FAR_LONGER = "held far longer than usual"
+    OPEN_SESSIONS = "whose waiters leak sessions"
+
+
+def find_leak_sign(finding: Finding) -> LeakSign | None:
+    """Return the best evidence that a hold has leaked; None if it has none, or has an excuse."""
+    verdict, lock = underlying_leak(finding)
+    if lock is None or not is_releasable(finding):
+        return None
+    if verdict.kind is VerdictKind.LEAKED_LOCK:
+        return LeakSign.OVER_LIMIT
+    if names_leaking_line(finding):
+        return LeakSign.CODE
+    if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:
+        return None  # its stack shows that it may just be slow
+    if lock.is_much_longer or isinstance(verdict.reason, FarBeyondPast):
+        return LeakSign.FAR_LONGER
+    return LeakSign.OPEN_SESSIONS if lock.leaks_sessions else None
 
 
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
@@ -237,7 +270,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
         return None
     if finding.verdict.kind in DEADLOCK_VERDICTS:
         return Step("Break it", command, "asks first", is_revoke=True)
-    return release_group_step(_list_session_findings(finding, report), report, is_one_session=True)
+    return _release_session(_list_session_findings(finding, report), report)
 
 
 def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
@@ -259,36 +292,53 @@ def is_only_suspect(finding: Finding) -> bool:
     return headline_status(finding.verdict) == SUSPECT
 
 
-def release_group_step(
-    findings: Sequence[Finding], report: Report, *, is_one_session: bool
-) -> Step | None:
-    """Return the step that frees the first finding's lock, and any others that may be leaked."""
+def _release_session(findings: Sequence[Finding], report: Report) -> Step | None:
+    """Return the step that frees the first finding's lock, and its session's other leaks."""
     first, *others = findings
-    releasable = [first, *(other for other in others if classify_finding(other) in RELEASABLE)]
+    releasable = [first, *filter(is_releasable, others)]
     # If several locks are only suspects, most may be jobs that just began, so leave those out.
     if sum(map(is_only_suspect, releasable)) > 1:
         releasable[1:] = [other for other in releasable[1:] if not is_only_suspect(other)]
-    release = release_group(releasable, report, is_one_session=is_one_session)
+    release = release_group(releasable, report)
     if release is None or len(release.command) > MAX_STEP_CHARS:
         return None
     label = "Free the locks" if others else "Free the lock"
     if release.lock_count < len(findings):
         label = f"Free {release.lock_count:,} of them"
-    verdict, lock = underlying_leak(first)
+    lock = first.lock
     if others and release.lock_count == 1 and lock and lock.lock.seniority is Seniority.OLDEST:
         label = "Free the oldest"
-    is_offered_singly = release.lock_count > 1 and not is_one_session
-    is_confirmed = verdict.kind is VerdictKind.LEAKED_LOCK
-    note = "asks for each" if is_offered_singly and not is_confirmed else "asks first"
+    return _build_release_step(label, release, releasable)
+
+
+def release_by_sign(sign: LeakSign, findings: Sequence[Finding], report: Report) -> Step | None:
+    """Return the step that frees the locks with one sign of a leak, starting with the worst."""
+    releasable = list(dropwhile(lambda found: not release_group([found], report), findings))
+    release = release_group(releasable, report) if releasable else None
+    while release and len(release.command) > MAX_STEP_CHARS and releasable[1:]:
+        releasable = releasable[: max(1, release.lock_count // 2)]
+        release = release_group(releasable, report)
+    if release is None:
+        return None
+    which = "those" if findings[1:] else "the lock"
+    if release.lock_count < len(findings):
+        which = f"{release.lock_count:,} of those"
+    return _build_release_step(f"Free {which} {sign.value}", release, releasable)
+
+
+def _build_release_step(label: str, release: GroupRelease, findings: Sequence[Finding]) -> Step:
+    """Return a `revoke` step, with the most important caution as its note."""
+    verdict, lock = underlying_leak(findings[0])
+    note = "asks first"
     if release.keeps_session and any(
-        other.lock and is_session_shared(other.lock) for other in releasable
+        other.lock and is_session_shared(other.lock) for other in findings
     ):
         note = f"asks first; deletes only the key{'s' if release.lock_count > 1 else ''}"
     if (lock and lock.leaks_sessions) or first_evidence([verdict], FreedBefore):
         note = "the next holder may leak too"
     if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:
         note = "only if it is hung"
-    return Step(label, release.command, note, is_revoke=True, named_keys=release.named_keys)
+    return Step(label, release.command, note, is_revoke=True)
 
 
 def _free_now(finding: Finding, report: Report) -> Step | None:
@@ -374,7 +424,7 @@ def inspect_step(finding: Finding, report: Report) -> Step:
     return Step(INSPECT, commands.show_command(finding.lock.lock, report.user_flags))
 
 
-def _stop_rewriter(finding: Finding, _: Report) -> Step | None:
+def stop_rewriter(finding: Finding, _: Report) -> Step | None:
     """Say how to free a lock whose key changes too often for a `revoke`."""
     if finding.lock is None or not commands.is_rewritten_often(finding.lock):
         return None
@@ -429,8 +479,8 @@ _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] =
     Situation.HOLDER_WAITS: (_inspect_cause, find_holder),
     Situation.MAY_BE_WAITING: (),
     Situation.BEFORE_LIMIT: (find_holder, scan_at_limit),
-    Situation.KNOWN_LEAK: (find_holder, _stop_rewriter, release_step),
-    Situation.POSSIBLE_LEAK: (find_holder, _stop_rewriter, release_step, healthy_step),
+    Situation.KNOWN_LEAK: (find_holder, stop_rewriter, release_step),
+    Situation.POSSIBLE_LEAK: (find_holder, stop_rewriter, release_step, healthy_step),
     Situation.SLOW_HOLDER: (find_holder, advice_step),
     Situation.DEADLOCK: (release_step, _declare_cycle, _fix_lock_order),
     Situation.SESSION_LEAK: (find_process, _close_sessions),

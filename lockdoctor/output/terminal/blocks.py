@@ -13,6 +13,7 @@ from rich.text import Text
 
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
@@ -43,22 +44,45 @@ class LabeledText(Struct, frozen=True):
             yield Segment.line()
 
 
+class _Groups(Struct, frozen=True):
+    """Lists of locks after aligned labels, or under their labels if a name would not fit."""
+
+    groups: Sequence[HolderLine]
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[LabeledText]:
+        width = max(cell_len(f"{INDENT}{group.label}:") for group in self.groups) + GUTTER
+        longest = max(cell_len(word) for group in self.groups for word in group.text.split())
+        for group in self.groups:
+            if width + max(longest, MIN_TEXT_WIDTH) <= options.max_width:
+                yield LabeledText(set_cell_size(f"{INDENT}{group.label}:", width), group.text)
+            else:
+                yield LabeledText(INDENT, f"{group.label}:")
+                yield LabeledText(INDENT * 2, group.text)
+
+
 def message_parts(
-    messages: Iterable[Message], *, is_tight: bool = False
+    messages: Iterable[Message], *, is_spaced: bool = True
 ) -> Iterator[RenderableType]:
-    """Yield a blank line, then the messages with their colored labels aligned."""
+    """
+    Yield the messages with their colored labels aligned.
+
+    Args:
+        is_spaced: Whether to begin with a blank line, and put one after a message with details.
+    """
     messages = list(messages)
-    if messages:
+    if messages and is_spaced:
         yield Text("")
     width = max((len(message.label) for message in messages), default=0) + GUTTER
     for message in messages:
         yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
+        if message.groups:
+            yield _Groups(message.groups)
         for line in message.lines:
             label = f"{INDENT}{line.label}: ".ljust(LINE_LABEL_WIDTH)
             yield (
                 NoWrapText(label + line.text) if line.is_command else LabeledText(label, line.text)
             )
-        if message.lines and message is not messages[-1] and not is_tight:
+        if message.lines and message is not messages[-1] and is_spaced:
             yield Text("")
 
 
@@ -66,26 +90,29 @@ class StepList(Struct, frozen=True):
     """A renderable list of next steps. Commands are never wrapped, so that they can be pasted."""
 
     steps: Sequence[Step]
+    is_aligned: bool = True
+    """Whether all commands begin in one column. With long labels, that would leave them no room."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
         if not self.steps:
             return
         yield Segment.line()
-        labels = [step.label for step in self.steps]
-        label_width = len(INDENT) + max(map(cell_len, labels), default=0) + len(":") + GUTTER
-        text_width = options.max_width - label_width
+        longest = max(cell_len(f"{INDENT}{step.label}:") for step in self.steps)
         for step in self.steps:
             label = f"{INDENT}{step.label}:"
+            label_width = (longest if self.is_aligned else cell_len(label)) + GUTTER
+            text_width = options.max_width - label_width
+            note = f"   ({step.note})" if step.note else ""
+            fits = cell_len(step.command + note) <= text_width
             if step.text:
                 # On a narrow terminal, give up the alignment to leave more room for the text.
                 padded = label.ljust(label_width) if text_width >= MIN_TEXT_WIDTH else f"{label} "
                 yield from LabeledText(padded, step.text).__rich_console__(console, options)
-            elif cell_len(step.command) <= text_width:
-                yield Segment(f"{label.ljust(label_width)}{step.command}")
-                if step.note:
-                    fits = cell_len(f"{step.command}   ({step.note})") <= text_width
-                    yield Segment(("   " if fits else "\n" + " " * label_width) + f"({step.note})")
-                yield Segment.line()
+            elif fits:
+                yield Segment(f"{set_cell_size(label, label_width)}{step.command}{note}\n")
+            elif self.is_aligned and cell_len(step.command) <= text_width:
+                yield Segment(f"{set_cell_size(label, label_width)}{step.command}\n")
+                yield Segment(f"{' ' * label_width}({step.note})\n")
             else:
                 yield from _render_stacked(step, console, options)
 

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
 from rich.console import RenderableType
 from rich.text import Text
 
@@ -95,6 +96,21 @@ def render_map(report: Report, *, shows_all: bool = False) -> Iterator[Renderabl
     # Without findings, the OK message already includes this caveat.
     if has_leaders and report.findings:
         yield Text(LEADER_CAVEAT, style="dim")
+
+
+def render_affected_products(report: Report) -> Iterator[RenderableType]:
+    """Yield the map's rows for the known products with a finding, a new leader or no leader."""
+    affected = tuple(
+        instance
+        for instance in report.instances
+        if instance.product
+        if instance.findings
+        or instance.lacks_leader
+        or any(leader.previous_owner for leader in instance.leaders)
+    )
+    if affected:
+        yield from render_map(replace(report, instances=affected))
+        yield Text("")
 
 
 def render_changes(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:

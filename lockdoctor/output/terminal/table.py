@@ -13,9 +13,17 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
+from lockdoctor.core.formatting import shorten_middle
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.output.lock_facts import FACT_COLUMNS
-from lockdoctor.output.rows import EMPTY_CELL, LeaseRow, LockRow, common_start, ttl_text
+from lockdoctor.output.rows import (
+    EMPTY_CELL,
+    LeaseRow,
+    LockRow,
+    common_start,
+    list_usual_cells,
+    ttl_text,
+)
 from lockdoctor.output.status import Tone
 from lockdoctor.output.terminal.layout import make_encodable
 from lockdoctor.output.ttl_history import sparkline
@@ -50,10 +58,16 @@ _LAYOUTS = (
 
 _SNAPSHOT_LAYOUTS = (("LEASE", "TTL"), ("LEASE",))
 
-_HOLDER_LAYOUTS = (("LEASE", "TTL", "TTL HISTORY"), ("TTL", "HISTORY"), ("HISTORY",))
-"""The layouts for a table with a HOLDER column (--local), from the widest to the narrowest."""
+_FINDING_LAYOUTS = (
+    *_LAYOUTS[:1],
+    *_LAYOUTS[2:4],
+    ("TTL", "TTL HISTORY"),
+    ("TTL", "HISTORY"),
+    ("HISTORY",),
+)
+"""The layouts for several findings. They drop LEASE, rather than show a part of the ID."""
 
-_PLACED = {"LOCK", "STATUS", "HELD", "WAITERS"}.union(*_LAYOUTS)
+_PLACED = {"LOCK", "STATUS", "HELD", "USUAL", "WAITERS"}.union(*_LAYOUTS)
 """The columns with a fixed position. Any other, such as HOLDER, is appended if there is room."""
 
 _RESERVED_WIDTHS = {"STATUS": 8, "LEASE": 16, "TTL": 6, "HELD": 4, "WAITERS": 14}
@@ -112,19 +126,24 @@ class PlainTable(Struct, frozen=True):
         columns[self.elided_column] = elastic._replace(
             cells=[elide(cell, max_width) for cell in elastic.cells]
         )
-        widths = [column.width for column in columns]
-        for index in range(-1, len(elastic.cells)):  # -1 is the header
-            line = []
-            for column, size in zip(columns, widths, strict=True):
-                if index < 0:
-                    text, style = column.title, "bold"
-                else:
-                    text = column.cells[index]
-                    style = column.styles[index] if column.styles else ""
-                padding = " " * (size - _display_width(text))
-                left, right = (padding, "") if column.is_numeric else ("", padding)
-                line += [(left + text, style), (right + " " * GUTTER, "")]
-            yield line[:-1]
+        return _pad_cells(columns)
+
+
+def _pad_cells(columns: Sequence[Column]) -> Iterator[list[tuple[str, str]]]:
+    """Yield the header and then each row, with each cell padded to the width of its column."""
+    widths = [column.width for column in columns]
+    for index in range(-1, len(columns[0].cells)):  # -1 is the header
+        line = []
+        for column, size in zip(columns, widths, strict=True):
+            if index < 0:
+                text, style = column.title, "bold"
+            else:
+                text = column.cells[index]
+                style = column.styles[index] if column.styles else ""
+            padding = " " * (size - _display_width(text))
+            left, right = (padding, "") if column.is_numeric else ("", padding)
+            line += [(left + text, style), (right + " " * GUTTER, "")]
+        yield line[:-1]
 
 
 class NamedTable(PlainTable, frozen=True):
@@ -186,11 +205,7 @@ class LockTable(NamedTable, frozen=True):
         for title in (*reversed(layout), "HELD"):
             if total_width(shown) - elidable > width:
                 shown = [column for column in shown if column.title != title]
-        # Append optional columns at the end, so that the others do not shift when they appear.
-        for title, column in columns.items():
-            if title not in _PLACED and total_width([*shown, column]) <= width:
-                shown.append(column)
-        return shown
+        return _add_optional(shown, columns, width)
 
     def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
         if not _fits_with_usual_cells(_select(columns, self.layouts[-1]), width):
@@ -217,29 +232,48 @@ class LockTable(NamedTable, frozen=True):
         return layout, _select(columns, layout)
 
 
-class HolderTable(LockTable, frozen=True):
-    """The lock table with a HOLDER column. To fit, it drops LEASE, then cuts the program names."""
-
-    rows: Sequence[LockRow] = ()
+class FindingTable(LockTable, frozen=True):
+    """The final table of several findings. It cuts neither a name nor a lease ID."""
 
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
         _, columns = self._compact(width, encoding)
-        waiters = [cell.removeprefix("0, ") for cell in columns["WAITERS"].cells]
-        columns["WAITERS"] = Column("WAITERS", waiters)  # "4+ gave up" is enough
+        columns["LEASE"] = next(column for column in self.columns if column.title == "LEASE")
         for layout in self.layouts:
             shown = _select(columns, layout)
-            if total_width([*shown, columns["HOLDER"]]) <= width:
-                return [*shown, columns["HOLDER"]]
-        room = min(HOLDER_WIDTH, width - total_width(shown) - GUTTER)
-        holders = Column("HOLDER", [row.format_holder(room) for row in self.rows])
-        return [*shown, _encode_column(holders, encoding)]
+            if total_width(shown) <= width:
+                return _add_optional(shown, columns, width)
+        for title in ("USUAL", *layout, "HELD"):  # on a terminal too narrow even without the names
+            if total_width([Column("LOCK", ()), *shown[1:]]) > width:
+                shown = [column for column in shown if column.title != title]
+        return shown
 
     def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
-        return total_width([*_select(columns, self.layouts[-1]), columns["HOLDER"]]) <= width
+        return total_width(_select(columns, self.layouts[-1])) <= width
+
+    def _layout_rows(self, width: int, encoding: str) -> Iterator[list[tuple[str, str]]]:
+        """Put a name that does not fit on a line of its own, above its other cells, as df does."""
+        names, *others = self._fit_columns(width, encoding)
+        room = width - total_width(others) - GUTTER
+        cells = [name if _display_width(name) <= room else "" for name in names.cells]
+        lines = _pad_cells([names._replace(cells=cells), *others])
+        yield next(lines)
+        for name, cell, line in zip(names.cells, cells, lines, strict=True):
+            if name != cell:
+                yield [(name, "")]
+            yield line
+
+
+def _add_optional(shown: list[Column], columns: Mapping[str, Column], width: int) -> list[Column]:
+    """Append the optional columns that fit. At the end, they shift no others when they appear."""
+    for title, column in columns.items():
+        if title not in _PLACED and total_width([*shown, column]) <= width:
+            shown.append(column)
+    return shown
 
 
 def _select(columns: Mapping[str, Column], layout: Sequence[str]) -> list[Column]:
-    return [columns[title] for title in ("LOCK", "STATUS", *layout, "HELD", "WAITERS")]
+    titles = "LOCK", "STATUS", *layout, "HELD", "USUAL", "WAITERS"
+    return [columns[title] for title in titles if title in columns]
 
 
 def _fits_with_usual_cells(columns: Sequence[Column], width: int) -> bool:
@@ -273,7 +307,7 @@ def lock_table(
     is_snapshot: bool = False,
     is_folded: bool = False,
     may_have_caption: bool = True,
-    needs_holders: bool = False,
+    compares_findings: bool = False,
 ) -> LockTable:
     """
     Return the table of locks.
@@ -282,11 +316,13 @@ def lock_table(
         is_snapshot: Each lease was sampled once, so there is no TTL history to make room for.
         is_folded: There are more locks than rows, so the names vary from frame to frame.
         may_have_caption: A directory that all rows share may be named in a line above the table.
-        needs_holders: The user asked for the holders, so other columns make room for them.
+        compares_findings: The table is the final one of a report with several findings.
     """
     statuses = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
     history = history_column(rows)
-    holders = Column("HOLDER", [row.format_holder(HOLDER_WIDTH) for row in rows])
+    holders = Column(
+        "HOLDER", [shorten_middle(row.holder, HOLDER_WIDTH) or EMPTY_CELL for row in rows]
+    )
     columns = [
         Column("LOCK", [row.name for row in rows]),
         Column("STATUS", statuses, styles=[TONE_STYLES[row.tone] for row in rows]),
@@ -300,7 +336,7 @@ def lock_table(
             Column(heading.upper(), [cell(row.facts) for row in rows], is_numeric)
             for heading, cell, is_numeric in FACT_COLUMNS
         ),
-        *([holders] if needs_holders else _unless_empty(holders)),
+        *_unless_empty(holders),
     ]
     if len({row.kind for row in rows}) > 1:
         columns.append(Column("KIND", [row.kind.value for row in rows]))
@@ -308,9 +344,11 @@ def lock_table(
     # name.
     stems = [row.name if row.stem is None else f"{row.stem}*" for row in rows]
     directories = list_shared_directories(stems) if rows and may_have_caption else ()
-    if needs_holders:  # used only for a final report, so the columns need no reserved widths
-        layouts = (*_SNAPSHOT_LAYOUTS[:1], ("TTL",), ()) if is_snapshot else _HOLDER_LAYOUTS
-        return HolderTable(columns, layouts=layouts, directories=directories, rows=rows)
+    if compares_findings:  # it is drawn only once, so the columns need no reserved widths
+        if usual := list_usual_cells(rows):
+            columns.append(Column("USUAL", usual))
+        layouts = (*_SNAPSHOT_LAYOUTS[:1], ("TTL",), ()) if is_snapshot else _FINDING_LAYOUTS
+        return FindingTable(columns, layouts=layouts, directories=directories)
     reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})
     reserved["LOCK"] = FOLDED_NAME_WIDTH if is_folded else 0
     return LockTable(

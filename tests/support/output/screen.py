@@ -1,6 +1,14 @@
 """The messages and the labeled lines of a scan's screen, as values."""
 
-from lockdoctor.output.messages.block import fold_blocks, merge_plain_blocks, unflagged_lines
+from lockdoctor.output.messages.block import (
+    list_blocks,
+    unflagged_lines,
+)
+from lockdoctor.output.messages.several_findings import (
+    explain_findings,
+    has_traced_locks,
+    traced_messages,
+)
 from lockdoctor.output.messages.summary import (
     alarm_messages,
     block_messages,
@@ -10,7 +18,13 @@ from lockdoctor.output.messages.summary import (
 
 def report_messages(report):
     yield from alarm_messages(report)
-    yield from block_messages(merge_plain_blocks(fold_blocks(report)))
+    if report.flagged_locks[1:]:
+        is_traced = has_traced_locks(report)
+        if is_traced:
+            yield from traced_messages(report, shows_all=False)
+        yield from explain_findings(report, is_traced=is_traced, shows_all=False)
+    else:
+        yield from block_messages(list_blocks(report))
     yield from remark_messages(report)
 
 

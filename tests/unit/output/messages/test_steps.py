@@ -149,15 +149,16 @@ def blocked_tenants(cluster):
 
 
 def test_leaks_of_one_family_share_their_commands():
-    _, release, not_a_leak = next_steps(sampled(blocked_tenants, b"/t/"))
+    _, release = next_steps(scanned(blocked_tenants, prefix=b"/t/", policy=incidents.LIMIT))
 
     assert release.command == "lockdoctor revoke --prefix /t/"
-    assert not_a_leak.command == "lockdoctor init /t/000/billing/"
 
 
 def test_family_is_not_released_by_a_prefix_that_has_another_finding():
-    report = sampled(
-        together(blocked_tenants, lambda cluster: take(cluster, b"/t/scheduler")), b"/t/"
+    report = scanned(
+        together(blocked_tenants, lambda cluster: take(cluster, b"/t/scheduler")),
+        prefix=b"/t/",
+        policy=incidents.LIMIT,
     )
     (release,) = (step for step in next_steps(report) if step.is_revoke)
 

@@ -1,5 +1,7 @@
 """Each lock's holder, code and fix stand together, in every output."""
 
+import re
+
 import pytest
 from msgspec.structs import replace
 
@@ -61,11 +63,11 @@ def commands(report):
     return [step.command for step in next_steps(report)]
 
 
-def test_three_findings_fit_80x24_with_one_block_each():
+def test_three_findings_get_one_block_each():
     screen = page(scan_parts(traced(*INCIDENT)), 80)
-    _, wallet, invoice, job = screen.split("WARNING")
+    _, wallet, invoice, job = re.split(r"(?m)^(?:blocking|suspect) ", screen.partition("\n\n")[0])
 
-    assert len(screen.splitlines()) <= 23
+    assert "STATUS" not in screen
     assert all(text in wallet for text in ("/shop/wallet/1042", "pid 1,", "refund.go:44", "Fix:"))
     assert all(text in invoice for text in ("/shop/invoice/acme", "pid 2,", "run.go:44", "Fix:"))
     assert all(text in job for text in ("/shop/settlement", "pid 3,", "may be"))
@@ -74,8 +76,9 @@ def test_three_findings_fit_80x24_with_one_block_each():
 
 def test_steps_free_the_leaks_and_only_inspect_the_job():
     assert commands(traced(*INCIDENT)) == [
-        "lockdoctor revoke /shop/wallet/1042 /shop/invoice/acme",
         "lockdoctor show /shop/settlement",
+        "lockdoctor revoke /shop/wallet/1042 /shop/invoice/acme",
+        "lockdoctor init /shop/",
     ]
 
 
@@ -83,13 +86,14 @@ def test_call_that_may_acquire_another_lock_ends_no_doubt():
     report = traced(INCIDENT[0], a_lead("run.go", Fit.POSSIBLE_NAME), INCIDENT[2])
 
     assert commands(report) == [
-        "lockdoctor revoke /shop/wallet/1042",
         "lockdoctor show /shop/invoice/acme",
+        "lockdoctor revoke /shop/wallet/1042",
+        "lockdoctor init /shop/",
     ]
 
 
 @pytest.mark.parametrize(
-    ("is_much_longer", "freed"), [(True, "wallet/1042"), (False, "settlement")]
+    ("is_much_longer", "freed"), [(True, ["settlement", "wallet/1042"]), (False, ["settlement"])]
 )
 def test_lead_on_a_suspect_does_not_displace_a_blocking_hold_that_stands_out(is_much_longer, freed):
     unsure = a_lead("run.go", Fit.POSSIBLE_NAME)
@@ -99,9 +103,10 @@ def test_lead_on_a_suspect_does_not_displace_a_blocking_hold_that_stands_out(is_
         worst, short_holds=ShortHolds(9, 0.3, is_own=True), is_much_longer=is_much_longer
     )
 
-    revoke, _ = commands(replace(report, lock_groups=(worst, *others)))
+    steps = next_steps(replace(report, lock_groups=(worst, *others)))
 
-    assert revoke.startswith(f"lockdoctor revoke /shop/{freed}")
+    revokes = [step.command for step in steps if step.is_revoke]
+    assert revokes == [f"lockdoctor revoke /shop/{name}" for name in freed]
 
 
 def test_page_of_a_lock_names_its_own_holder_and_code():

@@ -78,7 +78,7 @@ def test_commands_are_never_wrapped(name, width):
     report = replace(REPORTS[name], user_flags=USER_FLAGS)
     lines = render(report, width)
 
-    assert len(commands(report)) <= 3
+    assert len(commands(report)) <= (4 if report.flagged_locks[1:] else 3)
     for command in commands(report):
         assert any(command in line for line in lines)
 
@@ -162,9 +162,9 @@ def test_race_on_one_of_several_busy_locks_gets_no_message():
 
 
 def test_doubt_is_stated_once_for_several_kinds_of_suspects():
-    texts = [message.text for message in report_messages(incidents.scanned(incidents.many_held))]
+    (message,) = report_messages(incidents.scanned(incidents.many_held))
 
-    assert ["job" in text for text in texts] == [False, False, True]
+    assert ["job" in group.label for group in message.groups] == [True]
 
 
 def scan_of(set_up, prefix=b"/l/"):

@@ -45,18 +45,18 @@ def test_directory_goes_first_and_then_the_start_of_the_lease(name, lease):
     assert "HISTORY" in header
 
 
-@given(st.integers(5, 36), st.integers(1, 40))
-def test_holder_column_cuts_neither_a_name_nor_a_pid(name_chars, program_chars):
+@given(st.integers(5, 60), st.integers(60, 160))
+def test_table_of_findings_cuts_neither_a_name_nor_a_lease(name_chars, width):
     facts = LockFacts(status="blocking", waiter_count=2)
-    name, holder = "n" * name_chars, "p" * program_chars
-    row = LockRow(name=name, facts=facts, tone=Tone.WARNING, holder=holder, pid=4_194_303)
+    name = "n" * name_chars
+    row = LockRow(name=name, facts=facts, tone=Tone.WARNING, lease_id=LEASE)
 
-    header, line = render_lines([lock_table([row], needs_holders=True)], width=80, color=False)
+    lines = render_lines([lock_table([row], compares_findings=True)], width=width, color=False)
 
-    assert line.startswith(f"{name} ")
-    assert line.rstrip(")").endswith("4194303")
-    assert "HISTORY" in header
-    assert len(line) <= 80
+    assert lines[1].split()[0] == name
+    assert {"HISTORY", "HELD", "WAITERS"} <= set(lines[0].split())
+    assert ("LEASE" in lines[0]) is (f"{LEASE:x}" in lines[-1])
+    assert max(map(len, lines)) <= width
 
 
 def test_map_continues_its_counts_on_a_second_line(incident):
@@ -89,23 +89,22 @@ def test_caption_and_cell_spell_each_name(tails):
 
 def test_caption_is_true_of_a_row_of_several_families(incident):
     for name in string.ascii_letters:
-        incident.lock(f"/shop/locks/a-rather-long-name/{name}")
+        incident.lock(f"/shop/locks/a-name-that-is-too-long-for-the-column/{name}")
     incident.lock("/shop/z")
 
     assert incident.run("scan /shop/ --details").startswith("Under /shop/:\n")
 
 
-@pytest.mark.parametrize(("columns", "lines"), [(80, 24), (120, 40)])
-def test_screen_fills_the_terminal_and_no_more(incident, monkeypatch, columns, lines):
-    monkeypatch.setenv("COLUMNS", str(columns))
-    monkeypatch.setenv("LINES", str(lines))
-    for name in "abcdefghijklmnopqrstuvwxyz":
-        for _ in range(2):
-            incident.lock(f"/shop/locks/a-lock-with-a-long-name/{name}")
+def test_scan_does_not_depend_on_the_height(incident, monkeypatch):
+    for name in string.ascii_lowercase:
+        incident.lock(f"/shop/{name}")
+    line_counts = set()
 
-    screen = incident.run("scan /shop/").splitlines()
+    for height in ("10", "100"):
+        monkeypatch.setenv("LINES", height)
+        line_counts.add(len(incident.run("scan /shop/ --no-history").splitlines()))
 
-    assert lines - 3 < sum(max(1, -(-len(line) // columns)) for line in screen) < lines
+    assert len(line_counts) == 1
 
 
 @pytest.mark.parametrize(("ago_s", "lines"), [(60, 4), (7200, 1)])
@@ -150,3 +149,4 @@ def test_follow_up_dates_the_keepalives_of_several_findings_once(incident):
 
     assert "Last keepalives" in screen
     assert "kept alive" not in screen
+    assert "will not expire" not in " ".join(screen.split())

@@ -1,4 +1,4 @@
-"""What one screen shows of many findings, for a user who arrives long after the leak."""
+"""What a scan shows of several findings, for a user who arrives long after the leak."""
 
 from __future__ import annotations
 
@@ -11,17 +11,21 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.code import StillRunning
+from lockdoctor.core.evidence.holds import FarBeyondPast
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
-from lockdoctor.core.evidence.short_holds import ShortHolds
+from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.report.cluster_map import Instance
 from lockdoctor.core.report.findings import rank_lock
 from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.user_flags import UserFlags
-from lockdoctor.output.messages.block import fold_blocks, merge_plain_blocks
-from lockdoctor.output.messages.summary import block_messages
-from lockdoctor.output.terminal.layout import count_screen_lines, render_lines
-from lockdoctor.output.terminal.one_screen import fit_on_one_screen
+from lockdoctor.output.messages.next_steps import next_steps
+from lockdoctor.output.rows import MAX_ROWS
+from lockdoctor.output.terminal.layout import render_lines
+from lockdoctor.output.terminal.summary import View, scan_parts
+from tests.golden.approved import incidents
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 from tests.support.factories.processes import code_lead
 from tests.support.factories.report_examples import a_healthy_lock, leaked_sessions
@@ -54,21 +58,19 @@ def crowded_report(shapes, **fields):
     return a_report(*sorted(locks, key=rank_lock), a_healthy_lock(), **fields)
 
 
-def screen_of(report, width=80, height=24):
-    parts = fit_on_one_screen(report, width, height)
-    assert count_screen_lines(parts, width) < height
-    return "\n".join(render_lines(parts, width=width, color=False))
+def screen_of(report, width=80, **view):
+    return "\n".join(render_lines(scan_parts(report, View(**view)), width=width, color=False))
 
 
-@settings(max_examples=40, derandomize=True, phases=[Phase.explicit, Phase.generate])
+@settings(max_examples=15, derandomize=True, phases=[Phase.explicit, Phase.generate])
 @given(
-    shapes=st.integers(1, 40).flatmap(lambda n: st.lists(finding_shapes, min_size=n, max_size=n)),
-    size=st.just((80, 24)) | st.tuples(st.integers(80, 200), st.integers(24, 70)),
+    shapes=st.integers(2, 40).flatmap(lambda n: st.lists(finding_shapes, min_size=n, max_size=n)),
+    width=st.integers(60, 200),
     is_noisy=st.booleans(),
 )
-@example(shapes=[(SUSPECT, 1, False)] * 7, size=(80, 24), is_noisy=True)
-@example(shapes=[(SUSPECT, 1, False)] * 12, size=(80, 24), is_noisy=False)
-def test_no_finding_is_unnamed_while_another_is_said_twice(shapes, size, is_noisy):
+@example(shapes=[(SUSPECT, 1, False)] * 7, width=80, is_noisy=True)
+@example(shapes=[(SUSPECT, 1, False)] * 12, width=80, is_noisy=False)
+def test_each_finding_is_in_one_of_twelve_rows(shapes, width, is_noisy):
     noise = {
         "session_verdicts": (leaked_sessions(),),
         "notes": (KeysOutside(5, 5),),
@@ -76,25 +78,25 @@ def test_no_finding_is_unnamed_while_another_is_said_twice(shapes, size, is_nois
     }
     report = crowded_report(shapes, **(noise if is_noisy else {}))
 
-    screen = screen_of(report, *size)
+    text = screen_of(report, width)
 
-    text = re.sub(r"lockdoctor .*", "", screen)  # a command says nothing about its lock
-    mentions = [text.count(lock.lock.name.decode()) for lock in report.flagged_locks]
-    counted = re.search(r"(\d+) more finding", text)
-    assert mentions[0]
-    assert all(mentions) or max(mentions) == 1
-    assert all(mentions) or len(shapes) > size[1] - (17 if is_noisy else 12)
-    assert (int(counted[1]) if counted else 0) == mentions.count(0)
+    _, *rows = text.partition("\n\n")[0].splitlines()
+    folded = [int(number) for row in rows for number in re.findall(r"\((\d+)", row)]
+    assert rows[0].startswith(report.flagged_locks[0].lock.name.decode())
+    assert len(rows) <= MAX_ROWS
+    assert len(rows) - len(folded) + sum(folded) == len(shapes)
+    assert bool(folded) is (len(shapes) > MAX_ROWS)
+    assert len(next_steps(report)) <= 4
     assert ("session leak" in text) is is_noisy
     assert report.severity.name in text
 
 
-def test_rows_displace_a_note_on_other_keys_but_not_a_warning_or_a_failure():
+def test_rows_displace_no_note():
     remarks = {"notes": (KeysOutside(5, 5), "A recipe was skipped."), "interrupted": "Ctrl-C"}
     few, many = (screen_of(crowded_report([(SUSPECT, 0, False)] * n, **remarks)) for n in (2, 30))
 
     assert "outside /" in few
-    assert "outside /" not in many
+    assert "outside /" in many
     assert "A recipe was skipped." in many
     assert "PARTIAL" in many
 
@@ -114,7 +116,7 @@ def test_old_leak_comes_before_new_jobs_and_its_steps_free_no_job(incident, jobs
     job_keys = {key for key in keys_of(incident) if "/999/" not in key}
 
     screen = incident.run("scan /jobs/")
-    shown = incident.run(re.search(r"Inspect the first: +(.*)", screen)[1])
+    shown = incident.run(re.search(r"Inspect a suspect lock: +(.*)", screen)[1])
     incident.run(*revoke_steps(shown), typed="/jobs/999\n")
 
     first_row = screen.splitlines()[1]
@@ -125,24 +127,88 @@ def test_old_leak_comes_before_new_jobs_and_its_steps_free_no_job(incident, jobs
     assert keys_of(incident) == job_keys
 
 
-def test_blocking_locks_are_freed_together_and_a_suspect_is_only_inspected(incident):
+def test_without_evidence_only_the_worst_lock_is_offered_and_with_a_condition(incident):
     for name in "xyyzz":
         incident.lock(f"/jobs/{name}")
 
     screen = incident.run("scan /jobs/")
 
-    assert revoke_steps(screen) == ["lockdoctor revoke /jobs/y /jobs/z"]
-    assert screen.endswith("lockdoctor show /jobs/x\n")
+    assert revoke_steps(screen) == ["lockdoctor revoke /jobs/y"]
+    assert "If it is not a long job" in screen
 
 
-def test_blocking_lock_that_the_step_leaves_is_inspected_before_a_suspect(incident):
-    for name in "uvvwwxxyyzz":
-        incident.lock(f"/jobs/{name}")
+def far_longer(lock):
+    return replace(lock, short_holds=ShortHolds(9, 0.3, is_own=True), is_much_longer=True)
 
-    screen = incident.run("scan /jobs/")
 
-    assert revoke_steps(screen) == ["lockdoctor revoke /jobs/v /jobs/w /jobs/x"]
-    assert screen.endswith("lockdoctor show /jobs/y\n")
+def with_verdict(lock, *evidence, **fields):
+    return replace(lock, verdicts=(replace(lock.verdict.with_evidence(*evidence), **fields),))
+
+
+def three_holds(cluster):
+    """/l/a has a waiter; /l/b and /l/c have none."""
+    for name in (b"/l/a", b"/l/a", b"/l/b", b"/l/c"):
+        incidents.take(cluster, name)
+
+
+@pytest.mark.parametrize(
+    ("change", "freed"),
+    [
+        (far_longer, "/l/b /l/c"),
+        (lambda lock: with_verdict(lock, reason=FarBeyondPast(9, 2.0)), "/l/b /l/c"),
+        (lambda lock: with_verdict(lock, code_lead()), "/l/b /l/c"),
+        (lambda lock: with_verdict(lock, kind=VerdictKind.LEAKED_LOCK), "/l/b /l/c"),
+        (lambda lock: with_verdict(far_longer(lock), StillRunning("a.go", 9, "run")), "/l/a"),
+        (lambda lock: lock, "/l/a"),
+    ],
+    ids=["short holds", "history", "code", "limit", "still running", "no evidence"],
+)
+def test_revoke_goes_by_the_evidence_and_the_blocking_lock_is_inspected(change, freed):
+    report = incidents.sampled(three_holds, b"/l/")
+    blocking, *others = report.lock_groups
+
+    screen = screen_of(replace(report, lock_groups=(blocking, *map(change, others))))
+
+    assert revoke_steps(screen) == [f"lockdoctor revoke {freed}"]
+    assert "Inspect the blocking lock:  lockdoctor show /l/a\n" in screen
+    assert ("If it is not a long job" in screen) is (freed == "/l/a")
+
+
+def test_stuck_hold_is_offered_neither_while_it_waits_nor_in_its_grace_period(incident):
+    worker = incident.lock("/v/1")
+    for name in ("/v/2", "/v/3", "/v/4", "/v/1", "/v/1"):
+        incident.lock(name)
+    leaked = incident.lock("/v/stock")
+    incident.lock("/v/stock", worker)
+    incident.run("scan /v/ --max-hold 2m")
+    incident.cluster.clock.advance(300)
+
+    stuck = incident.run("scan /v/ --max-hold 2m")
+    incident.cluster.revoke(leaked)
+    resumed = incident.run("scan /v/ --max-hold 2m")
+
+    assert revoke_steps(stuck) == ["lockdoctor revoke /v/stock /v/2 /v/3 /v/4 --max-hold 2m"]
+    assert "May be stuck behind /v/stock: /v/1" in unwrapped(stuck)
+    assert revoke_steps(resumed) == ["lockdoctor revoke /v/2 /v/3 /v/4 --max-hold 2m"]
+    assert "may be finishing: /v/1" in unwrapped(resumed)
+
+
+def test_only_a_lease_that_is_kept_alive_is_said_not_to_expire():
+    *alive, other = crowded_report([(SUSPECT, 0, False)] * 3).flagged_locks
+
+    screen = screen_of(a_report(*alive, with_verdict(other, SlowExpiry(600.0, 0.0))))
+
+    _, on_alive, on_unrenewed = unwrapped(screen).split("WARNING ")
+    assert (on_alive.startswith("2 leases"), "will not expire" in on_alive) == (True, True)
+    assert ("10m to expire" in on_unrenewed, "will not" in on_unrenewed) == (True, False)
+
+
+def test_map_keeps_only_the_products_with_a_finding():
+    products = Instance(product="Vitess", findings=1), Instance(product="Vault")
+    report = crowded_report([(SUSPECT, 0, False)] * 2, instances=products)
+
+    assert ("Vitess" in screen_of(report), "Vault" in screen_of(report)) == (True, False)
+    assert "Vault" in screen_of(report, shows_all=True)
 
 
 def test_limit_that_cannot_decide_names_the_oldest_and_the_scan_that_can(incident):
@@ -178,11 +244,11 @@ def test_holds_that_stand_out_are_told_apart_from_possible_jobs():
 
     screen = screen_of(a_report(*sorted([*locks[:3], *stuck], key=rank_lock)))
 
-    _, on_stuck, on_others = unwrapped(screen.rpartition("\n\n")[0]).split("WARNING ")
-    assert all(lock.lock.name.decode() in on_stuck for lock in stuck)
-    assert ("0.3s" in on_stuck, "job" in on_stuck) == (True, False)
-    assert ("0.3s" in on_others, "job" in on_others) == (False, True)
-    assert on_others.startswith("3 other locks ")
+    names = [lock.lock.name.decode() for lock in locks]
+    assert f"longer than usual: {', '.join(names[3:])} A leak" in unwrapped(screen)
+    assert f"a leader: {', '.join(names[:3])} " in unwrapped(screen)
+    assert ("USUAL" in screen, screen.count("0.3s")) == (True, 2)
+    assert "USUAL" not in screen_of(a_report(*locks))
 
 
 def test_limit_that_cannot_decide_says_so_beside_many_findings(incident):
@@ -215,18 +281,28 @@ def with_holders(report, pid_of=lambda index: 4_000_000 + index):
 @example([(SUSPECT, 1, False)] * 4)
 @example([(SUSPECT, 1, True)] * 16)
 def test_local_shows_every_pid_once(shapes):
-    screen = screen_of(with_holders(crowded_report(shapes)))
+    screen = screen_of(with_holders(crowded_report(shapes)), shows_all=len(shapes) > MAX_ROWS)
 
     assert sorted(map(int, re.findall(r"4\d{6}\b", screen))) == [
         4_000_000 + index for index in range(len(shapes))
     ]
 
 
-@pytest.mark.parametrize(("lock_count", "has_column"), [(3, False), (4, True)])
-def test_holders_move_from_their_blocks_to_a_column_after_three(lock_count, has_column):
-    screen = screen_of(with_holders(crowded_report([(SUSPECT, 0, False)] * lock_count)))
+@pytest.mark.parametrize("width", [60, 80, 160])
+def test_each_of_twelve_blocks_has_its_whole_process_line_and_fix(width):
+    report = with_leads(crowded_report([(SUSPECT, 1, False)] * 15), lambda index: 70 + index)
 
-    assert ("HOLDER" in screen, "Holder:" in screen) == (has_column, not has_column)
+    screen = unwrapped(screen_of(with_holders(report), width))
+
+    assert {screen.count(text) for text in ("send_reminders.py (pid", "pay.go:", "Fix:")} == {12}
+    assert "3 more locks" in screen
+
+
+def test_search_that_finds_nothing_keeps_the_table_and_says_so_once():
+    screen = screen_of(crowded_report([(SUSPECT, 0, False)] * 5, local_processes=()))
+
+    assert screen.startswith("LOCK ")
+    assert screen.count("no process on this host") == 1
 
 
 @pytest.mark.parametrize("lock_count", [1, 2, 4, 8])
@@ -248,23 +324,26 @@ def test_holder_of_an_unknown_key_stays_beside_lines_of_code(lock_count):
         )
     )
 
-    assert re.search(r"\nrx/manifest +unknown ", screen)
+    assert re.search(r"\nrx/manifest +unknown |\nunknown +rx/manifest", screen)
     assert len(re.findall(r"\b777\b", screen)) == 1
 
 
 def test_family_with_several_holders_is_not_attributed_to_the_first():
-    report = with_holders(crowded_report([(SUSPECT, 0, True)] * 5), lambda index: 1 + index % 2)
+    report = with_holders(crowded_report([(SUSPECT, 0, True)] * 15), lambda index: 1 + index % 2)
 
-    first, *_ = block_messages(merge_plain_blocks(fold_blocks(report)))
+    blocks = re.findall(r"\(pid (\d).*\n(?:   .*\n)?  Also: +(.*)", screen_of(report))
 
-    assert first.text.startswith("/tenant/1000 is ")
+    assert blocks == [
+        ("1", "/tenant/1002, /tenant/1004 and 5 more."),
+        ("2", "/tenant/1003, /tenant/1005 and 4 more."),
+    ]
 
 
 @pytest.mark.parametrize("is_in_family", [False, True])
-def test_rows_that_fill_the_screen_leave_room_for_what_they_have_in_common(is_in_family):
+def test_many_locks_share_one_explanation(is_in_family):
     screen = screen_of(crowded_report([(SUSPECT, 0, is_in_family)] * 40))
 
-    assert "WARNING  40 locks are kept alive" in screen
+    assert "WARNING  40 leases may be orphaned" in screen
 
 
 def with_leads(report, line_of):
@@ -287,21 +366,12 @@ def with_leads(report, line_of):
     ],
     ids=["shared", "only the last lock's", "three lines"],
 )
-def test_source_shows_each_line_once_among_sixteen_findings(line_of, lines, is_in_family):
+def test_source_describes_each_line_once_among_sixteen_findings(line_of, lines, is_in_family):
     shapes = [(SUSPECT, int(index < 4), is_in_family) for index in range(16)]
 
     screen = screen_of(with_leads(crowded_report(shapes), line_of))
 
-    assert list(map(int, re.findall(r"pay\.go:(\d+)", screen))) == lines
-
-
-def test_line_counts_the_locks_that_share_it_and_have_no_block():
-    shapes = [(SUSPECT, int(index < 4), False) for index in range(16)]
-
-    screen = screen_of(with_leads(crowded_report(shapes), lambda _: 70))
-
-    assert "4 locks are blocking" in screen
-    assert "the same line for 12 more locks" in screen
+    assert list(map(int, re.findall(r"\(pay\.go:(\d+)\)", screen))) == lines
 
 
 def test_leader_without_a_keepalive_that_blocks_a_candidate_gets_its_expiry(incident):
