@@ -25,6 +25,7 @@ from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.remediation import prompt
 from lockdoctor.remediation.plan.serialization import plan_to_json
 from tests.golden.decisions.scenes import SCENES, SESSION_SCENES, Clients
+from tests.golden.decisions.sequences import SEQUENCES
 from tests.support.approval import Approval
 from tests.support.commands.incident import open_incident
 from tests.support.factories.history import a_clock
@@ -70,6 +71,16 @@ SESSION_COMMANDS = {
     "revoke LEASE --force": ASKED,
     "check": ("--treat",),
 }
+REPEATED_COMMANDS = (
+    ("revoke", "revoke --yes --how {}"),
+    ("release", "revoke --yes --how {}"),
+    ("revoke", "revoke --yes --how {} --max 1"),
+    ("revoke", "check --treat"),
+    ("release", "check --treat"),
+)
+"""The action, for --how or `treat`, and the command of each sequence."""
+REPEATS = 8
+REPEAT_INTERVAL_S = 180
 
 
 @pytest.fixture(autouse=True)
@@ -191,12 +202,16 @@ def with_letters(text, clients):
     return text
 
 
-def record_scene(directory, capfd, scene, commands):
+def describe_scene(scene):
     settings = "; ".join(scene.settings.splitlines())
-    lines = [
+    return [
         scene.start.__doc__,
         f"[[prefix]] {scene.prefix}; {settings} {scene.flags}".strip("; "),
     ]
+
+
+def record_scene(directory, capfd, scene, commands):
+    lines = describe_scene(scene)
     for command, callers in commands.items():
         results = {}
         for who in callers:
@@ -218,5 +233,41 @@ def test_decisions_match_the_record(name, tmp_path, capfd, pytestconfig):
     Approval(Path(__file__).parent, pytestconfig).require({name: record})
 
 
+def repeat_command(directory, capfd, scene, how, command):
+    """Run a command at intervals in one scene, and yield a line for each run."""
+    plans, writes = [], []
+    with open_incident(directory, capfd) as incident, pytest.MonkeyPatch.context() as patch:
+        clients = Clients(incident.cluster)
+        table = f'[[prefix]]\nprefix = "{scene.prefix}"\ntreat = "{how}"\ntreat_min_held = "5m"\n'
+        Path("lockdoctor.toml").write_text(table + scene.settings)
+        scene.start(clients)
+        spy_on_plans(patch, plans)
+        spy_on_writes(patch, writes)
+        for number in range(REPEATS):
+            incident.run(command)
+            parts = [*(describe_plan(plans.pop()) if plans else ()), *summarize(writes)]
+            minute = number * REPEAT_INTERVAL_S // 60
+            yield with_letters(f"  {minute:>2}m: {'; '.join(parts)}", clients)
+            writes.clear()
+            incident.cluster.clock.advance(REPEAT_INTERVAL_S - incident.took_s)
+
+
+@pytest.mark.parametrize("name", SEQUENCES)
+def test_repeated_commands_match_the_record(name, tmp_path, capfd, pytestconfig):
+    scene = SEQUENCES[name]
+    lines = describe_scene(scene)
+
+    for how, template in REPEATED_COMMANDS:
+        command = template.format(how)
+        lines.append(
+            f'\n{command}, with treat = "{how}"' if "--treat" in command else f"\n{command}"
+        )
+        lines += repeat_command(tempfile.mkdtemp(dir=tmp_path), capfd, scene, how, command)
+
+    Approval(Path(__file__).parent, pytestconfig).require({name: "\n".join(lines) + "\n"})
+
+
 def test_every_record_has_a_scene(pytestconfig):
-    Approval(Path(__file__).parent, pytestconfig).require_no_others({*SCENES, *SESSION_SCENES})
+    Approval(Path(__file__).parent, pytestconfig).require_no_others(
+        {*SCENES, *SESSION_SCENES, *SEQUENCES}
+    )

@@ -6,7 +6,7 @@ from pathlib import Path
 
 import pytest
 
-from tests.support.commands.incident import keys_of, open_incident, revoke_steps, unwrapped
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 from tests.support.fakes import cluster as fakes
 
 LIMIT_S = 600
@@ -16,11 +16,10 @@ CAUTION = "its holder was stuck behind another lock"
 
 
 @pytest.fixture
-def incident(tmp_path, capfd, monkeypatch):
+def incident(incident, monkeypatch):
     monkeypatch.setattr(fakes, "POLL_S", 0.25)
-    with open_incident(tmp_path, capfd) as incident:
-        Path("lockdoctor.toml").write_text(CONFIG)
-        yield incident
+    Path("lockdoctor.toml").write_text(CONFIG)
+    return incident
 
 
 def check_after(incident, seconds, flags=""):
