@@ -313,6 +313,11 @@ def _session_leak_context(leak: SessionLeak, verdict: Verdict, report: Report) -
     for name, session_count in gave_up.most_common(1):
         if session_count >= MIN_NEW_SESSIONS:
             return f"Waiters that gave up on {brief_name(name)} are among them."
+    # `leak` may only compare with the start of this scan, which misses a burst between two scans.
+    earlier = report.previous_keyless_count
+    if earlier and leak.count - earlier.leases >= MIN_NEW_SESSIONS:
+        span = duration(report.ended_at - earlier.at)
+        return f"That is up from {earlier.leases:,} in {span}: a leak, or a service scaling up."
     if leak.is_not_growing:
         return f"Their number has not grown in {duration(leak.over_s)}, so they may be a pool."
     return "They may be a session pool, unless their number grows."

@@ -14,6 +14,7 @@ from lockdoctor.output.messages.keyless_leases import (
     are_keyless_leases_growing,
     summarize_keyless_leases,
 )
+from tests.support.commands.incident import unwrapped
 from tests.support.fakes.cluster import START
 from tests.support.scan.continuous_scans import observed
 from tests.support.scan.scenario import CHECK, SCAN
@@ -143,3 +144,15 @@ def test_check_lists_a_lock_that_it_could_not_classify_but_no_keyless_lease(scen
     assert [session.verdict.kind.value for session in report.sessions] == ["undetermined"] * 2
     (group,) = report.undetermined_groups
     assert [verdict.lock.name for verdict in group.verdicts] == [b"/l/job"]
+
+
+@pytest.mark.parametrize(("earlier_count", "has_grown"), [(31, True), (98, False), (99, False)])
+def test_pile_up_shows_the_previous_scans_count_if_it_grew(incident, earlier_count, has_grown):
+    for added in (earlier_count, 99 - earlier_count):
+        for _ in range(added):
+            incident.cluster.session(15)
+        screen = unwrapped(incident.run("scan /jobs/"))
+
+    assert "possible session leak" in screen.lower()
+    assert (f"up from {earlier_count}" in screen) is has_grown
+    assert ("has not grown" in screen) is not has_grown
