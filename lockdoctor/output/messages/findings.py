@@ -255,6 +255,11 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
             or (isinstance(fact, LimitSource) and fact.overridden)
         ):
             yield fact.sentence()
+    # Only a leak has the wait as evidence. A writer with a TTL of 1h is not suspected until its
+    # first keepalive, so for 20m nothing else would name the reader that blocks it.
+    wait = lock.waits_for
+    if wait and not wait.is_attempt and not first_evidence(lock.verdicts, HolderWaits):
+        yield f"The holder is itself waiting for {brief_name(wait.lock)}."
 
 
 def _describe_behavior(verdict: Verdict, lock: LockReport) -> Iterator[str]:

@@ -49,6 +49,19 @@ def test_writer_with_a_long_ttl_is_offered_only_if_no_reader_blocks_it(incident,
     assert (reader in screen) == has_reader
 
 
+@pytest.mark.parametrize("has_reader", [True, False])
+def test_reader_is_named_before_its_writer_is_suspected_of_a_leak(incident, has_reader):
+    session = incident.cluster.session
+    reader = f"{READERS}/{incident.lock(READERS, session(3600)):x}" if has_reader else READERS
+    incident.lock(LOCK, incident.lock(INTENTS, session(3600)))
+
+    scan = unwrapped(incident.run("scan /etcd-lock/ --window 5s"))
+    shown = incident.run(f"show {LOCK} --window 5s")
+
+    assert ("waiting for /go-etcd-lock-rw/readers/" in scan) is has_reader
+    assert (reader in shown) is has_reader
+
+
 @pytest.mark.parametrize("prefix", ["/etcd-lock/", "/"])
 def test_step_for_a_leaked_writer_deletes_its_intent_too(incident, prefix):
     other_reader = f"{READERS}x/{incident.lock(READERS + 'x'):x}"
