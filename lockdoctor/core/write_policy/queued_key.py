@@ -176,7 +176,7 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
 
 
 def is_refused_by_name(report: LockReport, key: LockKey, notes: Collection[Note]) -> bool:
-    """Return whether no report may suggest `revoke`: it would refuse, or cut a grace period."""
+    """Return whether `revoke` would refuse this key by name, so that no report suggests that."""
     name = report.lock.name
     queued = QueuedKey(report=report, key=key, missed_by=find_missed_locks(notes).get(name))
     facts = replace(
@@ -184,7 +184,7 @@ def is_refused_by_name(report: LockReport, key: LockKey, notes: Collection[Note]
         has_lock_under_name=queued.may_be_guarded_data and SharedName(name) in notes,
     )
     request = Request(caller=Caller.PROMPT, keys=(key.key,))
-    return facts.is_in_grace_period or decide(facts, request).outcome is Outcome.REFUSE
+    return decide(facts, request).outcome is Outcome.REFUSE
 
 
 def _resembles_other_kind(key: LockKey) -> bool:

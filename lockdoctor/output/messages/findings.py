@@ -80,6 +80,7 @@ MAY_HAVE_WAITED = (
     "Keys with such IDs may be one lock's queue, in which only the oldest holds it. Its age may"
     " include waiting."
 )
+JUST_UNBLOCKED = "Its holder was stuck behind another lock until recently, and may be finishing."
 MAY_BE_WAITING = "It may be waiting behind an older key in its directory."
 
 MAY_BE_NO_DEADLOCK = "Leaders or long jobs on shared sessions look the same."
@@ -242,6 +243,8 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     """Yield the facts that change what the reader should do, such as a foreign holder."""
     if verdict.kind in FLAGGING_VERDICTS:
         yield from _describe_behavior(verdict, lock)
+    if lock.is_in_grace_period:
+        yield JUST_UNBLOCKED
     if lock.is_presumed_leader:
         yield LEADER_NAME if is_named_like_leader(lock.lock.name) else MASTER_IN_NAME
     if lock.lock.basis is Basis.NAME:

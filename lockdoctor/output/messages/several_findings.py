@@ -176,7 +176,7 @@ def _list_remarks(block: Block) -> list[HolderLine]:
         return block.also  # its own paragraph has the caveats
     # Why a key counts as a lock matters only before a write, and `show` and `revoke` print it.
     omitted = {wording.NAME_ONLY, wording.SHORT_HOLDS_ONLY}
-    omitted |= {wording.LEADER_NAME, wording.MAY_BE_WAITING}
+    omitted |= {wording.LEADER_NAME, wording.MAY_BE_WAITING, wording.JUST_UNBLOCKED}
     explained: tuple[type, ...] = (ShortHolds, UsualLength, SlowExpiry)
     if classify_finding(block.finding) is Situation.HOLDER_WAITS:
         explained += (HolderWaits,)

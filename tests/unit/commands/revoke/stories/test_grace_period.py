@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from pathlib import Path
 
 import pytest
@@ -152,7 +153,7 @@ def test_named_lock_gets_only_a_caution(incident):
     assert is_freed_by(incident, "revoke /v/orders --yes")
 
 
-@pytest.mark.parametrize("command", ["scan", "scan --all", "show /v/orders", "check"])
+@pytest.mark.parametrize("command", ["scan", "scan --all", "show /v/orders", "check --changes"])
 def test_report_keeps_the_status_and_suggests_no_revoke(incident, command):
     unblock_worker(incident)
     incident.lock("/v/orders")
@@ -160,6 +161,37 @@ def test_report_keeps_the_status_and_suggests_no_revoke(incident, command):
     screen = incident.run(command)
 
     assert "leaked" in screen
+    assert "may be finishing" in unwrapped(screen)
     assert revoke_steps(screen) == []
     incident.cluster.clock.advance(LIMIT_S)
     assert revoke_steps(incident.run("scan"))
+
+
+@pytest.mark.parametrize("flags", ["", "--source .", "-o json", "-o html"])
+def test_report_with_several_findings_suggests_only_the_other_leak(incident, flags):
+    Path("main.go").write_text("package main\n")
+    incident.lock("/v/mail")
+    unblock_worker(incident)
+
+    steps = re.findall(r'lockdoctor revoke[^"<\n]*', incident.run(f"scan {flags}"))
+
+    assert steps
+    assert all("/v/mail" in step and "/v/orders" not in step for step in steps)
+
+
+@pytest.mark.parametrize("position", [0, 3])
+def test_command_for_a_family_omits_the_hold_in_its_period(incident, position):
+    names = [f"/v/job/{1000 + number}" for number in range(4)]
+    leases = [incident.lock(name) for name in names]
+    leak = incident.lock("/v/stock")
+    incident.lock("/v/stock", leases[position])
+    incident.run("check")
+    check_after(incident, LIMIT_S + 1)
+    incident.cluster.revoke(leak)
+    incident.unlock("/v/stock", leases[position])
+
+    steps = revoke_steps(incident.run("scan"))
+
+    assert steps
+    for step in steps:
+        assert names[position] not in incident.run(f"{step} --dry-run")
