@@ -115,11 +115,15 @@ class PrefixAnalyzer:
             (self._data_ids - product_data, CoverageGapReason.LOOKS_LIKE_DATA),
         ):
             if lock_ids:
-                count = sum(len(lock.contenders) for lock in self.last_locks if lock.id in lock_ids)
+                locks = (lock for lock in self.last_locks if lock.id in lock_ids)
+                keys = [key for lock in locks for key in lock.contenders]
+                count = len(keys)
                 if reason is CoverageGapReason.LOOKS_LIKE_DATA:
                     # Add the plain keys that were only counted, and dropped from the snapshot.
                     count += sum(self.prefix.latest.plain_counts.values())
-                yield CoverageGap(what=Part.KEYS_WITHOUT_LEASE, count=count, why=reason)
+                # Known data can have a lease, as the counter of etcd3-py's reentrant lock does.
+                part = Part.KEYS if any(key.has_lease for key in keys) else Part.KEYS_WITHOUT_LEASE
+                yield CoverageGap(what=part, count=count, why=reason)
         for event in self.prefix.events:
             if isinstance(event, WatchGap):
                 # Convert a GapReason to a coverage reason. An error message is used as it is.

@@ -139,6 +139,12 @@ def test_step_for_a_reentrant_lock_deletes_only_its_own_counter(incident, other_
     assert keys_of(incident) == ({other_key} if is_kept else set())
 
 
+def test_scan_does_not_say_that_a_counter_has_no_lease(incident):
+    hold_reentrant_lock(incident)
+
+    assert "Not scanned: 1 key: data" in incident.run("scan _locks/")
+
+
 def test_script_deletes_no_counter_and_is_not_suggested(incident):
     hold_reentrant_lock(incident)
 
