@@ -180,6 +180,7 @@ def _build_report(
         pending=(*locks.losses, *expiring_waiters, *resolver.pending),
         blocked_holds=locks.blocked_holds,
         resolved=tuple(resolver.resolved),
+        freed=tuple(resolver.find_freed_holds()),
         notes=(
             *describe_reuse(locks.reports, sessions.verdicts, data),
             *locks.notes,

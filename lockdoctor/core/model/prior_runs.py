@@ -195,6 +195,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """Maps an empty prefix that looks like a typo to a similar prefix where runs saw keys."""
     emptied_prefixes: frozenset[bytes] = frozenset()
     """The prefixes that are empty now, but under which an earlier run saw keys."""
+    compared_at: float | None = None
+    """When the last run that used the same limits ended; None if there is none."""
     pending: tuple[PriorFinding, ...] = ()
     """
     The findings that the last comparable run passed on for later runs to keep tracking.

@@ -129,6 +129,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """Whether an earlier run reached another cluster ID at this address."""
     resolved: tuple[ResolvedFinding, ...] = ()
     """The findings of earlier runs that this run is the first to see as ended or fixed."""
+    freed: tuple[PastHold, ...] = ()
+    """The holds that lockdoctor freed since the previous run, even if that did not report them."""
     unknown_short_holds: tuple[PastHold, ...] = ()
     """The latest short holds of some keys of unknown kind, to be stored in the history."""
     ended_holds: Mapping[Hold, PastHold] = {}

@@ -6,7 +6,7 @@ It reports only what was observed, and never claims that the bug was fixed.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 
 from lockdoctor.core.formatting import brief_name, count, format_time
 from lockdoctor.core.locks.locks import LockId
@@ -17,18 +17,55 @@ from lockdoctor.core.report.findings import expand_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages.findings import join_names
+from lockdoctor.output.rows import MAX_ROWS
 
 RESOLVED = "RESOLVED"
 
 
-def describe_resolved(report: Report) -> str:
-    """Say which findings have ended, and what was seen since; empty if none has."""
+def list_resolved_lines(report: Report) -> list[str]:
+    """Say which findings have ended. If several locks were freed, each gets a line."""
     # A long TTL is a client setting, so it is not resolved just because one hold ended.
     resolved = [
         found
         for found in report.resolved
         if not (found.lock and found.kind is VerdictKind.LONG_TTL) or found.force_released_at
     ]
+    forced = {found.lock: found for found in resolved if found.lock and found.force_released_at}
+    freed_at = {past.lock: past.ended_at for past in report.freed}
+    freed_at |= {lock: found.force_released_at or 0.0 for lock, found in forced.items()}
+    lines = []
+    if len(freed_at) > 1:
+        lines += _describe_freed(freed_at, forced, report)
+        resolved = [found for found in resolved if found.lock not in freed_at]
+    if resolved:
+        lines.append(_describe_together(resolved, report))
+    return lines
+
+
+def _describe_freed(
+    freed_at: Mapping[LockId, float], findings: Mapping[LockId, ResolvedFinding], report: Report
+) -> Iterator[str]:
+    """Yield when each lock was freed, and what was seen since."""
+    unused = set(list_unused_locks(report))
+    locks = sorted(freed_at, key=freed_at.__getitem__)
+    for lock in locks[:MAX_ROWS]:
+        text = f"{brief_name(lock.name)}, freed at {format_time(freed_at[lock])}"
+        if lock not in findings:
+            # A key that was freed with --kind lock had no finding, so its later use is not tracked.
+            yield text
+        elif releases := findings[lock].releases:
+            noun = "hold" if family_pattern(lock.name) == lock.name else "similar hold"
+            yield f"{text}: {count(releases, noun)} released"
+        elif lock in unused:
+            yield f"{text}: not used during this scan"
+        else:
+            yield f"{text}: no release seen since"
+    if locks[MAX_ROWS:]:
+        yield f"{count(len(locks) - MAX_ROWS, 'more lock')} freed; `journal list` shows them"
+
+
+def _describe_together(resolved: Sequence[ResolvedFinding], report: Report) -> str:
+    """Describe ended findings in one paragraph. At most one of their locks was freed."""
     # A lock can have had two findings, such as a suspected leak and its blocked queue.
     on_locks = list({found.lock: found for found in resolved if found.lock}.values())
     sentences = list(_describe_ended(on_locks))
@@ -42,8 +79,7 @@ def describe_resolved(report: Report) -> str:
         verb = "was" if busiest.releases == 1 else "were"
         sentences.append(f"Since then, {holds} {verb} seen released.")
     elif on_locks and {found.lock for found in on_locks} <= set(list_unused_locks(report)):
-        subject = "They are free, and were" if on_locks[1:] else "It is free, and was"
-        sentences.append(f"{subject} not used during this scan.")
+        sentences.append("It is free, and was not used during this scan.")
     elif any(found.kind in STUCK_VERDICTS for found in on_locks):
         sentences.append("No release has been seen since.")
     others = (found for found in resolved if found.lock is None)
@@ -81,10 +117,9 @@ def _name_finding(finding: ResolvedFinding) -> str:
 
 def _describe_ended(findings: Sequence[ResolvedFinding]) -> Iterator[str]:
     """Yield what happened to the holds: which were force-released, and which are just gone."""
-    forced = [found for found in findings if found.force_released_at is not None]
-    if forced:
-        at = format_time(max(found.force_released_at or 0.0 for found in forced))
-        yield f"{_join_locks(forced)} {'were' if forced[1:] else 'was'} force-released at {at}."
+    for found in findings:
+        if (at := found.force_released_at) is not None:
+            yield f"{_join_locks([found])} was force-released at {format_time(at)}."
     gone = [found for found in findings if found.force_released_at is None]
     if gone[1:]:
         yield f"The findings on {_join_locks(gone)} have ended."

@@ -87,6 +87,22 @@ class FindingResolver:
             elif finding.hold is not None and finding.lock not in self._locks_with_findings:
                 self._resolve(finding, finding.lock, finding.hold)
 
+    def find_freed_holds(self) -> Iterator[PastHold]:
+        """Yield the holds freed since the previous run, if their locks have no finding now."""
+        prior_runs = self._data.prior_runs
+        if not prior_runs.forced or prior_runs.compared_at is None:
+            return
+        prefixes = tuple(scanned.prefix for scanned in self._data.prefixes)
+        for record in prior_runs.records.values():
+            yield from (
+                past
+                for past in record.holds
+                if past.ending is Ending.FORCE_RELEASED and past.ended_at > prior_runs.compared_at
+                if past.hold.key.startswith(prefixes)
+                if self._remaining.has_ended(past.hold)  # a quarantined key may still be there
+                if past.lock not in self._locks_with_findings
+            )
+
     def _resolve(self, finding: PriorFinding, lock: LockId, hold: Hold) -> None:
         """Add a finding on a lock to `resolved`, to `pending`, to both or to neither."""
         now, can_be_fixed = self._data.ended_at, finding.kind in STUCK_VERDICTS

@@ -10,7 +10,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.run_record import ForceReleasedHold
-from lockdoctor.output.messages.resolved import describe_resolved
+from lockdoctor.output.messages.resolved import list_resolved_lines
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN
 
 ENDED, RELEASED_SINCE = False, True
@@ -18,7 +18,7 @@ ENDED, RELEASED_SINCE = False, True
 
 
 def outcomes(report):
-    assert "fixed" not in describe_resolved(report).lower()
+    assert "fixed" not in " ".join(list_resolved_lines(report)).lower()
     return sorted({found.is_fixed for found in report.resolved})
 
 

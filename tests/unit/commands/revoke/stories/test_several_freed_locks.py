@@ -1,0 +1,89 @@
+"""The prompts and the next scan, when a person frees several locks one after another."""
+
+from __future__ import annotations
+
+import asyncio
+import re
+from functools import partial
+
+import pytest
+
+from lockdoctor.core.formatting import format_time
+from tests.golden.record.machine import machine
+from tests.simulation.obedient.terminal import run_command
+from tests.support.fakes.cluster import FakeClock, FakeCluster
+
+MANIFEST, SETTLEMENT, UNKNOWN_KEY = "/ship/manifest/1446", "/pay/settlement", "fares/publish"
+
+
+def acquire(cluster, name):
+    lease = cluster.session(15)
+    cluster.put(f"{name}/{lease:x}".encode(), b"", lease)
+    return lease
+
+
+def file_manifests(cluster, number=2000):
+    """Hold a lock with a new name for 1s, every 2s."""
+    lease, now = acquire(cluster, f"/ship/manifest/{number}"), cluster.clock.now()
+    cluster.at(now + 1.0, partial(cluster.revoke, lease))
+    cluster.at(now + 2.0, partial(file_manifests, cluster, number + 1))
+
+
+@pytest.fixture
+def etcd(tmp_path):
+    cluster = FakeCluster(FakeClock())
+    acquire(cluster, MANIFEST)
+    acquire(cluster, SETTLEMENT)
+    cluster.put(UNKNOWN_KEY.encode(), b"", cluster.session(15))
+    file_manifests(cluster)
+    with machine(tmp_path, cluster.clock, cluster):
+        run_command(["scan", "--window", "30s"])
+        yield cluster
+
+
+def free(name, *flags):
+    output = run_command(["revoke", name, *flags], lambda _: name)
+    assert output.status == 0, output.text
+    return output.text
+
+
+def scan_for_resolved(*flags):
+    return re.findall(r"^RESOLVED +(.*)", run_command(["scan", *flags]).text, re.MULTILINE)
+
+
+@pytest.mark.usefixtures("etcd")
+def test_prompt_gives_the_usual_length_only_if_the_scan_saw_one():
+    assert re.search(rf"Revoke {MANIFEST} \(suspect, held \w+\+, usually 1s\)\?", free(MANIFEST))
+    assert "usually" not in free(SETTLEMENT)
+
+
+def test_each_freed_lock_is_listed_once_with_its_own_time(etcd):
+    minutes = []
+    for words in ([MANIFEST], [SETTLEMENT], [UNKNOWN_KEY, "--kind", "lock"]):
+        asyncio.run(etcd.clock.sleep(60 - etcd.clock.now() % 60))
+        minutes.append(format_time(etcd.clock.now())[:5])
+        free(*words)
+
+    first, second, third = scan_for_resolved()
+
+    assert re.fullmatch(rf"{MANIFEST}, freed at {minutes[0]}.*similar holds? released", first)
+    assert re.fullmatch(rf"{SETTLEMENT}, freed at {minutes[1]}.*not used during this scan", second)
+    assert re.fullmatch(rf"{UNKNOWN_KEY}, freed at {minutes[2]}:\d\d UTC", third)
+    assert scan_for_resolved() == []
+
+
+def test_freed_lock_that_leaked_again_is_not_resolved(etcd):
+    free(MANIFEST)
+    free(SETTLEMENT)
+    acquire(etcd, SETTLEMENT)
+
+    assert [line.split()[0] for line in scan_for_resolved()] == [MANIFEST]
+
+
+@pytest.mark.usefixtures("etcd")
+def test_freed_locks_outside_the_prefix_are_not_listed():
+    scan_for_resolved("/pay/")
+    free(MANIFEST)
+    free(SETTLEMENT)
+
+    assert [line.split()[0] for line in scan_for_resolved("/pay/")] == [SETTLEMENT]
