@@ -167,14 +167,16 @@ def test_report_keeps_the_status_and_suggests_no_revoke(incident, command):
     assert revoke_steps(incident.run("scan"))
 
 
-@pytest.mark.parametrize("flags", ["", "--source .", "-o json", "-o html"])
+@pytest.mark.parametrize("flags", ["", "--source ."])
 def test_report_with_several_findings_suggests_only_the_other_leak(incident, flags):
     Path("main.go").write_text("package main\n")
     incident.lock("/v/mail")
     unblock_worker(incident)
 
-    steps = re.findall(r'lockdoctor revoke[^"<\n]*', incident.run(f"scan {flags}"))
+    screen = incident.run(f"scan {flags} --html report.html")
 
+    page = Path("report.html").read_text()
+    steps = re.findall(r'lockdoctor revoke[^"<\n]*', screen + page)
     assert steps
     assert all("/v/mail" in step and "/v/orders" not in step for step in steps)
 
