@@ -37,7 +37,7 @@ TONE_STYLES = {
 
 GUTTER = 2
 MIN_NAME_WIDTH = 16
-MIN_BARS = 3
+MIN_BARS = 2
 """A sparkline with fewer bars is omitted, because it adds nothing to the TTL column."""
 
 SHORT_SPARKLINE = 7
