@@ -363,12 +363,12 @@ def detect_blocked_queue(context: LockContext, state: Verdict) -> Verdict | None
     expiries = detect_expiry_driven_queue(context)
     causes = [cause for cause in (detect_long_blocking(context), expiries) if cause is not None]
     countdown = None if expiries else find_countdown(state)
-    # `check` and `serve` skip the test for a slow expiry, and warn after the usual 10 minutes. An
+    expiry = _find_slow_expiry(context, state)
+    # For `check` and `serve`, a slow expiry is not enough: they warn after the usual 10 minutes. An
     # ordinary restart also leaves a holder without keepalives, and must not trigger an alert.
-    expiry = None if context.thresholds.is_alerting else _find_slow_expiry(context, state)
-    if not (causes or is_waiting_long or expiry):
+    if not (causes or is_waiting_long or (expiry and not context.thresholds.is_alerting)):
         return None
-    remedy = Advice.WAIT_OR_REVOKE if countdown else Advice.ASK_HOLDER
+    remedy = Advice.WAIT_OR_REVOKE if countdown or expiry else Advice.ASK_HOLDER
     return context.build_verdict(
         VerdictKind.BLOCKED_QUEUE,
         Severity.WARNING,

@@ -83,7 +83,8 @@ def explain_verdict(verdict: Verdict, lock: LockReport, report: Report) -> str:
             whose = "a waiter's" if is_waiter else "its"
             return f"{whose} key has no lease" + ("" if is_lock_key else " and may be data")
         case _ if verdict.kind is VerdictKind.BLOCKED_QUEUE:
-            return explain_blocking(lock)
+            unseen = ". No keepalive was seen from its holder" if lock.slow_expiry else ""
+            return explain_blocking(lock) + unseen
         case _ if verdict.kind is VerdictKind.EXPIRING_WAITERS:
             return "they expire in the queue, and cannot take over"
     return explain_reason(verdict.reason)

@@ -85,7 +85,7 @@ class Situation(enum.Enum):
 
     HOLDER_EXITED = enum.auto()
     NOT_KEPT_ALIVE = enum.auto()
-    """The holder sends no keepalives. It may be gone, paused, or a client that never renews."""
+    """No recent keepalive was seen. The holder may be gone, paused, or renew rarely or never."""
     PRESUMED_LEADER = enum.auto()
     """The lock is named like a leader election. It is freed only after it exceeds a limit."""
     HOLDER_WAITS = enum.auto()
@@ -122,9 +122,10 @@ def classify_finding(finding: Finding) -> Situation:
     moves_by_expiry = isinstance(verdict.reason, MovesByExpiry)
     facts = set(map(type, verdict.evidence))
     wait = first_evidence([verdict], HolderWaits)
+    lacks_keepalives = lock.is_not_kept_alive or (is_slow and lock.slow_expiry is not None)
     situations = {
         Situation.HOLDER_EXITED: lock.has_holder_exited,
-        Situation.NOT_KEPT_ALIVE: lock.is_not_kept_alive and not (moves_by_expiry or is_leak),
+        Situation.NOT_KEPT_ALIVE: lacks_keepalives and not (moves_by_expiry or is_leak),
         Situation.PRESUMED_LEADER: is_leak and lock.is_presumed_leader,
         Situation.HOLDER_WAITS: is_leak and wait is not None and wait.is_likely_cause,
         Situation.MAY_BE_WAITING: is_leak and lock.lock.seniority is Seniority.LATER,
@@ -361,6 +362,21 @@ def _free_now(finding: Finding, report: Report) -> Step | None:
     return Step(label, release.command, note, is_revoke=True)
 
 
+def _free_unrenewed(finding: Finding, report: Report) -> Step | None:
+    """Suggest freeing a lock whose keepalives have stopped, or that blocks a queue without any."""
+    lock = finding.lock
+    if step := _free_now(finding, report):
+        return step
+    if lock is None or finding.verdict.kind is not VerdictKind.BLOCKED_QUEUE:
+        return None
+    if lock.waits_for or lock.is_in_grace_period:
+        return None
+    if release := release_stopped_session(lock, report):
+        # With a TTL of a day, a live holder sends no keepalive for hours either.
+        return Step("If its process is gone", release.command, "asks first", is_revoke=True)
+    return None
+
+
 def stopped_holder_steps(report: Report) -> list[Step]:
     """Return the step that frees the most contended lock among those with an expiring lease."""
     # An expiring lock is not a finding. It is worth a step only if its process has exited, it
@@ -474,7 +490,7 @@ def _close_sessions(finding: Finding, _: Report) -> Step | None:
 
 _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] = {
     Situation.HOLDER_EXITED: (_free_now,),
-    Situation.NOT_KEPT_ALIVE: (find_holder, _free_now, advice_step),
+    Situation.NOT_KEPT_ALIVE: (find_holder, _free_unrenewed, advice_step),
     Situation.PRESUMED_LEADER: (_declare, _inspect_cause, find_holder),
     Situation.HOLDER_WAITS: (_inspect_cause, find_holder),
     Situation.MAY_BE_WAITING: (),

@@ -448,7 +448,11 @@ def behind_unrenewed(ttl_s: int, at: float, **changes: Any) -> LockContext:
     [
         (behind_unrenewed(61, 44.0), NotRenewed, Advice.WAIT_OR_REVOKE),
         (behind_unrenewed(600, 582.0), NotRenewed, Advice.WAIT_OR_REVOKE),
-        (behind_unrenewed(600, 44.0, age=HoldAge(at_least_s=15.1)), SlowExpiry, Advice.ASK_HOLDER),
+        (
+            behind_unrenewed(600, 44.0, age=HoldAge(at_least_s=15.1)),
+            SlowExpiry,
+            Advice.WAIT_OR_REVOKE,
+        ),
     ],
     ids=["TTL of 61s", "61s left at the start", "no keepalive due"],
 )

@@ -9,6 +9,7 @@ import pytest
 from lockdoctor.core.evidence.queue import HoldExpired, WaitersExpired
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.model.verdict import VerdictKind, first_evidence
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 from tests.support.fakes.cluster import START
 from tests.support.scan.scans import finding_kinds, leak, lock, scanned
 from tests.support.scan.scenario import CHECK, MINUTE, SCAN, Scenario
@@ -122,3 +123,46 @@ def test_check_says_that_a_keepalive_is_overdue(incident, age_s, limit, is_overd
     assert ("gave up waiting" in text, incident.status) == (True, 0)
     assert ("may be expiring" in text, "was due yet" in text) == (is_overdue, not is_overdue)
     assert ("warns in" in text) is will_warn
+
+
+DAY_S, MAX_TTL_S = 86_400, 9_000_000_000
+
+
+def wait_behind_dead_holder(incident, ttl_s=DAY_S, dead_for_s=0):
+    incident.lock("/l/a", incident.cluster.grant(ttl_s))
+    incident.cluster.clock.advance(dead_for_s)
+    incident.lock("/l/a", incident.cluster.session(60))
+
+
+@pytest.mark.parametrize("command", ["scan /l/", "show /l/a", "check /l/"])
+@pytest.mark.parametrize(("ttl_s", "dead_for_s"), [(DAY_S, 0), (DAY_S, DAY_S / 2), (MAX_TTL_S, 0)])
+def test_dead_holder_with_long_ttl_is_freed_only_by_a_person(incident, command, ttl_s, dead_for_s):
+    wait_behind_dead_holder(incident, ttl_s, dead_for_s)
+    if command.startswith("check"):
+        incident.run(command)
+        incident.cluster.clock.advance(11 * MINUTE)
+
+    screen = incident.run(command)
+
+    text = unwrapped(screen).lower()
+    assert all(words in text for words in ("no keepalive", "expires", "if its process is gone"))
+    assert "too slow" not in text
+    (revoke,) = revoke_steps(screen)
+    for script in (f"{revoke} --yes", "revoke -p /l/ --yes"):
+        incident.run(script)
+    assert len(keys_of(incident)) == 2
+    incident.run(revoke, "/l/a\n")
+    assert len(keys_of(incident)) == 1
+
+
+def test_revoke_is_not_offered_for_a_long_ttl_that_blocks_no_waiter(incident):
+    incident.lock("/l/a", incident.cluster.grant(DAY_S))
+    incident.cluster.clock.advance(DAY_S / 2)
+
+    assert not revoke_steps(incident.run("scan /l/"))
+
+
+def test_revoke_is_not_offered_within_a_limit_while_no_keepalive_is_due(incident):
+    wait_behind_dead_holder(incident)
+
+    assert not revoke_steps(incident.run("scan /l/ --max-hold 1h"))
