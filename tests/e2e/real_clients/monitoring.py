@@ -115,6 +115,8 @@ class Story:
             )
             # Without the cron user's history, the hold would be too young to count as leaked.
             assert re.search(r"Status: +leaked", pasted.stdout), f"`{command}` shows no leak"
+            if is_for_root:
+                assert "/lockdoctor revoke" in pasted.stdout, "root's revoke lacks the path"
             if "--local" in command:
                 assert f"pid {holder_pid}" in pasted.stdout, "the holder is not named"
         assert not list(self.root_home.iterdir()), "root has begun a history of its own"

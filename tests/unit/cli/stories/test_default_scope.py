@@ -5,6 +5,10 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.commands.serve.bootstrap import load_setup
+from lockdoctor.commands.serve.options import ServeFlags
+from lockdoctor.config.file import read_config
+from lockdoctor.runtime.clock import SystemClock
 from tests.support.commands.incident import keys_of, put
 
 FILE = Path("lockdoctor.toml")
@@ -43,6 +47,15 @@ def test_script_that_may_delete_or_has_an_empty_config_needs_a_prefix(incident, 
 
     assert "No prefix given" in check_twice(incident, line)
     assert len(keys_of(incident)) == 1
+
+
+def test_selfcheck_and_serve_accept_a_config_without_prefixes(incident):
+    FILE.write_text(NO_PREFIX)
+
+    served = load_setup(ServeFlags(), lambda: read_config(FILE), SystemClock(), may_ask=False)
+
+    assert len(served.sources) == 1
+    assert "read --prefix -- ''" in incident.run("selfcheck")
 
 
 def test_open_incident_continues_when_the_config_gets_a_prefix(incident):

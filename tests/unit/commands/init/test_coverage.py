@@ -12,7 +12,7 @@ from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Scope
 from lockdoctor.scan.bootstrap import execute_scan
-from tests.support.commands.incident import put, unwrapped
+from tests.support.commands.incident import keys_of, put, unwrapped
 
 FILE = Path("lockdoctor.toml")
 LIMIT, DECLARED = {"max_hold_s": 300.0}, {"kind": Kind.LOCK, "max_hold_s": 300.0}
@@ -285,6 +285,18 @@ def test_write_adds_no_prefix_that_would_let_a_script_revoke_another_lock(incide
 
     assert prefixes() == ["/other/"]
     assert "It is not added, because those keys may be locks" in screen
+
+
+def test_prefix_for_a_single_key_exposes_no_later_neighbor_to_a_script(incident):
+    FILE.write_text(SLASH)
+    put(incident, "n/eu")
+    incident.run("init n/eu --kind lock --write --window 0")
+    lease = incident.lock("n/eu-west")
+    run_cron(incident, "check")
+
+    incident.run("revoke --yes --max-hold 5m")
+
+    assert keys_of(incident) == {f"n/eu-west/{lease:x}"}
 
 
 def test_prefix_for_a_mutex_leaves_out_the_names_that_begin_with_its_own(incident):
