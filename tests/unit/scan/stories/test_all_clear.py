@@ -173,7 +173,7 @@ def test_init_says_that_the_configured_prefixes_miss_a_lock(incident):
 
     screen = incident.run("init /b/job/", "j\n20m\nn\ny\n")  # the limit, but not the prefix
 
-    assert "No [[prefix]] in the file covers /b/job, so cron will not check it." in screen
+    assert "No [[prefix]] in the file covers /b/job, so cron will not check it unless" in screen
 
 
 def test_answer_that_a_key_is_no_lock_never_reaches_its_neighbors(incident):
