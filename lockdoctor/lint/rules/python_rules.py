@@ -14,7 +14,7 @@ from msgspec import Struct
 from lockdoctor.lint.findings import Cause, LintRule, Place, Related, Role, Severity, Violation
 from lockdoctor.lint.lock_names.name_patterns import NamePattern
 from lockdoctor.lint.lock_names.python_names import Variables, find_lock_name
-from lockdoctor.lint.rules.python_sharing import PythonFile, Sharing, has_decorator, index_reads
+from lockdoctor.lint.python_sharing import PythonFile, Sharing, has_decorator, index_reads
 
 USES_ETCD = re.compile(
     rb"(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)etcd3(?:gw)?\b",
