@@ -1,7 +1,7 @@
 """
 Derive the JSON schemas for evidence from its classes and the descriptions in evidence.json.
 
-The reference page evidence.md is generated from these schemas.
+They are the reference for each kind of evidence, which `lockdoctor schema scan` prints.
 """
 
 from __future__ import annotations
