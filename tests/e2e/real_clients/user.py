@@ -48,6 +48,7 @@ class User:
         """Run a command at 80x24, and answer its prompt if `confirms` is given."""
         settings = {
             "HOME": home,
+            "PATH": Path(sys.executable).parent,  # or the printed steps begin with a path
             "PYTHONPATH": self.package,
             "ETCDCTL_ENDPOINTS": self.endpoint,
             "ETCDCTL_DIAL_TIMEOUT": "10s",  # many commands start at once
