@@ -164,6 +164,13 @@ def _walk_body(body: Sequence[ast.stmt]) -> Iterator[ast.AST]:
             todo += ast.iter_child_nodes(node)
 
 
+def _is_failure_path(node: ast.AST, *, after_line: int) -> bool:
+    """Return whether a node is an exception handler, or an `if` after a line that exits early."""
+    if isinstance(node, ast.If):
+        return node.lineno > after_line and not node.orelse and isinstance(node.body[-1], _EXITS)
+    return isinstance(node, ast.ExceptHandler)
+
+
 def _catches_all(handler: ast.ExceptHandler) -> bool:
     return handler.type is None or ast.unparse(handler.type) in {"Exception", "BaseException"}
 
@@ -239,7 +246,7 @@ class _LockTracker:
             return
         if self._walk_statements(body, held=False, guarded=False):
             self.leaks[body[-1].end_lineno or body[-1].lineno] = Role.LEAVES
-        if self.leaks and self._may_only_start_heartbeat():
+        if self.leaks and self._only_prepares_for_try():
             self.acquire_call = None
         if self.leaks and self.acquire_call is not None:
             # These clients send no keepalives, so the lease expires unless a heartbeat is running.
@@ -258,13 +265,19 @@ class _LockTracker:
     def _heartbeat_uses(self) -> set[ast.Name]:
         return {use for use, sharing in self._sharing.items() if sharing is Sharing.HEARTBEAT}
 
-    def _may_only_start_heartbeat(self) -> bool:
+    @cached_property
+    def _shared_at(self) -> list[int]:
+        """The lines that give other code access to the lock."""
+        return [use.lineno for use, how in self._sharing.items() if how is not Sharing.NONE]
+
+    def _only_prepares_for_try(self) -> bool:
         """
         Return whether the leaks are just calls before a `try` whose `finally` releases the lock.
 
-        Correct code starts its heartbeat there, in more ways than `_is_safe` can recognize.
+        Correct code starts its heartbeat there, in more ways than `_is_safe` can recognize, or
+        records a metric. Only a lock that no other code uses is reported for such calls.
         """
-        if self.has_leaking_exit or not self._heartbeat_uses:
+        if self.has_leaking_exit or not self._shared_at:
             return False
         blocks = (node for node in self._calls_in if isinstance(node, ast.Try))
         last_leak = max(self.leaks)
@@ -274,19 +287,19 @@ class _LockTracker:
         """Return whether this function, and no other code, is responsible for the release."""
         if Sharing.MAY_RELEASE in self._sharing.values():
             return False
-        shared_at = [use.lineno for use, how in self._sharing.items() if how is not Sharing.NONE]
-        if not shared_at:
+        if not self._shared_at:
             return True
+        first_shared_at = min(self._shared_at)
         # A leader starts a heartbeat and returns, to keep the lock for the life of the process. It
         # releases the lock only if its startup fails, and a `finally` would end its leadership.
-        in_handlers = {
+        on_failure = {
             call
             for node, calls in self._calls_in.items()
-            if isinstance(node, ast.ExceptHandler)
+            if _is_failure_path(node, after_line=first_shared_at)
             for _, call in calls
         }
         return any(
-            method == "release" and call.lineno >= min(shared_at) and call not in in_handlers
+            method == "release" and call.lineno >= first_shared_at and call not in on_failure
             for method, call in self.uses.method_calls[self.name]
         )
 

@@ -120,6 +120,7 @@ def test_lock_that_other_code_may_release_is_not_followed(use):
     [
         [THREAD, "serve()"],
         ["if unfit: lock.release(); return", THREAD],
+        [THREAD, "if unfit: done.set(); lock.release(); return False", "return True"],
         [THREAD, "try: prepare()\n  except Exception: lock.release(); raise"],
     ],
 )
@@ -127,3 +128,25 @@ def test_leader_that_keeps_its_lock_is_not_told_to_release_it(statements):
     report = lint(*statements)
 
     assert (report.findings, report.checked_calls) == ((), 0)
+
+
+def test_release_on_one_early_exit_does_not_hide_another():
+    assert lint(THREAD, "if unfit: lock.release(); return", EARLY_RETURN).findings
+
+
+@pytest.mark.parametrize(
+    ("statement", "is_leak"),
+    [("log.info('got {}'.format(name))", False), ("HELD.inc()", False), ("if off: raise E", True)],
+)
+def test_context_manager_with_a_finally_is_reported_only_for_an_exit(statement, is_leak):
+    code = f"""import etcd3
+@contextmanager
+def held(client, name):
+  lock = client.lock(name)
+  if not lock.acquire(): raise Busy
+  {statement}
+  try: yield lock
+  finally: lock.release()
+"""
+
+    assert bool(lint_sources([Source("a.py", code.encode())]).findings) is is_leak
