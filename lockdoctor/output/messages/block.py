@@ -15,8 +15,8 @@ from itertools import islice
 from msgspec import Struct
 
 from lockdoctor.core.evidence.code import StillRunning
-from lockdoctor.core.formatting import count
-from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more
+from lockdoctor.core.model.verdict import LOCK_LEAKS, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import select_traced_keys
@@ -43,15 +43,20 @@ from lockdoctor.output.messages.holder import (
     is_holder_known,
     keepalive_process_lines,
 )
-from lockdoctor.output.messages.steps import Step, finding_steps
+from lockdoctor.output.messages.steps import (
+    RELEASABLE,
+    LeakSign,
+    Situation,
+    Step,
+    classify_finding,
+    find_leak_sign,
+    finding_steps,
+)
 from lockdoctor.output.rows import MAX_ROWS
 from lockdoctor.output.status import main_verdict
 
 MAX_UNFOLDED = 3
 """How many locks without a finding get their Holder and Code lines."""
-
-MAX_LISTED_NAMES = 5
-"""How many locks a list names. A longer list names two, and counts the rest."""
 
 ALSO = "Also"
 
@@ -83,6 +88,31 @@ class Block(Struct, frozen=True, dict=True):
     def steps(self) -> list[Step]:
         """Up to three next steps."""
         return finding_steps(self.finding, self.report)
+
+    @cached_property
+    def situation(self) -> Situation:
+        return classify_finding(self.finding)
+
+    @property
+    def is_finishing(self) -> bool:
+        """Whether the hold looks leaked, but was stuck behind another lock until recently."""
+        lock = self.finding.lock
+        return lock is not None and lock.is_in_grace_period and self.situation in RELEASABLE
+
+    @cached_property
+    def leak_sign(self) -> LeakSign | None:
+        """The evidence that justifies freeing the lock; None if it has none, or has an excuse."""
+        if self.situation not in RELEASABLE or self.is_finishing:
+            return None
+        return find_leak_sign(self.finding)
+
+    @cached_property
+    def is_long_hold(self) -> bool:
+        """Whether the finding is a possible leak whose lease will not expire soon."""
+        verdict, lock = underlying_leak(self.finding)
+        if lock is None or verdict.kind not in LOCK_LEAKS or lock.has_holder_exited:
+            return False
+        return not lock.is_not_kept_alive or lock.slow_expiry is not None
 
     @property
     def needs_hedge(self) -> bool:
@@ -131,13 +161,16 @@ def list_blocks(report: Report) -> list[Block]:
 
 def name_locks(blocks: Sequence[Block]) -> str:
     """List the locks of some blocks: "/a, /b, /c", or "/a, /b and 40 more"."""
-    locks = (block.finding.lock for block in blocks[:MAX_LISTED_NAMES])
+    locks = (block.finding.lock for block in blocks[:MAX_ROWS])
     names = [brief_title(lock) for lock in locks if lock]
-    return join_names(names, len(blocks)) if blocks[MAX_LISTED_NAMES:] else ", ".join(names)
+    return join_names(names, len(blocks)) if blocks[MAX_ROWS:] else ", ".join(names)
 
 
 def merge_lines(
-    details: Iterable[tuple[Block, Sequence[HolderLine]]], lock_count: int
+    details: Iterable[tuple[Block, Sequence[HolderLine]]],
+    lock_count: int,
+    *,
+    shows_all: bool = False,
 ) -> list[HolderLine]:
     """Return each line of several blocks once. It names its locks, unless it applies to all."""
     by_line: dict[HolderLine, list[Block]] = defaultdict(list)
@@ -145,14 +178,14 @@ def merge_lines(
         for line in lines:
             by_line[line].append(block)
     merged = []
-    for line, blocks in islice(by_line.items(), MAX_ROWS):
+    for line, blocks in islice(by_line.items(), None if shows_all else MAX_ROWS):
         # An "Also" line is a headline, which begins with its lock's name.
         if len(blocks) == lock_count or line.is_command or line.label == ALSO:
             merged.append(line)
         else:
             merged.append(line._replace(text=f"{name_locks(blocks)}: {line.text}"))
     if more := len(by_line) - len(merged):
-        merged.append(HolderLine(ALSO, f"{count(more, 'more line')}; `show` prints a lock's own."))
+        merged.append(HolderLine(ALSO, and_more(more, "more line", ALL_FLAG_HINT)))
     return merged
 
 

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 
@@ -18,7 +17,7 @@ from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
-from lockdoctor.output.messages.block import list_blocks, unflagged_lines
+from lockdoctor.output.messages.block import Block, list_blocks, unflagged_lines
 from lockdoctor.output.messages.findings import (
     brief_title,
     finding_status,
@@ -33,15 +32,11 @@ from lockdoctor.output.messages.steps import (
     LeakSign,
     Situation,
     Step,
-    classify_finding,
     find_holder,
-    find_leak_sign,
     find_limit_time,
     find_process,
-    finding_steps,
     inspect_step,
     is_only_suspect,
-    is_releasable,
     is_short,
     line_steps,
     release_by_sign,
@@ -68,18 +63,17 @@ _COVERED_BY_RELEASES = frozenset({Situation.BEFORE_LIMIT, Situation.HOLDER_EXITE
 """The situations that need no steps of their own if there is evidence to free a lock."""
 
 
-def next_steps(report: Report) -> list[Step]:
-    """Return the steps for the worst findings, or else a step that could lead to a verdict."""
-    blocks = list_blocks(report)
+def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[Step]:
+    """
+    Return the steps for the worst findings, or else a step that could lead to a verdict.
+
+    Args:
+        blocks: The result of `list_blocks`, if the caller has it.
+    """
+    blocks = list_blocks(report) if blocks is None else blocks
     has_several = len(report.flagged_locks) > 1
-    if on_keys := [
-        block.finding for block in blocks if block.finding.lock or block.finding.verdict.key
-    ]:
-        steps = (
-            _steps_for_several(on_keys, report)
-            if has_several
-            else finding_steps(on_keys[0], report)
-        )
+    if on_keys := [block for block in blocks if block.finding.lock or block.finding.verdict.key]:
+        steps = _steps_for_several(on_keys, report) if has_several else on_keys[0].steps
         if list_unused_locks(report) and all(map(_is_guess, on_keys)):
             # The user has just freed a lock and is checking the result. The remaining suspects
             # block no waiters and are probably jobs, so do not suggest freeing them.
@@ -109,42 +103,39 @@ def _wait_for_next_use(report: Report) -> Step:
     return Step(label, rescan_command(report, {"--window": duration(NEXT_USE_WINDOW_S)}))
 
 
-def _is_guess(finding: Finding) -> bool:
+def _is_guess(block: Block) -> bool:
     """Return whether a hold blocks no waiters, and nothing shows that it has leaked."""
-    return is_only_suspect(finding) and find_leak_sign(finding) is None
+    return is_only_suspect(block.finding) and block.leak_sign is None
 
 
-def _steps_for_several(findings: Sequence[Finding], report: Report) -> list[Step]:
+def _select(blocks: Sequence[Block], situation: Situation) -> list[Block]:
+    return [block for block in blocks if block.situation is situation]
+
+
+def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps for several findings. The last ones are the least important."""
-    by_situation: dict[Situation, list[Finding]] = defaultdict(list)
-    for finding in findings:
-        by_situation[classify_finding(finding)].append(finding)
-    causes = _drop_bystanders(findings, report) or findings
+    causes = _drop_bystanders(blocks, report) or blocks
     releases = list(_release_by_evidence(causes, report))
-    situation = classify_finding(causes[0])
+    worst = causes[0]
     steps: list[Step | None]
-    if situation in RELEASABLE or (releases and situation in _COVERED_BY_RELEASES):
+    if worst.situation in RELEASABLE or (releases and worst.situation in _COVERED_BY_RELEASES):
         steps = list(_steps_for_holds(causes, releases, report))
     else:  # such as a deadlock, which has steps of its own
-        steps = [*finding_steps(causes[0], report), *releases]
-    for deadlock in by_situation[Situation.DEADLOCK][:1]:
-        steps.append(release_step(deadlock, report))
+        steps = [*worst.steps, *releases]
+    for deadlock in _select(blocks, Situation.DEADLOCK)[:1]:
+        steps.append(release_step(deadlock.finding, report))
     for key in report.unknown_rows[:1]:
         steps.append(unknown_key_step(key.lock, report, brief_title(key)))
-    for leader in by_situation[Situation.PRESUMED_LEADER][:MAX_STEPS]:
-        steps += finding_steps(leader, report)[:1]
-    doubtful = [
-        finding
-        for finding in by_situation[Situation.POSSIBLE_LEAK]
-        if find_leak_sign(finding) is not LeakSign.FAR_LONGER
-    ]
-    if doubtful:
+    for leader in _select(blocks, Situation.PRESUMED_LEADER)[:MAX_STEPS]:
+        steps += leader.steps[:1]
+    doubtful = _select(blocks, Situation.POSSIBLE_LEAK)
+    if any(block.leak_sign is not LeakSign.FAR_LONGER for block in doubtful):
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")
         steps.append(Step("If one is healthy", command, "asks about each"))
     return [step for step in dict.fromkeys(steps) if step and is_short(step)]
 
 
-def _drop_bystanders(findings: Sequence[Finding], report: Report) -> list[Finding]:
+def _drop_bystanders(blocks: Sequence[Block], report: Report) -> list[Block]:
     """
     Drop the holds that must not hide the steps for a real leak, although they can rank above it.
 
@@ -153,54 +144,50 @@ def _drop_bystanders(findings: Sequence[Finding], report: Report) -> list[Findin
     """
     reported = {lock.lock.name for lock in report.flagged_locks}
     kept = []
-    for finding in findings:
-        lock, situation = finding.lock, classify_finding(finding)
+    for block in blocks:
+        lock = block.finding.lock
         blocker = lock.waits_for.lock if lock and lock.waits_for else None
-        is_stuck = situation is Situation.HOLDER_WAITS and blocker in reported
-        is_finishing = situation in RELEASABLE and not is_releasable(finding)
-        if not (is_stuck or is_finishing or situation is Situation.PRESUMED_LEADER):
-            kept.append(finding)
+        is_stuck = block.situation is Situation.HOLDER_WAITS and blocker in reported
+        if not (is_stuck or block.is_finishing or block.situation is Situation.PRESUMED_LEADER):
+            kept.append(block)
     return kept
 
 
-def _release_by_evidence(findings: Sequence[Finding], report: Report) -> Iterator[Step]:
+def _release_by_evidence(blocks: Sequence[Block], report: Report) -> Iterator[Step]:
     """Yield a `revoke` for each kind of evidence, strongest first."""
-    exited = (found for found in findings if found.lock and found.lock.has_holder_exited)
-    for finding in islice(exited, 1):
-        for step in finding_steps(finding, report):
+    for exited in _select(blocks, Situation.HOLDER_EXITED)[:1]:
+        for step in exited.steps:
             yield step._replace(label="Free what an exited process held")
-    by_sign: dict[LeakSign | None, list[Finding]] = defaultdict(list)
-    for finding in findings:
-        by_sign[find_leak_sign(finding)].append(finding)
     for sign in LeakSign:
-        if release := release_by_sign(sign, by_sign[sign], report):
+        findings = [block.finding for block in blocks if block.leak_sign is sign]
+        if release := release_by_sign(sign, findings, report):
             yield release
 
 
 def _steps_for_holds(
-    findings: Sequence[Finding], releases: Sequence[Step], report: Report
+    blocks: Sequence[Block], releases: Sequence[Step], report: Report
 ) -> Iterator[Step | None]:
     """Yield how to find the holders, inspect the worst doubtful hold, and free the leaks."""
-    holds = [underlying_leak(found) for found in findings if classify_finding(found) in RELEASABLE]
+    holds = [block for block in blocks if block.situation in RELEASABLE]
     # If an earlier run identified one holder, still suggest how to find the others.
-    unknown = (hold for hold in holds if not is_holder_known(hold, report))
+    unknown = (hold for hold in holds if not is_holder_known(hold.finding, report))
     for hold in islice(chain(unknown, holds), 1):
-        yield find_holder(hold, report, for_all=True)
-    doubtful = [hold for hold in holds if find_leak_sign(hold) is None]
-    for worst in doubtful[:1]:
-        word = finding_status(worst)
+        yield find_holder(underlying_leak(hold.finding), report, for_all=True)
+    if doubtful := next((hold.finding for hold in holds if hold.leak_sign is None), None):
+        word = finding_status(doubtful)
         is_only = sum(lock_status(lock) == word for lock in report.flagged_locks) == 1
         label = f"Inspect {'the' if is_only else 'a'} {word} lock"
-        yield inspect_step(worst, report)._replace(label=label)
+        yield inspect_step(doubtful, report)._replace(label=label)
     yield from releases
     # Most of several mere suspects are jobs, so it is left to `show` to print a `revoke`.
     if releases or (holds[1:] and _is_guess(holds[0])):
         return
-    if step := release_step(holds[0], report):
-        leader = " or a leader" if holds[0].lock and holds[0].lock.may_be_leader else ""
+    worst = underlying_leak(holds[0].finding)
+    if step := release_step(worst, report):
+        leader = " or a leader" if worst.lock and worst.lock.may_be_leader else ""
         yield step._replace(label=f"If it is not a long job{leader}, free it")
     else:
-        yield stop_rewriter(holds[0], report)
+        yield stop_rewriter(worst, report)
 
 
 def _steps_without_findings(report: Report) -> Iterator[Step]:

@@ -15,19 +15,19 @@ from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more, at_most, brief_name, count
 from lockdoctor.core.model.hold_lengths import family_pattern
-from lockdoctor.core.model.verdict import LOCK_LEAKS, VerdictKind, first_evidence
+from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages import findings as wording
-from lockdoctor.output.messages.block import ALSO, Block, list_blocks, merge_lines, name_locks
+from lockdoctor.output.messages.block import ALSO, Block, merge_lines, name_locks
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import locate_leak, names_leaking_line, names_line
 from lockdoctor.output.messages.findings import find_leaking_lease, underlying_leak
 from lockdoctor.output.messages.holder import is_holder_found
 from lockdoctor.output.messages.reasons import describe_limit
 from lockdoctor.output.messages.run_notes import is_keepalive_remembered
-from lockdoctor.output.messages.steps import LeakSign, Situation, classify_finding, find_leak_sign
+from lockdoctor.output.messages.steps import LeakSign, Situation
 from lockdoctor.output.messages.summary import Message, block_messages, list_code_once
 from lockdoctor.output.rows import MAX_ROWS, format_usual_length, lock_row
 
@@ -55,70 +55,71 @@ def _list_lock_blocks(report: Report) -> list[Block]:
     ]
 
 
-def explain_findings(report: Report, *, is_traced: bool, shows_all: bool) -> Iterator[Message]:
+def explain_findings(
+    blocks: Sequence[Block], *, is_traced: bool, shows_all: bool
+) -> Iterator[Message]:
     """
     Yield what is wrong with the locks, worst first, and then the findings that have no lock.
 
     Args:
         is_traced: Whether `traced_messages` already gives the details of each lock.
     """
-    blocks = list_blocks(report)
-    groups: dict[object, list[Block]] = defaultdict(list)
-    for block in blocks:
-        verdict, lock = underlying_leak(block.finding)
-        if lock and _is_long_hold(block.finding):
-            groups[verdict.kind, "unrenewed" if lock.slow_expiry else "kept alive"].append(block)
-        elif lock:
-            groups[verdict.kind, block.finding.verdict.severity].append(block)
-    for group in groups.values():
-        if _is_long_hold(group[0].finding):
-            yield _explain_long_holds(group, is_traced=is_traced)
+    groups = _group_by_verdict(blocks)
+
+    def list_details(group: Sequence[Block]) -> list[HolderLine]:
+        details = ((block, [*block.holder, *block.code, *_list_remarks(block)]) for block in group)
+        return [] if is_traced else merge_lines(details, len(group), shows_all=shows_all)
+
+    for group in groups:
+        first = group[0]
+        if first.is_long_hold:
+            message = _build_message(first, _summarize_long_holds(group), list_details(group))
+            if not is_traced:
+                message = message._replace(groups=_list_by_explanation(group, shows_all=shows_all))
+            elif len(groups) > 1:
+                message = message._replace(groups=[HolderLine("Locks", name_locks(group))])
+            yield message
         elif shows_all or len(group) <= MAX_PARAGRAPHS:
             for block in group:
-                yield _describe_first([block], is_traced=is_traced, with_hedge=block is group[0])
+                text = block.describe(with_hedge=block is first)
+                yield _build_message(block, text, list_details([block]))
         else:
-            yield _describe_first(group, is_traced=is_traced, with_hedge=True)
+            others = HolderLine(ALSO, f"{name_locks(group[1:])}.")
+            yield _build_message(first, first.describe(), [*list_details(group), others])
     without_lock = [block for block in blocks if block.finding.lock is None]
     yield from block_messages(without_lock, shows_all=shows_all)
 
 
-def _is_long_hold(finding: Finding) -> bool:
-    """Return whether a finding is a possible leak whose lease will not expire soon."""
-    verdict, lock = underlying_leak(finding)
-    if lock is None or verdict.kind not in LOCK_LEAKS or lock.has_holder_exited:
-        return False
-    return lock.slow_expiry is not None or not lock.is_not_kept_alive
+def _group_by_verdict(blocks: Sequence[Block]) -> list[list[Block]]:
+    """Group the locks that one message can describe."""
+    groups: dict[object, list[Block]] = defaultdict(list)
+    for block in blocks:
+        verdict, lock = underlying_leak(block.finding)
+        if lock and block.is_long_hold:
+            groups[verdict.kind, "unrenewed" if lock.slow_expiry else "kept alive"].append(block)
+        elif lock:
+            groups[verdict.kind, block.finding.verdict.severity].append(block)
+    return list(groups.values())
 
 
-def _describe_first(blocks: Sequence[Block], *, is_traced: bool, with_hedge: bool) -> Message:
-    """Describe the first of some locks with the same verdict, and name the others."""
-    first, *others = blocks
-    lines = [] if is_traced else _merge_details(blocks)
-    if others:
-        lines.append(HolderLine(ALSO, f"{name_locks(others)}."))
-    verdict = first.finding.verdict
-    text = first.describe(with_hedge=with_hedge)
+def _build_message(worst: Block, text: str, lines: Sequence[HolderLine]) -> Message:
+    verdict = worst.finding.verdict
     return Message(verdict.severity.name, status.verdict_tone(verdict), text, lines)
 
 
-def _explain_long_holds(blocks: Sequence[Block], *, is_traced: bool) -> Message:
-    """Say what long holds have in common, and list them by explanation."""
-    verdict = blocks[0].finding.verdict
-    text = _summarize_long_holds(blocks)
-    message = Message(verdict.severity.name, status.verdict_tone(verdict), text)
-    if is_traced:
-        return message
+def _list_by_explanation(blocks: Sequence[Block], *, shows_all: bool) -> list[HolderLine]:
+    """List long holds by explanation, those with evidence first, and then by shared session."""
     by_explanation: dict[str, list[Block]] = defaultdict(list)
     by_lease: dict[object, list[Block]] = defaultdict(list)
-    for block in sorted(blocks, key=lambda block: find_leak_sign(block.finding) is None):
-        by_explanation[_explain_hold(block.finding)].append(block)
+    for block in sorted(blocks, key=lambda block: block.leak_sign is None):
+        by_explanation[_explain_hold(block)].append(block)
         by_lease[find_leaking_lease(block.finding)].append(block)
     lists = list(by_explanation.items())
     lists += [
         ("Held by one session", held) for lease, held in by_lease.items() if lease and held[1:]
     ]
-    groups = [HolderLine(label, name_locks(members)) for label, members in lists[:MAX_ROWS]]
-    return message._replace(groups=groups, lines=_merge_details(blocks))
+    shown = lists if shows_all else lists[:MAX_ROWS]
+    return [HolderLine(label, name_locks(members)) for label, members in shown]
 
 
 def _summarize_long_holds(blocks: Sequence[Block]) -> str:
@@ -143,15 +144,15 @@ def _summarize_long_holds(blocks: Sequence[Block]) -> str:
     return f"{subject}: {their} TTL keeps resetting, so {they} will not expire."
 
 
-def _explain_hold(finding: Finding) -> str:
+def _explain_hold(block: Block) -> str:
     """Return the evidence that a long hold has leaked, or else what it may be."""
-    verdict, lock = underlying_leak(finding)
-    if lock is None or not _is_long_hold(finding):
+    verdict, lock = underlying_leak(block.finding)
+    if lock is None or not block.is_long_hold:
         return ""
     if lock.is_in_grace_period:
         return "Just unblocked, and may be finishing"
     wait = first_evidence([verdict], HolderWaits)
-    match classify_finding(finding):
+    match block.situation:
         case Situation.PRESUMED_LEADER:
             return "Named like a leader"
         case Situation.HOLDER_WAITS if wait:
@@ -164,7 +165,7 @@ def _explain_hold(finding: Finding) -> str:
             may_lead = situation is Situation.POSSIBLE_LEAK and lock.may_be_leader
             doubt = ", or a leader" if may_lead else ""
             return f"Over the limit{describe_limit(verdict, lock)}{doubt}"
-    if sign := find_leak_sign(finding):
+    if sign := block.leak_sign:
         return _SIGN_TEXTS[sign]
     return "A leak, a long job or a leader" if lock.may_be_leader else "A leak or a long job"
 
@@ -172,22 +173,17 @@ def _explain_hold(finding: Finding) -> str:
 def _list_remarks(block: Block) -> list[HolderLine]:
     """Return a lock's lesser findings, and the caveats that its row and explanation leave out."""
     verdict, lock = underlying_leak(block.finding)
-    if lock is None or not _is_long_hold(block.finding):
+    if lock is None or not block.is_long_hold:
         return block.also  # its own paragraph has the caveats
     # Why a key counts as a lock matters only before a write, and `show` and `revoke` print it.
     omitted = {wording.NAME_ONLY, wording.SHORT_HOLDS_ONLY}
     omitted |= {wording.LEADER_NAME, wording.MAY_BE_WAITING, wording.JUST_UNBLOCKED}
     explained: tuple[type, ...] = (ShortHolds, UsualLength, SlowExpiry)
-    if classify_finding(block.finding) is Situation.HOLDER_WAITS:
+    if block.situation is Situation.HOLDER_WAITS:
         explained += (HolderWaits,)
     omitted |= {fact.sentence() for fact in verdict.evidence if isinstance(fact, explained)}
     caveats = (text for text in wording.list_caveats(verdict, lock) if text not in omitted)
     return [*(HolderLine("Note", text) for text in caveats), *block.also]
-
-
-def _merge_details(blocks: Sequence[Block]) -> list[HolderLine]:
-    details = [(block, [*block.holder, *block.code, *_list_remarks(block)]) for block in blocks]
-    return merge_lines(details, len(blocks))
 
 
 def traced_messages(report: Report, *, shows_all: bool) -> Iterator[Message]:
@@ -203,7 +199,7 @@ def traced_messages(report: Report, *, shows_all: bool) -> Iterator[Message]:
         if others:
             lines.append(HolderLine(ALSO, f"{name_locks(others)}."))
         if lock := block.finding.lock:
-            text = _describe_row(block.finding, lock)
+            text = _describe_row(block, lock)
             yield Message(status.lock_status(lock), status.lock_tone(lock), text, lines)
     if more := len(blocks) - sum(map(len, groups)):
         yield Message("", status.Tone.NEUTRAL, and_more(more, "more lock", ALL_FLAG_HINT))
@@ -215,7 +211,7 @@ def _select_groups(blocks: Sequence[Block]) -> list[list[Block]]:
     for block in blocks:
         finding = block.finding
         family = family_pattern(finding.lock.lock.name) if finding.lock else b""
-        state = wording.finding_status(finding), _explain_hold(finding)
+        state = wording.finding_status(finding), _explain_hold(block)
         by_cause[family, state, tuple(block.holder + block.code)].append(block)
     groups = list(by_cause.values())
     findings = [group[0].finding for group in groups]
@@ -237,7 +233,7 @@ def _select_groups(blocks: Sequence[Block]) -> list[list[Block]]:
     return [groups[index] for index in sorted(chosen)]
 
 
-def _describe_row(finding: Finding, lock: LockReport) -> str:
+def _describe_row(block: Block, lock: LockReport) -> str:
     """Return the first line of a block: "/a: held 40s+, usually 1s, 2 waiters"."""
     row, facts = lock_row(lock), []
     if row.is_held_bound or row.is_held_exact:
@@ -248,10 +244,10 @@ def _describe_row(finding: Finding, lock: LockReport) -> str:
         facts.append(count(len(lock.lock.waiters), "waiter"))
     if lock.gave_up_count:
         facts.append(f"{lock.gave_up_count:,}+ gave up")
-    explanation = _explain_hold(finding)
+    explanation = _explain_hold(block)
     if not lock.has_finding:
         explanation = "it may be a lock or a registration"
-    elif find_leak_sign(finding) in {LeakSign.CODE, LeakSign.FAR_LONGER}:
+    elif block.leak_sign in {LeakSign.CODE, LeakSign.FAR_LONGER}:
         explanation = ""  # the Code line or the usual length says so
     text = "; ".join(filter(None, [", ".join(facts), explanation[:1].lower() + explanation[1:]]))
     return f"{row.name}: {text}" if text else row.name

@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 import math
 import re
-from collections.abc import Callable, Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from itertools import dropwhile
 from typing import NamedTuple
 
@@ -140,12 +140,6 @@ def classify_finding(finding: Finding) -> Situation:
     return next((name for name, applies in situations.items() if applies), Situation.OTHER)
 
 
-def is_releasable(finding: Finding) -> bool:
-    """Return whether a hold may be leaked, and has no excuse such as waiting for another lock."""
-    is_finishing = finding.lock is not None and finding.lock.is_in_grace_period
-    return classify_finding(finding) in RELEASABLE and not is_finishing
-
-
 class LeakSign(enum.Enum):
     """
     The evidence that justifies freeing a lock, strongest first. A value completes "Free those".
@@ -160,9 +154,9 @@ class LeakSign(enum.Enum):
 
 
 def find_leak_sign(finding: Finding) -> LeakSign | None:
-    """Return the best evidence that a hold has leaked; None if it has none, or has an excuse."""
+    """Return the best evidence that a hold has leaked, ignoring any excuse that it has."""
     verdict, lock = underlying_leak(finding)
-    if lock is None or not is_releasable(finding):
+    if lock is None:
         return None
     if verdict.kind is VerdictKind.LEAKED_LOCK:
         return LeakSign.OVER_LIMIT
@@ -296,7 +290,8 @@ def is_only_suspect(finding: Finding) -> bool:
 def _release_session(findings: Sequence[Finding], report: Report) -> Step | None:
     """Return the step that frees the first finding's lock, and its session's other leaks."""
     first, *others = findings
-    releasable = [first, *filter(is_releasable, others)]
+    unexcused = (other for other in others if other.lock and not other.lock.is_in_grace_period)
+    releasable = [first, *(other for other in unexcused if classify_finding(other) in RELEASABLE)]
     # If several locks are only suspects, most may be jobs that just began, so leave those out.
     if sum(map(is_only_suspect, releasable)) > 1:
         releasable[1:] = [other for other in releasable[1:] if not is_only_suspect(other)]
@@ -314,7 +309,8 @@ def _release_session(findings: Sequence[Finding], report: Report) -> Step | None
 
 def release_by_sign(sign: LeakSign, findings: Sequence[Finding], report: Report) -> Step | None:
     """Return the step that frees the locks with one sign of a leak, starting with the worst."""
-    releasable = list(dropwhile(lambda found: not release_group([found], report), findings))
+    offered = _drop_possible_jobs(findings) if sign is LeakSign.CODE else findings
+    releasable = list(dropwhile(lambda found: not release_group([found], report), offered))
     release = release_group(releasable, report) if releasable else None
     while release and len(release.command) > MAX_STEP_CHARS and releasable[1:]:
         releasable = releasable[: max(1, release.lock_count // 2)]
@@ -325,6 +321,21 @@ def release_by_sign(sign: LeakSign, findings: Sequence[Finding], report: Report)
     if release.lock_count < len(findings):
         which = f"{release.lock_count:,} of those"
     return _build_release_step(f"Free {which} {sign.value}", release, releasable)
+
+
+def _drop_possible_jobs(findings: Sequence[Finding]) -> Iterator[Finding]:
+    """
+    Drop the mere suspects whose only evidence is a line that a worse lock already points to.
+
+    A function that leaks on one path also acquires the locks of all its healthy jobs.
+    """
+    seen = set()
+    for finding in findings:
+        answer = find_code_answer(finding)
+        is_much_longer = finding.lock is not None and finding.lock.is_much_longer
+        if answer not in seen or is_much_longer or not is_only_suspect(finding):
+            yield finding
+        seen.add(answer)
 
 
 def _build_release_step(label: str, release: GroupRelease, findings: Sequence[Finding]) -> Step:

@@ -22,7 +22,7 @@ def report_messages(report):
         is_traced = has_traced_locks(report)
         if is_traced:
             yield from traced_messages(report, shows_all=False)
-        yield from explain_findings(report, is_traced=is_traced, shows_all=False)
+        yield from explain_findings(list_blocks(report), is_traced=is_traced, shows_all=False)
     else:
         yield from block_messages(list_blocks(report))
     yield from remark_messages(report)

@@ -35,6 +35,7 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.report.report import ClusterInfo, Report
 from lockdoctor.core.rules.deadlock_rules import analyze_waits, compute_min_wait_age_s
+from lockdoctor.output.messages.block import list_blocks
 from lockdoctor.output.messages.findings import MAY_BE_NO_DEADLOCK
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.messages.several_findings import explain_findings
@@ -369,7 +370,7 @@ def test_doubt_about_deadlocks_is_stated_once() -> None:
     pairs = ((1, 2), (2, 1), (3, 4), (4, 3))
     report = a_run(*(a_queue(b"/l/%d" % pair[0], *pair) for pair in pairs))
 
-    messages = explain_findings(report, is_traced=False, shows_all=False)
+    messages = explain_findings(list_blocks(report), is_traced=False, shows_all=False)
 
     assert [MAY_BE_NO_DEADLOCK in message.text for message in messages] == [True, False]
 

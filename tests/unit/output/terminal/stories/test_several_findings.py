@@ -156,12 +156,23 @@ def three_holds(cluster):
     [
         (far_longer, "/l/b /l/c"),
         (lambda lock: with_verdict(lock, reason=FarBeyondPast(9, 2.0)), "/l/b /l/c"),
-        (lambda lock: with_verdict(lock, code_lead()), "/l/b /l/c"),
+        (lambda lock: with_verdict(lock, code_lead(file=lock.lock.name.decode())), "/l/b /l/c"),
+        (lambda lock: with_verdict(lock, code_lead()), "/l/b"),
+        (lambda lock: with_verdict(far_longer(lock), code_lead()), "/l/b /l/c"),
         (lambda lock: with_verdict(lock, kind=VerdictKind.LEAKED_LOCK), "/l/b /l/c"),
         (lambda lock: with_verdict(far_longer(lock), StillRunning("a.go", 9, "run")), "/l/a"),
         (lambda lock: lock, "/l/a"),
     ],
-    ids=["short holds", "history", "code", "limit", "still running", "no evidence"],
+    ids=[
+        "short holds",
+        "history",
+        "a line each",
+        "one line",
+        "one line and short holds",
+        "limit",
+        "still running",
+        "no evidence",
+    ],
 )
 def test_revoke_goes_by_the_evidence_and_the_blocking_lock_is_inspected(change, freed):
     report = incidents.sampled(three_holds, b"/l/")
@@ -191,6 +202,14 @@ def test_stuck_hold_is_offered_neither_while_it_waits_nor_in_its_grace_period(in
     assert "May be stuck behind /v/stock: /v/1" in unwrapped(stuck)
     assert revoke_steps(resumed) == ["lockdoctor revoke /v/2 /v/3 /v/4 --max-hold 2m"]
     assert "may be finishing: /v/1" in unwrapped(resumed)
+
+
+def test_deadlock_keeps_its_step_beside_a_worse_leak():
+    report = incidents.sampled(incidents.mixed_locks, b"/mix/", runs=2)
+
+    revokes = [step.label for step in next_steps(report) if step.is_revoke]
+
+    assert revokes == ["Free the lock over the limit", "Break it"]
 
 
 def test_only_a_lease_that_is_kept_alive_is_said_not_to_expire():
@@ -329,13 +348,13 @@ def test_holder_of_an_unknown_key_stays_beside_lines_of_code(lock_count):
 
 
 def test_family_with_several_holders_is_not_attributed_to_the_first():
-    report = with_holders(crowded_report([(SUSPECT, 0, True)] * 15), lambda index: 1 + index % 2)
+    report = with_holders(crowded_report([(SUSPECT, 0, True)] * 29), lambda index: 1 + index % 2)
 
     blocks = re.findall(r"\(pid (\d).*\n(?:   .*\n)?  Also: +(.*)", screen_of(report))
 
     assert blocks == [
-        ("1", "/tenant/1002, /tenant/1004 and 5 more."),
-        ("2", "/tenant/1003, /tenant/1005 and 4 more."),
+        ("1", "/tenant/1002, /tenant/1004 and 12 more."),
+        ("2", "/tenant/1003, /tenant/1005 and 11 more."),
     ]
 
 
