@@ -88,7 +88,7 @@ class FindingResolver:
                 self._resolve(finding, finding.lock, finding.hold)
 
     def find_freed_holds(self) -> Iterator[PastHold]:
-        """Yield the holds freed since the previous run, if their locks have no finding now."""
+        """Yield the holds freed since the previous run, unless they may have leaked again."""
         prior_runs = self._data.prior_runs
         if not prior_runs.forced or prior_runs.compared_at is None:
             return
@@ -100,7 +100,8 @@ class FindingResolver:
                 if past.ending is Ending.FORCE_RELEASED and past.ended_at > prior_runs.compared_at
                 if past.hold.key.startswith(prefixes)
                 if self._remaining.has_ended(past.hold)  # a quarantined key may still be there
-                if past.lock not in self._locks_with_findings
+                # A key freed with --kind lock gets no finding here, even if it leaks again.
+                if past.lock.name not in self._unproven_names
             )
 
     def _resolve(self, finding: PriorFinding, lock: LockId, hold: Hold) -> None:

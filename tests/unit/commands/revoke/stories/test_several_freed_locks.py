@@ -87,3 +87,11 @@ def test_freed_locks_outside_the_prefix_are_not_listed():
     free(SETTLEMENT)
 
     assert [line.split()[0] for line in scan_for_resolved("/pay/")] == [SETTLEMENT]
+
+
+def test_freed_key_of_unknown_kind_that_is_held_again_is_not_resolved(etcd):
+    free(MANIFEST)
+    free(UNKNOWN_KEY, "--kind", "lock")
+    etcd.put(UNKNOWN_KEY.encode(), b"", etcd.session(15))
+
+    assert [line.split()[0] for line in scan_for_resolved()] == [MANIFEST]
