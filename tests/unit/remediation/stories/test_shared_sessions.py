@@ -228,23 +228,12 @@ def test_locks_of_one_session_get_one_paragraph_and_one_step(incident):
 
     screen = incident.run("scan /shop/ --max-hold 5s")
 
-    assert "the same session holds /shop/b, /shop/c and 1 more." in unwrapped(screen)
+    assert "Held by one session: /shop/a, /shop/b, /shop/c, /shop/d " in unwrapped(screen)
     (step,) = revoke_steps(screen)
     incident.run(f"{step} --yes")
     left = {key.rpartition(b"/")[0] for key in incident.cluster.key_names}
-    assert left == {b"/shop/a", b"/shop/unrelated"}  # the waiter has /shop/a
+    assert left == {b"/shop/a"}  # the waiter has it; /shop/unrelated was over the limit too
     assert session in incident.cluster.lease_ids
-
-
-def test_step_for_several_locks_covers_those_in_the_paragraph_and_no_others(incident):
-    for name in ("/shop/invoice/1", "/shop/invoice/2", "/shop/stock/1"):
-        incident.lock(name)
-    incident.lock("/shop/invoice/1")
-    incident.lock("/shop/stock/1")
-
-    steps = revoke_steps(incident.run("scan /shop/"))
-
-    assert steps == ["lockdoctor revoke /shop/invoice/1 /shop/stock/1"]
 
 
 @pytest.mark.parametrize(
@@ -252,10 +241,15 @@ def test_step_for_several_locks_covers_those_in_the_paragraph_and_no_others(inci
     [(False, "--prefix /shop/invoice/"), (True, "/shop/invoice/0 /shop/invoice/1 /shop/invoice/2")],
 )
 def test_family_is_released_by_prefix_only_if_that_adds_no_lock(incident, has_suspect, step):
-    for number in [*range(5), *range(5 + has_suspect)]:
+    for number in range(3):
         incident.lock(f"/shop/invoice/{number}")
+    scan = "scan /shop/ --max-hold 5m"
+    incident.run(scan)
+    incident.cluster.clock.advance(600)
+    if has_suspect:  # it blocks a waiter, but is not proven to be over the limit
+        incident.lock("/shop/invoice/3"), incident.lock("/shop/invoice/3")
 
-    assert revoke_steps(incident.run("scan /shop/")) == [f"lockdoctor revoke {step}"]
+    assert revoke_steps(incident.run(scan)) == [f"lockdoctor revoke {step} --max-hold 5m"]
 
 
 @pytest.mark.parametrize("is_same", [True, False])

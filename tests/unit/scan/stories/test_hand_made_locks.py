@@ -102,7 +102,7 @@ def test_only_the_oldest_key_of_a_possible_queue_is_offered(incident, flags):
     (step,) = revoke_steps(screen)
     prompt = incident.run(f"revoke --prefix /lock/ {flags}", "\n".join([*QUEUE, "3", ""]))
 
-    assert "3 locks" in screen
+    assert f"behind an older key: {', '.join(QUEUE[1:])}" in unwrapped(screen)
     assert (
         unwrapped(screen).count("include waiting")
         == unwrapped(prompt).count("include waiting")
