@@ -18,7 +18,9 @@ def find_neighbors(report: Report, tables: Sequence[ConfigTable]) -> dict[bytes,
     """
     named = [table for table in tables if table.scope is Scope.NAME]
     names = {table.prefix for table in named if not table.prefix.endswith(b"/")}
-    bare = (table for table in tables if not (table.limits or table.remediation))
+    # Settings at the top of the file are copied into every [[prefix]], and into one for b"".
+    top = next((table.limits for table in tables if not table.prefix), {}).items()
+    bare = (table for table in tables if table.limits.items() <= top and not table.remediation)
     lock_prefixes = sorted(names.intersection(list_configured_prefixes(bare)))
     if not lock_prefixes:
         return {}

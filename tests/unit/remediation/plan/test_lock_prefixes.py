@@ -13,6 +13,7 @@ LOCK = '[[lock]]\nname = "n/eu"\nkind = "lock"\n'
 NEIGHBOR = '[[lock]]\nname = "n/eu-west"\n'
 CASES = {
     "bare prefix": (PREFIX + LOCK, "", True),
+    "file-wide setting": ("pile_up = 50\n" + PREFIX + LOCK, "", True),
     "forced": (PREFIX + LOCK, "--force", True),
     "neighbor with only a kind": (PREFIX + LOCK + NEIGHBOR + 'kind = "lock"', "", True),
     "neighbor with its own limit": (PREFIX + LOCK + NEIGHBOR + 'max_hold = "3s"', "", False),
