@@ -28,7 +28,7 @@ def list_grant_steps(plan: Plan, access: Access, user_flags: UserFlags) -> Itera
         sentence = f"Cron will not check {_name(prefix)}: {safe(error)}{advice}"
         yield Instruction(sentence, grant.strip("`"))
     if plan.grants:
-        yield Instruction("Then run:", _build_init(plan.grants, plan, user_flags))
+        yield Instruction("Then run:", _build_init(plan.grants, plan.login, user_flags))
 
 
 def list_existing_line_steps(
@@ -40,7 +40,9 @@ def list_existing_line_steps(
         sentence = "Your checks must read this file. If their cron line lacks this flag, add it:"
         yield Instruction(sentence, f"--config {shlex.quote(str(file.absolute()))}")
     if plan.line is Line.EXISTING:
-        command = _build_init(plan.line_prefixes, plan, user_flags)
+        # A team's line may have its own user, for keys that the config's user may not read.
+        login = plan.login if setup.denied.isdisjoint(plan.line_prefixes) else Login.THIS_RUN
+        command = _build_init(plan.line_prefixes, login, user_flags)
         yield Instruction("If you have no cron line yet, this prints one:", command)
 
 
@@ -68,9 +70,9 @@ def _name(prefix: bytes) -> str:
     return brief_name(prefix) if prefix else "all keys"
 
 
-def _build_init(prefixes: Prefixes, plan: Plan, user_flags: UserFlags) -> str:
+def _build_init(prefixes: Prefixes, login: Login, user_flags: UserFlags) -> str:
     """Return an `init` command without this run's limits, or a login that cron must not get."""
-    if plan.login is Login.CONFIG:
+    if login is Login.CONFIG:
         for name in USER_SETTINGS:
             user_flags = user_flags.without(to_flag(name))
     user_flags = replace(user_flags, limits=(), program=name_program())

@@ -142,14 +142,17 @@ def _choose_initial_prefixes(setup: Setup) -> Prefixes:
     if setup.selection is Selection.NOTHING and not setup.is_terminal:
         return (b"/",)
     # As the file's only prefix, one lock would hide all others from a later bare `scan`.
-    if setup.wider or (setup.selection is Selection.FREED_LOCKS and setup.prompts):
+    # But a file without prefixes means all keys, which a restricted role may not read.
+    follows_revoke = setup.selection is Selection.FREED_LOCKS and setup.prompts
+    if setup.wider or (follows_revoke and EVERY_KEY not in setup.denied):
         return ()
     return tuple(prefix for prefix in setup.scanned if prefix != EVERY_KEY)
 
 
 def _choose_login(setup: Setup) -> Login:
     # Suggested commands repeat --user, so the login for a `revoke` reaches the steps after it.
-    may_follow_revoke = setup.names_locks or setup.has_freed_locks
+    # A script's `init /team/ --user team` is not such a step, whatever was freed last week.
+    may_follow_revoke = setup.names_locks or (setup.has_freed_locks and setup.prompts)
     if may_follow_revoke and setup.has_other_login:
         return Login.CONFIG
     if may_follow_revoke and setup.is_new_file and setup.checked and setup.prompts:

@@ -237,12 +237,21 @@ def _test_login(run: Run[InitFlags], setup: Setup) -> tuple[Setup, login.Access]
     prefixes = {*setup.scanned, *setup.lock_prefixes, *setup.wider, *setup.configured}
     if setup.had_all_keys and setup.selection is Selection.NOTHING:
         prefixes.add(EVERY_KEY)
+    if setup.is_new_file and setup.selection is Selection.FREED_LOCKS:  # it may get no prefix
+        prefixes.add(EVERY_KEY)
+    in_use = setup.configured or setup.checked
+    may_be_tls_only = is_other and login.identify(in_file).keys() == {"cert"}
+    if may_be_tls_only:
+        prefixes.update(in_use)
     untested = sorted(
         prefix for prefix in prefixes if is_other or not prefix.startswith(setup.scanned)
     )
     access = login.Access()
     if untested:
         access = login.probe_access(for_cron if is_other else run.settings, untested)
+    # If a certificate may read nothing that is monitored, cron must log in with a user of its own.
+    if may_be_tls_only and in_use and all(prefix in access.denied for prefix in in_use):
+        return setup, login.Access(failure="The config has a TLS certificate, but no etcd user")
     return replace(setup, has_other_login=is_other, denied=frozenset(access.denied)), access
 
 

@@ -93,3 +93,20 @@ def test_cron_keeps_its_login_and_mails_the_second_leak_once(etcdctl):
         mails = [mail for mail in (run_cron() for _ in range(3)) if mail]
 
     assert ["/my-lock/ is leaked" in mail for mail in mails] == [True]
+
+
+def test_step_for_a_team_keeps_its_user_if_the_configs_user_is_denied(etcdctl):
+    for command in (
+        f"user add team:{PASSWORD}",
+        "role add team",
+        "role grant-permission team read --prefix /my-",
+        "user grant-role team team",
+    ):
+        subprocess.run([*etcdctl, *command.split()], check=True)
+    login = ["--user", "team", "--password-file", "password"]
+    with leaked_lock(etcdctl):
+        run_in_process(["check", "/my-", *login])
+        done = run_in_process(["init", "/my-lock/", "--max-hold", "1h", "--write", *login])
+
+    step = re.findall(r"lockdoctor (init .*)", done["stdout"])[-1]
+    assert re.search(r"\*/5 .* --user team", run_in_process(shlex.split(step))["stderr"])

@@ -36,8 +36,12 @@ CASES = {
         Plan(line_prefixes=JOBS),
     ),
     "prefix with a freed lock, as root": (
-        BY_PREFIX | AS_ROOT | {"has_freed_locks": True},
+        BY_PREFIX | AS_ROOT | {"has_freed_locks": True, "is_terminal": True},
         Plan(login=Login.CONFIG, line_prefixes=JOBS),
+    ),
+    "team's script with its own user, after a revoke": (
+        BY_PREFIX | {"has_other_login": True, "has_freed_locks": True, "denied": frozenset(JOBS)},
+        Plan(line_prefixes=JOBS),
     ),
     "script's first lock": (SCRIPT | NO_FILE, Plan(initial=LOCK, line_prefixes=LOCK)),
     "script's first lock, again": (
@@ -49,6 +53,10 @@ CASES = {
         Plan(initial=LOCK, line_prefixes=LOCK),
     ),
     "freed, no file": (AFTER_REVOKE | NO_FILE, Plan(line_prefixes=LOCK)),
+    "freed, no file, restricted role": (
+        AFTER_REVOKE | NO_FILE | {"denied": frozenset(ALL)},
+        Plan(initial=LOCK, line_prefixes=LOCK),
+    ),
     "freed after a wider scan": (
         AFTER_REVOKE | NO_FILE | {"wider": JOBS},
         Plan(line_prefixes=JOBS),
