@@ -117,6 +117,7 @@ ASKS_ONLY: frozenset[Sentence] = frozenset(
         Advice.STOP_OLD_HOLDER,
         Advice.KEEP_WAITERS_ALIVE,
         Advice.FREE_OTHER_LOCK_FIRST,
+        Advice.LET_HOLDER_FINISH,
         Advice.SCAN_AGAIN,
         Advice.LET_RUN_END,
         Advice.SCAN_AGAIN_KEY_ENDS,

@@ -112,6 +112,7 @@ class Advice(enum.Enum):
     FREE_OTHER_LOCK_FIRST = (
         "First release the lock that this holder is waiting for. Then scan again."
     )
+    LET_HOLDER_FINISH = "Give the holder time to finish. Then scan again."
     SCAN_WHOLE_LOCK = "Scan the whole lock: use its name as the prefix."
     ALLOW_READING = "Allow this user to read the lease, then scan again."
     SCAN_AGAIN = "Scan again."

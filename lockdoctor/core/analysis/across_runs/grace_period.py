@@ -3,7 +3,7 @@ Give a worker that was stuck behind another lock time to finish.
 
 A worker holds /orders, and waits an hour for the leaked /stock. When /stock is freed, /orders is
 far over its limit, although the work has only just resumed. So the first run that sees the hold
-without its wait starts a grace period of one limit. Verdicts and ages ignore it.
+without its wait starts a grace period of one limit. Statuses and ages ignore it.
 """
 
 from __future__ import annotations
@@ -16,11 +16,13 @@ from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.prior_runs import BlockedHold
-from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
+from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Advice, Verdict
 from lockdoctor.core.report.findings import LockReport
 
 READERS_REVISION = 0
 """Stands for the readers that block a go-etcd-lock writer, which waits for them only once."""
+
+_ADVICE_TO_REVOKE = (Advice.FREE_AND_FIX, Advice.REVOKE_AND_FIX, Advice.WAIT_OR_REVOKE)
 
 
 def track_blocked_holds(
@@ -76,9 +78,16 @@ def mark_grace_periods(
         holder = report.lock.holder
         state = blocked.get(holder.hold) if blocked and holder else None
         if state and _is_in_grace_period(report, state, data):
-            yield replace(report, is_in_grace_period=True)
+            verdicts = tuple(map(_advise_waiting, report.verdicts))
+            yield replace(report, verdicts=verdicts, is_in_grace_period=True)
         else:
             yield report
+
+
+def _advise_waiting(verdict: Verdict) -> Verdict:
+    if verdict.remedy in _ADVICE_TO_REVOKE:
+        return replace(verdict, remedy=Advice.LET_HOLDER_FINISH)
+    return verdict
 
 
 def _is_in_grace_period(report: LockReport, state: BlockedHold, data: ScanData) -> bool:

@@ -146,6 +146,14 @@ def test_deadlock_during_the_period_is_still_broken(incident):
     assert CAUTION not in unwrapped(incident.run("revoke /v/orders --dry-run"))
 
 
+def test_remedy_in_json_is_not_to_revoke(incident):
+    unblock_worker(incident)
+
+    (finding,) = incident.json("scan")["findings"]
+
+    assert "revoke" not in finding["remedy"]
+
+
 def test_named_lock_gets_only_a_caution(incident):
     unblock_worker(incident)
 
