@@ -24,7 +24,7 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE, hex_id
 from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.model.verdict import VerdictKind
-from lockdoctor.core.write_policy.reasons import REVOKES_WHEN_FULL, NotFlagged
+from lockdoctor.core.write_policy.reasons import REVOKES_WHEN_FULL, InGracePeriod, NotFlagged
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.output.messages.run_notes import empty_prefix_text
@@ -168,7 +168,9 @@ def _render_alarms(plan: RevokePlan) -> Parts:
 
 def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
     """Return the message for a plan without targets, with the most specific reason available."""
-    if plan.refused or plan.too_young or (commands.flags.whole_prefix and plan.left_alone):
+    in_grace = any(isinstance(lock.reason, InGracePeriod) for lock in plan.left_alone)
+    is_protected = in_grace or (commands.flags.whole_prefix and plan.left_alone)
+    if plan.refused or plan.too_young or is_protected:
         return "Nothing to revoke."
     if commands.flags.from_plan is not None:
         return "Nothing to revoke: the plan is empty."

@@ -59,6 +59,7 @@ def test_second_script_leaves_the_worker_that_the_first_unblocked(incident):
     assert keys_of(incident) == {f"/v/orders/{worker:x}", f"/v/stock/{worker:x}"}
     assert (incident.status, revoke_steps(screen)) == (0, [])
     assert "grace period" in unwrapped(screen)
+    assert "Nothing to revoke." in screen  # the selection is not the reason
 
 
 def test_period_lasts_one_limit_from_the_first_run_without_the_wait(incident):
