@@ -134,6 +134,14 @@ def format_usual_length(lock: LockReport) -> str:
     return short_holds.text if short_holds else ""
 
 
+def describe_usual_length(lock: LockReport) -> str:
+    """Return "usually 0.4s", or "similar locks 0.4s" if other locks were timed; "" if unknown."""
+    text, holds = format_usual_length(lock), lock.short_holds
+    if holds and not holds.is_own and text == holds.text:
+        return f"similar locks {text}"
+    return f"usually {text}" if text else ""
+
+
 def list_usual_cells(rows: Sequence[LockRow]) -> list[str]:
     """Return the cells of the USUAL column; empty if no row has a usual length."""
     cells = [(format_usual_length(row.report) or "?") if row.report else EMPTY_CELL for row in rows]

@@ -184,7 +184,7 @@ def _build_heading(targets: Sequence[Target]) -> str:
     if target.held_at_least_s:
         facts.append(f"held {lower_bound(target.held_at_least_s)}")
     if target.usual_length:
-        facts.append(f"usually {target.usual_length}")
+        facts.append(target.usual_length)
     elif target.approved_holds:
         facts.append(lease_name(target.lease_id))
     return f"{verb} {format_target_name(target)} ({', '.join(facts)})?"

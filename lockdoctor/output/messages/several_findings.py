@@ -29,7 +29,7 @@ from lockdoctor.output.messages.reasons import describe_limit
 from lockdoctor.output.messages.run_notes import is_keepalive_remembered
 from lockdoctor.output.messages.steps import LeakSign, Situation
 from lockdoctor.output.messages.summary import Message, block_messages, list_code_once
-from lockdoctor.output.rows import MAX_ROWS, format_usual_length, lock_row
+from lockdoctor.output.rows import MAX_ROWS, describe_usual_length, lock_row
 
 MAX_PARAGRAPHS = 2
 """If more locks have the same verdict, such as a long TTL, only the first is described."""
@@ -38,6 +38,7 @@ _SIGN_TEXTS = {
     LeakSign.CODE: "A leak in the code",
     LeakSign.FAR_LONGER: "Held far longer than usual",
     LeakSign.OPEN_SESSIONS: "Its waiters leak sessions",
+    LeakSign.LONGER_THAN_SIMILAR: "Held far longer than similar locks",
 }
 
 
@@ -238,8 +239,8 @@ def _describe_row(block: Block, lock: LockReport) -> str:
     row, facts = lock_row(lock), []
     if row.is_held_bound or row.is_held_exact:
         facts.append(f"held {row.held_text}")
-    if usual := format_usual_length(lock):
-        facts.append(f"usually {usual}")
+    if usual := describe_usual_length(lock):
+        facts.append(usual)
     if lock.lock.waiters:
         facts.append(count(len(lock.lock.waiters), "waiter"))
     if lock.gave_up_count:
@@ -247,7 +248,7 @@ def _describe_row(block: Block, lock: LockReport) -> str:
     explanation = _explain_hold(block)
     if not lock.has_finding:
         explanation = "it may be a lock or a registration"
-    elif block.leak_sign in {LeakSign.CODE, LeakSign.FAR_LONGER}:
+    elif block.leak_sign in {LeakSign.CODE, LeakSign.FAR_LONGER, LeakSign.LONGER_THAN_SIMILAR}:
         explanation = ""  # the Code line or the usual length says so
     text = "; ".join(filter(None, [", ".join(facts), explanation[:1].lower() + explanation[1:]]))
     return f"{row.name}: {text}" if text else row.name

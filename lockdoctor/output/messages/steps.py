@@ -151,6 +151,8 @@ class LeakSign(enum.Enum):
     CODE = "with a leak in the code"
     FAR_LONGER = "held far longer than usual"
     OPEN_SESSIONS = "whose waiters leak sessions"
+    LONGER_THAN_SIMILAR = "held far longer than similar locks"
+    """Weak evidence: a healthy /jobs/backup is also held far longer than /jobs/poll."""
 
 
 def find_leak_sign(finding: Finding) -> LeakSign | None:
@@ -164,9 +166,12 @@ def find_leak_sign(finding: Finding) -> LeakSign | None:
         return LeakSign.CODE
     if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:
         return None  # its stack shows that it may just be slow
-    if lock.is_much_longer or isinstance(verdict.reason, FarBeyondPast):
+    has_own_holds = lock.short_holds is not None and lock.short_holds.is_own
+    if (lock.is_much_longer and has_own_holds) or isinstance(verdict.reason, FarBeyondPast):
         return LeakSign.FAR_LONGER
-    return LeakSign.OPEN_SESSIONS if lock.leaks_sessions else None
+    if lock.leaks_sessions:
+        return LeakSign.OPEN_SESSIONS
+    return LeakSign.LONGER_THAN_SIMILAR if lock.is_much_longer else None
 
 
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
@@ -320,7 +325,12 @@ def release_by_sign(sign: LeakSign, findings: Sequence[Finding], report: Report)
     which = "those" if findings[1:] else "the lock"
     if release.lock_count < len(findings):
         which = f"{release.lock_count:,} of those"
-    return _build_release_step(f"Free {which} {sign.value}", release, releasable)
+    label = f"Free {which} {sign.value}"
+    if sign is LeakSign.LONGER_THAN_SIMILAR:
+        label = "If it is not a long job, free it"
+        if release.lock_count > 1:
+            label = "If they are not long jobs, free them"
+    return _build_release_step(label, release, releasable)
 
 
 def _drop_possible_jobs(findings: Sequence[Finding]) -> Iterator[Finding]:

@@ -95,3 +95,16 @@ def test_freed_key_of_unknown_kind_that_is_held_again_is_not_resolved(etcd):
     etcd.put(UNKNOWN_KEY.encode(), b"", etcd.session(15))
 
     assert [line.split()[0] for line in scan_for_resolved()] == [MANIFEST]
+
+
+def test_job_beside_short_holds_is_not_said_to_be_usually_short(etcd):
+    job = "/ship/manifest/backup"
+    acquire(etcd, job)
+    run_command(["scan"])
+    asyncio.run(etcd.clock.sleep(20))
+
+    screen = " ".join(run_command(["scan"]).text.split())
+
+    assert f"than usual: {MANIFEST} Held far longer than similar locks: {job} " in screen
+    assert re.search(f"If it is not a long job, free it[^:]*: lockdoctor revoke {job}", screen)
+    assert "similar locks 1s)?" in free(job)

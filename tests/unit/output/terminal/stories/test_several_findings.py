@@ -264,7 +264,7 @@ def test_holds_that_stand_out_are_told_apart_from_possible_jobs():
     screen = screen_of(a_report(*sorted([*locks[:3], *stuck], key=rank_lock)))
 
     names = [lock.lock.name.decode() for lock in locks]
-    assert f"longer than usual: {', '.join(names[3:])} A leak" in unwrapped(screen)
+    assert f"longer than similar locks: {', '.join(names[3:])} A leak" in unwrapped(screen)
     assert f"a leader: {', '.join(names[:3])} " in unwrapped(screen)
     assert ("USUAL" in screen, screen.count("0.3s")) == (True, 2)
     assert "USUAL" not in screen_of(a_report(*locks))
