@@ -33,7 +33,7 @@ def list_resolved_lines(report: Report) -> list[str]:
     forced = {found.lock: found for found in resolved if found.lock and found.force_released_at}
     freed_at = {past.lock: past.ended_at for past in report.freed}
     freed_at |= {lock: found.force_released_at or 0.0 for lock, found in forced.items()}
-    lines = []
+    lines: list[str] = []
     if len(freed_at) > 1:
         lines += _describe_freed(freed_at, forced, report)
         resolved = [found for found in resolved if found.lock not in freed_at]
