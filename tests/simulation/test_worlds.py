@@ -17,6 +17,7 @@ RARE_WORLDS = {
     7310960: "hold of just over three times its family's longest",
     7311060: "batch of long jobs with new names",
     20000306: "outer lock whose only key is gone",
+    20005508: "etcd election during an earlier scan",
 }
 
 

@@ -30,6 +30,8 @@ from lockdoctor.core.rules.outlier_rules import is_past_warning_age, select_repo
 def build_run_record(data: ScanData, report: Report, command: str, judged_by: str) -> RunRecord:
     """Build the record that the history stores for this run."""
     listed = _summarize_leases(data, report)
+    # With its first term, the next run would date an election during this run after its end.
+    last_terms = (prefix.latest.raft_term for prefix in data.prefixes)
     return RunRecord(
         command=command,
         judged_by=judged_by,
@@ -37,7 +39,7 @@ def build_run_record(data: ScanData, report: Report, command: str, judged_by: st
         ended_at=data.ended_at,
         cluster_id=data.cluster.cluster_id,
         prefixes=report.prefixes,
-        raft_term=data.cluster.raft_term,
+        raft_term=max([data.cluster.raft_term, *last_terms]),
         revision_times=tuple(list_revision_times(data.prefixes)),
         severity=report.severity,
         endpoint=data.cluster.endpoint,
