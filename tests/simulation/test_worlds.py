@@ -18,6 +18,7 @@ RARE_WORLDS = {
     7311060: "batch of long jobs with new names",
     20000306: "outer lock whose only key is gone",
     20005508: "etcd election during an earlier scan",
+    20001475: "longest earlier hold began before the history",
 }
 
 

@@ -254,7 +254,9 @@ def detect_history_outlier(context: LockContext) -> FarBeyondPast | None:
     )
     if not (by_history or by_profile):
         return None
-    return FarBeyondPast(released=record.released, longest_s=record.longest_s)
+    # A hold that began before the first run may have lasted any time, so claim nothing about it.
+    untimed = sum(past.at_most_s is None for past in record.holds if past.ending is Ending.RELEASED)
+    return FarBeyondPast(released=record.released - untimed, longest_s=record.longest_s)
 
 
 def list_verdict_change_ages_s(

@@ -187,7 +187,8 @@ def _far_beyond_past(claim: Claim) -> bool | None:
     if aged is None:
         return False
     ended = [use for use in aged.past if use.end > aged.since and not use.has_lapsed]
-    longest_s = max(use.end - max(use.start, aged.since) for use in ended)
+    latest = sorted(ended, key=lambda use: use.start)[-claim.said.released :]
+    longest_s = max(use.end - use.start for use in latest)
     return len(ended) >= claim.said.released and longest_s <= claim.said.longest_s + NEAR_S
 
 
