@@ -19,6 +19,7 @@ RARE_WORLDS = {
     20000306: "outer lock whose only key is gone",
     20005508: "etcd election during an earlier scan",
     20001475: "longest earlier hold began before the history",
+    20001602: "holder moves to another lease during a scan",
 }
 
 

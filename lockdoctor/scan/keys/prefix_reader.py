@@ -248,12 +248,16 @@ class PrefixReader:
                 yield lock
 
     def has_new_holder(self, lock: Lock) -> bool:
-        """Return whether a lock's holder acquired it after the first read."""
-        return lock.holder is not None and lock.holder.hold not in self._first_holds
+        """Return whether a lock's holder acquired it, or changed its lease, during the scan."""
+        if lock.holder is None:
+            return False
+        first_lease = self._first_leases.get(lock.holder.hold)
+        has_moved = lock.kind in CONTENDED_KINDS and first_lease != lock.holder.lease_id
+        return first_lease is None or has_moved
 
     @cached_property
-    def _first_holds(self) -> set[Hold]:
-        return {lock.holder.hold for lock in self.locks if lock.holder}
+    def _first_leases(self) -> dict[Hold, LeaseId]:
+        return {lock.holder.hold: lock.holder.lease_id for lock in self.locks if lock.holder}
 
     def awaits_whole_hold(self) -> bool:
         """

@@ -101,7 +101,7 @@ def _has_overlooked_keepalive(claim: Claim) -> bool:
         return False
     if any(run.started_at <= at <= run.ended_at for at in claim.truth.elections):
         return False  # a new etcd leader hides keepalives
-    since = max(key.held_from, run.started_at) + NOTICED_WITHIN_S
+    since = max(key.held_from, lease.granted_at, run.started_at) + NOTICED_WITHIN_S
     until = min(claim.at, run.started_at + run.look.window_s)
     # A lease that is not charted is sampled when Go's client would have renewed it, and then only
     # near its deadline. So a later keepalive may go unseen.
