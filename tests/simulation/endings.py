@@ -48,6 +48,12 @@ def was_released(truth: Truth, life: KeyLife) -> bool:
     return life.end in {End.DELETED, End.REVOKED} or (lease is not None and lease.end is End.LOST)
 
 
+def outlasted_lease(truth: Truth, life: KeyLife) -> bool:
+    """Return whether an ended key's lease expired first, even if etcd failed to revoke it."""
+    lease = truth.leases.get(life.leases[-1][1])
+    return life.end is End.RAN_OUT or (lease is not None and lease.deadline < life.ended_at)
+
+
 def ended_when_due(truth: Truth, life: KeyLife) -> bool:
     """Return whether a key expired, or appears to because a keepalive followed the last sample."""
     lease = truth.leases.get(life.leases[-1][1])

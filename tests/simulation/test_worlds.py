@@ -20,6 +20,7 @@ RARE_WORLDS = {
     20005508: "etcd election during an earlier scan",
     20001475: "longest earlier hold began before the history",
     20001602: "holder moves to another lease during a scan",
+    20001932: "client deletes its key after etcd failed to revoke its lease",
 }
 
 

@@ -14,6 +14,7 @@ from lockdoctor.core.report import notes
 from lockdoctor.core.report.duplicate_candidates import RepeatedValue
 from lockdoctor.core.report.findings import CachedLocks
 from tests.simulation.clients.products import WORKERS
+from tests.simulation.endings import outlasted_lease
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
 from tests.simulation.truth import End, KeyLife, Purpose, looks_like_data
 
@@ -161,14 +162,14 @@ def _expired_as_reported(claim: Claim, life: KeyLife) -> bool:
     if lease is None or lease.ttl_s != evidence.granted_s or lease.id != evidence.lease:
         return False
     ran_out = lease.end is End.RAN_OUT and lease.ended_at <= claim.run.ended_at
-    if life.end is not End.RAN_OUT and (
+    if not outlasted_lease(claim.truth, life) and (
         evidence.is_certain or not (ran_out or _ended_at_sampled_deadline(claim, life))
     ):
         return False
     assert claim.lock is not None
     trace = claim.lock.traces.get(LeaseId(lease.id))
     if trace is None:  # a continuous scan has already dropped its samples
-        return life.end is End.RAN_OUT
+        return outlasted_lease(claim.truth, life)
     last = trace.last
     read_at = claim.run.true(last.answered_at) if last else 0.0
     renewed = [at for at in lease.renewals if at <= read_at]

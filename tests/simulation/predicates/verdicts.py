@@ -21,6 +21,7 @@ from lockdoctor.core.evidence.short_holds import SlowExpiry
 from lockdoctor.core.inference.earlier_waiters import MAX_LOCKS
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.verdict import Advice, Confidence, VerdictKind
+from tests.simulation.endings import outlasted_lease
 from tests.simulation.predicates.leases import ran_out
 from tests.simulation.predicates.locks import wait_cycle
 from tests.simulation.predicates.registry import NEAR_S, Claim, holds
@@ -72,7 +73,7 @@ def _lost_lock(claim: Claim) -> bool | None:
     """Check that a holder's lease expired."""
     since = claim.run.started_at - 3600.0 - claim.run.look.window_s
     return any(
-        life.end is End.RAN_OUT and life.held_from <= life.ended_at
+        outlasted_lease(claim.truth, life) and life.held_from <= life.ended_at
         for life in claim.truth.lives
         if life.queue == claim.name and since <= life.ended_at <= claim.run.ended_at + NEAR_S
     )
