@@ -20,10 +20,10 @@ _PROGRESS = "no world configures a progress check; tests/unit/scan covers them"
 _ANSWERED = "the fake cluster answers or denies every request; tests/unit/core covers the rest"
 _POLICY = "no world has accepted findings; tests/unit/commands/check covers them"
 
-_MAP = "no world has Patroni or the prefix /: tests/unit/core/report/test_cluster_map.py has both"
+_MAP = "no world has the prefix /; tests/unit/core/report/test_cluster_map.py covers it"
 
 NEVER: dict[Sentence, str] = {
-    **dict.fromkeys((VerdictKind.NO_LEADER, NoLeader, Advice.ASK_CANDIDATES, KeysOutside), _MAP),
+    KeysOutside: _MAP,
     processes.KeptAliveBy: _PROCESSES,
     leads.CodeLead: _PROCESSES,
     leads.CodeCallers: _PROCESSES,
@@ -86,6 +86,8 @@ SELDOM: frozenset[Sentence] = frozenset(
         short_holds.ShortHolds,
         short_holds.SlowExpiry,
         RepeatedValue,
+        VerdictKind.NO_LEADER,
+        NoLeader,
         notes.UnleasedLockNames,
     }
 )
@@ -93,13 +95,15 @@ SELDOM: frozenset[Sentence] = frozenset(
 Statements that are too rare in random worlds to require a minimum count.
 
 They need a key of a likely or configured kind that has no lease or lies under a lock's name, or a
-key with hundreds of leases, or hours of checks, or a long TTL, or busy peers. The simulation
-checks them when they occur; unit tests and a fixed scene produce them on purpose.
+key with hundreds of leases, or hours of checks, or a long TTL, or busy peers, or a Patroni that
+loses only its leader. The simulation checks them when they occur; unit tests and a fixed scene
+produce them on purpose.
 """
 
 ASKS_ONLY: frozenset[Sentence] = frozenset(
     {
         Advice.NOTHING,
+        Advice.ASK_CANDIDATES,
         Advice.NOTHING_TO_DO_FOR_ONE,
         Advice.FIND_PURPOSE_OF_KEY,
         Advice.FIND_PURPOSE_OF_BLOCKING_KEY,

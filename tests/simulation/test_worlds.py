@@ -21,6 +21,7 @@ RARE_WORLDS = {
     20001475: "longest earlier hold began before the history",
     20001602: "holder moves to another lease during a scan",
     20001932: "client deletes its key after etcd failed to revoke its lease",
+    20002118: "Patroni loses only its leader key",
 }
 
 

@@ -15,6 +15,7 @@ from lockdoctor.core.evidence.cluster_changes import (
 )
 from lockdoctor.core.evidence.coverage import Part
 from lockdoctor.core.evidence.holds import KeptOut, MovesByExpiry
+from lockdoctor.core.evidence.keys import NoLeader
 from lockdoctor.core.evidence.queue import HandedOver, WaitersExpired
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.short_holds import SlowExpiry
@@ -77,6 +78,19 @@ def _lost_lock(claim: Claim) -> bool | None:
         for life in claim.truth.lives
         if life.queue == claim.name and since <= life.ended_at <= claim.run.ended_at + NEAR_S
     )
+
+
+@holds(VerdictKind.NO_LEADER)
+def _no_leader(claim: Claim) -> bool:
+    return claim.truth.key_at(claim.name, claim.at) is None
+
+
+@holds(NoLeader)
+def _has_only_candidates(claim: Claim) -> bool:
+    """Check that Patroni's leader key is missing, and that it has that many members."""
+    members = claim.name.removesuffix(b"leader") + b"members/"
+    candidates = sum(life.key.startswith(members) for life in claim.truth.keys_at(claim.at))
+    return _no_leader(claim) and candidates >= claim.said.candidates
 
 
 @holds(VerdictKind.EXPIRING_WAITERS)
