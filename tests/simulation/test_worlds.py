@@ -22,6 +22,7 @@ RARE_WORLDS = {
     20001602: "holder moves to another lease during a scan",
     20001932: "client deletes its key after etcd failed to revoke its lease",
     20002118: "Patroni loses only its leader key",
+    20002192: "overwritten keys leave their sessions open",
 }
 
 

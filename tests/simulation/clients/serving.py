@@ -240,12 +240,14 @@ class Spoiler(Client):
         for session in sessions:
             acquire(truth, Layout.GO, self.lock, session, lambda _: None)
         victim = sessions[self.is_waiter]
-        truth.after(self.after_s, lambda: self._overwrite(truth, self.lock + b"/%x" % victim.id))
+        truth.after(self.after_s, lambda: self._overwrite(truth, victim))
 
-    def _overwrite(self, truth: Truth, key: bytes) -> None:
+    def _overwrite(self, truth: Truth, victim: LeaseLife) -> None:
+        key = self.lock + b"/%x" % victim.id
         life = truth.keys.get(key)
         lease = self.open(truth) if self.moves else None
         if life is not None:
+            truth.forget(victim)  # it is kept alive, but never used or closed again
             life.forgotten_at = truth.now
             prefix = self.lock + b"/"
             truth.put(key, b"", lease, life.purpose, queue=self.lock, prefix=prefix)
