@@ -13,6 +13,7 @@ COMMITS = {
     "0.7.0": "087901f5",
     "0.8.0": "b4f33474",
     "0.9.0": "84783b13",
+    "0.10.0": "7288b80a",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
