@@ -26,10 +26,13 @@ def stop_holder(incident, *, was_renewed=True):
 
 @pytest.mark.parametrize("command", ["scan /shop/", f"show {LOCK}"])
 @pytest.mark.parametrize("was_renewed", [True, False])
-def test_release_is_suggested_only_if_the_lease_was_seen_renewed(incident, command, was_renewed):
+def test_release_has_a_condition_unless_the_lease_was_seen_renewed(incident, command, was_renewed):
     stop_holder(incident, was_renewed=was_renewed)
 
-    assert revoke_steps(incident.run(command)) == [REVOKE] * was_renewed
+    screen = incident.run(command)
+
+    assert revoke_steps(screen) == [REVOKE]
+    assert ("If its process is gone" in screen) is not was_renewed
 
 
 def test_named_lock_is_offered_with_the_doubt(incident):
