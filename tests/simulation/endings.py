@@ -60,7 +60,7 @@ def ended_when_due(truth: Truth, life: KeyLife) -> bool:
     if lease is None:
         return False
     late_s = (life.ended_at - at - lease.ttl_s for at in (lease.granted_at, *lease.renewals))
-    return life.end is End.RAN_OUT or any(-1.0 < delay_s < 5.0 for delay_s in late_s)
+    return outlasted_lease(truth, life) or any(-1.0 < delay_s < 5.0 for delay_s in late_s)
 
 
 def _lasted_so(past: PastHold, life: KeyLife) -> bool:

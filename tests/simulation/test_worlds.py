@@ -23,6 +23,7 @@ RARE_WORLDS = {
     20001932: "client deletes its key after etcd failed to revoke its lease",
     20002118: "Patroni loses only its leader key",
     20002192: "overwritten keys leave their sessions open",
+    20002430: "release just after a deadline that an election had moved",
 }
 
 
