@@ -479,5 +479,8 @@ def first_evidence(verdicts: Sequence[Verdict], kind: type[E]) -> E | None:
 
     Use this for details only. To find out what decided a verdict, read `Verdict.reason`.
     """
-    facts = (fact for verdict in verdicts for fact in verdict.evidence)
-    return next((fact for fact in facts if isinstance(fact, kind)), None)
+    for verdict in verdicts:
+        for fact in verdict.evidence:
+            if isinstance(fact, kind):
+                return fact
+    return None

@@ -5,6 +5,7 @@ from __future__ import annotations
 import os
 from collections import Counter
 from collections.abc import Iterator
+from typing import get_args
 
 from lockdoctor.core.evidence.code import (
     CodeDoubt,
@@ -39,6 +40,7 @@ CODE, FIX = "Code", "Fix"
 _Lead = CodeLead | CodeCallers | CodeMentions
 Fixable = LeakingCode | CodeLead
 _CodeAnswer = LeakingCode | StillRunning | CodeUndecided | _Lead
+_CODE_ANSWER_TYPES = frozenset(get_args(_CodeAnswer))
 
 
 def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
@@ -74,6 +76,10 @@ def locate_leak(finding: Finding) -> str:
 
 def find_code_answer(finding: Finding) -> _CodeAnswer | None:
     """Return what --source shows about a finding; None if it was not used."""
+    # This runs several times for each of thousands of findings, and `isinstance` with a long union
+    # is slow. `python -m tests.benchmarks.jobs renewed` measures it.
+    if _CODE_ANSWER_TYPES.isdisjoint(map(type, list_evidence(finding))):
+        return None
     answers = (fact for fact in list_evidence(finding) if isinstance(fact, _CodeAnswer))
     # Prefer a lead, which is a call that was found from the source alone. A verdict has a lead only
     # if it adds to what the holder's process showed.

@@ -176,6 +176,9 @@ def _list_remarks(block: Block) -> list[HolderLine]:
     verdict, lock = underlying_leak(block.finding)
     if lock is None or not block.is_long_hold:
         return block.also  # its own paragraph has the caveats
+    caveats = list(wording.list_caveats(verdict, lock))
+    if not caveats:
+        return block.also
     # Why a key counts as a lock matters only before a write, and `show` and `revoke` print it.
     omitted = {wording.NAME_ONLY, wording.SHORT_HOLDS_ONLY}
     omitted |= {wording.LEADER_NAME, wording.MAY_BE_WAITING, wording.JUST_UNBLOCKED}
@@ -183,8 +186,7 @@ def _list_remarks(block: Block) -> list[HolderLine]:
     if block.situation is Situation.HOLDER_WAITS:
         explained += (HolderWaits,)
     omitted |= {fact.sentence() for fact in verdict.evidence if isinstance(fact, explained)}
-    caveats = (text for text in wording.list_caveats(verdict, lock) if text not in omitted)
-    return [*(HolderLine("Note", text) for text in caveats), *block.also]
+    return [*(HolderLine("Note", text) for text in caveats if text not in omitted), *block.also]
 
 
 def traced_messages(report: Report, *, shows_all: bool) -> Iterator[Message]:

@@ -105,6 +105,8 @@ class Situation(enum.Enum):
     SESSION_LEAK = enum.auto()
     OTHER = enum.auto()
 
+    __hash__ = object.__hash__  # Enum's own is Python code, and runs for each finding
+
 
 RELEASABLE = frozenset({Situation.KNOWN_LEAK, Situation.POSSIBLE_LEAK})
 """The situations in which one command may free a lock together with a more severe one."""
