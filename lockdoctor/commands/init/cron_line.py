@@ -87,6 +87,8 @@ def list_cron_instructions(
     history: HistoryLocation | None,
     prefixes: Sequence[bytes],
     environ: Mapping[str, str],
+    *,
+    is_extra: bool = False,
 ) -> Iterator[Instruction]:
     """
     Yield the line for a check every five minutes, after what it needs, and how to get its alerts.
@@ -94,12 +96,16 @@ def list_cron_instructions(
     Args:
         config: The config file as it is now. Its `file` is set only if that exists.
         connection: This run's, without secrets.
+        is_extra: Whether the line runs beside others. It then lists its prefixes, or it would
+            repeat their mails once one of their locks gets a prefix in the file.
     """
     yield from _list_omissions(flags, config, history)
     program = [*find_program(), "check"]
     file = list(format_flags([("config", config.file and config.file.absolute())]))
     scope = file  # a prefix that is added to the file makes no new job
-    if set(prefixes) != set(outermost_prefixes(list_configured_prefixes(config.tables))):
+    if is_extra or set(prefixes) != set(
+        outermost_prefixes(list_configured_prefixes(config.tables))
+    ):
         scope = [*(word for prefix in prefixes for word in _prefix_words(prefix)), *file]
     command = shlex.join([*program, *scope, *_list_check_flags(flags, config, connection, history)])
 

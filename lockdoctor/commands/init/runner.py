@@ -381,9 +381,16 @@ def _list_cron_steps(
         if setup.has_freed_locks and plan.login is not Login.CONFIG and secret_steps:
             yield Instruction(SAME_LOGIN)
         yield from secret_steps
-        if plan.line is Line.NEW_LOCKS:
+        is_extra = plan.line is Line.NEW_LOCKS
+        if is_extra:
             flags = dataclasses.replace(flags, no_sessions=True)
         yield from cron_line.list_cron_instructions(
-            flags, config, connection, run.history, plan.line_prefixes, os.environ
+            flags,
+            config,
+            connection,
+            run.history,
+            plan.line_prefixes,
+            os.environ,
+            is_extra=is_extra,
         )
     yield from cron_steps.list_grant_steps(plan, access, run.user_flags)
