@@ -6,7 +6,10 @@ from collections import Counter
 
 import pytest
 
+from tests.simulation.obedient.setup_story import SetupStory
 from tests.simulation.obedient.story import Story
+
+REPLAY = "python -m tests.simulation.obedient --story {} --first {} --transcript"
 
 WORLDS = 18
 WORLDS_PER_TEST = 3
@@ -21,6 +24,21 @@ MUST_OCCUR = {
 }
 """Otherwise the test would pass once the user no longer understands a screen or a prompt."""
 
+SETUPS = {
+    "role may not read the freed lock": (26, "checks with a role"),
+    "root frees a lock before the first check": (22, "grants"),
+    "prefix of a key also covers a long job": (46, "keys freed by revoke"),
+    "prefix of a pattern also covers a long job": (10, "keys freed by revoke"),
+    "each team has its own line": (27, "first mails"),
+    "new file gets a prefix that a line already lists": (2133, "first mails"),
+    "there is no config yet": (32, "bare scans after a change"),
+    "line lists prefixes and the config has none": (36, "limits"),
+    "script runs again as a worker resumes": (31, "resumed workers spared"),
+    "treat runs as a worker resumes": (63, "resumed workers spared"),
+    "worker leaks its lock after resuming": (18, "leaks in a grace period"),
+}
+"""A seed for each situation, and what must occur in it. Choose new seeds if the draws change."""
+
 
 @pytest.mark.slow
 @pytest.mark.parametrize("first", range(1, WORLDS, WORLDS_PER_TEST))
@@ -29,9 +47,19 @@ def test_obedient_user_ends_nothing_healthy_and_hears_of_every_leak(first: int) 
     for seed in range(first, first + WORLDS_PER_TEST):
         story = Story(seed)
         story.play()
-        exercised += story.exercised
+        exercised += story.shift.exercised
 
-        replay = f"python -m tests.simulation.obedient --first {seed} --transcript"
-        assert story.violations == [], replay
+        assert story.shift.violations == [], REPLAY.format("crashes", seed)
 
     assert exercised.keys() >= MUST_OCCUR
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("seed", "must_occur"), SETUPS.values(), ids=SETUPS)
+def test_printed_steps_make_no_existing_setup_worse(seed: int, must_occur: str) -> None:
+    story = SetupStory(seed)
+
+    story.play()
+
+    assert story.shift.violations == [], REPLAY.format("setup", seed)
+    assert story.shift.exercised[must_occur]

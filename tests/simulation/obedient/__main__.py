@@ -5,29 +5,36 @@ from __future__ import annotations
 import argparse
 import sys
 from collections import Counter
+from itertools import product
 
+from tests.simulation.obedient.setup_story import SetupStory
 from tests.simulation.obedient.story import Story
+
+STORIES = {"crashes": Story, "setup": SetupStory}
 
 
 def main() -> int:
-    """Return 1 if a healthy key was deleted or a leak was hidden."""
+    """Return 1 if a promise was broken."""
     parser = argparse.ArgumentParser(description=__doc__)
     parser.add_argument("--worlds", type=int, default=1)
     parser.add_argument("--first", type=int, default=1, help="the first seed")
     parser.add_argument("--transcript", action="store_true", help="print each command's output")
+    parser.add_argument("--story", choices=STORIES, help="play only this story of each seed")
     options = parser.parse_args()
     totals: Counter[str] = Counter()
-    for seed in range(options.first, options.first + options.worlds):
-        story = Story(seed)
+    seeds = range(options.first, options.first + options.worlds)
+    for seed, name in product(seeds, [options.story] if options.story else STORIES):
+        story = STORIES[name](seed)
+        shift = story.shift
         try:
             story.play()
         finally:
             if options.transcript:
-                sys.stdout.write("\n".join(story.transcript))
-        for violation, where in story.violations:
-            sys.stdout.write(f"world {seed}: {violation.value}: {where}\n")
+                sys.stdout.write("\n".join(shift.transcript))
+        for violation, where in shift.violations:
+            sys.stdout.write(f"world {seed}, {name}: {violation.value}: {where}\n")
         totals.update(
-            story.exercised, commands=len(story.transcript), violations=len(story.violations)
+            shift.exercised, commands=len(shift.transcript), violations=len(shift.violations)
         )
     sys.stdout.write(", ".join(f"{count:,} {name}" for name, count in totals.items()) + "\n")
     return 1 if totals["violations"] else 0

@@ -1,14 +1,15 @@
-"""What must hold after every command: nothing healthy has ended, and no due leak is hidden."""
+"""What must hold after every command: no harm, no hidden leak, and no worse monitoring."""
 
 from __future__ import annotations
 
 import enum
 import re
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 
 from tests.simulation.obedient.cluster import LiveCluster
-from tests.simulation.obedient.services import PREFIX, Service, is_kept_alive
+from tests.simulation.obedient.crontab import CronLine, list_prefixes
+from tests.simulation.obedient.services import PREFIX, Service, is_kept_alive, list_waits
 from tests.simulation.obedient.terminal import Output, find_named
 from tests.simulation.truth import KeyLife
 
@@ -20,12 +21,19 @@ UNRECOGNIZED = f"{PREFIX}jobs/nightly"
 """A leaked lock that nothing identifies as one."""
 
 _ENDED = re.compile(r"RESOLVED|no longer reported", re.IGNORECASE)
+_FIRST_MAIL = re.compile(r"\((?:new|\w+ time in \w+)\)")
 
 
 class Violation(enum.Enum):
     """A broken promise."""
 
     HARM = "a healthy key was deleted"
+    CUT_SHORT = "a worker lost its lock after waiting for another"
+    UNFREED = "a script has not freed a leak in time"
+    REPEATED = "a leak was mailed twice"
+    UNCHECKED = "a lock with a limit is not checked, and nothing says so"
+    NARROWED = "a bare scan no longer reads a lock"
+    RIGHTS = "cron has more rights than it needs"
     ALL_CLEAR = "an all-clear during a leak"
     SILENCE = "cron has not reported a leak"
     UNNAMED = "an all-clear does not name what it skipped"
@@ -56,16 +64,38 @@ class Referee:
         self._first_checked_at: dict[KeyLife, float] = {}
         self._open: set[str] = set()
         """The locks whose latest mail was a warning."""
+        self._first_mails: dict[KeyLife, tuple[CronLine, Sequence[str]]] = {}
+        """The line that announced each leak, with its arguments at that time."""
         self.limits: dict[str, int] = {}
         """The limits that the user has set. Nothing else may postpone a warning."""
 
     def judge_writes(self) -> Iterator[tuple[Violation, str]]:
         """Judge the writes since the last call."""
         while self._cluster.ended:
-            key, was_healthy = self._cluster.ended.pop(0)
+            life, was_healthy = self._cluster.ended.pop(0)
             self._exercised["writes"] += 1
             if was_healthy:
-                yield Violation.HARM, key.decode()
+                has_waited = list_waits(self._cluster.truth, life)
+                yield Violation.CUT_SHORT if has_waited else Violation.HARM, life.key.decode()
+
+    def judge_limits(
+        self, init: Output, crontab: Sequence[CronLine]
+    ) -> Iterator[tuple[Violation, str]]:
+        """Judge whether cron applies the limits of the locks that a run of `init` was about."""
+        lines = [line for line in crontab if "--config" in line.words]
+        for service in self._cluster.services:
+            is_due = service.lock in self.limits and service.is_under(list_prefixes(init.words))
+            if is_due and not any(line.covers(service) for line in lines):
+                yield Violation.UNCHECKED, service.lock
+
+    def judge_grants(self, init: Output) -> Iterator[tuple[Violation, str]]:
+        """Judge what `init` says to give to cron: at most, read access to the keys of that run."""
+        for permission, prefix in init.grants:
+            if permission != "read" or not prefix.startswith(list_prefixes(init.words)):
+                yield Violation.RIGHTS, f"{permission} on {prefix!r}"
+        if self._cluster.readable is not None:  # then the config already has cron's password
+            for path in init.password_files:
+                yield Violation.RIGHTS, path.name
 
     def judge_overview(self, output: Output, began_at: float) -> Iterator[tuple[Violation, str]]:
         """Judge a `scan` or `revoke` that the user expects to cover the whole prefix."""
@@ -80,23 +110,44 @@ class Referee:
             if UNRECOGNIZED.rpartition("/")[0] not in output.text:
                 yield Violation.UNNAMED, UNRECOGNIZED
 
-    def judge_check(self, output: Output, began_at: float) -> Iterator[tuple[Violation, str]]:
-        """Judge a run of the cron line, whose output is the mail."""
+    def judge_check(
+        self, line: CronLine, output: Output, began_at: float
+    ) -> Iterator[tuple[Violation, str]]:
+        """Judge a run of a cron line, whose output is the mail."""
         for paragraph in output.text.split("\n\n"):
             locks = {service.lock for service in find_named(paragraph, self._cluster.services)}
             if _ENDED.match(paragraph):
                 self._open -= locks
             elif re.search(r"WARNING|CRITICAL", paragraph):
                 self._open |= locks
+                yield from self._judge_headline(line, paragraph.partition("\n")[0])
+        line.watched |= {service.lock for service in self._cluster.services if line.covers(service)}
         for service in self._cluster.services:
-            if service.holder and service.holder.held_from <= began_at:
-                self._first_checked_at.setdefault(service.holder, began_at)
+            hold = service.holder
+            if service.lock in line.watched and hold and hold.held_from <= began_at:
+                self._first_checked_at.setdefault(hold, began_at)
         for service in self.list_due(began_at):
+            if service.lock not in line.watched:
+                continue
             self._exercised["checks during a leak"] += 1
             if output.status == 0:
                 yield Violation.ALL_CLEAR, service.lock
             elif service.lock not in self._open:
                 yield Violation.SILENCE, service.lock
+
+    def _judge_headline(self, line: CronLine, headline: str) -> Iterator[tuple[Violation, str]]:
+        if not _FIRST_MAIL.search(headline):
+            return
+        for service in find_named(headline, self._cluster.services)[:1]:
+            if not service.is_stuck:
+                continue
+            self._exercised["first mails"] += 1
+            if earlier := self._first_mails.get(service.holder):
+                sender, words = earlier
+                # An edited line is a new job, which announces the open incidents again.
+                if sender is not line or words == line.words:
+                    yield Violation.REPEATED, service.lock
+            self._first_mails[service.holder] = line, line.words
 
     def list_due(self, at: float) -> Iterator[Service]:
         """Yield the services whose leak was due a warning at that time, and still lasts."""

@@ -35,6 +35,14 @@ def is_healthy(truth: Truth, life: KeyLife) -> bool:
     return life.forgotten_at == math.inf and is_kept_alive(truth, life)
 
 
+def list_waits(truth: Truth, hold: KeyLife) -> list[KeyLife]:
+    """Return the keys with which a holder's session has had to queue for other locks."""
+    session = hold.lease_at(truth.now)
+    later = (life for life in truth.lives if life.order > hold.order and life.queue)
+    own = (life for life in later if life.lease_at(truth.now) == session)
+    return [life for life in own if life.held_from > life.created_at]
+
+
 @dataclass
 class Service:
     """Replicas that take turns on one lock, with a session for each attempt."""
@@ -53,6 +61,15 @@ class Service:
     def word(self) -> str:
         """Return the part of the lock's name that is unique, and that no table cuts."""
         return self.lock.rpartition("/")[2]
+
+    @property
+    def key_prefix(self) -> str:
+        """Return how each key of the lock begins."""
+        return f"{self.lock}/" if self.layout is Layout.GO else self.lock
+
+    def is_under(self, prefixes: tuple[str, ...]) -> bool:
+        """Return whether one of the prefixes covers the lock's keys."""
+        return self.key_prefix.startswith(prefixes)
 
     @property
     def is_leader(self) -> bool:
@@ -138,12 +155,46 @@ class SharedSession(Service):
 class HandMadeQueue(Service):
     """Each attempt writes a key with a random name, and the oldest key holds the lock."""
 
+    @property
+    def key_prefix(self) -> str:
+        """Return the queue's directory."""
+        return f"{self.lock}/"
+
     def _acquire(self, session: LeaseLife, finish: Callable[[], None]) -> None:
         name = self.lock.encode()
         token = uuid.UUID(int=Random(session.id).getrandbits(128), version=4)  # noqa: S311
         key = f"{self.lock}/{token}".encode()
         life = self.truth.put(key, b"", session, Purpose.LOCK, queue=name, prefix=name + b"/")
         self.truth.wait_for(life, partial(self._hold, finish, life))
+
+
+@dataclass
+class NestedWorker(Service):
+    """While it holds its lock, it needs another one for a moment before its job can begin."""
+
+    inner: str = ""
+
+    def _hold(self, finish: Callable[[], None], life: KeyLife) -> None:
+        session = self.truth.leases[life.lease_at(self.truth.now)]
+        begin_job = partial(super()._hold, finish, life)
+
+        def use_inner(then: Callable[[], None]) -> None:
+            def use(inner: KeyLife) -> None:
+                self.truth.after(1.0, partial(release, self.truth, inner))
+                self.truth.after(1.1, then)
+
+            acquire(self.truth, Layout.GO, self.inner.encode(), session, use)
+
+        def go_on() -> None:
+            # After a leak the session is still in use, and may get stuck again and again.
+            if life.forgotten_at < math.inf:
+                self.truth.after(self.rest_s, partial(use_inner, go_on))
+
+        def resume() -> None:
+            begin_job()
+            go_on()
+
+        use_inner(resume)
 
 
 def list_services(truth: Truth, *, is_staging: bool) -> list[Service]:

@@ -1,4 +1,4 @@
-"""Run a real command, and read its output as a person does: without relying on any label."""
+"""Run a real command, and read its output as a person does, relying on few of its words."""
 
 from __future__ import annotations
 
@@ -7,6 +7,7 @@ import re
 import shlex
 import sys
 from collections.abc import Callable, Iterable, Sequence
+from pathlib import Path
 from typing import NamedTuple
 
 import pytest
@@ -21,7 +22,11 @@ _STEP = re.compile(
     re.MULTILINE,
 )
 _CRON_LINE = re.compile(r"\*/5 \* \* \* \* .*?lockdoctor (check.*)")
-_CRON_FLAGS = re.compile(r"^ +(--config .*)", re.MULTILINE)
+_CONFIG_FLAG = re.compile(r"^ +--config |add th\w+\s+--config", re.MULTILINE)
+_OPTIONAL_LINE = re.compile(r"\b(?:if|unless)\b[^.:]*\bline\b", re.IGNORECASE)
+_UNCHECKED = re.compile(r"will not check|No \[\[prefix]] in the file covers|for another cluster")
+_GRANT = re.compile(r"etcdctl role grant-permission \S+ (\w+) (?:--prefix )?-- '?([^\s`']*)")
+_PASSWORD_FILE = re.compile(r"> (\S*etcd-password[^\s)]*)")
 
 
 class Output(NamedTuple):
@@ -37,19 +42,47 @@ class Output(NamedTuple):
         commands = map(shlex.split, _STEP.findall(self.text.replace("\\\n", "")))
         return [[word for word in words if word != "--local"] for words in commands]
 
-    def update_cron_line(self, line: list[str]) -> list[str]:
-        """Return the printed cron line, or else the given one with the flags that it lacks."""
-        if printed := _CRON_LINE.search(self.text):
-            return shlex.split(printed[1])
-        if (flags := _CRON_FLAGS.search(self.text)) and "--config" not in line:
-            return line + shlex.split(flags[1])
-        return line
+    @property
+    def cron_line(self) -> list[str]:
+        """Return the arguments of the printed cron line, if there is one."""
+        printed = _CRON_LINE.search(self.text)
+        return shlex.split(printed[1]) if printed else []
+
+    @property
+    def is_cron_line_optional(self) -> bool:
+        """Return whether the text says that an existing line may be enough."""
+        return bool(_OPTIONAL_LINE.search(self._prose))
+
+    @property
+    def asks_for_config_flag(self) -> bool:
+        """Return whether the text says to add --config to the existing lines."""
+        return bool(_CONFIG_FLAG.search(self.text))
+
+    @property
+    def warns_of_unchecked_lock(self) -> bool:
+        """Return whether the text says that cron does not check a lock."""
+        return bool(_UNCHECKED.search(self._prose))
+
+    @property
+    def grants(self) -> list[tuple[str, str]]:
+        """Return the permission and the prefix of each printed etcdctl grant."""
+        return _GRANT.findall(self._prose)
+
+    @property
+    def password_files(self) -> list[Path]:
+        """Return the files in which the user is told to save a password."""
+        return [Path(path) for path in _PASSWORD_FILE.findall(self.text)]
+
+    @property
+    def _prose(self) -> str:
+        return " ".join(self.text.split())
 
 
 def find_named(text: str, services: Iterable[Service]) -> list[Service]:
     """Return the services whose locks a text names, in its order."""
-    named = (service for service in services if service.word in text)
-    return sorted(named, key=lambda service: text.index(service.word))
+    words = re.findall(r"[\w-]+", text)
+    named = (service for service in services if service.word in words)
+    return sorted(named, key=lambda service: words.index(service.word))
 
 
 class _Terminal(io.StringIO):

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 from fnmatch import fnmatchcase
 
+from lockdoctor.core.locks.durations import parse_duration
 from tests.simulation.obedient.cluster import LiveCluster
 from tests.simulation.obedient.properties import UNRECOGNIZED
 from tests.simulation.obedient.services import Service
@@ -45,11 +46,14 @@ class RevokeAnswers:
 class InitAnswers:
     """Tells `init` the truth, and lets it write."""
 
-    def __init__(self, cluster: LiveCluster) -> None:
+    def __init__(self, cluster: LiveCluster, words: list[str]) -> None:
         self._services = cluster.services
         self._subject: Service | None = None
         self.limits: dict[str, int] = {}
         """The limit that was typed for each lock, in seconds."""
+        if "--write" in words and "--max-hold" in words:
+            limit = words[words.index("--max-hold") + 1]
+            self.limits[words[1].rstrip("/")] = int(parse_duration(limit))
 
     def __call__(self, screen: str) -> str:
         """Answer by the choices in brackets at the end of the prompt."""
