@@ -48,8 +48,8 @@ SNAPSHOT = f"{SCAN} --window 0"
 CHECK = f"check /bench/ --history HISTORY --timeout {TIMEOUT}"
 CHECKS = {"first": 0, "second": 5, "third": 10, "fourth": 15, "steady": 20}
 """The minutes at which cron runs each check."""
-ALL_SUSPECT = r"{0:,} locks, sampled[\s\S]* suspect\)|{0:,} suspect"
-"""The summary of locks that are all suspect. The second form is 0.8.0's, for `--before`."""
+ALL_SUSPECT = r"{0:,} leases may be orphaned|{0:,} locks, sampled[\s\S]* suspect\)"
+"""The summary of locks that are all suspect. The second form is 0.10.0's, for `--before`."""
 LATER = Path(__file__).with_name("later.py")
 
 
