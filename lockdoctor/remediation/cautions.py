@@ -7,6 +7,7 @@ from collections.abc import Iterator, Sequence
 from lockdoctor.core.evidence.holds import LimitSource
 from lockdoctor.core.formatting import display_name, duration, safe
 from lockdoctor.core.locks.actions import Action
+from lockdoctor.core.locks.recipes.companions import name_companion_key
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.status import LEAKED
@@ -136,6 +137,12 @@ def name_session(targets: Sequence[Target]) -> str:
     return "session" if any(hold.has_queue for hold in holds) else "lease"
 
 
+def _has_companion(target: Target) -> bool:
+    """Return whether the lease has a second key of the same hold, such as etcd3-py's counter."""
+    companions = {name_companion_key(hold) for hold in target.holds}
+    return any(other.key in companions for other in target.others)
+
+
 def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
     """
     Describe how revoking the holders' leases affects their sessions.
@@ -146,9 +153,9 @@ def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
     noun = name_session(ended)
     if not shared:
         # Do not suggest --how release for a deadlock. The session would survive, and its client
-        # would continue as if it held both locks.
-        if any(target.verdict in DEADLOCK_VERDICTS for target in ended):
-            return "Its session ends. If the process reuses that session, every later Lock fails."
+        # would continue as if it held both locks. Nor suggest it if it would leave a companion key.
+        if any(target.verdict in DEADLOCK_VERDICTS or _has_companion(target) for target in ended):
+            return f"Its {noun} ends. If the process reuses that {noun}, every later Lock fails."
         return f"Its {noun} ends. If it needs that {noun} for other locks, use --how release."
     whose = f"The holder's {noun}"
     if is_named:

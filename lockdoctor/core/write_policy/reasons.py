@@ -369,6 +369,18 @@ class UnselectedKeys(RefusalReason, frozen=True, tag="other-keys"):
         return f"The lease also has {_describe_keys(self.keys, self.first)} not selected as leaked."
 
 
+class OutsideCompanion(OutsideKeys, frozen=True, tag="outside-keys"):
+    """The outside key is part of the hold. `--how release` would leave it, and break the lock."""
+
+    way_out = USE_TERMINAL
+
+
+class UnselectedCompanion(UnselectedKeys, frozen=True, tag="other-keys"):
+    """The unselected key is part of the hold, so a prompt must delete it with the lock."""
+
+    way_out = USE_TERMINAL
+
+
 class NothingToRelease(RefusalReason, frozen=True, tag="nothing-to-release"):
     """The lease has no keys to release or quarantine; it can only be revoked."""
 

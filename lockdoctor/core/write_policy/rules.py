@@ -361,7 +361,8 @@ def too_many_keys(facts: Facts, request: Request) -> Risk:
 def keys_outside(facts: Facts, request: Request) -> Risk:
     """Revoking the lease would delete unscanned keys, and `--include-outside-keys` is not set."""
     keys = [other.key for other in _list_lost_keys(facts, request) if other.is_outside]
-    return reasons.OutsideKeys(len(keys), keys[0]) if keys and not request.outside_keys else None
+    reason = reasons.OutsideCompanion if _has_only_companions(facts) else reasons.OutsideKeys
+    return reason(len(keys), keys[0]) if keys and not request.outside_keys else None
 
 
 def other_keys(facts: Facts, request: Request) -> Risk:
@@ -372,7 +373,13 @@ def other_keys(facts: Facts, request: Request) -> Risk:
     proven deadlock is that key left out of `other_keys`, since revoking is meant to delete it.
     """
     keys = [other.key for other in _list_lost_keys(facts, request) if not other.is_outside]
-    return reasons.UnselectedKeys(len(keys), keys[0]) if keys else None
+    reason = reasons.UnselectedCompanion if _has_only_companions(facts) else reasons.UnselectedKeys
+    return reason(len(keys), keys[0]) if keys else None
+
+
+def _has_only_companions(facts: Facts) -> bool:
+    """Return whether every other key on the lease is part of a selected hold."""
+    return all(key.is_companion for key in facts.lease.other_keys)
 
 
 def _list_lost_keys(facts: Facts, request: Request) -> list[OtherKey]:

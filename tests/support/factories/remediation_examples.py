@@ -30,6 +30,7 @@ from lockdoctor.core.write_policy.reasons import (
     NotKeptAlive,
     NotOverLimit,
     NotTreated,
+    OutsideCompanion,
     OutsideKeys,
     PrefixOfAnotherLock,
     ProductKeys,
@@ -38,6 +39,7 @@ from lockdoctor.core.write_policy.reasons import (
     TooManyKeys,
     TooYoung,
     TreatSkip,
+    UnselectedCompanion,
     UnselectedKeys,
 )
 from lockdoctor.remediation.plan.journal_entry import Entry
@@ -115,6 +117,8 @@ REASONS: tuple[RefusalReason, ...] = (
     OutsideKeys(3, KEY),
     UnselectedKeys(1, KEY),
     UnselectedKeys(3, KEY),
+    OutsideCompanion(1, KEY),
+    UnselectedCompanion(1, KEY),
     NothingToRelease(),
     QueuePositionLost(),
     AlarmForbids("NOSPACE"),

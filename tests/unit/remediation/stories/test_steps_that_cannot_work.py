@@ -151,3 +151,26 @@ def test_script_deletes_no_counter_and_is_not_suggested(incident):
     assert "--yes" not in incident.run("revoke _locks/job --dry-run")
     incident.run("revoke _locks/job --verdict suspect --yes")
     assert keys_of(incident) == {"_locks/job", "_locks/job/holders"}
+
+
+@pytest.mark.parametrize(
+    ("hold", "prefix", "name"),
+    [(hold_reentrant_lock, "_locks/", "_locks/job"), (write, "/etcd-lock/", LOCK)],
+)
+def test_step_after_a_refused_script_deletes_the_whole_hold(incident, hold, prefix, name):
+    hold(incident)
+
+    refusal = incident.run(f"revoke -p {prefix} --max-hold 5s --yes")
+    (step,) = revoke_steps(refusal)
+    prompt = incident.run(step, f"{name}\n")
+
+    assert keys_of(incident) == set()
+    assert "--how release" not in unwrapped(refusal + prompt)
+
+
+def test_refused_script_suggests_release_if_the_other_key_is_no_companion(incident):
+    hold_reentrant_lock(incident, "_locks/mail/holders")
+
+    (step,) = revoke_steps(incident.run("revoke -p _locks/ --max-hold 5s --yes"))
+
+    assert "--how release" in step
