@@ -25,6 +25,7 @@ RARE_WORLDS = {
     20002192: "overwritten keys leave their sessions open",
     20002430: "release just after a deadline that an election had moved",
     20002732: "empty cluster re-created with another etcd leader",
+    20003404: "ongoing alert whose only waiter is new",
 }
 
 

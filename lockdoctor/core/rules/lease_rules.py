@@ -296,7 +296,8 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
     # If waiters keep expiring and queuing again, a run may find them all too young to be overdue.
     # Keep an ongoing alert active in that case, so that it does not flap.
     is_ongoing = is_alerting and runs > 1
-    if not (queue.unrenewed_waiters or has_expired or is_ongoing):
+    is_seen_now = queue.unrenewed_waiters or has_expired
+    if not (is_seen_now or is_ongoing):
         return None
     if not (is_alerting or context.is_kept_alive):
         return None
@@ -305,7 +306,7 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
         Severity.OK if is_alerting and not runs else Severity.WARNING,
         [*context.queue_evidence()],
         Advice.KEEP_WAITERS_ALIVE,
-        confidence=Confidence.LIKELY,
+        confidence=Confidence.LIKELY if is_seen_now else Confidence.POSSIBLE,
         key=lock.waiters[0] if lock.waiters else None,
     )
 
