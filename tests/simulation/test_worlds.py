@@ -26,6 +26,7 @@ RARE_WORLDS = {
     20002430: "release just after a deadline that an election had moved",
     20002732: "empty cluster re-created with another etcd leader",
     20003404: "ongoing alert whose only waiter is new",
+    20003506: "resolved finding on a foreign key",
 }
 
 

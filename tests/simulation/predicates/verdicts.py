@@ -259,7 +259,9 @@ def _fixed(claim: Claim) -> bool | None:
     finding, truth, now = claim.said, claim.truth, claim.run.ended_at + NEAR_S
     family = family_pattern(finding.lock.name)
     lives = [life for life in truth.lives if family_pattern(life.queue or life.key) == family]
-    reported = next(life for life in lives if (life.key, life.create_revision) == finding.hold)
+    reported = next(
+        life for life in truth.lives if (life.key, life.create_revision) == finding.hold
+    )
     released = sum(
         life.end in {End.DELETED, End.REVOKED} and life.held_from <= life.ended_at
         for life in lives
