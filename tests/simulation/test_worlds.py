@@ -27,6 +27,7 @@ RARE_WORLDS = {
     20002732: "empty cluster re-created with another etcd leader",
     20003404: "ongoing alert whose only waiter is new",
     20003506: "resolved finding on a foreign key",
+    20008062: "expired lease outlasts its released key",
 }
 
 
