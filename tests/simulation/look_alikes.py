@@ -40,7 +40,7 @@ def _have_idle_sessions_grown(claim: Claim) -> bool:
     named, now = claim.named_leases, claim.run.ended_at
     explained = sum(lease.may_idle or lease.forgotten_at <= now for lease in named)
     before = min(lease.granted_at for lease in named) - NEAR_S
-    idle = (lease for lease in claim.truth.leases.values() if lease.may_idle)
+    idle = (lease for lease in claim.truth.leases.values() if lease.may_idle and lease.renewals)
     growth = sum(lease.lives_at(now) - lease.lives_at(before) for lease in idle)
     return explained * 2 > len(named) and growth > 0
 

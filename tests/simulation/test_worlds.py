@@ -28,6 +28,8 @@ RARE_WORLDS = {
     20003404: "ongoing alert whose only waiter is new",
     20003506: "resolved finding on a foreign key",
     20008062: "expired lease outlasts its released key",
+    20008750: "services start with keyless sessions",
+    20009860: "pool grows while unrenewed leases expire",
 }
 
 

@@ -30,6 +30,7 @@ class Registrations(Client):
     def begin(self, truth: Truth) -> None:
         """Register at startup and after each restart."""
         session = self.open(truth)
+        session.may_idle = self.leaves_key
         for number in range(self.keys):
             self._register(truth, session, number)
         if self.restarts_every_s is not None:
