@@ -223,7 +223,7 @@ def _run(job: Job, size: int, checkout: Path, address: str, history: Path) -> Us
     program = (str(LATER), str(job.minutes)) if job.minutes else ("-m", "lockdoctor")
     usage = _python(checkout, *program, *args, "--endpoints", address)
     if not re.search(job.prints.format(size), usage.output):
-        raise BenchError(f"{job.line} did not see all of {size}: {usage.output[:300]}")
+        raise BenchError(f"{job.line} did not see all of {size}: {usage.output[-1000:]}")
     return usage
 
 
