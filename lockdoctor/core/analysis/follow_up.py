@@ -134,7 +134,7 @@ def find_follow_up(data: ScanData, continuous_since: float) -> FollowUp:
         continuous_since: Since when the cluster is known not to have been restored.
     """
     recent = [run for run in data.prior_runs.recent if run.ended_at <= data.started_at]
-    exited = frozenset(filter(data.has_client_exited, data.exited_at))
+    exited = data.exited_leases
     holds, leases = {}, set(exited)
     for lock in (lock for _, locks in data.locks.values() for lock in locks):
         if lock.holder and (

@@ -181,7 +181,7 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
             key.lease_id: holder
             for key in (keys if self.seen_holders else ())
             if (holder := self.seen_holders.get(key.lease_id)) and holder.hold == key.hold
-            if holder.exited_at is None or self.has_client_exited(key.lease_id)
+            if holder.exited_at is None or key.lease_id in self.exited_leases
         }
 
     def _is_exit_proven(self, trace: RenewalTrace) -> bool:
@@ -201,10 +201,11 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         exited_at = {lease: at for lease, at in self.exited_at.items() if lease not in leases}
         return replace(self, exited_at=exited_at)
 
-    def has_client_exited(self, lease_id: LeaseId) -> bool:
-        """Return whether a sampled lease's process has exited, with no keepalive since then."""
-        trace = self.traces.get(lease_id) if lease_id in self.exited_at else None
-        return trace is not None and trace.has_client_exited
+    @cached_property
+    def exited_leases(self) -> frozenset[LeaseId]:
+        """The sampled leases whose process has exited, with no keepalive since then."""
+        traces = map(self.traces.get, self.exited_at)
+        return frozenset(trace.lease_id for trace in traces if trace and trace.has_client_exited)
 
     @cached_property
     def locks(self) -> dict[bytes, tuple[list[Lock], list[Lock]]]:

@@ -481,6 +481,8 @@ def first_evidence(verdicts: Sequence[Verdict], kind: type[E]) -> E | None:
     """
     for verdict in verdicts:
         for fact in verdict.evidence:
-            if isinstance(fact, kind):
+            # No kind of evidence has subclasses, and `isinstance` is slow for msgspec's structs.
+            # `python -m tests.benchmarks.jobs renewed` measures it.
+            if type(fact) is kind:
                 return fact
     return None

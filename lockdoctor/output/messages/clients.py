@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
 from lockdoctor.core.evidence.fact import Evidence
@@ -66,15 +66,17 @@ def merge_clients(report: Report) -> Iterator[Client]:
         yield Client(None, dump, dump.counts.argument_values)
 
 
-def list_evidence(finding: Finding) -> list[Evidence]:
+def list_evidence(finding: Finding) -> Sequence[Evidence]:
     """Return the evidence of a finding, and of the other verdicts of its lock."""
     verdicts = finding.lock.verdicts if finding.lock else [finding.verdict]
+    if len(verdicts) == 1:  # avoids a copy; `python -m tests.benchmarks.jobs renewed` measures it
+        return verdicts[0].evidence
     return [fact for verdict in verdicts for fact in verdict.evidence]
 
 
 def collect_evidence(finding: Finding, kind: type[T]) -> list[T]:
     """Return the evidence of one type from a finding and the other verdicts of its lock."""
-    return [fact for fact in list_evidence(finding) if isinstance(fact, kind)]
+    return [fact for fact in list_evidence(finding) if type(fact) is kind]
 
 
 def shorten_name(name: str) -> str:

@@ -175,8 +175,10 @@ def _creator_lines(finding: Finding) -> Iterator[HolderLine]:
             f" A deliberate singleton looks the same.",
         )
         return
+    if not (ended := collect_evidence(finding, OpenerEnded)):
+        return
     session_counts: Counter[tuple[str, str]] = Counter()
-    for exited in collect_evidence(finding, OpenerEnded):
+    for exited in ended:
         session_counts.update(
             {(site.function, site.place): site.sessions for site in exited.openers}
         )

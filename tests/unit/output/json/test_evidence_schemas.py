@@ -144,6 +144,11 @@ def test_evidence_kind_names_are_stable() -> None:
     assert {kind.json_name() for kind in EVIDENCE_TYPES} == EVIDENCE
 
 
+def test_no_kind_of_evidence_has_subclasses() -> None:
+    """Both the schema and `first_evidence` would miss them."""
+    assert [kind for kind in EVIDENCE_TYPES if kind.__subclasses__()] == []
+
+
 def test_reason_kind_names_are_stable() -> None:
     assert {reason.json_name() for reason in remediation_examples.REASONS} == REASONS
 
