@@ -201,6 +201,14 @@ class _VariableUses:
         calls: dict[str, list[tuple[str, ast.Call]]] = defaultdict(list)
         for node in _walk_body(self.function.body):
             match node:
+                # `lock.lease.revoke()` and `client.revoke_lease(lock.lease.id)` free the lock too.
+                case ast.Call(
+                    ast.Attribute(ast.Attribute(ast.Name(variable), "lease"), "revoke")
+                ) | ast.Call(
+                    ast.Attribute(attr="revoke_lease"),
+                    [ast.Attribute(ast.Attribute(ast.Name(variable), "lease"), "id")],
+                ):
+                    calls[variable].append(("release", node))
                 case ast.Call(ast.Attribute(ast.Name(variable), method)):
                     calls[variable].append((method, node))
         return calls

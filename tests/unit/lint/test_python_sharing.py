@@ -130,6 +130,21 @@ def test_leader_that_keeps_its_lock_is_not_told_to_release_it(statements):
     assert (report.findings, report.checked_calls) == ((), 0)
 
 
+@pytest.mark.parametrize("use", [THREAD, "beat(lock)", "pass"])
+@pytest.mark.parametrize(
+    ("revoke", "is_leak"),
+    [
+        ("lock.lease.revoke()", False),
+        ("client.revoke_lease(lock.lease.id)", False),
+        ("other.lease.revoke()", True),
+    ],
+)
+def test_revoking_its_own_lease_releases_a_lock(use, revoke, is_leak):
+    report = lint(f"try: {use}; work(); lock.release()", f"finally: {revoke}")
+
+    assert (bool(report.findings), report.checked_calls) == (is_leak, 1)
+
+
 def test_release_on_one_early_exit_does_not_hide_another():
     assert lint(THREAD, "if unfit: lock.release(); return", EARLY_RETURN).findings
 
