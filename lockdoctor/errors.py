@@ -52,6 +52,12 @@ class ClusterTimeoutError(ClusterError):
 class AccessDeniedError(ClusterError):
     """etcd rejected the credentials, or the user's role lacks permission for the request."""
 
+    def __init__(self, problem: str, *, grant: str = "") -> None:
+        """Describe the problem. `grant` is the etcdctl command that solves it, if one is known."""
+        super().__init__(f"{problem} Run: `{grant}`" if grant else problem)
+        self.problem = problem
+        self.grant = grant
+
 
 class WrongClusterError(LockdoctorError):
     """

@@ -22,11 +22,11 @@ from lockdoctor.runtime.program import name_program
 def list_grant_steps(plan: Plan, access: Access, user_flags: UserFlags) -> Iterator[Instruction]:
     """Yield the grants that cron lacks, and the command that then completes the setup."""
     for prefix in plan.grants:
+        error = access.denied[prefix]
+        advice = " Grant that, with its role as ROLE:" if error.grant else ""
+        sentence = f"Cron will not check {_name(prefix)}: {safe(error.problem)}{advice}"
         # The command gets a line of its own, because a wrapped one cannot be pasted.
-        error, _, grant = access.denied[prefix].partition(" Run: ")
-        advice = " Grant that, with its role as ROLE:" if grant else ""
-        sentence = f"Cron will not check {_name(prefix)}: {safe(error)}{advice}"
-        yield Instruction(sentence, grant.strip("`"))
+        yield Instruction(sentence, error.grant)
     if plan.grants:
         yield Instruction("Then run:", _build_init(plan.grants, plan.login, user_flags))
 

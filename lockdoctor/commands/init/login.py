@@ -21,7 +21,7 @@ _IDENTITY_SETTINGS = ("user", "auth_token_file", "auth_jwt_token", "cert")
 class Access(Struct, frozen=True, kw_only=True):
     """What a login may read."""
 
-    denied: Mapping[bytes, str] = {}
+    denied: Mapping[bytes, AccessDeniedError] = {}
     """The error for each prefix that it may not read."""
     failure: str = ""
     """Why it could not be tested, such as a password file that only cron's account can read."""
@@ -59,12 +59,14 @@ def probe_access(login: ConnectionValues | ConnectionSettings, prefixes: Iterabl
     return access
 
 
-async def _find_denied(settings: ConnectionSettings, prefixes: Iterable[bytes]) -> dict[bytes, str]:
+async def _find_denied(
+    settings: ConnectionSettings, prefixes: Iterable[bytes]
+) -> dict[bytes, AccessDeniedError]:
     denied = {}
     async with await connect(settings, SystemClock()) as cluster:
         for prefix in prefixes:
             try:
                 await cluster.count_keys(prefix)
             except AccessDeniedError as error:  # noqa: PERF203
-                denied[prefix] = str(error)
+                denied[prefix] = error
     return denied
