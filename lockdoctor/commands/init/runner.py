@@ -48,6 +48,10 @@ from lockdoctor.scan.request import ScanMode, ScanRequest
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
 SAME_LOGIN = "The line below logs in as this run did. A read-only etcd user is enough for it."
+CONFIG_LOGIN = (
+    "After a revoke, cron keeps the config's etcd login. If this run's login is meant for cron,"
+    " run init again with --write."
+)
 UNKNOWN_LOGIN = "The config has no login to test. If cron's cannot read this prefix, checks fail."
 OWN_FILE = "For settings and a cron line, run init with --config and a file for this cluster."
 
@@ -371,6 +375,8 @@ def _list_cron_steps(
         run: Has the config file as `init` has left it.
     """
     plan, flags, config = plan_setup(setup), run.flags, run.whole_config
+    if plan.login is Login.CONFIG and not setup.names_locks:  # a team may want a line of its own
+        yield Instruction(CONFIG_LOGIN)
     if config.file:
         # A new file names the password's file, so the checks that read it need that too.
         if plan.line is Line.EXISTING and setup.is_new_file and plan.login is Login.THIS_RUN:

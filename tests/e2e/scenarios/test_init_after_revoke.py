@@ -95,7 +95,8 @@ def test_cron_keeps_its_login_and_mails_the_second_leak_once(etcdctl):
     assert ["/my-lock/ is leaked" in mail for mail in mails] == [True]
 
 
-def test_step_for_a_team_keeps_its_user_if_the_configs_user_is_denied(etcdctl):
+def add_team(etcdctl: list[str]) -> list[str]:
+    """Add a user that may read /my-lock/, and return the flags that log in with it."""
     for command in (
         f"user add team:{PASSWORD}",
         "role add team",
@@ -103,7 +104,23 @@ def test_step_for_a_team_keeps_its_user_if_the_configs_user_is_denied(etcdctl):
         "user grant-role team team",
     ):
         subprocess.run([*etcdctl, *command.split()], check=True)
-    login = ["--user", "team", "--password-file", "password"]
+    return ["--user", "team", "--password-file", "password"]
+
+
+def test_team_is_told_how_to_get_a_line_with_its_user_after_a_revoke(etcdctl):
+    init = ["init", "/my-", *add_team(etcdctl)]
+    with leaked_lock(etcdctl):
+        type_in(["revoke", "/my-lock/", "--user", "root"], {b"confirm": b"/my-lock/\n"})
+
+    screen = type_in(init, {b"[skip] ": b"\n"})
+
+    assert "run init again with --write" in " ".join(screen.split())
+    assert "*/5" not in screen
+    assert re.search(r"\*/5 .* --user team", type_in([*init, "--write"], {b"[skip] ": b"\n"}))
+
+
+def test_step_for_a_team_keeps_its_user_if_the_configs_user_is_denied(etcdctl):
+    login = add_team(etcdctl)
     with leaked_lock(etcdctl):
         run_in_process(["check", "/my-", *login])
         done = run_in_process(["init", "/my-lock/", "--max-hold", "1h", "--write", *login])
