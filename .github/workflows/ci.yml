@@ -77,7 +77,7 @@ jobs:
       - run: .ci/run
 
   long:
-    name: Coverage, simulated clusters and interrupted runs
+    name: The previous release, coverage, simulated clusters and interrupted runs
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 300 # `make audit` alone searches for 30 minutes
@@ -94,7 +94,7 @@ jobs:
           go-version: stable
           cache: false
       - run: sudo .ci/install
-      - run: .ci/run prepare coverage long_real_life long_simulation
+      - run: .ci/run prepare all_macos compare coverage long_real_life long_simulation
       - run: make audit
         if: ${{ !cancelled() }}
 
