@@ -186,7 +186,7 @@ def read_holder_name(lock: Lock, *, is_requested: bool = False) -> str:
             chats, so otherwise a free-form value is shown only if it looks like a process name.
     """
     # The value of a key that could be application data is never shown.
-    if lock.holder is None or lock.may_be_data(lock.holder):
+    if lock.holder is None or not lock.holder.value or lock.may_be_data(lock.holder):
         return ""
     # The notes are what the value says about its writer: JSON fields, or the whole text.
     notes = extract_owner_notes(lock.holder)

@@ -179,12 +179,12 @@ class LockReport(Struct, frozen=True, kw_only=True):
     @property
     def is_presumed_leader(self) -> bool:
         """Whether the lock is only suspect, is named like a leader, and is undeclared."""
-        leak = self.leak
-        if leak is None or leak.kind is not VerdictKind.SUSPECTED_LEAK or self.is_declared_job:
-            return False
-        is_declared = self.lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
         has_short_holds = self.short_holds is not None and self.short_holds.is_own
-        return not is_declared and has_leader_word(self.lock.name, has_short_holds=has_short_holds)
+        if not has_leader_word(self.lock.name, has_short_holds=has_short_holds):
+            return False
+        leak = self.leak
+        is_declared = self.is_declared_job or self.lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
+        return leak is not None and leak.kind is VerdictKind.SUSPECTED_LEAK and not is_declared
 
     @property
     def has_own_proof(self) -> bool:

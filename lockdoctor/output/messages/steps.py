@@ -28,6 +28,7 @@ from lockdoctor.core.model.verdict import (
     LOCK_LEAKS,
     SESSION_LEAKS,
     Confidence,
+    Verdict,
     VerdictKind,
     first_evidence,
 )
@@ -117,29 +118,34 @@ def classify_finding(finding: Finding) -> Situation:
     verdict, lock = underlying_leak(finding)
     if lock is None:
         return Situation.SESSION_LEAK if verdict.kind in SESSION_LEAKS else Situation.OTHER
-    is_leak, is_guess = verdict.kind in LOCK_LEAKS, verdict.confidence is Confidence.POSSIBLE
-    is_slow = verdict.kind in {VerdictKind.BLOCKED_QUEUE, VerdictKind.STALLED_HOLDER}
-    is_doubtful = (is_guess or lock.may_be_leader) and not lock.has_own_proof
-    is_doubtful = is_doubtful and not names_leaking_line(finding)
-    moves_by_expiry = isinstance(verdict.reason, MovesByExpiry)
-    facts = set(map(type, verdict.evidence))
-    wait = first_evidence([verdict], HolderWaits)
-    lacks_keepalives = lock.is_not_kept_alive or (is_slow and lock.slow_expiry is not None)
-    situations = {
-        Situation.HOLDER_EXITED: lock.has_holder_exited,
-        Situation.NOT_KEPT_ALIVE: lacks_keepalives and not (moves_by_expiry or is_leak),
-        Situation.PRESUMED_LEADER: is_leak and lock.is_presumed_leader,
-        Situation.HOLDER_WAITS: is_leak and wait is not None and wait.is_likely_cause,
-        Situation.MAY_BE_WAITING: is_leak and lock.lock.seniority is Seniority.LATER,
-        Situation.BEFORE_LIMIT: (
-            verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None
-        ),
-        Situation.KNOWN_LEAK: is_leak and not is_doubtful,
-        Situation.POSSIBLE_LEAK: is_leak,
-        Situation.SLOW_HOLDER: is_slow and not moves_by_expiry,
-        Situation.DEADLOCK: verdict.kind is VerdictKind.DEADLOCK and CheapestBreak in facts,
-    }
-    return next((name for name, applies in situations.items() if applies), Situation.OTHER)
+    if lock.has_holder_exited:
+        return Situation.HOLDER_EXITED
+    if verdict.kind in LOCK_LEAKS:
+        return _classify_leak(verdict, lock)
+    if not isinstance(verdict.reason, MovesByExpiry):
+        is_slow = verdict.kind in {VerdictKind.BLOCKED_QUEUE, VerdictKind.STALLED_HOLDER}
+        if lock.is_not_kept_alive or (is_slow and lock.slow_expiry is not None):
+            return Situation.NOT_KEPT_ALIVE
+        if is_slow:
+            return Situation.SLOW_HOLDER
+    can_break = verdict.kind is VerdictKind.DEADLOCK and first_evidence([verdict], CheapestBreak)
+    return Situation.DEADLOCK if can_break else Situation.OTHER
+
+
+def _classify_leak(verdict: Verdict, lock: LockReport) -> Situation:
+    """Return the first excuse that a leak or suspect has, or else how certain it is."""
+    if lock.is_presumed_leader:
+        return Situation.PRESUMED_LEADER
+    if (wait := first_evidence([verdict], HolderWaits)) and wait.is_likely_cause:
+        return Situation.HOLDER_WAITS
+    if lock.lock.seniority is Seniority.LATER:
+        return Situation.MAY_BE_WAITING
+    if verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None:
+        return Situation.BEFORE_LIMIT
+    is_doubtful = verdict.confidence is Confidence.POSSIBLE or lock.may_be_leader
+    if is_doubtful and not (lock.has_own_proof or names_leaking_line(Finding(verdict, lock))):
+        return Situation.POSSIBLE_LEAK
+    return Situation.KNOWN_LEAK
 
 
 class LeakSign(enum.Enum):
