@@ -8,6 +8,7 @@ so other load on the machine affects both sides.
 from __future__ import annotations
 
 import argparse
+import os
 import re
 import sys
 import tempfile
@@ -15,6 +16,7 @@ import threading
 import time
 from collections import defaultdict
 from collections.abc import Callable, Iterator, Sequence
+from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, closing
 from pathlib import Path
 from typing import NamedTuple
@@ -197,7 +199,7 @@ Rounds = dict[tuple[str, Path], list[Usage]]
 
 
 def measure(
-    work: Work, size: int, rounds: int, checkouts: Sequence[Path]
+    work: Work, size: int, rounds: int, checkouts: Sequence[Path], *, together: bool = False
 ) -> tuple[Rounds, list[int]]:
     """Return the usage of the jobs and limit.py, and each checkout's history size in bytes."""
     usages: Rounds = defaultdict(list)
@@ -205,15 +207,31 @@ def measure(
         directory = Path(stack.enter_context(tempfile.TemporaryDirectory()))
         address = stack.enter_context(EtcdServer(directory)).address
         work.fill(address, size, stack)
+        pool = stack.enter_context(
+            ThreadPoolExecutor(initializer=_use_one_core) if together else ThreadPoolExecutor(1)
+        )
         for round_number in range(rounds):
             for limit in work.limits:
                 args = address, "/bench/", str(LIMITS[limit])
                 usages[limit, ROOT].append(_python(ROOT, "-m", "tests.benchmarks.limit", *args))
             for job in work.jobs:
+                runs = {}
                 for number, checkout in enumerate(checkouts):
                     history = directory / f"{job.history}-{round_number}-{number}"
-                    usages[job.name, checkout].append(_run(job, size, checkout, address, history))
+                    runs[checkout] = pool.submit(_run, job, size, checkout, address, history)
+                for checkout, run in runs.items():
+                    usages[job.name, checkout].append(run.result())
         return usages, [file.stat().st_size for file in sorted(directory.glob("history-0-?"))]
+
+
+def _use_one_core() -> None:
+    """
+    Confine this thread, and the programs that it starts, to one core.
+
+    A virtual core's speed drifts by a quarter within seconds. Programs that share the core drift
+    alike, so the ratio of their CPU times repeats to about 1%.
+    """
+    os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
 
 
 def _run(job: Job, size: int, checkout: Path, address: str, history: Path) -> Usage:
@@ -266,7 +284,12 @@ def main() -> None:
     parser.add_argument("--rounds", type=int, default=3)
     parser.add_argument("--size", type=int, help="measure only this size, and so no growth")
     parser.add_argument("--before", type=Path, help="another checkout, for the same rounds")
+    parser.add_argument(
+        "--together", action="store_true", help="run both checkouts at once, on one core (Linux)"
+    )
     args, out = parser.parse_args(), Console(width=180)
+    if args.together and "events" in args.works:
+        parser.error("with --together, the jobs of `events` would see each other's clients")
     checkouts = [ROOT, args.before] if args.before else [ROOT]
     ratios = (f"CPU / {limit}" for limit in LIMITS)
     columns = (
@@ -288,7 +311,8 @@ def main() -> None:
     for name in args.works:
         work, table, usages = WORKS[name], Table(name, *columns, box=None), {}
         for size in [args.size] if args.size else work.sizes:
-            tenth, (usages, stored) = usages, measure(work, size, args.rounds, checkouts)
+            tenth = usages
+            usages, stored = measure(work, size, args.rounds, checkouts, together=args.together)
             for job in (*work.limits, *(work_job.name for work_job in work.jobs)):
                 table.add_row(f"{size:,}", job, *cells(job, usages, tenth, args.before))
             for title, size_bytes in zip(("history file", "history before"), stored, strict=False):
