@@ -6,7 +6,9 @@ import asyncio
 import gc
 import os
 import socket
+import ssl
 import subprocess
+import time
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -98,6 +100,21 @@ def test_trusted_server_connects_with_or_without_a_scheme(
 ) -> None:
     run(connects(tls_server.endpoint, cacert=authority.cert))
     run(connects(tls_server.address, cacert=str(authority.cert)))
+
+
+def test_time_to_load_certificates_is_not_blamed_on_the_server(
+    tls_server: EtcdServer, authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create_context = TlsSettings.create_context
+    dial_timeout_s = 2.0
+
+    def create_slowly(settings: TlsSettings) -> ssl.SSLContext:
+        time.sleep(dial_timeout_s)
+        return create_context(settings)
+
+    monkeypatch.setattr(TlsSettings, "create_context", create_slowly)
+
+    run(connects(tls_server.endpoint, cacert=authority.cert, dial_timeout_s=dial_timeout_s))
 
 
 @pytest.mark.parametrize("is_safe", [True, False])
