@@ -9,7 +9,6 @@ from __future__ import annotations
 import argparse
 import os
 import sys
-import tempfile
 from collections.abc import Callable
 from concurrent.futures import ThreadPoolExecutor
 from functools import partial
@@ -17,7 +16,7 @@ from pathlib import Path
 
 from lockdoctor.etcd.local_server import find_etcd
 from tests.e2e.real_life.examine import every_command, scans
-from tests.e2e.real_life.scene import WRITES_PER_S, Scene
+from tests.e2e.real_life.scene import WRITES_PER_S, open_scene
 from tests.integration.etcd_matrix import (
     NotHereError,
     built,
@@ -55,10 +54,7 @@ RELEASES: dict[str, Callable[[str], Path]] = {
 
 def scan_often(times: int) -> bool:
     """Print the faults of these scans, and return whether each ended with a true report."""
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        Scene(Path(directory), find_etcd(), ttl_s=DEFAULT_TTL_S) as scene,
-    ):
+    with open_scene(find_etcd(), ttl_s=DEFAULT_TTL_S) as scene:
         faults = scans(scene, times, SCANS_AT_ONCE)
     say(*faults, f"{times - len(faults)} of {times} scans were right at {WRITES_PER_S} writes/s")
     return not faults
@@ -95,10 +91,7 @@ PASSED = "lives, report each time"
 
 def outcome(binary: Path, cuts: int, has_proxy: bool) -> str:  # noqa: FBT001  # is mapped
     """Run all commands against one server, and return the success text or the first failure."""
-    with (
-        tempfile.TemporaryDirectory() as directory,
-        Scene(Path(directory), binary, ttl_s=TTL_S, has_proxy=has_proxy) as scene,
-    ):
+    with open_scene(binary, ttl_s=TTL_S, has_proxy=has_proxy) as scene:
         faults = every_command(scene, cuts)
     if faults:
         say(*faults)

@@ -3,7 +3,9 @@
 from __future__ import annotations
 
 import re
-from contextlib import ExitStack
+import tempfile
+from collections.abc import Iterator
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 from typing import final
 
@@ -11,6 +13,7 @@ from tests.benchmarks.writes import put_data
 from tests.support.etcd.servers import EtcdServer, GrpcProxy
 from tests.support.go_programs import build
 from tests.support.lock_clients import GoClient, etcdctl_lock, find_etcdctl, python_lock
+from tests.support.tmpfs import find_tmpfs
 
 PREFIX = "/my-lock/"
 LEAKED = f"{PREFIX}orders"
@@ -111,3 +114,18 @@ class Scene:
         started.enter_context(go.start("wait", LEAKED, ttl=ttl_s, n=2)).wait_for("session", 2)
         started.enter_context(go.start("work", f"{PREFIX}job", ttl=ttl_s, **healthy))
         started.enter_context(go.start("write", f"{PREFIX}state/", rate=WRITES_PER_S, n=10))
+
+
+@contextmanager
+def open_scene(binary: Path, *, ttl_s: int, has_proxy: bool = False) -> Iterator[Scene]:
+    """
+    Start a scene whose files are in memory.
+
+    While etcd waits for a busy disk, it does not even answer a request for its status. A command
+    that starts then rightly gives up after the dial timeout.
+    """
+    with (
+        tempfile.TemporaryDirectory(prefix="lockdoctor-scene-", dir=find_tmpfs()) as directory,
+        Scene(Path(directory), binary, ttl_s=ttl_s, has_proxy=has_proxy) as scene,
+    ):
+        yield scene

@@ -9,7 +9,7 @@ import pytest
 
 from tests.e2e.real_life.checks import faults_of
 from tests.e2e.real_life.runs import MAX_RUN_S, PROGRAM, Run, variables
-from tests.e2e.real_life.scene import LEAKED, PREFIX, Scene
+from tests.e2e.real_life.scene import LEAKED, PREFIX, open_scene
 from tests.support.terminal import ForegroundProcess
 
 pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow]
@@ -17,9 +17,9 @@ pytestmark = [pytest.mark.etcd, pytest.mark.go, pytest.mark.slow]
 HANGS_S = 1.0
 
 
-def test_scan_completes_after_etcd_hangs_and_restarts(etcd_binary: Path, tmp_path: Path) -> None:
+def test_scan_completes_after_etcd_hangs_and_restarts(etcd_binary: Path) -> None:
     args = ("scan", PREFIX, "--format=json")
-    with Scene(tmp_path, etcd_binary, ttl_s=5) as scene:
+    with open_scene(etcd_binary, ttl_s=5) as scene:
         environ = variables(scene, scene.address)
         with ForegroundProcess([PROGRAM, *args], environ=environ) as running:
             running.wait_for(LEAKED)
