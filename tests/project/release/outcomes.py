@@ -47,8 +47,14 @@ def _list_items(document: Mapping[str, Any]) -> Iterator[str]:
 
 def _list_writes(document: Mapping[str, Any]) -> Iterator[str]:
     """Yield one line for each lock that a plan would free, or that a journal says was freed."""
-    targets = (document.get("plan") or {}).get("targets", ())
-    for write in (*targets, *document.get("entries", ())):
+    plan = document.get("plan") or {}
+    for refusal in plan.get("refused", ()):
+        # The policy allowed this write, or there would be more reasons. The client happened to
+        # rewrite its key just after the scan, and the same command will free it another time.
+        # A refusal names no action, so count the strongest.
+        if _format("reasons", refusal["reasons"]) == "key-rewritten":
+            yield f"{WRITES}revoke {_format('lock', refusal['lock'])}"
+    for write in (*plan.get("targets", ()), *document.get("entries", ())):
         for hold in (*write.get("holds", ()), *write.get("locks", ())):
             yield f"{WRITES}{write['action']} {_format('lock', hold['lock'])}"
 

@@ -59,6 +59,24 @@ def test_only_a_lock_that_was_spared_before_counts_as_writing_more(document_of, 
     assert writes_more(old, new) is is_more
 
 
+def refusal_of(*kinds):
+    return {"plan": {"refused": [{"lock": "/a", "reasons": [{"kind": kind} for kind in kinds]}]}}
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_more"),
+    [
+        (refusal_of("key-rewritten"), plan_of("/a"), False),
+        (refusal_of("key-rewritten", "healthy"), plan_of("/a"), True),
+        (refusal_of("healthy"), refusal_of("key-rewritten"), True),
+    ],
+)
+def test_lock_that_only_a_timely_rewrite_saved_counts_as_freed(old, new, is_more):
+    outcomes = (read_outcome(Result((), 0, 0, json.dumps(out), "")) for out in (old, new))
+
+    assert writes_more(*outcomes) is is_more
+
+
 def test_finding_on_another_line_is_a_difference():
     old, new = ({"findings": [{"file": "a.go", "line": line}]} for line in (7, 8))
 
