@@ -18,6 +18,9 @@ PREFIX = b"/cluster/"
 CRASHED = PREFIX + b"crashed"
 LEAKED = PREFIX + b"leaked"
 
+MAX_START_S = 30
+"""How long a scan may take to sample a lease. The crashed holder's must not expire before that."""
+
 
 @pytest.fixture
 def three_members(etcd_binary: Path, tmp_path: Path) -> Iterator[EtcdServers]:
@@ -31,7 +34,10 @@ def test_ttl_reset_by_new_leader_is_not_a_renewal_and_leak_is_still_found(
 ) -> None:
     """A new leader resets every lease to its full TTL, so a crashed holder's lease lasts longer."""
     go = GoClient(lockclient, *three_members.endpoints)
-    with go.start("leak", CRASHED, ttl=9) as crashed, go.start("leak", LEAKED, ttl=6) as leaked:
+    with (
+        go.start("leak", CRASHED, ttl=MAX_START_S + 5) as crashed,
+        go.start("leak", LEAKED, ttl=6) as leaked,
+    ):
         (lost,) = crashed.wait_for("locked")
         leaked.wait_for("locked")
         crashed.kill()
@@ -40,7 +46,7 @@ def test_ttl_reset_by_new_leader_is_not_a_renewal_and_leak_is_still_found(
         running = start_scan(
             ",".join(three_members.endpoints), PREFIX, "--format=json", "--window=40s"
         )
-        eventually(lambda: _lookups(three_members) > before, within_s=30)
+        eventually(lambda: _lookups(three_members) > before, within_s=MAX_START_S)
         leader.kill()
         result = finish_scan(running)
 
