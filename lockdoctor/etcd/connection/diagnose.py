@@ -61,8 +61,13 @@ async def diagnose_endpoint(
         tls: The TLS settings, used if the endpoint uses TLS.
         fallback: What to return if the endpoint looks like a working etcd member.
     """
+    if endpoint.uses_tls:
+        # Before the timeout starts: a host that is short of CPU needs seconds to load its CAs.
+        explaining = _explain_tls(endpoint, tls, tls.create_context(), fallback)
+    else:
+        explaining = _explain_plaintext(endpoint, fallback)
     try:
-        return await asyncio.wait_for(_explain(endpoint, tls, fallback), timeout_s)
+        return await asyncio.wait_for(explaining, timeout_s)
     except (TimeoutError, asyncio.TimeoutError):
         return f"no answer within {timeout_s:g}s"
     except socket.gaierror:
@@ -73,9 +78,7 @@ async def diagnose_endpoint(
         return one_line(error.strerror or str(error))
 
 
-async def _explain(endpoint: Endpoint, tls: TlsSettings, fallback: str) -> str:
-    if endpoint.uses_tls:
-        return await _explain_tls(endpoint, tls, fallback)
+async def _explain_plaintext(endpoint: Endpoint, fallback: str) -> str:
     response = await _probe_without_tls(endpoint)
     if response:
         # etcd's /version response has an "etcdserver" field.
@@ -87,13 +90,15 @@ async def _explain(endpoint: Endpoint, tls: TlsSettings, fallback: str) -> str:
     return "the server is not etcd: check the port"
 
 
-async def _explain_tls(endpoint: Endpoint, tls: TlsSettings, fallback: str) -> str:
+async def _explain_tls(
+    endpoint: Endpoint, tls: TlsSettings, context: ssl.SSLContext, fallback: str
+) -> str:
     try:
-        response = (
-            await probe(endpoint, tls.create_context(), tls.expected_name(endpoint.host))
-        ).response
+        response = (await probe(endpoint, context, tls.expected_name(endpoint.host))).response
     except ssl.SSLCertVerificationError as error:
-        return await _explain_certificate(endpoint, tls, error)
+        if error.verify_code in {WRONG_HOST, WRONG_ADDRESS}:
+            return await _explain_name_mismatch(endpoint, tls, context)
+        return _explain_certificate(tls, error)
     except (ssl.SSLError, ConnectionResetError) as error:
         return await _explain_alert(endpoint, tls, getattr(error, "reason", None) or "")
     if response:
@@ -117,13 +122,9 @@ def _format_utc(at: float) -> str:
     return time.strftime("%Y-%m-%d %H:%M UTC", time.gmtime(at))
 
 
-async def _explain_certificate(
-    endpoint: Endpoint, tls: TlsSettings, error: ssl.SSLCertVerificationError
-) -> str:
+def _explain_certificate(tls: TlsSettings, error: ssl.SSLCertVerificationError) -> str:
     """Explain why a member's certificate failed verification, and how to fix it."""
     code = error.verify_code
-    if code in {WRONG_HOST, WRONG_ADDRESS}:
-        return await _explain_name_mismatch(endpoint, tls)
     if code == EXPIRED:
         return "its certificate, or its CA's, has expired: renew it, or fix this host's clock"
     if code == NOT_YET_VALID:
@@ -136,11 +137,13 @@ async def _explain_certificate(
     return f"{problem}: {one_line(str(tls.cacert))} is not the CA that signed it, check --cacert"
 
 
-async def _explain_name_mismatch(endpoint: Endpoint, tls: TlsSettings) -> str:
+async def _explain_name_mismatch(
+    endpoint: Endpoint, tls: TlsSettings, context: ssl.SSLContext
+) -> str:
     """Explain a hostname mismatch, listing the names that the certificate is valid for."""
     problem = f"its certificate is not for {one_line(tls.expected_name(endpoint.host))}"
     try:
-        names = await _read_certificate_names(endpoint, tls)
+        names = await _read_certificate_names(endpoint, tls, context)
     except OSError:  # the server requires a client certificate before it shows its own
         return f"{problem}: use a name from the certificate"
     listed = ", ".join(names[:MAX_NAMES]) + (" ..." if len(names) > MAX_NAMES else "")
@@ -151,10 +154,11 @@ async def _explain_name_mismatch(endpoint: Endpoint, tls: TlsSettings) -> str:
     return f"{problem}: use a name from the certificate: {listed}"
 
 
-async def _read_certificate_names(endpoint: Endpoint, tls: TlsSettings) -> list[str]:
+async def _read_certificate_names(
+    endpoint: Endpoint, tls: TlsSettings, context: ssl.SSLContext
+) -> list[str]:
     """Return the subject alternative names of a certificate that is valid but for its name."""
-    context = tls.create_context()
-    context.check_hostname = False
+    context.check_hostname = False  # the context serves this diagnosis alone
     _, writer = await asyncio.open_connection(
         endpoint.host, endpoint.port, ssl=context, server_hostname=tls.expected_name(endpoint.host)
     )

@@ -17,7 +17,7 @@ import pytest
 
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound
 from lockdoctor.errors import ClusterUnreachableError, ConfigError
-from lockdoctor.etcd.connection.diagnose import ONLY_HTTP
+from lockdoctor.etcd.connection.diagnose import ONLY_HTTP, diagnose_endpoint
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.connection.tls import TlsSettings
@@ -195,6 +195,26 @@ def test_hostname_mismatch_lists_the_certificate_names(
     assert "a name from the certificate: localhost, etcd-1.example, 10.1.2.3." in message
     by_name = f"https://localhost:{elsewhere_server.client_port}"
     run(connects(by_name, cacert=authority.cert, cert=client.cert, key=client.key))
+
+
+def test_time_to_load_certificates_does_not_hide_the_diagnosis(
+    elsewhere_server: EtcdServer, authority: Authority, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    create_context = TlsSettings.create_context
+    tls, timeout_s = TlsSettings(cacert=authority.cert), 20.0
+
+    def create_slowly(settings: TlsSettings) -> ssl.SSLContext:
+        loop = asyncio.get_running_loop()
+        now = loop.time
+        monkeypatch.setattr(loop, "time", lambda: now() + timeout_s)
+        return create_context(settings)
+
+    monkeypatch.setattr(TlsSettings, "create_context", create_slowly)
+    endpoint = parse_endpoint(elsewhere_server.endpoint, bare_uses_tls=True)
+
+    message = asyncio.run(diagnose_endpoint(endpoint, tls, timeout_s, "fine"))
+
+    assert "use a name from the certificate: localhost" in message
 
 
 def test_certificate_without_a_san_is_reported(lone_server: EtcdServer) -> None:
