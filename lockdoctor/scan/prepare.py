@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import dataclasses
-import getpass
 import os
 import socket
 import sys
@@ -50,7 +49,7 @@ from lockdoctor.options.run import (
     SetupFlags,
 )
 from lockdoctor.runtime.signals import SignalAwareRunner
-from lockdoctor.runtime.terminal import print_message
+from lockdoctor.runtime.terminal import print_message, read_password
 from lockdoctor.runtime.thread import run_in_thread
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
@@ -306,7 +305,7 @@ def resolve_connection_settings(
     """
     sources = list_connection_sources(flags, config, environ, warn)
     on_terminal = may_ask and sys.stdin.isatty() and sys.stderr.isatty()
-    settings = build_connection_settings(sources, getpass.getpass if on_terminal else None)
+    settings = build_connection_settings(sources, read_password if on_terminal else None)
     if settings.insecure_skip_tls_verify:
         warn("The certificate is not verified (--insecure-skip-tls-verify). Prefer --cacert.")
     return settings

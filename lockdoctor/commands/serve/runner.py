@@ -3,7 +3,6 @@
 from __future__ import annotations
 
 import asyncio
-import getpass
 import logging
 import signal
 import socket
@@ -24,7 +23,7 @@ from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.diagnostics import log_to_stderr
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.signals import SignalAwareRunner
-from lockdoctor.runtime.terminal import print_message, write_output
+from lockdoctor.runtime.terminal import print_message, read_password, write_output
 
 logger = logging.getLogger(__name__)
 
@@ -60,8 +59,8 @@ def _format_address(listener: socket.socket) -> str:
 def _print_password_hash() -> ExitStatus:
     """Print the hash of a password that is piped in, or typed twice on a terminal."""
     if sys.stdin.isatty():
-        password = getpass.getpass("Password: ")
-        if getpass.getpass("Repeat password: ") != password:
+        password = read_password("Password: ")
+        if read_password("Repeat password: ") != password:
             raise ConfigError("The passwords do not match. Try again.")
     else:
         password = sys.stdin.readline().rstrip("\r\n")

@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import getpass
 import shlex
 import shutil
 import tempfile
@@ -80,7 +79,7 @@ class Shift:
             route(patch, {at: site.cluster for site in self.sites for at in site.addresses})
             patch.setattr(fakes, "POLL_S", 0.5)
             patch.setattr(shutil, "which", lambda name, **_: PROGRAMS.get(name))
-            patch.setattr(getpass, "getpass", lambda _: PASSWORD)
+            patch.setattr("lockdoctor.scan.prepare.read_password", lambda _: PASSWORD)
             patch.setenv("XDG_STATE_HOME", home)
             patch.delenv("LOCKDOCTOR_HISTORY")
             patch.setenv("no_proxy", "*")  # so that `machine` refuses each read of /metrics
