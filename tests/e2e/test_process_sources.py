@@ -213,8 +213,14 @@ sys.exit(main(["scan", "--endpoints", endpoint, "--prefix", prefix, "--window=1s
 
 @pytest.mark.etcd
 def test_endpoint_metrics_are_read_unless_no_metrics_is_set(
-    etcd: EtcdServer, prefix: bytes, capsys: pytest.CaptureFixture[str]
+    etcd: EtcdServer,
+    prefix: bytes,
+    capsys: pytest.CaptureFixture[str],
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
+    # Only the flag may decide: neither a scan that ends early, nor a slow scrape.
+    monkeypatch.setattr("lockdoctor.processes.correlate.MIN_COUNTER_INTERVAL_S", 0)
+    monkeypatch.setattr("lockdoctor.processes.server_metrics.metrics.DEFAULT_METRICS_TIMEOUT_S", 30)
     args = ["scan", "--endpoints", etcd.endpoint, "--prefix", prefix.decode(), "--details"]
     args.append("--window=3s")
 
@@ -223,5 +229,5 @@ def test_endpoint_metrics_are_read_unless_no_metrics_is_set(
         assert main([*args, "--max-hold=1s", "--details", *flags]) in REPORTED
         return "etcd counted" in capsys.readouterr().out
 
-    assert any(counts() for _ in range(3))  # the default /metrics request has a short timeout
+    assert counts()
     assert not counts("--no-metrics")
