@@ -1,15 +1,13 @@
 """The password prompt, on a real terminal."""
 
-import contextlib
-import os
-import pty
-import select
-import subprocess
 import sys
-import termios
+import time
 
 import bcrypt
 import pytest
+
+from tests.support.commands.scan import PROGRAM
+from tests.support.terminal import ForegroundProcess
 
 pytestmark = pytest.mark.slow
 
@@ -35,52 +33,35 @@ start()
 """
 
 
-def run_and_type(arguments, *answers, redirect=""):
-    """Answer each prompt, and check that echo is on again. Return status, stdout and screen."""
-    controller, terminal = pty.openpty()
-    script = f'exec "$0" "$@" <>{os.ttyname(terminal)} {redirect}'
-    with contextlib.ExitStack() as stack:
-        stack.callback(os.close, controller)
-        stack.callback(os.close, terminal)
-        running = stack.enter_context(
-            subprocess.Popen(
-                ["sh", "-c", script, sys.executable, *arguments],
-                stdout=subprocess.PIPE,
-                stderr=terminal,
-                env=os.environ | {"PYTHONUTF8": "1"},
-                start_new_session=True,
-            )
-        )
-        stack.callback(running.kill)
-        screen = b""
+def run_and_type(command, *answers):
+    """Answer each prompt, and check that the terminal is restored. Return status and screen."""
+    with ForegroundProcess(command, environ={"PYTHONUTF8": "1"}) as running:
         for number, answer in enumerate(answers, start=1):
-            while screen.count(b": ") < number:
-                assert select.select([controller], [], [], WITHIN_S)[0], screen
-                screen += os.read(controller, 4096)
-            os.write(controller, answer)
-        stdout, _ = running.communicate(timeout=WITHIN_S)
-        while select.select([controller], [], [], 0.1)[0] and (rest := os.read(controller, 4096)):
-            screen += rest
-        assert termios.tcgetattr(controller)[3] & termios.ECHO
-        return running.returncode, stdout, screen
+            until = time.monotonic() + WITHIN_S
+            while running.printed.count(b": ") < number:  # `wait_for` would discard any echo
+                assert time.monotonic() < until, running.printed
+                running.printed += running.read_for(0.1)
+            running.type(answer)
+        screen = running.read_to_end(within_s=WITHIN_S).encode()
+        return running.ended(), screen
 
 
 @pytest.mark.parametrize("redirect", ["", "2>/dev/null"])
-def test_password_is_read_whole_and_not_shown(redirect):
+def test_password_is_read_whole_and_not_shown(redirect, tmp_path):
     password = " pässword ".encode()
     line = password + b"\n"
+    hashed = tmp_path / "hash"
+    redirected = ["sh", "-c", f'exec "$@" >"$0" {redirect}', str(hashed)]
 
-    status, hashed, screen = run_and_type(
-        ["-m", "lockdoctor", *HASH], line, line, redirect=redirect
-    )
+    status, screen = run_and_type([*redirected, *PROGRAM, *HASH], line, line)
 
     assert (status, screen) == (0, b"Password: \r\nRepeat password: \r\n")
-    assert bcrypt.checkpw(password, hashed.strip())
+    assert bcrypt.checkpw(password, hashed.read_bytes().strip())
 
 
 @pytest.mark.parametrize("words", [SCAN, HASH], ids=["scan", "serve"])
 def test_signal_that_interrupts_no_read_still_ends_the_prompt(words):
-    status, _, _ = run_and_type(["-c", WITH_MISSED_SIGNAL, *words])
+    status, _ = run_and_type([sys.executable, "-c", WITH_MISSED_SIGNAL, *words])
 
     assert status == 130
 
@@ -90,7 +71,7 @@ def test_signal_that_interrupts_no_read_still_ends_the_prompt(words):
     [(b"\x04", b"No password was entered."), (b"\xe4\n", b"The password is not valid utf-8.")],
 )
 def test_unusable_answer_gets_a_clear_error(typed, message):
-    status, _, screen = run_and_type(["-m", "lockdoctor", *SCAN], typed)
+    status, screen = run_and_type([*PROGRAM, *SCAN], typed)
 
     assert status == 2
     assert b"\r\nlockdoctor: " + message in screen
