@@ -51,3 +51,12 @@ def test_example_is_valid_and_has_no_idle_setting(tmp_path: Path) -> None:
 
     assert config.tables
     assert config.warnings == ()
+
+
+def test_no_example_of_an_acceptance_expires_while_the_manual_is_in_use() -> None:
+    files = [*(ROOT / "docs").rglob("*.md"), *(ROOT / "docs").rglob("*.toml"), ROOT / "README.md"]
+    texts = (path.read_text(encoding="utf-8") for path in files)
+
+    years = {year for text in texts for year in re.findall(r"until = \"?(\d{4})-", text)}
+
+    assert years == {"2099"}
