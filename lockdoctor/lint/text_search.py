@@ -6,14 +6,15 @@ Nothing here shows that a line acquires the lock, so a result is only a mention.
 
 from __future__ import annotations
 
+import bisect
 import codecs
 import heapq
 import os
 import re
 import time
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from itertools import takewhile
+from itertools import chain, takewhile
 from pathlib import Path
 from typing import NamedTuple
 
@@ -23,6 +24,7 @@ from lockdoctor.core.locks.locks import LockId
 from lockdoctor.errors import InputError
 from lockdoctor.files.inputs import SEARCHED, read_bytes
 from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file, may_belong_to
+from lockdoctor.lint.statements import Statement, list_uses
 
 MAX_SEARCH_S = 15
 """The search holds up the report, and a wrong directory can be a whole disk."""
@@ -39,8 +41,15 @@ _MAX_FILTER_TEXTS = 16
 _MAX_NAMESPACES = 8
 """How many places in a name are tried as the end of a namespace."""
 
-_NAMESPACE_END = re.compile(rb"(?<=.)(?=/)|(?<=[/:])|(?<=^/tooz/locks)")
-"""Where a prefix that a client adds can end. tooz adds no separator: /tooz/lockscinder-volume."""
+_MAX_USES = 2
+"""How many uses of one constant are shown."""
+
+_NAMESPACE_END = re.compile(rb"(?<=.)(?=/)|(?<=[/:])")
+"""Where a prefix that a client adds can end."""
+_TOOZ_NAMESPACES = re.compile(rb"(/tooz/locks)([a-z]+-)?")
+"""tooz adds no separator, and OpenStack's services add their name: /tooz/lockscinder-volume."""
+_ONLY_SAYS_LOCK = re.compile(rb"(?i)(?:/tooz)?\W*locks?\W*")
+"""A part such as `/locks/`, which all of a program's locks share even if the scan sees only one."""
 
 _QUOTED = re.compile(rb"""["'`]([^"'`\n\\{$%#]+)""")
 """The constant start of a string: up to its end, or to a placeholder such as `%s` or `${id}`."""
@@ -54,7 +63,6 @@ _DEFAULT = re.compile(rb"\$\{[\w.-]+:[-=]?([^\n{}$]+)")
 _WORD_END = re.compile(rb"(?<![A-Za-z0-9\x80-\xff])|(?![A-Za-z0-9\x80-\xff])|(?<=\D)(?=\d)")
 _LETTER_OR_DIGIT = re.compile(rb"[A-Za-z0-9\x80-\xff]")
 _LETTER = re.compile(rb"[A-Za-z\x80-\xff]")
-_SAYS_LOCK = re.compile(rb"(?i)lock|mutex")
 
 _FOREIGN_DIRECTORIES = SKIPPED_DIRECTORIES | {"site-packages", "venv", "target", "build", "dist"}
 """Vendored code, and the output of builds."""
@@ -65,20 +73,42 @@ _NOT_THE_PROGRAM = re.compile(
 """Matches the paths of tests, documents, logs and lockdoctor's own files."""
 
 
-class _Hit(NamedTuple):
-    """A line that contains a text."""
+class Holder(NamedTuple):
+    """What is known about the process that holds a lock."""
 
-    is_secondary: bool
-    """It is in a test, in vendored code or in a document."""
-    is_unquoted: bool
-    lacks_lock_word: bool
+    language: str = ""
+    script: str = ""
+    """Its script, module or main class, such as `jobs.py`, `app.jobs` or `com.acme.Jobs`."""
+
+    def runs(self, path: str) -> bool:
+        """Return whether a file is that script, module or class."""
+        if not self.script:
+            return False
+        # A script may be compiled, so jobs.js is also jobs.ts.
+        main = self.script.rpartition(".")[0] if language_of_file(self.script) else self.script
+        return f"/{path.rpartition('.')[0]}".endswith("/" + main.replace(".", "/"))
+
+
+class _Hit(NamedTuple):
+    """A line that contains a text, or uses a constant that does."""
+
     file: str
     line: int
+    is_about_locks: bool
+    is_secondary: bool = False
+    """It is in a test, in vendored code or in a document."""
+    is_unquoted: bool = False
+    is_list: bool = False
+    constant: bytes = b""
+    """The name of the constant that the line defines, if it defines one."""
+    definition: _Hit | None = None
+    """The line that defines the constant, if this line only uses it."""
 
-    @property
-    def rank(self) -> tuple[bool, bool, bool, str, int]:
-        """Sorts first the line that is most likely to acquire a lock."""
-        return self.is_secondary, self.is_unquoted, self.lacks_lock_word, self.file, self.line
+    def rank(self, holder: Holder) -> tuple[bool, bool, bool, bool, bool]:
+        """Sort first the line that is most likely to acquire a holder's lock."""
+        is_elsewhere = not holder.runs(self.file)
+        is_off_topic = not self.is_about_locks
+        return self.is_secondary, self.is_unquoted, is_off_topic, is_elsewhere, self.is_list
 
 
 class _Spelling(NamedTuple):
@@ -88,36 +118,99 @@ class _Spelling(NamedTuple):
     start: int
     end: int
 
+    def contains(self, other: _Spelling) -> bool:
+        return self != other and self.start <= other.start and other.end <= self.end
 
-_Found = tuple[_Spelling, _Hit]
+
+class _Part(NamedTuple):
+    """A part of a name that the source contains, with its best lines."""
+
+    spelling: _Spelling
+    hits: list[_Hit]
+    is_last: bool
+    """Whether it reaches the end of the name."""
+
+    @property
+    def is_constant(self) -> bool:
+        return any(hit.definition for hit in self.hits)
+
+    @property
+    def is_generic(self) -> bool:
+        return not self.is_last and _ONLY_SAYS_LOCK.fullmatch(self.spelling.text) is not None
+
+    @property
+    def is_beginning(self) -> bool:
+        """
+        Whether the program seems to build names that begin with it.
+
+        On a line about locks, it may follow a namespace: `lock(f"invoice/{tenant}")` for
+        `/locks/invoice/acme`. But `lock("invoice")` is another lock.
+        """
+        is_unfinished = not self.is_last and not self.spelling.text[-1:].isalnum()
+        return self.spelling.start == 0 or (is_unfinished and self.hits[0].is_about_locks)
+
+    @property
+    def is_convincing(self) -> bool:
+        """
+        Whether it seems to say which lock this is.
+
+        For `/invoice/acme`, the string "acme" may be the lock under a namespace, or only a tenant.
+        """
+        return self.hits[0].is_about_locks or (self.is_constant and not self.is_last)
+
+    @property
+    def rank(self) -> tuple[bool, bool, bool, bool]:
+        """Sorts first the part whose lines are most likely to acquire the lock."""
+        is_about_locks = self.hits[0].is_about_locks
+        is_id = not (self.is_convincing or self.is_beginning)
+        return is_id and self.hits[0].is_list, self.is_generic, not is_about_locks, is_id
 
 
 def find_mentions(
-    root: Path, locks: Mapping[LockId, str], now: Callable[[], float] = time.monotonic
+    root: Path,
+    locks: Mapping[LockId, Holder],
+    scanned: Iterable[bytes] = (),
+    now: Callable[[], float] = time.monotonic,
 ) -> dict[LockId, CodeMentions]:
     """
-    Return where the files under `root` mention each lock. Every file is read once.
+    Return where the files under `root` mention each lock, or use a constant that does.
 
     Args:
-        locks: The language of each lock's holder; "" if it is unknown.
+        scanned: The names of all the locks that the scan saw, to tell which parts they share.
     """
     spellings = {lock: list(_list_spellings(lock.name)) for lock in locks}
-    search = _Search({way.text for ways in spellings.values() for way in ways})
-    deadline, is_cut_short = now() + MAX_SEARCH_S, False
-    for path, is_secondary in search.walk(root):
-        if is_cut_short := now() > deadline:
-            break
-        search.read(path, is_secondary=is_secondary)
-    return {
-        lock: CodeMentions(
-            places=_select_places(lock.name, search.list_hits(spellings[lock], language)),
+    texts = {way.text for ways in spellings.values() for way in ways}
+    search = _Search(texts, set(locks.values()), now)
+    search.run(root)
+    names = sorted(scanned)
+    mentions = {}
+    for lock, holder in locks.items():
+        parts = [
+            _Part(way, hits, is_last=way.end == len(lock.name))
+            for way in spellings[lock]
+            if (hits := search.list_hits(way.text, holder))
+        ]
+        is_missing = holder.language not in search.languages and not search.is_cut_short
+        mentions[lock] = CodeMentions(
+            places=_select_places(parts, _measure_shared_bytes(lock.name, names)),
             searched_files=search.searched_files,
             skipped_files=search.skipped_files,
-            is_cut_short=is_cut_short,
-            missing_language="" if is_cut_short or language in search.languages else language,
+            is_cut_short=search.is_cut_short,
+            missing_language=holder.language if is_missing else "",
         )
-        for lock, language in locks.items()
-    }
+    return mentions
+
+
+def _measure_shared_bytes(name: bytes, names: Sequence[bytes]) -> int:
+    """Return the length of the beginning that a name shares with most of some sorted names."""
+    if len(names) <= 1:
+        return 0
+    for length in range(min(len(name), _MAX_BEGINNING_BYTES), 0, -1):
+        # Names with one beginning are neighbors, so more than half of them must reach this index.
+        index = bisect.bisect_left(names, name[:length]) + len(names) // 2
+        if index < len(names) and names[index].startswith(name[:length]):
+            return length
+    return 0
 
 
 def _list_spellings(name: bytes) -> Iterator[_Spelling]:
@@ -128,6 +221,8 @@ def _list_spellings(name: bytes) -> Iterator[_Spelling]:
     """
     last = min(len(name), _MAX_BEGINNING_BYTES)
     namespace_ends = [match.start() for match in _NAMESPACE_END.finditer(name, 0, last)]
+    if tooz := _TOOZ_NAMESPACES.match(name):
+        namespace_ends = sorted({*namespace_ends, tooz.end(1), tooz.end()})
     starts = [0, *namespace_ends[:_MAX_NAMESPACES]]
     word_ends = (match.start() for match in _WORD_END.finditer(name))
     ends = {len(name), *starts, *takewhile(lambda end: end < last, word_ends)}
@@ -140,45 +235,63 @@ def _list_spellings(name: bytes) -> Iterator[_Spelling]:
                 yield from [_Spelling(text, start, end)] if text else []
 
 
-def _select_places(name: bytes, found: Sequence[_Found]) -> tuple[Mention, ...]:
+def _select_places(parts: Sequence[_Part], shared_bytes: int) -> tuple[Mention, ...]:
     """
     Return the lines with the most of a name: first the program's, then those of the rest.
 
-    The program's longest beginning is always among them. For `/invoice/acme`, the string "acme"
-    may be the lock under a namespace, or only a tenant in a list. On a line about locks, a
-    beginning may follow a namespace, as in `lock(f"invoice/{tenant}")` for `/locks/invoice/acme`.
+    Args:
+        parts: Those that reach farthest into the name come first.
+        shared_bytes: The length of the beginning that most of the scanned locks share.
     """
-    own = [(way, hit) for way, hit in found if not hit.is_secondary]
-    beginnings = [(way, hit) for way, hit in own if _is_beginning(name, way, hit)]
-    beginning = _keep_first_spelling(beginnings)
-    farthest = _keep_first_spelling(own)
-    if beginning and beginning[0] not in farthest:
-        is_likelier = farthest[0][1].lacks_lock_word < beginning[0][1].lacks_lock_word
-        first, second = (farthest, beginning) if is_likelier else (beginning, farthest)
-        farthest = first[: MAX_CANDIDATES - 1] + second
+    own = [
+        part._replace(hits=hits)
+        for part in parts
+        if (hits := [hit for hit in part.hits if not hit.is_secondary])
+    ]
+    chosen = _choose_parts(own, shared_bytes)
+    lines: list[tuple[_Part, _Hit]] = []
+    for index, part in enumerate(chosen, 1):
+        room = MAX_CANDIDATES - len(lines) - len(chosen[index:])  # each part gets a line
+        listed = {(hit.file, hit.line) for _, hit in lines}
+        lines += [(part, hit) for hit in part.hits if (hit.file, hit.line) not in listed][:room]
     # A test may spell out a name that the program puts together, and must not hide that line.
-    others = _keep_first_spelling([(way, hit) for way, hit in found if not (own and way.start)])
-    best = farthest + [(way, hit) for way, hit in others if hit.is_secondary]
-    return tuple(_to_mention(name, way, hit) for way, hit in best[:MAX_CANDIDATES])
+    for part in [part for part in parts if not (own and part.spelling.start)][:1]:
+        lines += [(part, hit) for hit in part.hits if hit.is_secondary]
+    return tuple(_to_mention(part, hit) for part, hit in lines[:MAX_CANDIDATES])
 
 
-def _is_beginning(name: bytes, spelling: _Spelling, hit: _Hit) -> bool:
-    if spelling.start == 0:
-        return True
-    # "invoice/" awaits the rest of a name, whereas `lock("invoice")` is another lock.
-    is_unfinished = spelling.end < len(name) and not spelling.text[-1:].isalnum()
-    return is_unfinished and not hit.lacks_lock_word
+def _choose_parts(parts: Sequence[_Part], shared_bytes: int) -> list[_Part]:
+    """Return the farthest part, the longest beginning and a constant between them, best first."""
+    beginnings = [part for part in parts if part.is_beginning]
+    constants = [part for part in parts if part.is_constant and not part.is_last]
+    farthest = [*parts[:1], *beginnings[:1], *constants[:1]]
+
+    def is_hidden(part: _Part, other: _Part) -> bool:
+        if other.spelling.contains(part.spelling):
+            return True
+        if other.spelling.end <= part.spelling.end:
+            return False
+        # What most locks share leads to the helper that they all use, and not to this lock.
+        if part.is_generic:
+            return other.is_convincing or other.is_constant
+        return part.spelling.end <= shared_bytes and other.is_convincing
+
+    shown = (part for part in parts if part in farthest)
+    shown = (part for part in shown if not any(is_hidden(part, other) for other in farthest))
+    return sorted(shown, key=lambda part: part.rank)
 
 
-def _keep_first_spelling(found: Sequence[_Found]) -> list[_Found]:
-    return [(way, hit) for way, hit in found if way == found[0][0]]
-
-
-def _to_mention(name: bytes, spelling: _Spelling, hit: _Hit) -> Mention:
-    text = spelling.text.decode(errors="replace")
-    if spelling.end < len(name):
-        return Mention(hit.file, hit.line, beginning=text)
-    return Mention(hit.file, hit.line, ending=text if spelling.start else "")
+def _to_mention(part: _Part, hit: _Hit) -> Mention:
+    text, is_inside = part.spelling.text.decode(errors="replace"), part.spelling.start > 0
+    return Mention(
+        hit.file,
+        hit.line,
+        beginning="" if part.is_last else text,
+        ending=text if part.is_last and is_inside else "",
+        is_middle=is_inside and not part.is_last,
+        constant_file=hit.definition.file if hit.definition else "",
+        constant_line=hit.definition.line if hit.definition else None,
+    )
 
 
 @dataclass
@@ -186,21 +299,41 @@ class _Search:
     """Collects the best lines for each of some texts."""
 
     texts: set[bytes]
+    holders: Collection[Holder]
+    now: Callable[[], float]
     hits: dict[bytes, dict[str, list[_Hit]]] = field(default_factory=dict)
-    """For each text, the best lines in each language."""
+    """For each text, the best lines in each language, and in each script of a holder."""
+    uses: dict[_Hit, list[_Hit]] = field(default_factory=dict)
+    """For each line that defines a constant, the lines that use it."""
+    program_files: list[str] = field(default_factory=list)
     languages: set[str] = field(default_factory=set)
     """The languages of all the files."""
     searched_files: int = 0
     skipped_files: int = 0
+    is_cut_short: bool = False
 
     def __post_init__(self) -> None:
+        self._deadline = self.now() + MAX_SEARCH_S
         # A file without the shortest beginning of a name has no longer one either.
         self._shortest: list[bytes] = []
         for text in sorted(self.texts):
             if not (self._shortest and text.startswith(self._shortest[-1])):
                 self._shortest.append(text)
 
-    def walk(self, root: Path) -> Iterator[tuple[str, bool]]:
+    def run(self, root: Path) -> None:
+        """Search every file for the texts, and then the program for the constants with them."""
+        for path, is_secondary in self._walk(root):
+            if not self._has_time():
+                return
+            self._search_file(path, is_secondary=is_secondary)
+        found = (hit for groups in self.hits.values() for hits in groups.values() for hit in hits)
+        self._find_uses({hit for hit in found if hit.constant and not hit.is_secondary})
+
+    def _has_time(self) -> bool:
+        self.is_cut_short = self.now() > self._deadline
+        return not self.is_cut_short
+
+    def _walk(self, root: Path) -> Iterator[tuple[str, bool]]:
         """Yield each regular file, vendored ones last, and whether it is outside the program."""
         top = os.path.normpath(root)
         if not root.is_dir():
@@ -229,33 +362,22 @@ class _Search:
             self.skipped_files += 1
             return []
 
-    def read(self, path: str, *, is_secondary: bool) -> None:
+    def _search_file(self, path: str, *, is_secondary: bool) -> None:
         """Search one file, or count it as skipped."""
         language = language_of_file(path)
         self.languages.add(language)
-        try:
-            content = read_bytes(path, SEARCHED)
-        except InputError:
-            content = None
-        if content and content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-            content = content.decode("utf-16", errors="replace").encode()
-        if content is None or b"\0" in content:
+        content = _read_text(path)
+        if content is None:
             self.skipped_files += 1
             return
         self.searched_files += 1
+        if not is_secondary:
+            self.program_files.append(path)
         if self._shortest[_MAX_FILTER_TEXTS:] or any(text in content for text in self._shortest):
             for text, hit in self._find_lines(content, path, is_secondary=is_secondary):
-                by_language = self.hits.setdefault(text, {})
-                by_language[language] = _keep_best([*by_language.get(language, ()), hit])
-
-    def list_hits(self, spellings: Iterable[_Spelling], language: str) -> list[_Found]:
-        """Return the best lines for each spelling, in the files that a language can use."""
-        found = []
-        for way in spellings:
-            hits = (hit for best in self.hits.get(way.text, {}).values() for hit in best)
-            usable = [hit for hit in hits if may_belong_to(hit.file, language)]
-            found += [(way, hit) for hit in _keep_best(usable)]
-        return found
+                group = path if any(holder.runs(path) for holder in self.holders) else language
+                groups = self.hits.setdefault(text, {})
+                groups[group] = _keep_best([*groups.get(group, ()), hit], Holder())
 
     def _find_lines(
         self, content: bytes, path: str, *, is_secondary: bool
@@ -263,15 +385,89 @@ class _Search:
         for pattern in (_QUOTED, _ELEMENT, _DEFAULT, _UNQUOTED):
             if self.texts.isdisjoint(pattern.findall(content)):
                 continue
-            for number, line in enumerate(content.split(b"\n"), 1):
-                for text in self.texts.intersection(pattern.findall(line)):
-                    lacks_word = _SAYS_LOCK.search(line.replace(text, b"")) is None
-                    yield text, _Hit(is_secondary, pattern is not _QUOTED, lacks_word, path, number)
+            lines = content.split(b"\n")
+            for index, line in enumerate(lines):
+                spans = {match[1]: match.span(1) for match in pattern.finditer(line)}
+                for text in self.texts.intersection(spans):
+                    statement = Statement.around(lines, index, *spans[text])
+                    hit = _Hit(
+                        path,
+                        index + 1,
+                        is_about_locks=statement.is_about_locks,
+                        is_secondary=is_secondary,
+                        is_unquoted=pattern is not _QUOTED,
+                        is_list=statement.is_list,
+                        constant=statement.find_constant(is_code=bool(language_of_file(path))),
+                    )
+                    yield text, hit
+
+    def _find_uses(self, definitions: Collection[_Hit]) -> None:
+        """Find each constant's uses in its own file, or else in the program's other files."""
+        for hit in definitions:
+            if self._has_time():
+                self.uses[hit] = _find_uses_in(hit.file, _read_text(hit.file) or b"", hit)
+        exported = [hit for hit, uses in self.uses.items() if not uses]
+        # Two classes can each have a constant LOCK_NAME. A file that imports one names its file.
+        importing: dict[_Hit, list[_Hit]] = {}
+        for path in self.program_files:
+            if not (exported and self._has_time()):
+                break
+            usable = [hit for hit in exported if _can_import(path, hit.file)]
+            content = (_read_text(path) if usable else None) or b""
+            for hit in usable:
+                if hit.constant in content and (uses := _find_uses_in(path, content, hit)):
+                    self.uses[hit] += uses
+                    if os.fsencode(Path(hit.file).stem) in content:
+                        importing.setdefault(hit, []).extend(uses)
+        self.uses |= importing
+
+    def list_hits(self, text: bytes, holder: Holder) -> list[_Hit]:
+        """Return the best lines for a text in a holder's language, with constants followed."""
+        if text not in self.hits:
+            return []
+        hits = []
+        for hit in _keep_best(chain.from_iterable(self.hits[text].values()), holder):
+            uses = _keep_best(self.uses.get(hit, ()), holder)[:_MAX_USES]
+            best = [use for use in uses if use.rank(holder) == uses[0].rank(holder)]
+            hits += [
+                use._replace(is_about_locks=use.is_about_locks or hit.is_about_locks)
+                for use in best
+            ] or [hit]
+        return _keep_best(hits, holder)
 
 
-def _keep_best(hits: list[_Hit]) -> list[_Hit]:
+def _read_text(path: str) -> bytes | None:
+    """Return a file's content as UTF-8; None if it is unreadable, too large or binary."""
+    try:
+        content = read_bytes(path, SEARCHED)
+    except InputError:
+        return None
+    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
+        content = content.decode("utf-16", errors="replace").encode()
+    return None if b"\0" in content else content
+
+
+def _can_import(path: str, definition: str) -> bool:
+    """Return whether a file can use a constant of another, such as a variable that YAML sets."""
+    if language := language_of_file(path):
+        return may_belong_to(definition, language)
+    return path.rpartition(".")[2] == definition.rpartition(".")[2]
+
+
+def _find_uses_in(path: str, content: bytes, definition: _Hit) -> list[_Hit]:
+    """Return the lines of a file that use a constant."""
+    uses = list_uses(content, definition.constant, is_imported=path != definition.file)
+    return [
+        _Hit(path, line, statement.is_about_locks, is_list=statement.is_list, definition=definition)
+        for line, statement in uses.items()
+        if (path, line) != (definition.file, definition.line)
+    ]
+
+
+def _keep_best(hits: Iterable[_Hit], holder: Holder) -> list[_Hit]:
     """Return as many hits as a report lists, each on a line of its own."""
     by_line: dict[tuple[str, int], _Hit] = {}
-    for hit in sorted(hits, key=lambda hit: hit.rank):
-        by_line.setdefault((hit.file, hit.line), hit)
+    for hit in sorted(hits, key=lambda hit: (hit.rank(holder), hit.file, hit.line)):
+        if may_belong_to(hit.file, holder.language):
+            by_line.setdefault((hit.file, hit.line), hit)
     return list(by_line.values())[:MAX_CANDIDATES]

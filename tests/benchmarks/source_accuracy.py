@@ -24,7 +24,8 @@ from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
 from tests.support.output.screen import code_lines
 
-_PLACE = re.compile(r"([\w./-]+\.\w+):(\d+)")
+_PLACE = re.compile(r"(?<!constant \()(?<![\w./-])([\w./-]+\.\w+):(\d+)")
+"""A line that a report points to, but not the definition of a constant that it uses."""
 _LAYOUTS = {"/tooz/locks": "tooz", "/locks/": "etcd3gw"}
 
 
@@ -36,7 +37,7 @@ def describe_code(checkout: Path, name: str) -> str:
     with contextlib.ExitStack() as stack:
         stack.callback(os.chdir, Path.cwd())
         os.chdir(checkout)  # a report's paths are relative
-        add_code = load_source(Path(), lambda warning: None)
+        add_code = load_source(Path(), lambda _: None)
         return code_lines(add_code(a_report(leak)))[0].text
 
 

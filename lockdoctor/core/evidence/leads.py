@@ -90,12 +90,17 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
     """The first few calls for which lint could not trace the lock to its release."""
     shares_session: bool = False
     """Whether any of the calls acquires its lock with a session that the program reuses."""
+    is_holder_waiting: bool = False
+    """Whether the holder is stuck behind another lock, which explains the hold."""
 
     def describe(self, format_path: FormatPath = safe) -> str:
         """List the calls, and note that a clean lint result does not rule out a problem."""
         certain_verb = "acquires" if self.caller_count == 1 else "acquire"
         verb = certain_verb if self.is_certain else "may acquire"
         places = list_places(self.callers, self.caller_count, format_path)
+        calls = f"{places} {verb} a lock of this name."
+        if self.is_holder_waiting:
+            return calls
         if self.handed_on:
             function = safe(self.handed_on[0].function)
             doubt = f"lint could not follow it in {function}, so check where it is released."
@@ -108,14 +113,14 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
             )
         else:
             doubt = "lint finds no leak there, but the holder may be hung."
-        return f"{places} {verb} a lock of this name. {doubt}"
+        return f"{calls} {doubt}"
 
     def sentence(self) -> str:
         return f"No line is named: {self.describe()}"
 
 
 class Mention(Struct, frozen=True):
-    """A line that contains a lock's name, or a part of it."""
+    """A line that contains a lock's name or a part of it, or uses a constant that does."""
 
     file: str
     line: int
@@ -123,12 +128,25 @@ class Mention(Struct, frozen=True):
     """The start of the name, if only that is on the line. The program may append the rest."""
     ending: str = ""
     """The end of the name, if only that is on the line. A client's namespace may add the start."""
+    is_middle: bool = False
+    """Whether the name has more text before `beginning`, such as a namespace."""
+    constant_file: str = ""
+    """The file that has the text, if this line only uses a constant."""
+    constant_line: int | None = None
+
+    def describe_constant(self, format_path: FormatPath) -> str:
+        """Say where the constant that this line uses is defined; "" if it uses none."""
+        if self.constant_line is None:
+            return ""
+        file = "line " if self.constant_file == self.file else f"{format_path(self.constant_file)}:"
+        return f"a constant ({file}{self.constant_line})"
 
     def describe_part(self) -> str:
         if self.ending:
             return f'the end of this name, "{safe(self.ending)}"'
         if self.beginning:
-            return f'the beginning of this name, "{safe(self.beginning)}"'
+            part = "a part" if self.is_middle else "the beginning"
+            return f'{part} of this name, "{safe(self.beginning)}"'
         return "this name"
 
 
@@ -151,9 +169,12 @@ class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
         if not self.places:
             return f"found no mention of this name. {self._describe_coverage()}"
         clauses = []
-        for part, same in groupby(self.places, key=Mention.describe_part):
+        for (constant, part), same in groupby(
+            self.places, key=lambda at: (at.describe_constant(format_path), at.describe_part())
+        ):
             lines = [f"{format_path(place.file)}:{place.line}" for place in same]
-            clauses.append(f"{', '.join(lines)} {'mention' if lines[1:] else 'mentions'} {part}")
+            verb, what = ("use", f"{constant} with {part}") if constant else ("mention", part)
+            clauses.append(f"{', '.join(lines)} {verb if lines[1:] else verb + 's'} {what}")
         return f"{'; '.join(clauses)}."
 
     def _describe_coverage(self) -> str:

@@ -95,9 +95,12 @@ def _build_evidence_schema(kind: type[Evidence]) -> dict[str, Any]:
         name: _add_description(field, name, descriptions)
         for name, field in _translate_struct(kind).items()
     }
+    optional = docs.get("optional", ())  # fields that the reports of earlier releases lack
+    for name, _, item_field in (path.partition(".") for path in optional if "." in path):
+        fields[name]["list"].setdefault("optional", []).append(item_field)
     return {
         "description": docs["description"],
-        "optional": docs.get("optional", ()),  # fields that the reports of earlier releases lack
+        "optional": optional,
         "fields": {"kind": {"const": kind.json_name()}, "text": "sentence", **fields},
     }
 

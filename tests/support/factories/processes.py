@@ -133,9 +133,18 @@ PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     code_lead(fit=Fit.POSSIBLE_NAME, helper=_HELPER, may_be_for_life=True),
     code_lead(fit=Fit.SESSION, problem="can leave it open", candidates=_HELPER, candidate_count=3),
     CodeCallers(callers=_HELPER, caller_count=1, is_certain=True),
+    CodeCallers(callers=_HELPER, caller_count=1, shares_session=True, is_holder_waiting=True),
     CodeCallers(callers=_HELPER, caller_count=2, handed_on=_HELPER),
     CodeMentions(places=(Mention("src/Settlement.java", 14),), searched_files=1),
     CodeMentions(places=(Mention("a.js", 3, ending="next-number"),), searched_files=1),
+    CodeMentions(
+        places=(
+            Mention("a.py", 33, "books", is_middle=True, constant_file="a.py", constant_line=13),
+            Mention("b.py", 8, constant_file="names.py", constant_line=2),
+            Mention("c.py", 5, constant_file="names.py", constant_line=2),
+        ),
+        searched_files=4,
+    ),
     CodeMentions(searched_files=9, missing_language="Java"),
     CodeMentions(
         places=(

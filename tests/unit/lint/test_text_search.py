@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.files.inputs import SEARCHED
-from lockdoctor.lint.text_search import MAX_SEARCH_S, find_mentions
+from lockdoctor.lint.text_search import MAX_SEARCH_S, Holder, _measure_shared_bytes, find_mentions
 
 PAYOUTS = LockId(b"/locks/payouts", Recipe.GO_MUTEX)
 STOCK = LockId(b"/shop/stock/sku42", Recipe.GO_MUTEX)
@@ -26,7 +26,7 @@ def write(root, files):
 def search(root, files, lock=PAYOUTS):
     """Return each place as its file, its line and the part of the name that it has."""
     write(root, files)
-    places = find_mentions(root, {lock: ""})[lock].places
+    places = find_mentions(root, {lock: Holder()})[lock].places
     return [(os.path.relpath(at.file, root), at.line, at.beginning or at.ending) for at in places]
 
 
@@ -181,6 +181,223 @@ def test_utf_16_file_is_text(encoding, tmp_path):
     assert search(tmp_path, {}) == [("a.cs", 2, "")]
 
 
+BOOKS = LockId(b"/locks/books/ely", Recipe.SINGLE_KEY)
+
+
+def locate(root, files, lock=BOOKS, holder=Holder(), scanned=()):  # noqa: B008  # it is frozen
+    """Return each place as `file:line`."""
+    write(root, files)
+    places = find_mentions(root, {lock: holder}, scanned)[lock].places
+    return [f"{os.path.relpath(at.file, root)}:{at.line}" for at in places]
+
+
+@pytest.mark.parametrize(
+    ("file", "definition", "name"),
+    [
+        ("a.py", 'BOOKS = "books"', "BOOKS"),
+        ("a.py", '    BOOKS: Final[str] = b"books"', "Kind.BOOKS"),
+        ("a.py", 'BOOKS = os.environ.get("KIND", "books")', "BOOKS"),
+        ("a.py", 'books_kind = "books"', "books_kind"),
+        ("A.java", '  private static final String BOOKS =\n      "books";', "BOOKS"),
+        ("A.java", '  static final String booksKind = "books";', "booksKind"),
+        ("A.java", '  enum Kind { LOANS("loans"), BOOKS("books") }', "Kind.BOOKS.text()"),
+        ("a.js", "const KINDS = { LOANS: 'loans', BOOKS: 'books' };", "KINDS.BOOKS"),
+        ("a.js", "const KINDS = Object.freeze({\n  books: 'books',\n});", "KINDS.books"),
+        ("a.ts", "enum Kind { Loans = 'loans', Books = 'books' }", "Kind.Books"),
+        ("a.ts", "export const booksKind: string = `books`;", "booksKind"),
+        ("a.cs", '  const string BOOKS = "books";', "BOOKS"),
+    ],
+)
+def test_constant_leads_to_its_use_and_not_to_the_helper_of_all_locks(
+    file, definition, name, tmp_path
+):
+    code = f'take({name}, town)\n{definition}\nclient.lock("/locks/" + kind + "/" + town)\n'
+    write(tmp_path, {file: code})
+
+    (place,) = find_mentions(tmp_path, {BOOKS: Holder()})[BOOKS].places
+
+    assert (place.line, place.constant_line) == (1, 3 if "\n" in definition else 2)
+    assert (place.beginning, place.is_middle) == ("books", True)
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        'BOOKS = client.lock("books")',
+        'BOOKS = ["books", "maps"]',
+        'take(BOOKS=1, kind="books")',
+        'if BOOKS == "books": pass',
+    ],
+)
+def test_line_that_defines_no_name_is_not_followed(line, tmp_path):
+    assert locate(tmp_path, {"a.py": f"{line}\ntake(BOOKS)\n"}) == ["a.py:1"]
+
+
+def test_local_variable_is_no_constant(tmp_path):
+    code = 'def a():\n  kind = "books"\ndef b(kind):\n  lock(kind)\n'
+
+    assert locate(tmp_path, {"a.py": code}) == ["a.py:2"]
+
+
+@pytest.mark.parametrize(
+    "line",
+    [
+        "// lock(BOOKS)",
+        "x = 1  # BOOKS is a lock",
+        " * Locks BOOKS.",
+        "module.exports = { BOOKS };",
+        "module.exports = {\n  LOANS,\n  BOOKS,\n};",
+        "export { BOOKS };",
+        "__all__ = ['BOOKS']",
+        "log.info('lock %s', BOOKS)",
+        "locks.release(BOOKS)",
+        "const PREFIX = BOOKS + '/';",
+        "exports.BOOKS = BOOKS;",
+        "lock(OLD_BOOKS)",
+    ],
+)
+def test_line_that_acquires_nothing_does_not_hide_a_use_in_another_file(line, tmp_path):
+    imports = "const {\n  BOOKS,\n} = require('./a');\nimport { BOOKS } from './a';\n"
+    files = {"a.js": f"const BOOKS = 'books';\n{line}\n", "b.js": f"{imports}take(BOOKS);\n"}
+
+    assert locate(tmp_path, files) == ["b.js:5"]
+
+
+def test_use_in_the_same_file_hides_those_in_others(tmp_path):
+    files = {"a.py": "lock(BOOKS)", "b.py": 'BOOKS = "books"\ntake(BOOKS)'}
+
+    assert locate(tmp_path, files) == ["b.py:2"]
+
+
+@pytest.mark.parametrize(
+    ("uses", "lines"),
+    [
+        ("take(BOOKS)\n" * 3, [2, 3]),
+        ("count(BOOKS)\nlock(BOOKS)\n", [3]),
+        ("count(BOOKS)\nwith_lock(\n  client,\n  BOOKS,\n)\n", [5]),
+        ("", [1]),
+    ],
+)
+def test_at_most_two_uses_are_shown_and_those_about_locks_win(uses, lines, tmp_path):
+    places = locate(tmp_path, {"a.py": f'BOOKS = "books"\n{uses}'})
+
+    assert places == [f"a.py:{line}" for line in lines]
+
+
+@pytest.mark.parametrize(
+    ("file", "code"),
+    [
+        ("A.java", "lock(Loans.NAME);"),
+        ("A.java", 'static final String NAME = "maps"; // not Books\nlock(NAME);'),
+        ("PayTest.java", "lock(Books.NAME);"),
+        ("a.py", "lock(Books.NAME)"),
+        ("a.html", "lock(Books.NAME)"),
+    ],
+)
+def test_other_constant_of_the_same_name_is_no_use(file, code, tmp_path):
+    files = {"Books.java": 'static final String NAME = "books";', "Z.java": "take(Books.NAME);"}
+
+    assert locate(tmp_path, files | {file: code}) == ["Z.java:1"]
+
+
+def test_list_of_ids_comes_after_the_use_of_a_constant(tmp_path):
+    code = 'TOWNS = ["ely"]\nBOOKS = "books"\nROOT = "/locks/"\ntake(BOOKS, town)\nlock(ROOT + key)'
+
+    assert locate(tmp_path, {"a.py": code}) == ["a.py:4", "a.py:1"]
+
+
+@pytest.mark.parametrize(
+    ("line", "lines"),
+    [('lock("payouts")', [2]), ('held("payouts")', [2, 1]), ('ALL = ["payouts"]', [1, 2])],
+)
+def test_prefix_of_all_locks_is_hidden_only_by_a_line_that_names_a_lock(line, lines, tmp_path):
+    places = locate(tmp_path, {"a.py": f'lock("/locks/" + name)\n{line}'}, PAYOUTS)
+
+    assert places == [f"a.py:{line}" for line in lines]
+
+
+@pytest.mark.parametrize(
+    ("others", "lines"),
+    [
+        ([b"/acme/loans/7", b"/zoo/1"], [3]),
+        ([b"/acme/books/york"], [3]),
+        ([b"/zoo/1"], [1, 3]),
+        ([], [1, 3]),
+    ],
+)
+def test_part_that_most_scanned_locks_share_is_hidden(others, lines, tmp_path):
+    lock = BOOKS._replace(name=b"/acme/books/ely")
+    files = {"a.py": 'lock("/acme/" + kind)\nBOOKS = "books"\ntake(BOOKS, town)'}
+
+    places = locate(tmp_path, files, lock, scanned=[lock.name, *others])
+
+    assert places == [f"a.py:{line}" for line in lines]
+
+
+def test_id_in_a_constant_does_not_hide_the_beginning_that_its_siblings_share(tmp_path):
+    files = {"a.py": 'SKU = "sku42"\nreserve(SKU)\nname = "/shop/stock/" + sku'}
+
+    places = locate(tmp_path, files, STOCK, scanned=[STOCK.name, b"/shop/stock/sku43"])
+
+    assert places == ["a.py:3", "a.py:2"]
+
+
+@given(st.lists(st.text("ab/", max_size=4).map(str.encode), min_size=2, unique=True))
+def test_shared_beginning_is_the_longest_that_most_names_have(names):
+    name = names[0]
+
+    expected = max(
+        length
+        for length in range(len(name) + 1)
+        if 2 * sum(other.startswith(name[:length]) for other in names) > len(names)
+    )
+
+    assert _measure_shared_bytes(name, sorted(names)) == expected
+
+
+@pytest.mark.parametrize(
+    ("script", "file", "is_first"),
+    [
+        ("pay.py", "z/pay.py", True),
+        ("z.pay", "z/pay.py", True),
+        ("z/main.py", "z/main.py", True),
+        ("com.acme.Pay", "z/com/acme/Pay.java", True),
+        ("pay.js", "z/pay.ts", True),
+        ("pay.py", "z/repay.py", False),
+        ("y/main.py", "z/main.py", False),
+    ],
+)
+def test_holders_own_script_comes_first(script, file, is_first, tmp_path):
+    suffix = file.rpartition(".")[2]
+    files = {f"{name}.{suffix}": ACQUIRES for name in "abc"} | {file: ACQUIRES}
+
+    places = locate(tmp_path, files, PAYOUTS, Holder(script=script))
+
+    assert places[0] == (f"{file}:1" if is_first else f"a.{suffix}:1")
+
+
+def test_shared_constant_leads_to_its_use_in_the_holders_script(tmp_path):
+    files = {"names.py": 'BOOKS = "books"'} | dict.fromkeys(["a.py", "b.py", "c.py"], "take(BOOKS)")
+
+    assert locate(tmp_path, files, holder=Holder("Python", "c.py")) == ["c.py:1"]
+
+
+def test_tooz_name_is_found_without_the_name_of_its_service(tmp_path):
+    lock = LockId(b"/tooz/lockscinder-resize-4f1c", Recipe.SINGLE_KEY)
+    files = {"a.py": 'Coordinator(prefix="cinder-")', "b.py": '@synchronized("resize-{id}")'}
+
+    assert locate(tmp_path, files, lock) == ["b.py:1"]
+
+
+@pytest.mark.benchmark
+def test_minified_file_is_searched_within_a_second(tmp_path):
+    line = "static " * 20_000 + 'BOOKS = "books";' + "A" * 100_000 + " take(BOOKS);" * 10_000
+    began = time.process_time()
+
+    assert locate(tmp_path, {"a.js": line}) == ["a.js:1"]
+    assert time.process_time() - began < 1
+
+
 def test_binary_huge_and_special_files_are_skipped_and_counted(tmp_path):
     huge = ACQUIRES.ljust(SEARCHED.max_bytes + 1)
     write(tmp_path, {"a.class": f"\0{ACQUIRES}", "b.json": huge, "c": huge[:-1], ".git/d": huge})
@@ -188,7 +405,7 @@ def test_binary_huge_and_special_files_are_skipped_and_counted(tmp_path):
     (tmp_path / "circle").symlink_to(tmp_path)
     (tmp_path / "itself").symlink_to("itself")
 
-    found = find_mentions(tmp_path, {PAYOUTS: ""})[PAYOUTS]
+    found = find_mentions(tmp_path, {PAYOUTS: Holder()})[PAYOUTS]
 
     assert (found.searched_files, found.skipped_files) == (1, 5)
     assert "symlink" in found.sentence()
@@ -201,7 +418,7 @@ def test_unreadable_files_and_directories_are_skipped_and_counted(tmp_path):
     (tmp_path / "a").chmod(0)
     (tmp_path / "closed").mkdir(0)
 
-    found = find_mentions(tmp_path, {PAYOUTS: ""})[PAYOUTS]
+    found = find_mentions(tmp_path, {PAYOUTS: Holder()})[PAYOUTS]
 
     assert (len(found.places), found.searched_files, found.skipped_files) == (1, 1, 2)
 
@@ -210,11 +427,11 @@ def test_search_that_runs_out_of_time_has_read_the_program_first_and_says_so(tmp
     write(tmp_path, {"node_modules/a.js": ACQUIRES, "src/deep/a.js": ACQUIRES})
     ticks = itertools.count(0, MAX_SEARCH_S)
 
-    found = find_mentions(tmp_path, {PAYOUTS: ""}, lambda: next(ticks))[PAYOUTS]
+    found = find_mentions(tmp_path, {PAYOUTS: Holder()}, now=lambda: next(ticks))[PAYOUTS]
 
     assert [place.file for place in found.places] == [str(tmp_path / "src/deep/a.js")]
     assert found.is_cut_short
-    assert not find_mentions(tmp_path, {PAYOUTS: ""})[PAYOUTS].is_cut_short
+    assert not find_mentions(tmp_path, {PAYOUTS: Holder()})[PAYOUTS].is_cut_short
 
 
 PIECES = st.sampled_from([b"/locks/", b"abc", b"abx", b"/", b"7", b'"', b" ", b"\n", b"{", b"\xff"])
@@ -230,9 +447,9 @@ def test_each_place_has_what_it_claims_whatever_other_names_are_searched(
     file.write_bytes(b"\n".join(b'"' + text + b'"' for text in strings))
     others = [LockId(b"/%c-other" % (65 + n), Recipe.GO_MUTEX) for n in range(other_count)]
 
-    found = find_mentions(file, {lock: ""})[lock]
+    found = find_mentions(file, {lock: Holder()})[lock]
 
-    assert find_mentions(file, dict.fromkeys([lock, *others], ""))[lock] == found
+    assert find_mentions(file, dict.fromkeys([lock, *others], Holder()))[lock] == found
     lines = file.read_bytes().decode(errors="replace").split("\n")
     for place in found.places:
         whole = name.decode(errors="replace")
@@ -252,7 +469,7 @@ def test_20_000_files_are_searched_within_5s(tmp_path):
     others = [LockId(b"/locks/stock/%d" % n, Recipe.GO_MUTEX) for n in range(1000)]
 
     began = time.process_time()
-    found = find_mentions(tmp_path, dict.fromkeys([PAYOUTS, *others], ""))[PAYOUTS]
+    found = find_mentions(tmp_path, dict.fromkeys([PAYOUTS, *others], Holder()))[PAYOUTS]
 
     assert time.process_time() - began < 5
     assert (found.searched_files, len(found.places)) == (20_001, 1)

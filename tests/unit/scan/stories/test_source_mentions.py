@@ -8,6 +8,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.leads import CodeCallers, CodeMentions, Mention, SharedSession
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
+from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.errors import ConfigError
@@ -137,6 +138,33 @@ def test_line_in_another_language_than_the_holders_is_not_blamed(
     report, _ = scan(tmp_path, files, **held_by(program, is_remembered=is_remembered))
 
     assert code_lines(report)[0].text.startswith(expected)
+
+
+@pytest.mark.parametrize("is_remembered", [False, True])
+def test_holders_main_class_is_preferred_to_another_that_uses_the_constant(is_remembered, tmp_path):
+    files = {"Names.java": 'static final String PAYOUTS = "/locks/payouts";'}
+    files |= dict.fromkeys(["Audit.java", "Pay.java"], "\nnew Lease(Names.PAYOUTS).take();")
+
+    report, _ = scan(tmp_path, files, **held_by("java", is_remembered=is_remembered))
+
+    assert code_lines(report)[0].text == "Pay.java:2 uses a constant (Names.java:1) with this name."
+
+
+@pytest.mark.parametrize(
+    ("wait", "is_explained"),
+    [
+        (HolderWaits(b"/locks/ledger"), True),
+        (HolderWaits(b"/locks/ledger", is_attempt=True, limit_s=60), False),
+        (None, False),
+    ],
+)
+def test_holder_that_is_stuck_behind_another_lock_is_not_called_hung(wait, is_explained, tmp_path):
+    go = ANY_NAME.replace('os.Getenv("LOCK")', '"/locks/payouts"')
+    go = go.replace("UNLOCK", "defer m.Unlock(context.Background())")
+
+    report, _ = scan(tmp_path, {"pay.go": go}, replace(LOCK, waits_for=wait))
+
+    assert code_lines(report)[0].text.endswith("acquires a lock of this name.") is is_explained
 
 
 def test_healthy_lock_is_not_searched_for(tmp_path):
