@@ -1,5 +1,6 @@
 """The password prompt, on a real terminal."""
 
+import shlex
 import sys
 import time
 
@@ -57,6 +58,30 @@ def test_password_is_read_whole_and_not_shown(redirect, tmp_path):
 
     assert (status, screen) == (0, b"Password: \r\nRepeat password: \r\n")
     assert bcrypt.checkpw(password, hashed.read_bytes().strip())
+
+
+@pytest.mark.parametrize(
+    "resume", ["fg", "bg; until jobs | grep -q Stopped; do :; done; fg"], ids=["fg", "bg"]
+)
+def test_password_stays_hidden_after_the_prompt_was_suspended(resume):
+    environ = {"PS1": "shell> ", "HISTFILE": "/dev/null", "LC_ALL": "C"}
+    with ForegroundProcess(["bash", "--norc", "-i"], environ=environ) as shell:
+        shell.wait_for("shell> ")
+        shell.type(f"{shlex.join([*PROGRAM, *HASH])}\n".encode())
+        shell.wait_for("Password: ")
+        shell.type(b"\x1a")  # Ctrl-Z
+        shell.wait_for("shell> ")
+        shell.type(f"{resume}\n".encode())
+        shell.wait_for("Password: ", within_s=WITHIN_S)
+        shell.type(b"secret\n")
+        until = time.monotonic() + WITHIN_S
+        while b"Repeat password: " not in shell.printed:
+            assert time.monotonic() < until, shell.printed
+            shell.printed += shell.read_for(0.1)
+
+        assert shell.printed == b"\r\nRepeat password: "
+        shell.type(b"secret\n")
+        shell.wait_for("$2b$")
 
 
 @pytest.mark.parametrize("words", [SCAN, HASH], ids=["scan", "serve"])
