@@ -3,6 +3,9 @@
 from __future__ import annotations
 
 import asyncio
+import contextlib
+import shutil
+import subprocess
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -306,3 +309,63 @@ def test_token_is_refreshed_after_a_restart(etcd_binary: Path, tmp_path: Path) -
     with EtcdServer(tmp_path, binary=etcd_binary) as server:
         run(_enable_auth(server))
         run(scenario(server))
+
+
+def _restore(server: EtcdServer, snapshot: Path) -> None:
+    """Restore a copy of the server's database. Before etcd 3.6, etcdctl can do that too."""
+    tools = (shutil.which(name, path=Path(server.binary).parent) for name in ("etcdutl", "etcdctl"))
+    tool = next(filter(None, tools), None) or pytest.skip("no etcdutl beside etcd")
+    server.stop()
+    data = server.directory / "data"
+    shutil.rmtree(data)
+    flags = [f"--data-dir={data}", f"--name={server.name}", "--skip-hash-check"]
+    flags += [f"--initial-cluster={server.name}={server.peer_url}"]
+    flags += [f"--initial-advertise-peer-urls={server.peer_url}"]
+    subprocess.run([tool, "snapshot", "restore", snapshot, *flags], check=True, capture_output=True)
+    server.start()
+
+
+@pytest.mark.parametrize("has_same_password", [True, False])
+def test_token_from_before_a_snapshot_restore_is_replaced(
+    etcd_binary: Path, tmp_path: Path, *, has_same_password: bool
+) -> None:
+    """The token has a raft index that the restored etcd has not reached, so etcd waits."""
+
+    async def scenario(server: EtcdServer, snapshot: Path) -> None:
+        password = READER["password"] if has_same_password else "newer"
+        async with writing(server.address, await _token(server)) as writer:
+            request = rpc.AuthUserChangePasswordRequest(name="reader", password=password)
+            await writer.auth.UserChangePassword(request, metadata=writer._metadata)
+        async with connected(
+            server.endpoint, user="reader", password=password, command_timeout_s=3
+        ) as cluster:
+            _restore(server, snapshot)
+            if has_same_password:
+                with contextlib.suppress(ClusterError):  # it waits for the whole timeout
+                    await cluster.keys(ALLOWED_PREFIX)
+                assert (await cluster.keys(ALLOWED_PREFIX)).keys == ()
+            else:
+                with pytest.raises(AccessDeniedError, match="--user and --password"):
+                    await cluster.keys(ALLOWED_PREFIX)
+
+    with EtcdServer(tmp_path, binary=etcd_binary) as server:
+        run(_enable_auth(server))
+        server.stop()
+        snapshot = shutil.copy(server.directory / "data/member/snap/db", tmp_path / "snapshot")
+        server.start()
+        run(scenario(server, snapshot))
+
+
+@pytest.mark.usefixtures("shared_lease")
+def test_hung_server_is_a_timeout_and_not_a_failed_login(auth_server: EtcdServer) -> None:
+    async def scenario() -> None:
+        async with connected(auth_server.endpoint, command_timeout_s=1, **READER) as cluster:
+            auth_server.freeze()
+            try:
+                with pytest.raises(ClusterError) as caught:
+                    await cluster.keys(ALLOWED_PREFIX)
+            finally:
+                auth_server.thaw()
+            assert not isinstance(caught.value, AccessDeniedError)
+
+    run(scenario())
