@@ -152,6 +152,30 @@ def test_read_only_role_can_read_but_not_write(
         stored(DatabaseAddress(reader + name), a_run())
 
 
+def test_role_that_does_not_own_the_tables_is_told_the_grant_after_an_upgrade(
+    postgres: PostgresServer, place: DatabaseAddress
+) -> None:
+    name = database(place)
+    role = f"Writer-{name}"
+    postgres.ask(
+        f"""DROP TABLE lockdoctor.blocked_hold; CREATE ROLE "{role}" LOGIN PASSWORD '{PASSWORD}';
+        GRANT ALL ON SCHEMA lockdoctor TO "{role}";
+        GRANT ALL ON ALL TABLES IN SCHEMA lockdoctor TO "{role}";""",
+        name,
+    )
+    writer = postgres.address(name, role)
+
+    with pytest.raises(HistoryError, match=r"must be owner .* run one check .* `GRANT "):
+        stored(writer, a_run())
+    stored(place, a_run())
+    with pytest.raises(HistoryError, match="permission denied for table blocked_hold") as caught:
+        load_prior_runs_at(writer, NOON + 60)
+    postgres.ask(str(caught.value).split("`")[1], name)
+    stored(writer, a_run(NOON + 60))
+
+    assert load_prior_runs_at(writer, NOON + 120).runs == 2
+
+
 def test_newer_schema_is_refused(postgres: PostgresServer, place: DatabaseAddress) -> None:
     postgres.ask("INSERT INTO lockdoctor.layout VALUES (999)", database(place))
 
