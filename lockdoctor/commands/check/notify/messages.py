@@ -155,7 +155,20 @@ def _describe_omitted(alerts: Sequence[Alert]) -> Iterator[str]:
 
 
 def _describe_still_open(message: Message) -> Iterator[str]:
-    alerts = message.still_open
+    """Yield a line for each unchanged incident, without the locks that --treat has acted on."""
+    remediation = message.check.remediation if message.check else None
+
+    def is_treated(change: Change) -> bool:
+        name = change.notification.lock_name
+        return bool(remediation and name and list(remediation.results_for_lock(name)))
+
+    if remediation and remediation.action_count:
+        yield "The next check will confirm what --treat did."
+    alerts = []
+    for alert in message.still_open:
+        changes = [change for change in alert.changes if not is_treated(change)]
+        if changes:
+            alerts.append(replace(alert, changes=changes))
     yield from (describe_still_open(alert, message.at) for alert in alerts[:MAX_STILL_OPEN])
     if alerts[MAX_STILL_OPEN:]:
         yield and_more(len(alerts) - MAX_STILL_OPEN, "more open incident")

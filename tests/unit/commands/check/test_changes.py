@@ -120,6 +120,28 @@ def test_write_by_treat_is_printed_although_the_finding_is_known(cron: Cron) -> 
     assert "--treat /my-lock/orders" in cron.mail(replace(LEAKED, remediation=UNATTENDED[1]))
 
 
+@pytest.mark.parametrize("other", [b"/my-lock/export", b"/my-lock/orders-2"])
+def test_lock_that_was_freed_is_not_listed_as_still_open(cron: Cron, other: bytes) -> None:
+    both = a_check_result(a_leak(), a_suspect(other, waiters=2))
+    cron.mail(both)
+
+    lines = cron.mail(replace(both, remediation=UNATTENDED[1])).splitlines()
+
+    (still_open,) = (line for line in lines if line.startswith("Still open"))
+    assert f" {other.decode()} " in still_open
+    assert "/my-lock/orders " not in still_open
+    assert "The next check will confirm what --treat did." in lines
+
+
+def test_lock_that_could_not_be_freed_is_still_open(cron: Cron) -> None:
+    cron.mail(LEAKED)
+
+    mail = cron.mail(replace(LEAKED, remediation=UNATTENDED[2]))
+
+    assert "Still open since" in mail
+    assert "will confirm" not in mail
+
+
 def test_warning_on_stderr_is_printed_once(cron: Cron) -> None:
     mails = [cron.mail(HEALTHY, "lockdoctor: Prefer --cacert.\n") for _ in range(60)]
 
