@@ -20,7 +20,7 @@ files: []
 # - secret: lockdoctor-etcd
 #   path: /etc/etcd-password
 
-# Further variables, such as LOCKDOCTOR_NOTIFY from a Secret.
+# Further variables, such as LOCKDOCTOR_NOTIFY (for the checks) from a Secret.
 env: []
 
 # The history in a volume. Without one, each check is the first, and cannot tell how long a lock has been held.
@@ -40,7 +40,7 @@ check:
     requests: { cpu: 50m, memory: 64Mi }
     limits: { memory: 512Mi }
 
-# A server with pages and metrics, instead of the checks.
+# A server with pages and metrics. It sends no notifications: keep the checks, or enable prometheusRule.
 serve:
   enabled: false
   args: []

@@ -1,6 +1,7 @@
 # lockdoctor serve, with pages and metrics on port 9817 of the service lockdoctor.
 # It needs the ConfigMaps, the Secret and the volume of cronjob.yaml. Remove the CronJob there: one volume
-# can be mounted on one node only, and serve does what the checks do.
+# can be mounted on one node only. serve sends no notifications, so alert on its metrics
+# (prometheus-rules.yaml), or keep the CronJob and move the history to PostgreSQL.
 apiVersion: v1
 kind: Service
 metadata:

@@ -1,6 +1,6 @@
 {{- if .Values.check.enabled }}
 {{- if and .Values.serve.enabled .Values.persistence.enabled }}
-{{- fail "check and serve cannot share a volume: set check.enabled=false (serve does what the checks do), or persistence.enabled=false" }}
+{{- fail "check and serve cannot share a volume: set persistence.enabled=false and keep the history in PostgreSQL, or set check.enabled=false (serve sends no notifications)" }}
 {{- end }}
 apiVersion: batch/v1
 kind: CronJob

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import logging
+import os
 import signal
 import socket
 import sys
@@ -45,6 +46,11 @@ def run_serve(flags: ServeFlags) -> ExitStatus:
         log_to_stderr("lockdoctor.commands.serve")
         for warning in startup_warnings(setup.web, setup.web_file) if setup.web_file else ():
             logger.warning("%s", safe(warning))
+        if os.environ.get("LOCKDOCTOR_NOTIFY"):
+            logger.warning(
+                "`serve` sends no notifications, and ignores LOCKDOCTOR_NOTIFY. They are sent only"
+                " if `lockdoctor check` runs too."
+            )
         scheme = "https" if setup.web.tls else "http"
         print_message(f"Serving {scheme}://{_format_address(listener)}/")
         SignalAwareRunner(stop).run(serve_with_sighup(listener))

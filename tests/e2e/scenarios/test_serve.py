@@ -80,6 +80,17 @@ def serving(config: Path, tmp_path: Path) -> Iterator[Serving]:
     server.process.wait()
 
 
+@pytest.mark.parametrize("url", ["", "slack://secret"])
+def test_serve_warns_that_it_ignores_a_notification_url(
+    url: str, monkeypatch: pytest.MonkeyPatch, request: pytest.FixtureRequest
+) -> None:
+    monkeypatch.setenv("LOCKDOCTOR_NOTIFY", url)
+    log = request.getfixturevalue("serving").log
+
+    assert ("`serve` sends no notifications" in log) == bool(url)
+    assert "secret" not in log
+
+
 def test_serve_exports_locks_reloads_config_and_stops_on_sigterm(
     serving: Serving, config: Path, etcd: EtcdServer, prefix: bytes
 ) -> None:
