@@ -2,6 +2,9 @@
 
 from __future__ import annotations
 
+import enum
+import math
+from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 
@@ -18,6 +21,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.block import Block, list_blocks, unflagged_lines
+from lockdoctor.output.messages.code_lines import locate_leak
 from lockdoctor.output.messages.findings import (
     brief_title,
     finding_status,
@@ -39,7 +43,8 @@ from lockdoctor.output.messages.steps import (
     is_only_suspect,
     is_short,
     line_steps,
-    release_by_sign,
+    list_session_leaks,
+    release_several,
     release_step,
     rescan_command,
     scan_at_limit,
@@ -48,7 +53,7 @@ from lockdoctor.output.messages.steps import (
     unknown_key_step,
 )
 from lockdoctor.output.messages.suggested_commands import Flags
-from lockdoctor.output.status import lock_status
+from lockdoctor.output.status import BLOCKING, lock_status
 
 MAX_STEPS = 3
 MAX_STEPS_FOR_SEVERAL = 4
@@ -61,6 +66,29 @@ The suggested --window for a lock that is rarely used. The user can press Enter 
 
 _COVERED_BY_RELEASES = frozenset({Situation.BEFORE_LIMIT, Situation.HOLDER_EXITED})
 """The situations that need no steps of their own if there is evidence to free a lock."""
+
+_OWN_SIGNS = {
+    LeakSign.OVER_LIMIT: "over the limit",
+    LeakSign.RETURNED: "with a leak in the code",
+    LeakSign.FAR_LONGER: "held far longer than usual",
+    LeakSign.OPEN_SESSIONS: "whose waiters leak sessions",
+}
+"""The evidence about the hold itself, not about its neighbors. Each text completes "Free those"."""
+
+
+class _Case(enum.Enum):
+    """The evidence against one hold among several findings, and the step that it gets."""
+
+    OWN_SIGN = enum.auto()
+    """One of `_OWN_SIGNS`: `revoke`."""
+    OWN_LINE = enum.auto()
+    """It can leak at a line that fits no other finding: `revoke`, if it is not a long job."""
+    BLOCKS_WITH_SIGN = enum.auto()
+    """It blocks others, and has weak evidence: `revoke`, if it is not a long job."""
+    ONLY_BLOCKS = enum.auto()
+    """`show`. The worst also gets that `revoke`, unless a lock is in one of the first two cases."""
+    OTHER = enum.auto()
+    """`show`, for the one with the most evidence."""
 
 
 def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[Step]:
@@ -115,11 +143,12 @@ def _select(blocks: Sequence[Block], situation: Situation) -> list[Block]:
 def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps for several findings. The last ones are the least important."""
     causes = _drop_bystanders(blocks, report) or blocks
-    releases = list(_release_by_evidence(causes, report))
+    holds = _sort_into_cases(causes, blocks)
+    releases = list(filter(None, _release_by_case(causes, holds, report)))
     worst = causes[0]
     steps: list[Step | None]
     if worst.situation in RELEASABLE or (releases and worst.situation in _COVERED_BY_RELEASES):
-        steps = list(_steps_for_holds(causes, releases, report))
+        steps = list(_steps_for_holds(holds, releases, report))
     else:  # such as a deadlock, which has steps of its own
         steps = [*worst.steps, *releases]
     for deadlock in _select(blocks, Situation.DEADLOCK)[:1]:
@@ -153,41 +182,80 @@ def _drop_bystanders(blocks: Sequence[Block], report: Report) -> list[Block]:
     return kept
 
 
-def _release_by_evidence(blocks: Sequence[Block], report: Report) -> Iterator[Step]:
-    """Yield a `revoke` for each kind of evidence, strongest first."""
-    for exited in _select(blocks, Situation.HOLDER_EXITED)[:1]:
-        for step in exited.steps:
-            yield step._replace(label="Free what an exited process held")
-    for sign in LeakSign:
-        findings = [block.finding for block in blocks if block.leak_sign is sign]
-        if release := release_by_sign(sign, findings, report):
-            yield release
+def _sort_into_cases(causes: Sequence[Block], blocks: Sequence[Block]) -> list[tuple[Block, _Case]]:
+    """
+    Return each hold that has no excuse, worst first, with the first case that applies to it.
+
+    Neighbors in one directory can be quite different jobs, and a line that can leak does not show
+    which hold has leaked. `python -m tests.simulation.offers` counts the mistakes of this table.
+    """
+    holds = [block for block in causes if block.situation in RELEASABLE]
+    findings_by_line = Counter(locate_leak(block.finding) for block in blocks)
+    # If the worst finding is the only such hold, there is no choice to make. It then needs no
+    # waiters, just as in a report of its own.
+    is_alone = len(holds) == 1 and holds[0] is causes[0]
+
+    def find_case(hold: Block) -> _Case:
+        sign, is_blocking = hold.leak_sign, finding_status(hold.finding) == BLOCKING
+        is_own_line = findings_by_line[locate_leak(hold.finding)] == 1
+        cases = {
+            _Case.OWN_SIGN: sign in _OWN_SIGNS,
+            _Case.OWN_LINE: sign is LeakSign.CODE and is_own_line,
+            _Case.BLOCKS_WITH_SIGN: is_blocking and sign is not None,
+            _Case.ONLY_BLOCKS: is_blocking or is_alone,
+        }
+        return next((case for case, applies in cases.items() if applies), _Case.OTHER)
+
+    return [(hold, find_case(hold)) for hold in holds]
+
+
+def _release_by_case(
+    causes: Sequence[Block], holds: Sequence[tuple[Block, _Case]], report: Report
+) -> Iterator[Step | None]:
+    """Yield a `revoke` for each kind of evidence, strongest first, then one with a condition."""
+
+    def select(*cases: _Case) -> list[Finding]:
+        return [hold.finding for hold, case in holds if case in cases]
+
+    exited = _select(causes, Situation.HOLDER_EXITED)
+    for step in exited[0].steps if exited else ():
+        yield step._replace(label="Free what an exited process held")
+    for sign, evidence in _OWN_SIGNS.items():
+        findings = [hold.finding for hold, _ in holds if hold.leak_sign is sign]
+        yield release_several(findings, report, evidence)
+    doubtful = select(_Case.OWN_LINE, _Case.BLOCKS_WITH_SIGN)
+    blocking = select(_Case.ONLY_BLOCKS)
+    if blocking and not (exited or select(_Case.OWN_SIGN, _Case.OWN_LINE)):
+        doubtful += list_session_leaks(blocking[0], report)
+    # Restore the report's order, because a command names only the first few locks.
+    names = {finding.verdict.lock for finding in doubtful}
+    ordered = [hold.finding for hold, _ in holds if hold.finding.verdict.lock in names]
+    yield release_several(ordered, report)
 
 
 def _steps_for_holds(
-    blocks: Sequence[Block], releases: Sequence[Step], report: Report
+    holds: Sequence[tuple[Block, _Case]], releases: Sequence[Step], report: Report
 ) -> Iterator[Step | None]:
     """Yield how to find the holders, inspect the worst doubtful hold, and free the leaks."""
-    holds = [block for block in blocks if block.situation in RELEASABLE]
+    findings = [hold.finding for hold, _ in holds]
     # If an earlier run identified one holder, still suggest how to find the others.
-    unknown = (hold for hold in holds if not is_holder_known(hold.finding, report))
-    for hold in islice(chain(unknown, holds), 1):
-        yield find_holder(underlying_leak(hold.finding), report, for_all=True)
-    if doubtful := next((hold.finding for hold in holds if hold.leak_sign is None), None):
-        word = finding_status(doubtful)
+    unknown = (finding for finding in findings if not is_holder_known(finding, report))
+    for finding in islice(chain(unknown, findings), 1):
+        yield find_holder(underlying_leak(finding), report, for_all=True)
+    blocking = (hold for hold, case in holds if case is _Case.ONLY_BLOCKS)
+    others = sorted((hold for hold, case in holds if case is _Case.OTHER), key=_rank_by_sign)
+    for doubtful in islice(chain(blocking, others), 1):
+        word = finding_status(doubtful.finding)
         is_only = sum(lock_status(lock) == word for lock in report.flagged_locks) == 1
         label = f"Inspect {'the' if is_only else 'a'} {word} lock"
-        yield inspect_step(doubtful, report)._replace(label=label)
+        yield inspect_step(doubtful.finding, report)._replace(label=label)
     yield from releases
-    # Most of several mere suspects are jobs, so it is left to `show` to print a `revoke`.
-    if releases or (holds[1:] and _is_guess(holds[0])):
-        return
-    worst = underlying_leak(holds[0].finding)
-    if step := release_step(worst, report):
-        leader = " or a leader" if worst.lock and worst.lock.may_be_leader else ""
-        yield step._replace(label=f"If it is not a long job{leader}, free it")
-    else:
-        yield stop_rewriter(worst, report)
+    if not releases and holds[0][1] is not _Case.OTHER:
+        yield stop_rewriter(underlying_leak(findings[0]), report)
+
+
+def _rank_by_sign(hold: Block) -> float:
+    return hold.leak_sign.value if hold.leak_sign else math.inf
 
 
 def _steps_without_findings(report: Report) -> Iterator[Step]:

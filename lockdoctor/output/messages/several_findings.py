@@ -35,6 +35,7 @@ MAX_PARAGRAPHS = 2
 """If more locks have the same verdict, such as a long TTL, only the first is described."""
 
 _SIGN_TEXTS = {
+    LeakSign.RETURNED: "A leak in the code",
     LeakSign.CODE: "A leak in the code",
     LeakSign.FAR_LONGER: "Held far longer than usual",
     LeakSign.OPEN_SESSIONS: "Its waiters leak sessions",
@@ -250,7 +251,7 @@ def _describe_row(block: Block, lock: LockReport) -> str:
     explanation = _explain_hold(block)
     if not lock.has_finding:
         explanation = "it may be a lock or a registration"
-    elif block.leak_sign in {LeakSign.CODE, LeakSign.FAR_LONGER, LeakSign.LONGER_THAN_SIMILAR}:
+    elif block.leak_sign not in {None, LeakSign.OVER_LIMIT, LeakSign.OPEN_SESSIONS}:
         explanation = ""  # the Code line or the usual length says so
     text = "; ".join(filter(None, [", ".join(facts), explanation[:1].lower() + explanation[1:]]))
     return f"{row.name}: {text}" if text else row.name

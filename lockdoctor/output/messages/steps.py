@@ -10,7 +10,7 @@ from __future__ import annotations
 import enum
 import math
 import re
-from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import dropwhile
 from typing import NamedTuple
 
@@ -150,16 +150,19 @@ def _classify_leak(verdict: Verdict, lock: LockReport) -> Situation:
 
 class LeakSign(enum.Enum):
     """
-    The evidence that justifies freeing a lock, strongest first. A value completes "Free those".
+    The evidence that a hold has leaked, strongest first.
 
     Waiters are no such evidence: they show urgency, and queue behind a healthy job too.
     """
 
-    OVER_LIMIT = "over the limit"
-    CODE = "with a leak in the code"
-    FAR_LONGER = "held far longer than usual"
-    OPEN_SESSIONS = "whose waiters leak sessions"
-    LONGER_THAN_SIMILAR = "held far longer than similar locks"
+    OVER_LIMIT = enum.auto()
+    RETURNED = enum.auto()
+    """A stack shows that the function that acquired the lock has returned without releasing it."""
+    FAR_LONGER = enum.auto()
+    OPEN_SESSIONS = enum.auto()
+    CODE = enum.auto()
+    """Weak evidence: a function that leaks on one path also acquires the locks of healthy jobs."""
+    LONGER_THAN_SIMILAR = enum.auto()
     """Weak evidence: a healthy /jobs/backup is also held far longer than /jobs/poll."""
 
 
@@ -168,18 +171,20 @@ def find_leak_sign(finding: Finding) -> LeakSign | None:
     verdict, lock = underlying_leak(finding)
     if lock is None:
         return None
-    if verdict.kind is VerdictKind.LEAKED_LOCK:
-        return LeakSign.OVER_LIMIT
-    if names_leaking_line(finding):
-        return LeakSign.CODE
-    if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:
-        return None  # its stack shows that it may just be slow
+    code, running = find_code_answer(finding), first_evidence([verdict], StillRunning)
+    is_busy = running is not None and not running.parked_in  # so it may just be slow
     has_own_holds = lock.short_holds is not None and lock.short_holds.is_own
-    if (lock.is_much_longer and has_own_holds) or isinstance(verdict.reason, FarBeyondPast):
-        return LeakSign.FAR_LONGER
-    if lock.leaks_sessions:
-        return LeakSign.OPEN_SESSIONS
-    return LeakSign.LONGER_THAN_SIMILAR if lock.is_much_longer else None
+    is_beyond_past = isinstance(verdict.reason, FarBeyondPast)
+    is_unusual = is_beyond_past or (lock.is_much_longer and has_own_holds)
+    signs = {
+        LeakSign.OVER_LIMIT: verdict.kind is VerdictKind.LEAKED_LOCK,
+        LeakSign.RETURNED: isinstance(code, LeakingCode) and code.rules_out_normal_use,
+        LeakSign.FAR_LONGER: is_unusual and not is_busy,
+        LeakSign.OPEN_SESSIONS: lock.leaks_sessions and not is_busy,
+        LeakSign.CODE: names_leaking_line(finding),
+        LeakSign.LONGER_THAN_SIMILAR: lock.is_much_longer and not is_busy,
+    }
+    return next((sign for sign, applies in signs.items() if applies), None)
 
 
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
@@ -278,7 +283,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
         return None
     if finding.verdict.kind in DEADLOCK_VERDICTS:
         return Step("Break it", command, "asks first", is_revoke=True)
-    return _release_session(_list_session_findings(finding, report), report)
+    return _release_session(finding, report)
 
 
 def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
@@ -300,14 +305,24 @@ def is_only_suspect(finding: Finding) -> bool:
     return headline_status(finding.verdict) == SUSPECT
 
 
-def _release_session(findings: Sequence[Finding], report: Report) -> Step | None:
-    """Return the step that frees the first finding's lock, and its session's other leaks."""
-    first, *others = findings
-    unexcused = (other for other in others if other.lock and not other.lock.is_in_grace_period)
-    releasable = [first, *(other for other in unexcused if classify_finding(other) in RELEASABLE)]
+def list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
+    """Return a finding, followed by the other leaks of its session that may be freed with it."""
+    others = [
+        other
+        for other in _list_session_findings(finding, report)[1:]
+        if other.lock and not other.lock.is_in_grace_period
+        if classify_finding(other) in RELEASABLE
+    ]
     # If several locks are only suspects, most may be jobs that just began, so leave those out.
-    if sum(map(is_only_suspect, releasable)) > 1:
-        releasable[1:] = [other for other in releasable[1:] if not is_only_suspect(other)]
+    if sum(map(is_only_suspect, (finding, *others))) > 1:
+        others = [other for other in others if not is_only_suspect(other)]
+    return [finding, *others]
+
+
+def _release_session(first: Finding, report: Report) -> Step | None:
+    """Return the step that frees a finding's lock, and its session's other leaks."""
+    _, *others = findings = _list_session_findings(first, report)
+    releasable = list_session_leaks(first, report)
     release = release_group(releasable, report)
     if release is None or len(release.command) > MAX_STEP_CHARS:
         return None
@@ -320,40 +335,30 @@ def _release_session(findings: Sequence[Finding], report: Report) -> Step | None
     return _build_release_step(label, release, releasable)
 
 
-def release_by_sign(sign: LeakSign, findings: Sequence[Finding], report: Report) -> Step | None:
-    """Return the step that frees the locks with one sign of a leak, starting with the worst."""
-    offered = _drop_possible_jobs(findings) if sign is LeakSign.CODE else findings
-    releasable = list(dropwhile(lambda found: not release_group([found], report), offered))
+def release_several(findings: Sequence[Finding], report: Report, evidence: str = "") -> Step | None:
+    """
+    Return the step that frees these locks, starting with the worst.
+
+    Args:
+        evidence: Completes "Free those". Without it, the label warns that they may be healthy.
+    """
+    releasable = list(dropwhile(lambda found: not release_group([found], report), findings))
     release = release_group(releasable, report) if releasable else None
     while release and len(release.command) > MAX_STEP_CHARS and releasable[1:]:
         releasable = releasable[: max(1, release.lock_count // 2)]
         release = release_group(releasable, report)
     if release is None:
         return None
-    which = "those" if findings[1:] else "the lock"
-    if release.lock_count < len(findings):
-        which = f"{release.lock_count:,} of those"
-    label = f"Free {which} {sign.value}"
-    if sign is LeakSign.LONGER_THAN_SIMILAR:
-        label = "If it is not a long job, free it"
-        if release.lock_count > 1:
-            label = "If they are not long jobs, free them"
+    may_lead = any(found.lock and found.lock.may_be_leader for found in releasable)
+    if evidence and release.lock_count < len(findings):
+        label = f"Free {release.lock_count:,} of those {evidence}"
+    elif evidence:
+        label = f"Free {'those' if findings[1:] else 'the lock'} {evidence}"
+    elif release.lock_count > 1:
+        label = f"If they are not long jobs{' or leaders' if may_lead else ''}, free them"
+    else:
+        label = f"If it is not a long job{' or a leader' if may_lead else ''}, free it"
     return _build_release_step(label, release, releasable)
-
-
-def _drop_possible_jobs(findings: Sequence[Finding]) -> Iterator[Finding]:
-    """
-    Drop the mere suspects whose only evidence is a line that a worse lock already points to.
-
-    A function that leaks on one path also acquires the locks of all its healthy jobs.
-    """
-    seen = set()
-    for finding in findings:
-        answer = find_code_answer(finding)
-        is_much_longer = finding.lock is not None and finding.lock.is_much_longer
-        if answer not in seen or is_much_longer or not is_only_suspect(finding):
-            yield finding
-        seen.add(answer)
 
 
 def _build_release_step(label: str, release: GroupRelease, findings: Sequence[Finding]) -> Step:

@@ -93,7 +93,7 @@ def test_call_that_may_acquire_another_lock_ends_no_doubt():
 
 
 @pytest.mark.parametrize(
-    ("is_much_longer", "freed"), [(True, ["settlement", "wallet/1042"]), (False, ["settlement"])]
+    ("is_much_longer", "freed"), [(True, ["wallet/1042", "settlement"]), (False, ["settlement"])]
 )
 def test_lead_on_a_suspect_does_not_displace_a_blocking_hold_that_stands_out(is_much_longer, freed):
     unsure = a_lead("run.go", Fit.POSSIBLE_NAME)

@@ -287,3 +287,14 @@ def test_reported_deadlock_lasts_through_pauses_until_the_retries_stop(incident)
         found.append(verdicts(incident, "check /l/"))
 
     assert (found[1:7], found[-1]) == ([["deadlock"]] * 6, [])
+
+
+def test_deadlock_of_retries_with_waiters_gets_only_the_step_that_breaks_it(incident):
+    cross(incident)
+    incident.lock("/l/a")
+    incident.lock("/l/b")
+
+    screen = incident.run("scan /l/")
+
+    assert "Break it" in screen
+    assert len(revoke_steps(screen)) == 1

@@ -106,5 +106,5 @@ def test_job_beside_short_holds_is_not_said_to_be_usually_short(etcd):
     screen = " ".join(run_command(["scan"]).text.split())
 
     assert f"than usual: {MANIFEST} Held far longer than similar locks: {job} " in screen
-    assert re.search(f"If it is not a long job, free it[^:]*: lockdoctor revoke {job}", screen)
+    assert f"Inspect a suspect lock: lockdoctor show {job} " in screen
     assert "similar locks 1s)?" in free(job)

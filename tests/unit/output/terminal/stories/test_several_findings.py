@@ -11,7 +11,7 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.code import StillRunning
+from lockdoctor.core.evidence.code import CreatorState, LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import FarBeyondPast
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
@@ -145,44 +145,129 @@ def with_verdict(lock, *evidence, **fields):
     return replace(lock, verdicts=(replace(lock.verdict.with_evidence(*evidence), **fields),))
 
 
-def three_holds(cluster):
-    """/l/a has a waiter; /l/b and /l/c have none."""
-    for name in (b"/l/a", b"/l/a", b"/l/b", b"/l/c"):
-        incidents.take(cluster, name)
+def like_no_similar(lock):
+    return replace(lock, short_holds=ShortHolds(9, 0.3, is_own=False), is_much_longer=True)
+
+
+def returned(lock):
+    """Add a stack on which the function that acquired the lock has returned."""
+    code = LeakingCode("a.go", 9, "run", "lock-not-released", 1, None, None)
+    return with_verdict(lock, replace(code, creator=CreatorState.RETURNED))
+
+
+def running(lock):
+    return with_verdict(lock, StillRunning("a.go", 9, "run"))
+
+
+EVIDENCE = {
+    "": lambda lock: lock,
+    "limit": lambda lock: with_verdict(lock, kind=VerdictKind.LEAKED_LOCK),
+    "returned": returned,
+    "usual": far_longer,
+    "history": lambda lock: with_verdict(lock, reason=FarBeyondPast(9, 2.0)),
+    "sessions": lambda lock: replace(lock, leaks_sessions=True),
+    "line": lambda lock: with_verdict(lock, code_lead(file=lock.lock.name.decode())),
+    "helper": lambda lock: with_verdict(lock, code_lead()),
+    "similar": like_no_similar,
+    "usual, helper": lambda lock: with_verdict(far_longer(lock), code_lead()),
+    "usual, running": lambda lock: running(far_longer(lock)),
+    "sessions, running": lambda lock: running(replace(lock, leaks_sessions=True)),
+    "similar, running": lambda lock: running(like_no_similar(lock)),
+}
+
+
+def four_holds(cluster):
+    """/l/a has two waiters, and /l/b has one. /l/c and /l/d have none."""
+    for name in "aaabbcd":
+        incidents.take(cluster, f"/l/{name}".encode())
+
+
+@pytest.fixture(scope="module")
+def four_findings():
+    return incidents.sampled(four_holds, b"/l/")
 
 
 @pytest.mark.parametrize(
-    ("change", "freed"),
+    ("evidence", "freed", "unless_job", "shown"),
     [
-        (far_longer, "/l/b /l/c"),
-        (lambda lock: with_verdict(lock, reason=FarBeyondPast(9, 2.0)), "/l/b /l/c"),
-        (lambda lock: with_verdict(lock, code_lead(file=lock.lock.name.decode())), "/l/b /l/c"),
-        (lambda lock: with_verdict(lock, code_lead()), "/l/b"),
-        (lambda lock: with_verdict(far_longer(lock), code_lead()), "/l/b /l/c"),
-        (lambda lock: with_verdict(lock, kind=VerdictKind.LEAKED_LOCK), "/l/b /l/c"),
-        (lambda lock: with_verdict(far_longer(lock), StillRunning("a.go", 9, "run")), "/l/a"),
-        (lambda lock: lock, "/l/a"),
+        ({}, "", "a", "a"),
+        ({"cd": "limit"}, "cd", "", "a"),
+        ({"cd": "returned"}, "cd", "", "a"),
+        ({"cd": "usual"}, "cd", "", "a"),
+        ({"cd": "history"}, "cd", "", "a"),
+        ({"cd": "sessions"}, "cd", "", "a"),
+        ({"cd": "usual, helper"}, "cd", "", "a"),
+        ({"cd": "line"}, "", "cd", "a"),
+        ({"cd": "helper"}, "", "a", "a"),
+        ({"cd": "similar"}, "", "a", "a"),
+        ({"c": "usual, running", "d": "sessions, running"}, "", "a", "a"),
+        ({"b": "similar"}, "", "ab", "a"),
+        ({"b": "similar, running"}, "", "a", "a"),
+        ({"bc": "helper"}, "", "ab", "a"),
+        ({"a": "similar"}, "", "ab", "b"),
+        ({"b": "similar", "d": "limit"}, "d", "b", "a"),
+        ({"abd": "helper"}, "", "ab", "d"),
+        ({"ab": "limit", "d": "similar"}, "ab", "", "d"),
+        ({"a": "usual, helper", "b": "limit", "c": "similar", "d": "helper"}, "ba", "", "d"),
     ],
-    ids=[
-        "short holds",
-        "history",
-        "a line each",
-        "one line",
-        "one line and short holds",
-        "limit",
-        "still running",
-        "no evidence",
-    ],
+    ids=str,
 )
-def test_revoke_goes_by_the_evidence_and_the_blocking_lock_is_inspected(change, freed):
-    report = incidents.sampled(three_holds, b"/l/")
-    blocking, *others = report.lock_groups
+def test_each_hold_gets_the_step_for_its_evidence(
+    four_findings, evidence, freed, unless_job, shown
+):
+    by_name = {name: EVIDENCE[kind] for names, kind in evidence.items() for name in names}
+    locks = [
+        by_name.get(name, EVIDENCE[""])(lock)
+        for name, lock in zip("abcd", four_findings.lock_groups, strict=True)
+    ]
 
-    screen = screen_of(replace(report, lock_groups=(blocking, *map(change, others))))
+    steps = next_steps(replace(four_findings, lock_groups=tuple(locks)))
 
-    assert revoke_steps(screen) == [f"lockdoctor revoke {freed}"]
-    assert "Inspect the blocking lock:  lockdoctor show /l/a\n" in screen
-    assert ("If it is not a long job" in screen) is (freed == "/l/a")
+    def name_locks(label):
+        commands = (step.command for step in steps if step.label.startswith(label))
+        return "".join(re.findall(r" /l/(\w)", " ".join(commands)))
+
+    assert name_locks("Free") == freed
+    assert name_locks(("If it is not a long job", "If they are not long jobs")) == unless_job
+    assert name_locks("Inspect") == shown
+
+
+@pytest.mark.parametrize("evidence", ["similar", "helper"])
+def test_jobs_without_waiters_are_not_offered_on_weak_evidence(evidence):
+    locks = crowded_report([(SUSPECT, 0, False)] * 2).flagged_locks
+
+    screen = screen_of(a_report(*map(EVIDENCE[evidence], locks)))
+
+    assert revoke_steps(screen) == []
+    assert "Inspect a suspect lock" in screen
+
+
+@pytest.mark.parametrize("has_releases", [False, True])
+def test_condition_mentions_leaders_unless_every_lock_is_known_to_be_a_job(has_releases):
+    first, second = map(like_no_similar, crowded_report([(SUSPECT, 1, False)] * 2).flagged_locks)
+    locks = replace(first, family_releases=9), replace(second, family_releases=9 * has_releases)
+
+    screen = screen_of(a_report(*locks))
+
+    assert f"If they are not long jobs{'' if has_releases else ' or leaders'}, free" in screen
+
+
+def test_blocking_locks_of_one_session_are_offered_together(incident):
+    incident.lock("/jobs/y", incident.lock("/jobs/x"))
+    for name in "xxyzz":
+        incident.lock(f"/jobs/{name}")
+
+    (step,) = revoke_steps(incident.run("scan /jobs/"))
+
+    assert step == "lockdoctor revoke /jobs/x /jobs/y --how release"
+
+
+@pytest.mark.parametrize(("other", "is_offered"), [("leader", True), ("y", False)])
+def test_suspect_is_offered_only_if_no_other_hold_could_be_the_leak(incident, other, is_offered):
+    incident.lock("/jobs/x")
+    incident.lock(f"/jobs/{other}")
+
+    assert revoke_steps(incident.run("scan /jobs/")) == ["lockdoctor revoke /jobs/x"] * is_offered
 
 
 def test_stuck_hold_is_offered_neither_while_it_waits_nor_in_its_grace_period(incident):
