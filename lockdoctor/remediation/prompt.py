@@ -159,16 +159,26 @@ def _build_question(targets: Sequence[Target], position: str, plan: RevokePlan) 
     lock = _typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
     if targets[1:] or not (lock or first.lease_id):
         return Question(f"{opening} {len(targets)} to confirm: ", str(len(targets)))
+    short = _list_short_names(first, plan)
     if not lock:
-        return Question(f"{opening} the lease ID to confirm: ", hex_id(first.lease_id))
+        return Question(f"{opening} the lease ID to confirm: ", hex_id(first.lease_id), short)
+    return Question(f"{opening} the lock name to confirm: ", lock, short)
+
+
+def _list_short_names(target: Target, plan: RevokePlan) -> list[str]:
+    """Return what the plan's table may call a target, once a directory has moved to its caption."""
     names = [
         display_name(hold.lock.name)
-        for target in (*plan.targets, *plan.offered)
-        for hold in target.approved_holds
+        for planned in (*plan.targets, *plan.offered)
+        for hold in planned.approved_holds
     ]
-    short = (lock.removeprefix(directory) for directory in list_shared_directories(names))
-    accepted = [name for name in short if name.lower() not in _REFUSALS] if names[1:] else []
-    return Question(f"{opening} the lock name to confirm: ", lock, accepted)
+    return [
+        short
+        for hold in target.approved_holds[:1]
+        for directory in list_shared_directories(names)
+        if (short := display_name(hold.lock.name).removeprefix(directory))
+        if short.lower() not in {*_REFUSALS, "y", "yes"}
+    ]
 
 
 def _build_heading(targets: Sequence[Target]) -> str:

@@ -43,6 +43,21 @@ def test_name_confirms_despite_surrounding_spaces():
     assert answered(a_plan(), f" {ORDERS} \n")[0] == a_plan().targets
 
 
+@pytest.mark.parametrize(
+    ("name", "typed", "is_confirmed"),
+    [
+        ("/shop/production/locks/holds/east", "holds/east", True),
+        (f"/{'a' * 60}/holds/east", "holds/east", True),
+        ("/shop/production/locks/holds/east", "s/east", False),
+        ("/shop/production/locks/holds/east", "hol…east", False),
+        ("/locks/y", "y", False),
+        ("/locks/no", "no", False),
+    ],
+)
+def test_only_lock_is_confirmed_by_its_name_in_the_table(name, typed, is_confirmed):
+    assert bool(answered(a_plan(lock(name.encode())), f"{typed}\n")[0]) is is_confirmed
+
+
 def test_several_leaks_are_confirmed_by_their_count():
     plan = a_plan(*[a_target()] * 12)
 
