@@ -5,8 +5,6 @@ from __future__ import annotations
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.recipes.go_etcd_lock import name_intent_key
 
-_ETCD3_PY_PREFIX = b"_locks/"
-
 
 def name_companion_key(holder: LockKey) -> bytes:
     """
@@ -18,6 +16,7 @@ def name_companion_key(holder: LockKey) -> bytes:
 
     Source: Revolution1/etcd3-py, etcd3/stateful/lock.py.
     """
-    if holder.key.startswith(_ETCD3_PY_PREFIX):
-        return holder.key + b"/holders"
-    return name_intent_key(holder)
+    # etcd3-py's prefix is configurable, so only the layout of a Go mutex tells the two apart.
+    if holder.key.endswith(b"/%x" % holder.lease_id):
+        return name_intent_key(holder)
+    return holder.key + b"/holders"

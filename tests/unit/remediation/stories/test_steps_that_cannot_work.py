@@ -139,6 +139,19 @@ def test_step_for_a_reentrant_lock_deletes_only_its_own_counter(incident, other_
     assert keys_of(incident) == ({other_key} if is_kept else set())
 
 
+@pytest.mark.parametrize("is_own", [True, False])
+def test_counter_under_another_prefix_is_deleted_with_its_lock(incident, is_own):
+    name, lease = "/app/locks/job", incident.cluster.session(15)
+    counter = f"{name}/holders" if is_own else "/app/mail/holders"
+    incident.cluster.put(name.encode(), b"web-1:proc:12", lease)
+    incident.cluster.put(counter.encode(), b"1", lease)
+
+    (step,) = revoke_steps(incident.run(f"show {name}"))
+    incident.run(step, f"{name}\n")
+
+    assert keys_of(incident) == (set() if is_own else {counter})
+
+
 def test_scan_does_not_say_that_a_counter_has_no_lease(incident):
     hold_reentrant_lock(incident)
 
