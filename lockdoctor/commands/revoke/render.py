@@ -118,7 +118,7 @@ def render_revoke_plan(
     # Blocks are separated by a blank line, and empty blocks are dropped.
     blocks: list[Sequence[RenderableType]] = [
         list(_render_alarms(plan)),
-        [overview, *_render_give_ups(targets)],
+        [overview, *_render_give_ups(targets), *_render_usual_lengths(unasked)],
         [
             *map(Text, list_holders(unasked)),
             *(part for target in targets for part in _render_other_keys(target)),
@@ -149,6 +149,13 @@ def _render_give_ups(targets: Sequence[Target]) -> Parts:
         waiters = count(sum(hold.gave_up for hold in holds), "waiter")
         locks = join_names([display_name(hold.lock.name) for hold in holds])
         yield Text(f"At least {waiters} gave up on {locks}.")
+
+
+def _render_usual_lengths(targets: Sequence[Target]) -> Parts:
+    """Render how long the locks are usually held, in the words of the prompt."""
+    for length in dict.fromkeys(target.usual_length for target in targets if target.usual_length):
+        names = [format_target_name(target) for target in targets if target.usual_length == length]
+        yield Text(f"Hold time of {join_names(names)}: {length}.")
 
 
 def _render_alarms(plan: RevokePlan) -> Parts:

@@ -93,6 +93,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """
     is_declared_job: bool = False
     """Whether a [[lock]] table sets its `max_hold`, which marks it as a job. Set for leaks only."""
+    has_kind_in_config: bool = False
+    """Whether a table sets its kind, and not only --kind. Set for leaks only."""
     equivalents: Sequence[Lock] = ()
     """Further locks that this report also covers. They sort after `lock` and were not analyzed."""
     write_rate: WriteRate | None = None
@@ -164,9 +166,10 @@ class LockReport(Struct, frozen=True, kw_only=True):
         - The lock or its family is regularly released.
         - Its client never renews leases.
         - Its waiters leak sessions.
-        - The operator has declared what the lock is.
+        - The config file declares what the lock is. `--kind lock` does not count, because a report
+          suggests that flag for any key that may be a lock.
         """
-        is_declared = self.is_declared_job or self.lock.kind_is_configured
+        is_declared = self.is_declared_job or self.has_kind_in_config
         if self.leak is None or self.leaks_sessions or is_declared:
             return False
         if self.lock.renewal is Renewal.NEVER or (self.short_holds and self.short_holds.is_own):

@@ -35,10 +35,13 @@ def add_program_facts(
             yield report
         else:
             family = family_of(report.lock.id) if releases else None
+            settings = policy.settings_for(report.lock.name)
+            has_kind = any("kind" in table.limits for table in settings.tables)
             yield replace(
                 report,
                 family_releases=releases[report.prefix, family] if family else 0,
-                is_declared_job=policy.settings_for(report.lock.name).is_declared_job,
+                is_declared_job=settings.is_declared_job,
+                has_kind_in_config=has_kind and report.lock.kind_is_configured,
                 leaks_sessions=report.lock.name in session_leaks,
             )
 

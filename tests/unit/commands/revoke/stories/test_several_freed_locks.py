@@ -5,12 +5,14 @@ from __future__ import annotations
 import asyncio
 import re
 from functools import partial
+from pathlib import Path
 
 import pytest
 
 from lockdoctor.core.formatting import format_time
 from tests.golden.record.machine import machine
 from tests.simulation.obedient.terminal import run_command
+from tests.support.commands.incident import put, revoke_steps, unwrapped
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 MANIFEST, SETTLEMENT, UNKNOWN_KEY = "/ship/manifest/1446", "/pay/settlement", "fares/publish"
@@ -55,6 +57,26 @@ def scan_for_resolved(*flags):
 def test_prompt_gives_the_usual_length_only_if_the_scan_saw_one():
     assert re.search(rf"Revoke {MANIFEST} \(suspect, held \w+\+, usually 1s\)\?", free(MANIFEST))
     assert "usually" not in free(SETTLEMENT)
+
+
+@pytest.mark.usefixtures("etcd")
+def test_dry_run_gives_the_usual_length_only_if_the_scan_saw_one():
+    plan = run_command(["revoke", MANIFEST, SETTLEMENT, "--dry-run"]).text
+
+    assert re.findall("Hold time.*", plan) == [f"Hold time of {MANIFEST}: usually 1s."]
+    assert "Hold time" not in free(MANIFEST)  # the question has it
+
+
+@pytest.mark.parametrize("is_in_config", [False, True])
+def test_plain_key_may_be_a_leader_unless_the_config_calls_it_a_lock(incident, is_in_config):
+    put(incident, UNKNOWN_KEY)
+    if is_in_config:
+        Path("lockdoctor.toml").write_text('[[prefix]]\nprefix = "fares/"\nkind = "lock"\n')
+
+    shown = incident.run(f"show {UNKNOWN_KEY} --kind lock")
+    prompt = incident.run(*revoke_steps(shown), typed="\n")
+
+    assert ["a leader" in unwrapped(shown), "leader" in prompt] == [not is_in_config] * 2
 
 
 def test_each_freed_lock_is_listed_once_with_its_own_time(etcd):
