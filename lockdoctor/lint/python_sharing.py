@@ -66,7 +66,32 @@ class PythonFile:
             return sharing
         if parent.attr == "release" and not self._is_called(parent):
             return Sharing.MAY_RELEASE  # as in `stack.callback(lock.release)`
-        return Sharing.NONE
+        # Whoever finds `self.lease = lock.lease` can revoke it, which frees the lock.
+        return sharing if sharing is Sharing.MAY_RELEASE and self._is_kept(parent) else Sharing.NONE
+
+    def is_own_attribute(self, use: ast.Name, owner: ast.AST) -> bool:
+        """Return whether a use only reads an attribute, in `owner` itself and not in a closure."""
+        return isinstance(self.parents[use], ast.Attribute) and self._find_scope(use) is owner
+
+    def _is_kept(self, attribute: ast.Attribute) -> bool:
+        """Return whether a lock's lease or key is stored or returned."""
+        parent = self.parents[attribute]
+        while isinstance(parent, ast.Attribute | ast.Tuple | ast.List | ast.Dict):
+            parent = self.parents[parent]
+        match parent:
+            case _ if attribute.attr not in {"lease", "key"}:
+                return False
+            case ast.Assign([target, *_]) | ast.AnnAssign(target):
+                return not isinstance(target, ast.Name) or self._is_global(target)
+            case ast.Call(ast.Attribute(attr="append" | "add")) | ast.Return():
+                return True
+        return False
+
+    def _is_global(self, variable: ast.Name) -> bool:
+        statements = ast.walk(self._find_scope(variable))
+        return any(
+            isinstance(node, ast.Global) and variable.id in node.names for node in statements
+        )
 
     def _follow(self, lock: ast.expr, *, is_background: bool) -> Sharing:
         """Classify an expression that is a lock or its lease, by the code around it."""

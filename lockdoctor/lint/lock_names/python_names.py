@@ -5,9 +5,10 @@ from __future__ import annotations
 import ast
 import re
 from collections import defaultdict
-from collections.abc import Sequence
+from collections.abc import Container, Iterator, Sequence
 from dataclasses import dataclass
 from functools import cached_property
+from typing import NamedTuple
 
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern, concatenate, constant
 
@@ -52,11 +53,68 @@ def find_lock_name(call: ast.Call, scopes: Sequence[Variables]) -> NamePattern:
     Args:
         scopes: The function with the call, and then its module.
     """
-    arguments = [*call.args, *(word.value for word in call.keywords if word.arg in _NAME_KEYWORDS)]
-    return _evaluate(arguments[0], scopes, _MAX_VARIABLES) if arguments else ANY_NAME
+    name = _find_argument(call, 0, _NAME_KEYWORDS)
+    return _evaluate(name, scopes, _MAX_VARIABLES)
 
 
-def _evaluate(node: ast.expr, scopes: Sequence[Variables], depth: int) -> NamePattern:
+class NameParameter(NamedTuple):
+    """The parameter through which a helper such as `held(name)` gets its lock's name."""
+
+    function: str
+    keyword: str
+    position: int
+    """Among the arguments of a call, which do not include `self`."""
+
+    def list_names(self, source: bytes) -> Iterator[NamePattern]:
+        """Yield the name that each call in a file passes; any name if that is unknown."""
+        try:
+            if self.function.encode() in source:
+                yield from self._list_names_in(ast.parse(source))
+        except (SyntaxError, ValueError, RecursionError, MemoryError):
+            yield ANY_NAME
+
+    def _list_names_in(self, tree: ast.Module) -> Iterator[NamePattern]:
+        calls = {node.func: node for node in ast.walk(tree) if isinstance(node, ast.Call)}
+        scopes = [Variables(tree)]
+        for node in ast.walk(tree):
+            match node:
+                case ast.Name(name) | ast.Attribute(attr=name) if node in calls:
+                    argument = _find_argument(calls[node], self.position, {self.keyword})
+                case ast.Name(name) | ast.Attribute(attr=name) | ast.alias(name, str()):
+                    argument = None  # a callback or an alias can be called with any name
+                case _:
+                    continue
+            if name == self.function:
+                yield _evaluate(argument, scopes, _MAX_VARIABLES)
+
+
+def find_name_parameter(call: ast.Call, function: ast.AST) -> NameParameter | None:
+    """Return the parameter that is a lock's whole name, if only calls of `function` set it."""
+    name = _find_argument(call, 0, _NAME_KEYWORDS)
+    if not (isinstance(function, ast.FunctionDef) and isinstance(name, ast.Name)):
+        return None
+    # A framework calls a route or a task, and Python calls `__init__`.
+    decorators = map(ast.unparse, function.decorator_list)
+    if function.name.startswith("__") or not all("contextmanager" in text for text in decorators):
+        return None
+    given = [word.arg for word in function.args.posonlyargs + function.args.args]
+    given = [word for word in given if word != "self"]
+    bindings = sum(name.id in _list_bound_names(node) for node in ast.walk(function))
+    if name.id not in given or bindings > 1:
+        return None
+    return NameParameter(function.name, name.id, given.index(name.id))
+
+
+def _find_argument(
+    call: ast.Call, position: int, keywords: Container[str | None]
+) -> ast.expr | None:
+    if any(isinstance(argument, ast.Starred) for argument in call.args[:position]):
+        return None
+    named = [word.value for word in call.keywords if word.arg in keywords]
+    return next(iter(call.args[position:] or named), None)
+
+
+def _evaluate(node: ast.expr | None, scopes: Sequence[Variables], depth: int) -> NamePattern:
     pieces = [ANY_NAME]
     match node:
         case ast.Constant(str(text)):

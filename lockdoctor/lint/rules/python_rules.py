@@ -5,7 +5,7 @@ from __future__ import annotations
 import ast
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Collection, Iterable, Iterator, Sequence
 from dataclasses import dataclass, field
 from functools import cached_property
 
@@ -13,21 +13,27 @@ from msgspec import Struct
 
 from lockdoctor.lint.findings import Cause, LintRule, Place, Related, Role, Severity, Violation
 from lockdoctor.lint.lock_names.name_patterns import NamePattern
-from lockdoctor.lint.lock_names.python_names import Variables, find_lock_name
+from lockdoctor.lint.lock_names.python_names import (
+    NameParameter,
+    Variables,
+    find_lock_name,
+    find_name_parameter,
+)
 from lockdoctor.lint.python_sharing import PythonFile, Sharing, has_decorator, index_reads
 
-USES_ETCD = re.compile(
-    rb"(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)etcd3(?:gw)?\b",
-    re.MULTILINE,
-)
-"""Matches an import of either client, even in `import contextlib, etcd3`."""
+_IMPORT = rb"(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)%s\b"
+"""Matches an import of a package, even in `import contextlib, etcd3`."""
+USES_ETCD = re.compile(_IMPORT % rb"etcd3(?:gw)?", re.MULTILINE)
+USES_TOOZ = re.compile(_IMPORT % rb"tooz", re.MULTILINE)
 _CLIENT = re.compile(r"etcd3(gw)?\b")
 _SAFE_CALL = re.compile(
     r"print|.*\.(debug|info|warn|warning|error|exception|critical|log)|traceback\.\w+"
     r"|time\.(time|monotonic|perf_counter)|((threading|asyncio)\.)?(Event|Thread|Timer)"
 )
 """Calls that are assumed not to raise. Correct code makes them between `acquire` and `try`."""
-_HEARTBEAT_CALL = re.compile(r".*(Thread|Timer|\.(start|set|cancel|join|submit|create_task))")
+_HEARTBEAT_CALL = re.compile(
+    r".*(Thread|Timer|Scheduler|\.(start|set|cancel|join|submit|create_task))"
+)
 """Calls that start or stop a heartbeat. If the lock has one, these are assumed not to raise."""
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _EXITS = (ast.Return, ast.Raise)
@@ -44,6 +50,19 @@ class PythonLock(Struct, frozen=True, kw_only=True):
     """Without the `/locks/` that the client puts before it."""
     acquired_at: Place | None
     """The `acquire` call at which a leak of this lock is reported, if there is one."""
+    parameter: NameParameter | None
+    """The parameter that is the name, if the function is a helper such as `held(name)`."""
+
+
+def list_imported_names(source: bytes) -> list[bytes]:
+    """Return the words of a file's import statements."""
+    statements = re.findall(rb"(?m)^[ \t]*(?:from|import) [^(\n]*(?:\([^)]*)?", source)
+    return re.findall(rb"\w+", b" ".join(statements))
+
+
+def list_lock_calls(path: str, source: bytes) -> list[Place]:
+    """Return the calls such as `client.lock(NAME)` in a file, whatever their client is."""
+    return [Place(path, call.lineno) for call in _find_calls(ast.parse(source), ".lock")]
 
 
 def check_python(
@@ -56,7 +75,10 @@ def check_python(
         SyntaxError: The file is not valid Python, or needs a newer version.
     """
     tree = ast.parse(source)
-    constructors, lines = _find_lock_constructors(tree), source.splitlines()
+    lines = source.splitlines()
+    etcd_locks = _find_lock_constructors(tree) if USES_ETCD.search(source) else set()
+    tooz_locks = _find_calls(tree, ".get_lock") if USES_TOOZ.search(source) else set()
+    constructors = etcd_locks | tooz_locks
     findings: list[Violation] = []
     locks: list[PythonLock] = []
     followed = {node.context_expr for node in ast.walk(tree) if isinstance(node, ast.withitem)}
@@ -67,21 +89,22 @@ def check_python(
             uses, variables = _VariableUses(file, function), (Variables(function), file.variables)
             acquired_at: dict[ast.expr, Place] = {}
             for name, assigned in _find_lock_variables(function, constructors).items():
-                tracker = _LockTracker(scope, uses, name)
+                tracker = _LockTracker(scope, uses, name, is_tooz=assigned[-1] in tooz_locks)
                 findings += tracker.analyze()
                 if tracker.acquire_call is not None:
                     followed.add(assigned[-1])  # the tracker takes a variable for a single lock
                     acquired_at |= dict.fromkeys(assigned, scope.locate(tracker.acquire_call))
-            findings += _check_with_blocks(scope, function, constructors)
+            findings += _check_with_blocks(scope, function, etcd_locks)  # tooz raises instead
             locks += (
                 PythonLock(
                     place=scope.locate(call),
                     function=scope.function,
                     name=find_lock_name(call, variables),
                     acquired_at=acquired_at.get(call),
+                    parameter=find_name_parameter(call, function),
                 )
                 for call in _walk_body(function.body)
-                if isinstance(call, ast.Call) and call in constructors
+                if isinstance(call, ast.Call) and call in etcd_locks
             )
     return findings, {Place(path, call.lineno): call in followed for call in constructors}, locks
 
@@ -132,7 +155,11 @@ def _find_lock_constructors(tree: ast.Module) -> set[ast.expr]:
     names = {
         name.asname or name.name for node in clients for name in node.names if name.name == "Lock"
     }
-    suffixes = (".lock", "etcd3.Lock", "locks.Lock", "lock.Lock")
+    return _find_calls(tree, ".lock", "etcd3.Lock", "locks.Lock", "lock.Lock", names=names)
+
+
+def _find_calls(tree: ast.Module, *suffixes: str, names: Collection[str] = ()) -> set[ast.expr]:
+    """Return the calls with arguments whose function has one of some names or endings."""
     return {
         node
         for node in ast.walk(tree)
@@ -181,11 +208,15 @@ def _find_lock_variables(
     """Return the calls that create an etcd lock, by the variable that a function assigns it to."""
     calls: dict[str, list[ast.expr]] = {}
     for node in _walk_body(function.body):
-        if isinstance(node, ast.Assign) and node.value in constructors:
-            for target in node.targets:
+        if isinstance(node, ast.Assign | ast.AnnAssign) and node.value in constructors:
+            for target in _list_targets(node):
                 if isinstance(target, ast.Name):
                     calls.setdefault(target.id, []).append(node.value)
     return calls
+
+
+def _list_targets(assignment: ast.Assign | ast.AnnAssign) -> Sequence[ast.expr]:
+    return assignment.targets if isinstance(assignment, ast.Assign) else [assignment.target]
 
 
 @dataclass
@@ -230,6 +261,7 @@ class _LockTracker:
     scope: _Scope
     uses: _VariableUses
     name: str
+    is_tooz: bool
     acquire_call: ast.Call | None = None
     """The most recent `acquire` call seen; None if the lock is not followed."""
     leaks: dict[int, Role] = field(default_factory=dict)
@@ -246,22 +278,37 @@ class _LockTracker:
         is_checked = any(method == "is_acquired" for method, _ in calls)
         for call in acquired:
             is_ignored = isinstance(self.uses.file.parents[call], ast.Expr) and not is_checked
-            if is_ignored and "timeout=None" not in ast.unparse(call):
+            if is_ignored and self._can_give_up(call):
                 yield self.scope.finding(
                     call, LintRule.IGNORED_LOCK_ERROR, Severity.ERROR, Cause.RESULT
                 )
-        if not self._must_release():
+        if Sharing.MAY_RELEASE in self._sharing.values():
+            return
+        if self._may_be_leader() and (self._is_handed_out or self.is_tooz):
             return
         if self._walk_statements(body, held=False, guarded=False):
             self.leaks[body[-1].end_lineno or body[-1].lineno] = Role.LEAVES
-        if self.leaks and self._only_prepares_for_try():
+        if self.leaks and self._is_handed_out and self._only_prepares_for_try():
             self.acquire_call = None
         if self.leaks and self.acquire_call is not None:
             # These clients send no keepalives, so the lease expires unless a heartbeat is running.
             # The path may have stopped the heartbeat, so that case is only a warning too.
             rule, severity = LintRule.LOCK_NOT_RELEASED, Severity.WARNING
-            why = Cause.REFRESHED if self._heartbeat_uses else Cause.EXPIRES
+            why = self._find_cause()
             yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks.items())
+
+    def _can_give_up(self, acquire: ast.Call) -> bool:
+        """Return whether an `acquire` call returns False if another client keeps the lock."""
+        keyword, forever = ("blocking", "True") if self.is_tooz else ("timeout", "None")
+        waits = [*acquire.args, *(word.value for word in acquire.keywords if word.arg == keyword)]
+        return ast.unparse(waits[0]) != forever if waits else not self.is_tooz
+
+    def _find_cause(self) -> Cause:
+        if self.is_tooz:
+            return Cause.COORDINATED
+        if self._may_be_leader():
+            return Cause.KEPT
+        return Cause.REFRESHED if self._heartbeat_uses else Cause.EXPIRES
 
     @cached_property
     def _sharing(self) -> dict[ast.Name, Sharing]:
@@ -278,26 +325,35 @@ class _LockTracker:
         """The lines that give other code access to the lock."""
         return [use.lineno for use, how in self._sharing.items() if how is not Sharing.NONE]
 
+    @cached_property
+    def _is_handed_out(self) -> bool:
+        """Whether other code gets the lock itself, and not just `lock.refresh` to call."""
+        file = self.uses.file
+        return any(
+            how is not Sharing.NONE and not file.is_own_attribute(use, self.uses.function)
+            for use, how in self._sharing.items()
+        )
+
     def _only_prepares_for_try(self) -> bool:
         """
         Return whether the leaks are just calls before a `try` whose `finally` releases the lock.
 
         Correct code starts its heartbeat there, in more ways than `_is_safe` can recognize, or
-        records a metric. Only a lock that no other code uses is reported for such calls.
+        records a metric.
         """
-        if self.has_leaking_exit or not self._shared_at:
-            return False
-        blocks = (node for node in self._calls_in if isinstance(node, ast.Try))
-        last_leak = max(self.leaks)
-        return any(block.lineno > last_leak and self._releases(block.finalbody) for block in blocks)
+        return not self.has_leaking_exit and self._precedes_releasing_try(max(self.leaks))
 
-    def _must_release(self) -> bool:
-        """Return whether this function, and no other code, is responsible for the release."""
-        if Sharing.MAY_RELEASE in self._sharing.values():
+    def _precedes_releasing_try(self, line: int) -> bool:
+        blocks = (node for node in self._calls_in if isinstance(node, ast.Try))
+        return any(block.lineno > line and self._releases(block.finalbody) for block in blocks)
+
+    def _may_be_leader(self) -> bool:
+        """Return whether other code keeps using the lock, and no normal path releases it."""
+        # tooz's coordinator refreshes a lock from the start.
+        shared_at = [0] if self.is_tooz else self._shared_at
+        if not shared_at:
             return False
-        if not self._shared_at:
-            return True
-        first_shared_at = min(self._shared_at)
+        first_shared_at = min(shared_at)
         # A leader starts a heartbeat and returns, to keep the lock for the life of the process. It
         # releases the lock only if its startup fails, and a `finally` would end its leadership.
         on_failure = {
@@ -306,7 +362,7 @@ class _LockTracker:
             if _is_failure_path(node, after_line=first_shared_at)
             for _, call in calls
         }
-        return any(
+        return not any(
             method == "release" and call.lineno >= first_shared_at and call not in on_failure
             for method, call in self.uses.method_calls[self.name]
         )
@@ -362,8 +418,8 @@ class _LockTracker:
         return {
             ast.unparse(target)
             for node in self._calls_in
-            if isinstance(node, ast.Assign)
-            for target in node.targets
+            if isinstance(node, ast.Assign | ast.AnnAssign)
+            for target in _list_targets(node)
         } | {f"{self.name}.is_acquired()"}
 
     def _can_raise(self, statement: ast.stmt) -> bool:
@@ -384,6 +440,11 @@ class _LockTracker:
         if _SAFE_CALL.fullmatch(name):
             return True
         if self._heartbeat_uses and _HEARTBEAT_CALL.fullmatch(name):
+            return True
+        # `every(5, lock.refresh)` before a `try` is a timer. Without one, it may be the work.
+        methods = [argument.value for argument in call.args if isinstance(argument, ast.Attribute)]
+        is_timer = self._heartbeat_uses.intersection(methods)
+        if is_timer and self._precedes_releasing_try(call.lineno):
             return True
         return not self._heartbeat_uses.isdisjoint(call.args)
 

@@ -59,10 +59,14 @@ class LockCallers:
             found = self._findings.get((place, LintRule.LOCK_NOT_RELEASED))
             is_followed = self.analysis.lock_calls[Place(place.file, lock.place.line)]
             is_checked = is_followed and place not in self._ignored_places
+            # Only a helper that can leak is shown for a name that it does not spell out.
+            helper, texts = lock.parameter if found else None, self.analysis.python_texts
+            passed = {name for text in texts for name in helper.list_names(text)} if helper else ()
             yield CallerSite(
                 place=place if found else lock.place,
                 function=lock.function or "<module>",  # as in a traceback
                 names=(lock.name,),
+                passed_names=frozenset(passed or [ANY_NAME]),
                 release="releasing it",
                 is_released=is_checked and not found,
                 is_checked=is_checked,

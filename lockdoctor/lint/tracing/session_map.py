@@ -8,7 +8,7 @@ from typing import NamedTuple
 from msgspec import Struct
 
 from lockdoctor.lint.findings import Place, Violation
-from lockdoctor.lint.lock_names.name_patterns import NamePattern
+from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern
 
 
 class SessionSite(Struct, frozen=True, kw_only=True):
@@ -57,6 +57,8 @@ class CallerSite(Struct, frozen=True, kw_only=True):
     place: Place
     function: str
     names: tuple[NamePattern, ...]
+    passed_names: frozenset[NamePattern] = frozenset({ANY_NAME})
+    """For a Python helper such as `held(name)`: the names that its callers pass."""
     release: str
     """What releases the lock, such as `Unlock` or `Release`."""
     is_released: bool = False

@@ -83,7 +83,16 @@ def test_only_an_exit_between_a_heartbeat_and_its_try_is_reported(statement, is_
 
 
 @pytest.mark.parametrize(
-    "use", ["lock.refresh()", "beat(lock)", "await beat_async(lock)", "put(lease=lock.lease)"]
+    "use",
+    [
+        "lock.refresh()",
+        "beat(lock)",
+        "await beat_async(lock)",
+        "put(lease=lock.lease)",
+        "lease_id = lock.lease.id",
+        "self.ttl = lock.lease.ttl",
+        "self.ok = lock.acquire()",
+    ],
 )
 def test_lock_that_is_not_refreshed_in_the_background_expires(use):
     assert [finding.cause for finding in lint(use, EARLY_RETURN).findings] == [Cause.EXPIRES]
@@ -107,6 +116,11 @@ def test_lock_that_is_not_refreshed_in_the_background_expires(use):
         "def end(): client.delete(lock.key)",
         "stack.callback(lock.release)",
         "self.lock = lock",
+        "self.lease = lock.lease",
+        "self.leases[name] = (lock.lease.id, now)",
+        "leases.append(lock.lease)",
+        "global LEASE; LEASE = lock.lease",
+        "if keep: return lock.key",
     ],
 )
 def test_lock_that_other_code_may_release_is_not_followed(use):
@@ -128,6 +142,30 @@ def test_leader_that_keeps_its_lock_is_not_told_to_release_it(statements):
     report = lint(*statements)
 
     assert (report.findings, report.checked_calls) == ((), 0)
+
+
+TIMER = "timer = RepeatTimer(5, lock.refresh)\n  timer.start()"
+
+
+@pytest.mark.parametrize(
+    ("statements", "causes"),
+    [
+        (["upload(on_progress=lock.refresh)"], [Cause.KEPT]),
+        ([TIMER, "work()"], [Cause.KEPT]),
+        ([TIMER, "try: work()\n  except Exception: lock.release(); raise"], [Cause.KEPT]),
+        ([TIMER, "rows = load()", FINALLY], [Cause.REFRESHED]),
+        (["rows = load()", TIMER, FINALLY], [Cause.REFRESHED]),
+        ([TIMER, FINALLY], []),
+        (["every(5, lock.refresh)", FINALLY], []),
+        (["upload(path, lock.refresh)", "lock.release()"], [Cause.REFRESHED]),
+        (["upload(on_progress=lock.refresh)", FINALLY], [Cause.REFRESHED]),
+        (["try: upload(on_progress=lock.refresh)\n  finally: lock.release()"], []),
+    ],
+)
+def test_lock_is_followed_if_other_code_can_only_refresh_it(statements, causes):
+    report = lint(*statements)
+
+    assert ([finding.cause for finding in report.findings], report.checked_calls) == (causes, 1)
 
 
 @pytest.mark.parametrize("use", [THREAD, "beat(lock)", "pass"])

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from lockdoctor.lint.engine import lint_sources
-from lockdoctor.lint.findings import Role
+from lockdoctor.lint.findings import Cause, Role
 from lockdoctor.lint.source_files import Source
 
 PYTHON = "import etcd3\n\ndef f(client):\n    lock = client.lock('orders')\n"
@@ -33,6 +33,10 @@ PYTHON = "import etcd3\n\ndef f(client):\n    lock = client.lock('orders')\n"
             ["lock-not-released"],
         ),
         ("    try:\n        if lock.acquire(): return g()\n    finally: lock.release()\n", []),
+        ("    lock.acquire(None)\n    lock.release()\n", []),
+        ("    lock.acquire(timeout=None)\n    lock.release()\n", []),
+        ("    lock.acquire(5)\n    lock.release()\n", ["ignored-lock-error"]),
+        ("    ok: bool = lock.acquire()\n    if not ok: return\n    lock.release()\n", []),
         ("    ok = lock.acquire()\n    return lock\n", []),
         ("    ok = lock.acquire()\n    g(lock)\n", []),
         ("    with lock:\n        g()\n", []),
@@ -64,6 +68,59 @@ def test_python_lock_constructor_is_recognized_by_import(
     report = lint_sources([Source("a.py", code.encode())])
 
     assert [finding.rule.value for finding in report.findings] == expected
+
+
+@pytest.mark.parametrize("work", ["g(); lock.release()", "try: g()\n  finally: lock.release()"])
+def test_annotated_lock_is_followed_like_any_other(work):
+    code = f"import etcd3\nlock: etcd3.Lock = c.lock('a')\nif lock.acquire():\n  {work}\n"
+
+    report = lint_sources([Source("a.py", code.encode())])
+
+    assert (bool(report.findings), report.checked_calls) == ("finally" not in work, 1)
+
+
+@pytest.mark.parametrize(
+    ("client_file", "imports", "is_counted"),
+    [
+        ("app/store.py", "from app.store import client", True),
+        ("app/store.py", "from . import (\n  config,\n  store,\n)", True),
+        ("app/store/__init__.py", "import app.store", True),
+        ("app/store.py", "from app.cache import client", False),
+    ],
+)
+def test_lock_of_the_projects_own_client_is_counted_as_not_followed(
+    client_file, imports, is_counted
+):
+    job = f"{imports}\nlock = client.lock('a')\nlock.acquire()\n"
+
+    report = lint_sources([Source(client_file, b"import etcd3"), Source("job.py", job.encode())])
+
+    assert (report.lock_calls, len(report.not_followed)) == (is_counted, is_counted)
+    assert (report.findings, report.checked_calls) == ((), 0)
+
+
+FINALLY = "try: work()\n  finally: lock.release()"
+
+
+@pytest.mark.parametrize(
+    ("body", "causes", "checked_calls"),
+    [
+        (f"lock.acquire()\n  rows = load()\n  {FINALLY}", [Cause.COORDINATED], 1),
+        (f"lock.acquire()\n  {FINALLY}", [], 1),
+        (f"lock.acquire(blocking=True)\n  {FINALLY}", [], 1),
+        (f"lock.acquire(blocking=False)\n  {FINALLY}", [Cause.RESULT], 1),
+        (f"if not lock.acquire(5): return\n  {FINALLY}", [], 1),
+        ("lock.acquire()\n  lead()", [], 0),
+        ("with c.get_lock(b'b'), files.lock('c'): work()", [], 1),
+    ],
+)
+def test_tooz_lock_waits_by_default_and_is_kept_alive(body, causes, checked_calls):
+    code = f"from tooz import coordination\ndef f(c):\n  lock = c.get_lock(b'a')\n  {body}\n"
+
+    report = lint_sources([Source("a.py", code.encode())])
+
+    assert [finding.cause for finding in report.findings] == causes
+    assert report.checked_calls == checked_calls
 
 
 RELEASE_ON_ERROR = "try: yield\n  except {}: lock.release(); raise\n  lock.release()"

@@ -6,7 +6,13 @@ import sys
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.leads import CodeCallers, CodeMentions, Mention, SharedSession
+from lockdoctor.core.evidence.leads import (
+    CodeCallers,
+    CodeLead,
+    CodeMentions,
+    Mention,
+    SharedSession,
+)
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.locks import Recipe
@@ -324,3 +330,41 @@ def test_leaking_context_manager_is_named_with_its_yield_and_its_caller(tmp_path
 
     assert (lead.function, lead.problem) == ("held", "can raise at line 8 without releasing it")
     assert mentions.places == (Mention(str(tmp_path / "jobs.py"), 1, ending="reminders"),)
+
+
+@pytest.mark.parametrize(
+    ("caller", "is_lead"),
+    [
+        ('held("reminders")', False),
+        ('KIND = "reminders"\nlocks.held(name=f"{KIND}-{day}")', False),
+        ('held("reminders"); held("pay" + kind)', True),
+        ('held("reminders"); held(argv[1])', True),
+        ('held("reminders"); pool.map(held, names)', True),
+        ('held("reminders"); from locks import held as hold', True),
+        ('held("reminders"); held(', True),
+        ("", True),
+    ],
+)
+def test_leaking_helper_is_no_lead_for_a_name_that_no_caller_passes(caller, is_lead, tmp_path):
+    facts = list_python_evidence(tmp_path, {"locks.py": HELD, "jobs.py": caller}, b"/locks/payouts")
+
+    assert (CodeLead in map(type, facts)) is is_lead
+
+
+@pytest.mark.parametrize(
+    ("old", "new"),
+    [("@contextmanager", "@app.task"), ("    lock = ", "    name = rename(name)\n    lock = ")],
+)
+def test_helper_whose_callers_do_not_decide_its_name_stays_a_lead(old, new, tmp_path):
+    helper = HELD.replace(old, new).replace("yield lock", "work()")
+    files = {"locks.py": helper, "jobs.py": 'held("reminders")'}
+
+    assert isinstance(list_python_evidence(tmp_path, files, b"/locks/payouts")[0], CodeLead)
+
+
+def test_lock_that_a_timer_keeps_permanently_may_be_a_singleton(tmp_path):
+    code = REPORTS.replace("EXIT\n    lock.release()", "Timer(5, lock.refresh).start()")
+
+    lead, *_ = list_python_evidence(tmp_path, {"jobs.py": code}, b"/locks/report-acme")
+
+    assert lead.may_be_for_life
