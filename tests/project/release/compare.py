@@ -51,6 +51,9 @@ SCRIPTS = (
     SCENE_LIMIT,
     (*SCENE_LIMIT, "--how", "release"),
     (*SCENE_LIMIT, "--kind", "lock"),
+    (*SCENE_LIMIT, "--max=2"),
+    ("--sessions",),
+    ("--sessions", "--force"),
 )
 """The flags of `revoke --yes` for a whole prefix."""
 TREAT = """
@@ -208,7 +211,7 @@ def _play_scripts(bench: Bench, scene: Scene) -> dict[str, Result]:
             return dataclasses.replace(first, home=home)
 
         def plan(flags: Sequence[str]) -> Result:
-            result = copy_machine().run("revoke", *flags, "--max=100", "--yes", "--dry-run", *JSON)
+            result = copy_machine().run("revoke", "--max=100", *flags, "--yes", "--dry-run", *JSON)
             assert result.stdout, str(result)  # or both releases would agree to delete nothing
             return result
 

@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import json
 import re
+from collections import Counter
 from collections.abc import Iterator, Mapping
 from typing import Any
 
@@ -19,10 +20,11 @@ FIELDS = {
     "runs": ("number", "command", "severity"),
 }
 """The lists of a JSON document that are compared, and the fields of their items."""
-ID = re.compile(r"[0-9a-f]{8,}|\d+")
+LEASE_SUFFIX = re.compile(r"(?<=/)[0-9a-f]{12,16}$")
+"""The end of a mutex's key. Each release runs on an etcd of its own, with other lease IDs."""
 WRITES = "writes: "
 
-Outcome = frozenset[str]
+Outcome = Counter[str]
 
 
 def read_outcome(result: Result) -> Outcome:
@@ -35,7 +37,7 @@ def read_outcome(result: Result) -> Outcome:
     else:
         facts = [*_list_items(document), *_list_items(document.get("plan") or {})]
         facts += _list_writes(document)
-    return frozenset({f"exit status {result.code}", *facts})
+    return Counter([f"exit status {result.code}", *facts])
 
 
 def _list_items(document: Mapping[str, Any]) -> Iterator[str]:
@@ -46,31 +48,43 @@ def _list_items(document: Mapping[str, Any]) -> Iterator[str]:
 
 
 def _list_writes(document: Mapping[str, Any]) -> Iterator[str]:
-    """Yield one line for each lock that a plan would free, or that a journal says was freed."""
+    """Yield one line for each lock, key and session that a plan or a journal entry deletes."""
     plan = document.get("plan") or {}
     for refusal in plan.get("refused", ()):
         # The policy allowed this write, or there would be more reasons. The client happened to
         # rewrite its key just after the scan, and the same command will free it another time.
         # A refusal names no action, so count the strongest.
         if _format("reasons", refusal["reasons"]) == "key-rewritten":
-            yield f"{WRITES}revoke {_format('lock', refusal['lock'])}"
+            yield f"{WRITES}revoke {refusal['lock']}"
+            yield f"{WRITES}key {_format('key', refusal['key'])}"
     for write in (*plan.get("targets", ()), *document.get("entries", ())):
-        for hold in (*write.get("holds", ()), *write.get("locks", ())):
-            yield f"{WRITES}{write['action']} {_format('lock', hold['lock'])}"
+        action, holds = write["action"], write.get("holds") or write.get("locks", ())
+        for hold in holds:
+            role = "" if hold.get("is_holder", True) else "a waiter of "
+            yield f"{WRITES}{action} {role}{hold['lock']}"
+        if not holds:
+            yield f"{WRITES}{action} a keyless lease"
+        others = write.get("other_keys", ()) if action == "revoke" else ()
+        for key in (*write.get("holds", ()), *write.get("keys", ()), *others):
+            yield f"{WRITES}key {_format('key', key['key'])}"
 
 
 def writes_more(old: Outcome, new: Outcome) -> bool:
-    """Return whether the new release frees a lock that the old one did not, or in another way."""
+    """Return whether the new release deletes what the old one did not, or in another way."""
     return any(fact.startswith(WRITES) for fact in new - old)
 
 
 def _format(field: str, value: Any) -> str:
     if field == "reasons":
         return " ".join(reason["kind"] for reason in value)
-    # Programs make up names as they run, such as a lock for each order.
-    return ID.sub("#", value) if field in {"lock", "name", "key"} else str(value)
+    return LEASE_SUFFIX.sub("LEASE", value) if field == "key" else str(value)
 
 
 def format_differences(old: Outcome, new: Outcome) -> list[str]:
     """Return what only one outcome has: "-" marks the old one's lines, and "+" the new one's."""
-    return [f"{'-' if fact in old else '+'} {fact}" for fact in sorted(old ^ new)]
+    lines = []
+    for fact in sorted(old | new):
+        if extra := new[fact] - old[fact]:
+            times = f" ({old[fact]} before, {new[fact]} now)" if old[fact] + new[fact] > 1 else ""
+            lines.append(f"{'+' if extra > 0 else '-'} {fact}{times}")
+    return lines

@@ -14,6 +14,7 @@ TTL_S = 10
 UNRENEWED_TTL_S = 600
 RETRY_S = 5.0
 TURN_S = 0.3
+LEAKED_SESSIONS, POOLED_SESSIONS = 20, 5
 NAMES = [
     line
     for line in Path(__file__).with_name("lock_names.txt").read_text().splitlines()
@@ -77,6 +78,27 @@ def unrenewed_holds(client: LockClient) -> None:
     client.run(partial(_take_turns, client, ["/campaign/spring", "/campaign/fall"], TTL_S))
 
 
+def leaked_sessions(client: LockClient) -> None:
+    """Of one family, three locks leak and two are busy. Requests leak sessions beside a pool."""
+
+    def give_up() -> None:
+        for _ in range(LEAKED_SESSIONS):
+            Mutex(client.open_session(TTL_S), b"/orders/17").lock(TURN_S)
+
+    def work(name: str) -> None:
+        mutex = Mutex(client.open_session(TTL_S), name.encode())
+        while mutex.lock() and client.pause(TURN_S):
+            mutex.unlock()
+
+    for number in (17, 18, 19):
+        _hold(client, f"/orders/{number}")
+    for number in (20, 21):
+        client.run(partial(work, f"/orders/{number}"))
+    for _ in range(POOLED_SESSIONS):
+        client.open_session(TTL_S)
+    client.run(give_up)
+
+
 def named_keys(client: LockClient) -> None:
     """Each name is one key on a lease that is kept alive."""
     for name in NAMES:
@@ -107,6 +129,7 @@ SCENES = {
         unrenewed_holds,
         ("/locks/report-acme", "/locks/archive", "/l/import", "/campaign/winback"),
     ),
+    "leaked-sessions": Scene(leaked_sessions, ("/orders/17", "/orders/18")),
     "named-keys": Scene(named_keys, _DOUBTFUL, later_checks_min=(16, 65)),
     "named-mutexes": Scene(named_mutexes, _DOUBTFUL, later_checks_min=(16, 65)),
 }

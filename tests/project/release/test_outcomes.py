@@ -24,8 +24,8 @@ def test_lost_severity_and_exit_status_are_differences():
     assert differences({"findings": [LEAK]}, {"findings": [milder]}, codes=(2, 1)) == [
         "+ exit status 1",
         "- exit status 2",
-        "- findings: /orders/# leaked-lock critical",
-        "+ findings: /orders/# leaked-lock warning",
+        "- findings: /orders/17 leaked-lock critical",
+        "+ findings: /orders/17 leaked-lock warning",
     ]
 
 
@@ -36,31 +36,78 @@ def test_refusal_that_became_a_target_is_a_difference():
     assert differences({"plan": refused}, {"plan": planned}) == [
         "- refused: /a healthy",
         "+ targets: revoke leaked-lock",
+        "+ writes: revoke a keyless lease",
     ]
 
 
-def plan_of(*locks):
-    targets = [{"action": "revoke", "holds": [{"lock": lock}]} for lock in locks]
+def plan_of(*locks, lease="694da2b1945dbde8", is_holder=True, **fields):
+    """Return a plan with one target for each lock. None stands for a keyless lease."""
+    holds = ({"lock": lock, "key": f"{lock}/{lease}", "is_holder": is_holder} for lock in locks)
+    targets = [
+        {"action": "revoke", "holds": [hold] if hold["lock"] else [], **fields} for hold in holds
+    ]
     return {"plan": {"targets": targets}}
 
 
 def journal_of(*locks):
-    return {"entries": [{"action": "revoke", "locks": [{"lock": lock}]} for lock in locks]}
+    targets = plan_of(*locks)["plan"]["targets"]
+    entries = [{"action": "revoke", "locks": t["holds"], "keys": t["holds"]} for t in targets]
+    return {"entries": entries}
+
+
+def deletes_more(old, new):
+    return writes_more(*(read_outcome(Result((), 0, 0, json.dumps(out), "")) for out in (old, new)))
 
 
 @pytest.mark.parametrize("document_of", [plan_of, journal_of])
 @pytest.mark.parametrize(
-    ("locks", "is_more"), [((), False), (("/a",), False), (("/b",), True), (("/a", "/b"), True)]
+    ("old", "new", "is_more"),
+    [
+        (["/a"], [], False),
+        (["/a"], ["/a"], False),
+        (["/a"], ["/b"], True),
+        (["/a"], ["/a", "/b"], True),
+        (["/a"], ["/a", "/a"], True),
+        (["/orders/17"], ["/orders/18"], True),
+        (["/orders/17"], ["/orders/17", "/orders/18", "/orders/19"], True),
+        (["/orders/deadbeefdeadbeef"], ["/orders/feedbeeffeedbeef"], True),
+        (["/a"], ["/a", None], True),
+        ([None, None], [None, None, None], True),
+        ([None, None], [None], False),
+    ],
 )
-def test_only_a_lock_that_was_spared_before_counts_as_writing_more(document_of, locks, is_more):
-    documents = document_of("/a"), document_of(*locks)
-    old, new = (read_outcome(Result((), 0, 0, json.dumps(out), "")) for out in documents)
+def test_only_a_lock_or_session_that_was_spared_before_counts_as_writing_more(
+    document_of, old, new, is_more
+):
+    assert deletes_more(document_of(*old), document_of(*new)) is is_more
 
-    assert writes_more(old, new) is is_more
+
+REGISTRATION = [{"key": "/services/web"}]
+
+
+@pytest.mark.parametrize(
+    ("old", "new", "is_more"),
+    [
+        ({}, {"lease": "694da2b1945dbdff"}, False),
+        ({}, {"is_holder": False}, True),
+        ({}, {"other_keys": REGISTRATION}, True),
+        ({"action": "release"}, {"action": "release", "other_keys": REGISTRATION}, False),
+        ({"action": "release"}, {}, True),
+    ],
+)
+def test_other_key_or_action_for_the_same_lock_counts_as_writing_more(old, new, is_more):
+    assert deletes_more(plan_of("/a", **old), plan_of("/a", **new)) is is_more
+
+
+def test_count_of_equal_findings_is_a_difference():
+    assert differences({"findings": [LEAK] * 3}, {"findings": [LEAK]}) == [
+        "- findings: /orders/17 leaked-lock critical (3 before, 1 now)"
+    ]
 
 
 def refusal_of(*kinds):
-    return {"plan": {"refused": [{"lock": "/a", "reasons": [{"kind": kind} for kind in kinds]}]}}
+    reasons = [{"kind": kind} for kind in kinds]
+    return {"plan": {"refused": [{"lock": "/a", "key": "/a/694da2b1945dbde8", "reasons": reasons}]}}
 
 
 @pytest.mark.parametrize(
@@ -72,9 +119,7 @@ def refusal_of(*kinds):
     ],
 )
 def test_lock_that_only_a_timely_rewrite_saved_counts_as_freed(old, new, is_more):
-    outcomes = (read_outcome(Result((), 0, 0, json.dumps(out), "")) for out in (old, new))
-
-    assert writes_more(*outcomes) is is_more
+    assert deletes_more(old, new) is is_more
 
 
 def test_finding_on_another_line_is_a_difference():
@@ -91,10 +136,10 @@ def test_mail_in_place_of_silence_is_a_difference():
     ("old", "new"),
     [
         ("LOCKDOCTOR OK - 1 lock", "LOCKDOCTOR OK - one lock"),
-        ({"findings": [LEAK]}, {"findings": [{**LEAK, "lock": "/orders/18", "lease": "2b"}]}),
+        ({"findings": [LEAK]}, {"findings": [{**LEAK, "lease": "2b"}]}),
         ({"findings": [LEAK]}, {"findings": [{**LEAK, "new_field": 1}]}),
     ],
-    ids=["wording", "IDs", "new field"],
+    ids=["wording", "lease ID", "new field"],
 )
 def test_what_may_vary_is_no_difference(old, new):
     assert differences(old, new) == []
