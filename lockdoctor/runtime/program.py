@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import re
 import shlex
 import shutil
 import sys
@@ -10,18 +9,6 @@ from pathlib import Path
 
 PROGRAM = "lockdoctor"
 """The first word of a suggested command."""
-
-_PROGRAM_WORD = re.compile(rf"(?:^|(?<=\| )){PROGRAM}(?= )")
-"""
-Matches "lockdoctor" at the start of a command, or after a pipe.
-
-Suggested commands escape any | in their arguments, so a literal | is always a pipe.
-"""
-
-
-def with_program(command: str, program: str) -> str:
-    """Replace "lockdoctor" in a suggested command with `program`, such as its full path."""
-    return _PROGRAM_WORD.sub(lambda _: program, command)
 
 
 def name_program() -> str:

@@ -128,9 +128,7 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
             due.sort(key=lambda message: rank_alert(message.alerts[0]))
             notified: list[Alert] = []
             try:
-                texts = [
-                    format_mail(replace(message, program=self.program), remark) for message in due
-                ]
+                texts = [format_mail(message, remark, self.program) for message in due]
                 if texts:
                     mail = "\n\n".join(f"{text.title}\n{text.body}".rstrip("\n") for text in texts)
                     write_output("the result", lambda out: write_escaped(f"{mail}\n", out))

@@ -31,7 +31,6 @@ from lockdoctor.output.messages.steps import (
     unknown_key_step,
 )
 from lockdoctor.output.messages.suggested_commands import scan_command, show_command
-from lockdoctor.runtime.program import with_program
 
 MIN_RECURRENCES = 3
 """
@@ -60,34 +59,30 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
     notification, check = change.notification, message.check
     if check is None or change.event.is_end:
         return []
-
-    def locate(step: Step) -> Step:
-        return step._replace(command=with_program(step.command, message.program))
-
     if notification.advice:
         return [f"What to do: {notification.advice}."]
     if notification.subject == UNKNOWN_KEYS_SUBJECT:
         report = check.report
         command = scan_command(report.prefixes, report.user_flags, {"--all": True}, name="list")
-        return [format_step(locate(Step("List the keys", command)))]
+        return [format_step(Step("List the keys", command))]
     if notification.lock_to_show:
-        return [format_step(locate(_show_step(notification.lock_to_show, check.report)))]
+        return [format_step(_show_step(notification.lock_to_show, check.report))]
     block = find_block(change, message)
     if block is None:
         steps = _advise_without_verdict(change, check) if change.outcome and not is_brief else []
-        return [format_step(locate(step)) for step in steps]
+        return [format_step(step) for step in steps]
     if treated := _describe_treatment(block, check):
         return [*block_lines(block, ()), *treated]
     steps = [_offer_restart(step, block) for step in block.steps if step.is_revoke or not is_brief]
     if is_brief:
-        return block_lines(block, list(map(locate, steps)))
+        return block_lines(block, steps)
     lines = []
     recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
     is_recurring = recurrence is not None and recurrence.times >= MIN_RECURRENCES
     if init and init in steps and is_recurring and not notification.is_outlier:
         steps.remove(init)
-        lines.append(format_step(locate(init)._replace(label="If these are healthy jobs", note="")))
-    lines += block_lines(block, list(map(locate, steps)))
+        lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
+    lines += block_lines(block, steps)
     return [*lines, *login_lines(block), *_describe_write_access(steps, check.report)]
 
 

@@ -21,7 +21,7 @@ from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
 from lockdoctor.core.formatting import and_more, count, safe
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.steps import rescan_command
-from lockdoctor.runtime.program import with_program
+from lockdoctor.runtime.program import PROGRAM
 
 MAX_MAIL_CHARS = 50_000
 """The maximum length of a mail's body: several hundred incidents."""
@@ -54,13 +54,19 @@ def format_title(message: Message) -> str:
     return f"{first.label}{f' on {safe(cluster)}' if cluster else ''}: {first.headline}"
 
 
-def format_mail(message: Message, remark: str = "") -> Text:
-    """Return the text for cron to mail. A `remark` is added as a closing paragraph."""
+def format_mail(message: Message, remark: str = "", program: str = PROGRAM) -> Text:
+    """
+    Return the text for cron to mail.
+
+    Args:
+        remark: A closing paragraph.
+        program: The shell command that starts lockdoctor, such as its full path.
+    """
 
     def finish(text: str) -> str:
         return "\n\n".join((text, *filter(None, (remark, message.page_url))))
 
-    message = message.with_flags(_select_mail_flags)
+    message = message.with_flags(lambda flags: replace(_select_mail_flags(flags), program=program))
     return _fit(message, format_title(message), finish, MAX_MAIL_CHARS, is_chat=False)
 
 
@@ -190,9 +196,7 @@ def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[lis
 
     details = [f"  {line}" for line in advise(alert.lead, is_brief=False)]
     details += describe_family(alert, advise)
-    list_them = (
-        f"  List them: {with_program(rescan_command(message.check.report), message.program)}"
-    )
+    list_them = f"  List them: {rescan_command(message.check.report)}"
     if alert.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
         details.append(list_them)
     return details, [f"  {line}" for line in advise(alert.lead)]

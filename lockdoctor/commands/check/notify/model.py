@@ -19,7 +19,6 @@ from lockdoctor.core.model.notifications import Incident, Notified
 from lockdoctor.core.model.verdict import SESSION_VERDICTS, STUCK_VERDICTS, AlertStage, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.user_flags import UserFlags
-from lockdoctor.runtime.program import PROGRAM
 
 FAILURE_SUBJECT = digest(b"unknown")
 """The ID of the notification for a check that failed or is incomplete."""
@@ -223,8 +222,6 @@ class Message(Struct, frozen=True, kw_only=True):
     """When the message was created, as a POSIX timestamp."""
     repeat_s: float
     page_url: str | None
-    program: str = PROGRAM
-    """The shell command that starts lockdoctor in suggested commands, such as its full path."""
 
     @property
     def changes(self) -> list[Change]:
