@@ -10,6 +10,7 @@ from __future__ import annotations
 import enum
 
 from msgspec import Struct
+from msgspec.structs import replace
 
 from lockdoctor.commands.init.scope import Prefixes, covers, reaches
 from lockdoctor.core.locks.locks import outermost_prefixes
@@ -59,6 +60,8 @@ class Setup(Struct, frozen=True, kw_only=True):
     """The narrowest prefix for each declared lock or pattern that this run is about."""
     has_answers: bool = False
     """Whether a person has declared a lock in this run."""
+    is_login_for_cron: bool = False
+    """Whether a person has said that this run's login is meant for cron."""
 
     # The config file.
     is_new_file: bool = False
@@ -67,6 +70,8 @@ class Setup(Struct, frozen=True, kw_only=True):
     """Its prefixes after the user has confirmed or declined the change; None until then."""
     has_other_login: bool = False
     """Whether it has a login, and this run uses another."""
+    has_only_certificate: bool = False
+    """Whether that login is a certificate without a user. Only TLS may need it."""
     denied: frozenset[bytes] = frozenset()
     """The prefixes that its login, or else this run's, may not read."""
 
@@ -88,6 +93,12 @@ class Setup(Struct, frozen=True, kw_only=True):
     def prompts(self) -> bool:
         return self.is_terminal and not self.writes
 
+    @property
+    def certificate_prefixes(self) -> Prefixes:
+        """The prefixes that the config's certificate can read, if it is cron's login."""
+        is_in_doubt = self.has_other_login and self.has_only_certificate
+        return (self.configured or self.checked) if is_in_doubt else ()
+
 
 class Plan(Struct, frozen=True, kw_only=True):
     """What `init` adds to a setup."""
@@ -97,6 +108,10 @@ class Plan(Struct, frozen=True, kw_only=True):
     offered: Prefixes = ()
     """The prefixes to add to the file, so that checks reach the declared locks."""
     login: Login = Login.THIS_RUN
+    asks_about_login: bool = False
+    """Whether only the user knows if this run's login made a revoke, or is meant for cron."""
+    is_certificate_for_tls: bool = False
+    """Whether the config's certificate is no login, so that cron's rights are unknown."""
     line: Line = Line.WHOLE
     line_prefixes: Prefixes = ()
     """What the line covers, even if it is not printed."""
@@ -104,8 +119,23 @@ class Plan(Struct, frozen=True, kw_only=True):
     """The prefixes that cron needs, and may not read."""
 
 
+def list_prefixes_to_test(setup: Setup) -> list[bytes]:
+    """Return the prefixes that cron may need. One that it may not read fails its whole check."""
+    prefixes = {*setup.scanned, *setup.lock_prefixes, *setup.wider, *setup.configured}
+    prefixes.update(setup.certificate_prefixes)
+    if setup.had_all_keys and setup.selection is Selection.NOTHING:
+        prefixes.add(EVERY_KEY)
+    if setup.is_new_file and setup.selection is Selection.FREED_LOCKS:  # it may get no prefix
+        prefixes.add(EVERY_KEY)
+    return sorted(p for p in prefixes if setup.has_other_login or not p.startswith(setup.scanned))
+
+
 def plan_setup(setup: Setup) -> Plan:
     """Return the prefixes to write, the login and the cron line."""
+    # If a certificate may read nothing that is monitored, cron must log in with a user of its own.
+    if setup.certificate_prefixes and setup.denied.issuperset(setup.certificate_prefixes):
+        setup = replace(setup, has_other_login=False, denied=frozenset())
+        return replace(plan_setup(setup), is_certificate_for_tls=True)
     initial = _choose_initial_prefixes(setup)
     in_file = initial or setup.configured
     # A file without prefixes means all keys, so its first prefix would narrow every later command.
@@ -127,6 +157,7 @@ def plan_setup(setup: Setup) -> Plan:
         initial=initial,
         offered=offered,
         login=login,
+        asks_about_login=login is Login.CONFIG and not setup.names_locks,
         line=line if readable else Line.DENIED,
         line_prefixes=readable,
         grants=_list_unreached(
@@ -151,9 +182,10 @@ def _choose_initial_prefixes(setup: Setup) -> Prefixes:
 
 def _choose_login(setup: Setup) -> Login:
     # Suggested commands repeat --user, so the login for a `revoke` reaches the steps after it.
-    # A script's `init /team/ --user team` is not such a step, whatever was freed last week.
+    # A script's `init /team/ --user team` is not such a step, whatever was freed last week. At a
+    # prompt it may be either, and the history does not say which login made the revoke.
     may_follow_revoke = setup.names_locks or (setup.has_freed_locks and setup.prompts)
-    if may_follow_revoke and setup.has_other_login:
+    if may_follow_revoke and setup.has_other_login and not setup.is_login_for_cron:
         return Login.CONFIG
     if may_follow_revoke and setup.is_new_file and setup.checked and setup.prompts:
         return Login.LINE_ONLY

@@ -11,6 +11,7 @@ from lockdoctor.commands.init.answers import MAY_BE_WAITER, apply_answer, may_wa
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.facts import format_age, list_facts
 from lockdoctor.commands.init.family import Family, ReasonToAsk
+from lockdoctor.commands.init.login import Logins
 from lockdoctor.commands.init.patterns import split_by_name, widen
 from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog
 from lockdoctor.core.formatting import brief_name, safe
@@ -162,6 +163,17 @@ def _offer_pattern(dialog: Dialog, wider: Family, longest_s: Mapping[bytes, floa
     if rest := others[MAX_LISTED_LOCKS:]:
         dialog.say(f"  and {len(rest):,} more")
     return dialog.confirm(f"Apply this to {pattern}?")
+
+
+def ask_about_login(dialog: Dialog, logins: Logins) -> bool:
+    """Return whether cron gets this run's login, which may be a team's or that of a revoke."""
+    user = logins.own.get("user")
+    dialog.say("", "This run's etcd login is not the config's, and a lock was revoked lately.")
+    if user == "root":
+        dialog.say("Cron keeps the config's login.")
+        return False
+    dialog.say("Say yes for a team's own login, and no for one that you use only to revoke.")
+    return dialog.confirm(f"Should cron log in as {safe(user or 'this run did')}?")
 
 
 def _find_error(family: Family, file: ConfigFile) -> str | None:

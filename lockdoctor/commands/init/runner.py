@@ -16,14 +16,21 @@ from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.cron_line import Instruction
 from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.options import InitFlags
-from lockdoctor.commands.init.plan import Line, Login, Selection, Setup, plan_setup
-from lockdoctor.commands.init.questions import ask_for_tables
+from lockdoctor.commands.init.plan import (
+    Line,
+    Login,
+    Selection,
+    Setup,
+    list_prefixes_to_test,
+    plan_setup,
+)
+from lockdoctor.commands.init.questions import ask_about_login, ask_for_tables
 from lockdoctor.commands.init.scope import Prefixes, covers
 from lockdoctor.commands.init.screen import Dialog, render_families, show, show_steps
 from lockdoctor.commands.init.survey import Survey, build_survey
 from lockdoctor.commands.init.toml_text import format_beginning
 from lockdoctor.config import clusters
-from lockdoctor.config.connection import ConnectionValues, with_absolute_paths
+from lockdoctor.config.connection import ConnectionValues
 from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.core.evidence.coverage import gap_text
@@ -34,7 +41,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import count_leased_keys
 from lockdoctor.errors import AccessDeniedError, ClusterError, FileRefusedError
 from lockdoctor.files.inputs import CONFIG, read_bytes
-from lockdoctor.options.cluster import EVERY_KEY, LimitFlags, list_configured_prefixes
+from lockdoctor.options.cluster import LimitFlags, list_configured_prefixes
 from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.messages.undetermined import describe_unclassified
 from lockdoctor.processes.server_metrics.expiry_probe import probe_expiry_count
@@ -48,10 +55,7 @@ from lockdoctor.scan.request import ScanMode, ScanRequest
 
 DEFAULT_CONFIG = Path("lockdoctor.toml")
 SAME_LOGIN = "The line below logs in as this run did. A read-only etcd user is enough for it."
-CONFIG_LOGIN = (
-    "After a revoke, cron keeps the config's etcd login. If this run's login is meant for cron,"
-    " run init again with --write."
-)
+TLS_ONLY = "The config has a TLS certificate, but no etcd user"
 UNKNOWN_LOGIN = "The config has no login to test. If cron's cannot read this prefix, checks fail."
 OWN_FILE = "For settings and a cron line, run init with --config and a file for this cluster."
 
@@ -114,15 +118,26 @@ def _set_up(
     """Write the tables and the prefixes that they need, and print the steps for cron."""
     declared = [family for family in tables if family.doubt or family is survey.answered]
     needed = coverage.find_lock_prefixes(declared, survey.policy, survey.report)
-    setup = replace(survey.setup, lock_prefixes=tuple(needed), has_answers=bool(declared))
-    setup, access = _test_login(run, setup)
+    logins = login.read_logins(run)
+    setup = replace(
+        survey.setup,
+        lock_prefixes=tuple(needed),
+        has_answers=bool(declared),
+        has_other_login=logins.differ,
+        has_only_certificate=login.identify(logins.in_file).keys() == {"cert"},
+    )
+    access = login.probe_access(run, logins, list_prefixes_to_test(setup))
+    setup = replace(setup, denied=frozenset(access.denied))
+    plan = plan_setup(setup)
     if needed:
         show(out, "", *coverage.describe_last_checks(needed, survey.checks))
-    if access.failure:
-        show(out, f"\nCannot test whether cron may read these keys. {safe(access.failure)}.")
+    if failure := TLS_ONLY if plan.is_certificate_for_tls else access.failure:
+        show(out, f"\nCannot test whether cron may read these keys. {safe(failure)}.")
+    if dialog and plan.asks_about_login:
+        setup = replace(setup, is_login_for_cron=ask_about_login(dialog, logins))
+        plan = plan_setup(setup)
 
-    plan = plan_setup(setup)
-    connection, secret_steps = _prepare_connection(run, plan.login, is_new=file.is_new)
+    connection, secret_steps = _prepare_connection(logins, plan.login, is_new=file.is_new)
     if file.is_new:
         in_file = login.without_user(connection) if plan.login is Login.LINE_ONLY else connection
         # Even the default history is named, so that root finds it when it runs a mail's command.
@@ -225,49 +240,13 @@ def _list_file_notes(families: list[Family], file: ConfigFile, *, is_other: bool
         )
 
 
-def _read_connections(run: Run[InitFlags]) -> tuple[ConnectionValues, ConnectionValues]:
-    """Return this run's connection, and that of the config file alone."""
-    config, name = run.whole_config, run.flags.cluster
-    own = clusters.merge_connection(config, run.flags, os.environ, name)
-    in_file = config.cluster(name) if name else config.connection
-    return with_absolute_paths(own), with_absolute_paths(in_file)
-
-
-def _test_login(run: Run[InitFlags], setup: Setup) -> tuple[Setup, login.Access]:
-    """Find out which prefixes cron may not read. One such prefix would fail its whole check."""
-    own, in_file = _read_connections(run)
-    for_cron = login.with_config_login(own, in_file)
-    is_other = login.identify(for_cron) != login.identify(own)
-    prefixes = {*setup.scanned, *setup.lock_prefixes, *setup.wider, *setup.configured}
-    if setup.had_all_keys and setup.selection is Selection.NOTHING:
-        prefixes.add(EVERY_KEY)
-    if setup.is_new_file and setup.selection is Selection.FREED_LOCKS:  # it may get no prefix
-        prefixes.add(EVERY_KEY)
-    in_use = setup.configured or setup.checked
-    may_be_tls_only = is_other and login.identify(in_file).keys() == {"cert"}
-    if may_be_tls_only:
-        prefixes.update(in_use)
-    untested = sorted(
-        prefix for prefix in prefixes if is_other or not prefix.startswith(setup.scanned)
-    )
-    access = login.Access()
-    if untested:
-        access = login.probe_access(for_cron if is_other else run.settings, untested)
-    # If a certificate may read nothing that is monitored, cron must log in with a user of its own.
-    if may_be_tls_only and in_use and all(prefix in access.denied for prefix in in_use):
-        return setup, login.Access(failure="The config has a TLS certificate, but no etcd user")
-    return replace(setup, has_other_login=is_other, denied=frozenset(access.denied)), access
-
-
 def _prepare_connection(
-    run: Run[InitFlags], whose: Login, *, is_new: bool
+    logins: login.Logins, whose: Login, *, is_new: bool
 ) -> tuple[ConnectionValues, list[Instruction]]:
     """Return the connection for checks, and how to save its secrets."""
-    connection, in_file = _read_connections(run)
-    if whose is Login.CONFIG:
-        connection = login.with_config_login(connection, in_file)
-        if in_file.keys() & {"password_file", "auth_token_file"}:
-            return connection, []  # that file may be visible only to cron's account
+    connection = logins.for_cron if whose is Login.CONFIG else logins.own
+    if whose is Login.CONFIG and logins.in_file.keys() & {"password_file", "auth_token_file"}:
+        return connection, []  # that file may be visible only to cron's account
     if is_new:  # the limits of a file without an address would confirm leaks on every cluster
         connection = clusters.with_address(connection)
     return cron_line.replace_secrets(connection, os.environ)
@@ -296,7 +275,7 @@ def _offer_prefixes(
     Args:
         missing: Each prefix, with the tables that need it.
     """
-    own, in_file = _read_connections(run)
+    own, in_file = login.read_logins(run)
     for prefix, tables in missing.items():
         subject = tables[0].prefix
         if coverage.hides_settings(prefix, survey.policy):
@@ -375,8 +354,6 @@ def _list_cron_steps(
         run: Has the config file as `init` has left it.
     """
     plan, flags, config = plan_setup(setup), run.flags, run.whole_config
-    if plan.login is Login.CONFIG and not setup.names_locks:  # a team may want a line of its own
-        yield Instruction(CONFIG_LOGIN)
     if config.file:
         # A new file names the password's file, so the checks that read it need that too.
         if plan.line is Line.EXISTING and setup.is_new_file and plan.login is Login.THIS_RUN:

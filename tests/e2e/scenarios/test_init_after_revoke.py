@@ -107,16 +107,20 @@ def add_team(etcdctl: list[str]) -> list[str]:
     return ["--user", "team", "--password-file", "password"]
 
 
-def test_team_is_told_how_to_get_a_line_with_its_user_after_a_revoke(etcdctl):
-    init = ["init", "/my-", *add_team(etcdctl)]
+def test_team_gets_a_line_with_its_user_after_a_revoke_and_root_does_not(etcdctl):
+    init, skip = ["init", "/my-", *add_team(etcdctl)], {b"[skip] ": b"\n"}
     with leaked_lock(etcdctl):
         type_in(["revoke", "/my-lock/", "--user", "root"], {b"confirm": b"/my-lock/\n"})
 
-    screen = type_in(init, {b"[skip] ": b"\n"})
+    screens = [
+        type_in(init, skip | {b"as team? ": b"y\n"}),
+        type_in([*init, "--write"], skip),
+        type_in(init, skip | {b"as team? ": b"\n"}),
+        type_in(["init", "/my-", "--user", "root"], skip),
+    ]
 
-    assert "run init again with --write" in " ".join(screen.split())
-    assert "*/5" not in screen
-    assert re.search(r"\*/5 .* --user team", type_in([*init, "--write"], {b"[skip] ": b"\n"}))
+    users = [re.findall(r"\*/5 .* --user (\w+)", screen) for screen in screens]
+    assert users == [["team"], ["team"], [], []]
 
 
 def test_step_for_a_team_keeps_its_user_if_the_configs_user_is_denied(etcdctl):

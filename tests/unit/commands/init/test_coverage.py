@@ -396,6 +396,29 @@ def test_second_bare_init_of_a_script_prints_the_same_line(incident):
 
 
 @pytest.mark.parametrize(
+    ("arguments", "answer", "is_asked", "users"),
+    [
+        ("/team/ --user team:secret", "y", True, ["team"]),
+        ("/team/ --user oncall:secret", "", True, []),
+        ("/team/ --user root:secret", "y", False, []),
+        ("/team/a/ --user oncall:secret", "y", False, []),
+    ],
+    ids=["a team", "Enter", "root", "the step of revoke"],
+)
+def test_login_of_a_run_after_a_revoke_gets_into_the_line_only_after_a_yes(
+    incident, arguments, answer, is_asked, users
+):
+    leak_and_free(incident, "/team/a")
+    Path("password").write_text("secret")
+    FILE.write_text('[connection]\nuser = "cron"\npassword_file = "password"\n')
+
+    screen = incident.run(f"init {arguments}", f"\n{answer}\n")
+
+    assert ("Should cron log in" in screen) is is_asked
+    assert re.findall(r"--user (\w+)", check_of(screen)) == users
+
+
+@pytest.mark.parametrize(
     ("flags", "typed", "added"), [("", "5m\n\ny\n", []), ("--max-hold 5m --write", None, ["/a/"])]
 )
 def test_config_login_that_cannot_be_tested_is_still_the_one_for_cron(

@@ -22,6 +22,7 @@ AS_ROOT = {"has_other_login": True}
 # The setup.
 NO_FILE = {"is_new_file": True}
 CRON_FOR_PAY = {"configured": PAY, "checked": PAY}
+CERTIFICATE = CRON_FOR_PAY | AS_ROOT | {"has_only_certificate": True}
 ONLY_SLASH = {"scanned": SLASH, "configured": SLASH}
 
 CASES = {
@@ -37,7 +38,21 @@ CASES = {
     ),
     "prefix with a freed lock, as root": (
         BY_PREFIX | AS_ROOT | {"has_freed_locks": True, "is_terminal": True},
-        Plan(login=Login.CONFIG, line_prefixes=JOBS),
+        Plan(login=Login.CONFIG, asks_about_login=True, line_prefixes=JOBS),
+    ),
+    "team at a prompt, which says that its user is for cron": (
+        BY_PREFIX
+        | {"has_other_login": True, "has_freed_locks": True, "is_terminal": True}
+        | {"is_login_for_cron": True, "denied": frozenset(JOBS)},
+        Plan(line_prefixes=JOBS),
+    ),
+    "certificate that runs the checks": (
+        SCRIPT | CERTIFICATE | {"denied": frozenset(LOCK)},
+        Plan(login=Login.CONFIG, line=Line.DENIED, grants=LOCK),
+    ),
+    "certificate that only TLS needs": (
+        SCRIPT | CERTIFICATE | {"denied": frozenset(LOCK + PAY)},
+        Plan(offered=LOCK, is_certificate_for_tls=True, line=Line.NEW_LOCKS, line_prefixes=LOCK),
     ),
     "team's script with its own user, after a revoke": (
         BY_PREFIX | {"has_other_login": True, "has_freed_locks": True, "denied": frozenset(JOBS)},
