@@ -9,7 +9,6 @@ from typing import TextIO
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.config_file import ConfigFile
-from lockdoctor.commands.init.facts import format_age
 from lockdoctor.commands.init.family import LEADER, Family
 from lockdoctor.commands.init.patterns import find_overridden_table, split_by_name
 from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog, show
@@ -19,31 +18,13 @@ from lockdoctor.commands.init.toml_text import (
     format_table,
     list_table_lines,
 )
-from lockdoctor.config.tables import merge_tables
-from lockdoctor.core.formatting import brief_name, count, safe
+from lockdoctor.core.formatting import brief_name, count, format_hold_time, safe
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
 from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 from lockdoctor.errors import FileRefusedError, OutputError
 from lockdoctor.runtime.terminal import write_output
-
-
-def confine(tables: Sequence[Family], policy: Policy, dialog: Dialog) -> Iterator[Family]:
-    """Yield the tables, but by name where a pattern would override another, old or new."""
-    for family in tables:
-        overridden = None
-        if family.scope is Scope.PATTERN:
-            others = (other.new_table for other in tables if other is not family)
-            extended = replace(policy, tables=merge_tables((*policy.tables, *others)))
-            overridden = find_overridden_table(family, extended)
-        if overridden:
-            other = brief_name(overridden.prefix) if overridden.prefix else "all keys"
-            dialog.say(
-                f"\nThe pattern {brief_name(family.subject)} would override the settings for"
-                f" {other}. Only locks that had long holds get a table, by name."
-            )
-        yield from split_by_name(family) if overridden else [family]
 
 
 def comment_out_doubts(families: Sequence[Family], file: ConfigFile, policy: Policy) -> list[str]:
@@ -128,7 +109,8 @@ def _list_effects(family: Family) -> Iterator[str]:
         more = f" and {len(rest):,} more" if (rest := names[MAX_LISTED_LOCKS:]) else ""
         yield f"It matches {', '.join(map(brief_name, names[:MAX_LISTED_LOCKS]))}{more}."
     if kind is Kind.LOCK:
-        yield "It will count as a lock, so `revoke --yes` can delete it once it is leaked."
+        which = "Each match" if family.scope is Scope.PATTERN else "It"
+        yield f"{which} will count as a lock, so `revoke --yes` can delete it once it is leaked."
     elif kind is Kind.REGISTRATION:
         yield "It will never be reported for its age, or offered by `revoke`."
     elif kind is Kind.ELECTION:
@@ -157,8 +139,8 @@ def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:
     if longer := sum(hold.at_least_s > limit_s for hold in family.long_holds):
         yield f"{count(longer, 'earlier hold')} would have counted as leaked."
     if family.held_s >= limit_s:
-        yield f"The current hold ({format_age(family.held_s)}) counts as leaked at once."
+        yield f"The current hold ({format_hold_time(family.held_s)}) counts as leaked at once."
     elif family.suspect:
-        yield f"The current hold ({format_age(family.held_s)}) is within the limit."
+        yield f"The current hold ({format_hold_time(family.held_s)}) is within the limit."
     if family.deadlocked:
         yield "The deadlock is not reported while each hold in it is within its own [[lock]] limit."

@@ -68,9 +68,10 @@ def describe_gap(subject: bytes) -> str:
     )
 
 
-def describe_prefix(prefix: bytes, subject: bytes, report: Report) -> Iterator[str]:
-    """Yield why a prefix is offered, and what else it covers according to a scan of it."""
-    others = sorted(key.key for key in report.keys if _is_other_key(key.key, subject))
+def describe_prefix(prefix: bytes, subject: bytes, locks: Sequence[Lock]) -> Iterator[str]:
+    """Yield why a prefix is offered, and what else it covers: the keys of `locks`."""
+    keys = (key.key for lock in locks for key in lock.contenders)
+    others = sorted(key for key in keys if _is_other_key(key, subject))
     covered = (
         f"also covers {count(len(others), 'key')} now:" if others else "covers no other key now."
     )
@@ -84,18 +85,18 @@ def describe_prefix(prefix: bytes, subject: bytes, report: Report) -> Iterator[s
     yield "`revoke --yes` reads the file's prefixes too."
 
 
-def covers_other_leased_key(tables: Sequence[ConfigTable], report: Report) -> bool:
+def covers_other_leased_key(tables: Sequence[ConfigTable], locks: Sequence[Lock]) -> bool:
     """
-    Return whether the scan of a prefix found a leased key that none of the tables is about.
+    Return whether the locks under a prefix have a leased key that none of the tables is about.
 
     The prefix for the lock /job covers /jobs/leader, and that for /t/*/export covers /t/a/leader.
     """
-    names = {key.key: held.lock.name for held in report.all_locks for key in held.lock.keys}
-    others = [key.key for key in report.keys if key.has_lease]
+    names = {key.key: lock.name for lock in locks for key in lock.contenders if key.has_lease}
+    others = list(names)
     for table in tables:
         if table.scope is Scope.PATTERN:
             pattern = compile_name_pattern(table.prefix)
-            others = [key for key in others if not pattern.fullmatch(names.get(key, key))]
+            others = [key for key in others if not pattern.fullmatch(names[key])]
         else:
             others = [key for key in others if _is_other_key(key, table.prefix)]
     return bool(others)

@@ -13,7 +13,7 @@ from lockdoctor.core.formatting import (
     brief_name,
     count,
     duration,
-    lower_bound,
+    format_hold_time,
     times,
 )
 from lockdoctor.core.locks.durations import DAY_S, MINUTE_S, format_duration
@@ -49,7 +49,8 @@ def list_facts(family: Family) -> Iterator[str]:
     if family.held_s >= 1 or family.suspect:
         oldest = family.held[0].lock.name
         which = "It" if oldest == family.subject else brief_name(oldest)
-        yield f"{which} is held now, for {format_age(family.held_s)}{_describe_queue(family)}."
+        age = format_hold_time(family.held_s)
+        yield f"{which} is held now, for {age}{_describe_queue(family)}."
     yield from _list_suspicions(family)
 
 
@@ -109,17 +110,11 @@ def explain_limit(family: Family) -> str:
 def format_length(hold: PastHold) -> str:
     """Format a length as exactly as it is known: 12s, 45m+, or <10m if only one check saw it."""
     if not hold.is_measured:
-        return format_age(hold.at_least_s)
+        return format_hold_time(hold.at_least_s)
     least_s, greatest_s = hold.length_bounds_s
     if least_s == greatest_s:
         return duration(max(MIN_SHOWN_S, least_s))
     if least_s >= 1:
-        return format_age(least_s)
+        return format_hold_time(least_s)
     padding_s = -greatest_s % MINUTE_S if greatest_s > BLOCKING_WARNS_AFTER_S else 0
     return f"<{at_most(greatest_s + padding_s)}"
-
-
-def format_age(at_least_s: float) -> str:
-    """Format a lower bound. Seconds say nothing about a hold that checks saw for many minutes."""
-    excess_s = at_least_s % MINUTE_S if at_least_s > BLOCKING_WARNS_AFTER_S else 0
-    return lower_bound(at_least_s - excess_s)

@@ -7,13 +7,14 @@ that only the file knows. The tables themselves are compared instead.
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Mapping
+from collections.abc import Iterable, Iterator, Mapping
 from itertools import chain, repeat
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.init.family import Family, can_be_pattern
+from lockdoctor.commands.init.family import Family, SeenLock, can_be_pattern
 from lockdoctor.commands.init.grouping import select_holds
+from lockdoctor.core.analysis.short_holds import similar_keys_prefix_of
 from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.name_pattern import WILDCARD, compile_name_pattern
@@ -39,6 +40,16 @@ def find_overridden_table(family: Family, policy: Policy) -> ConfigTable | None:
             if table in before.tables and old != (after.kind, after.configured_limit_s):
                 return table
     return None
+
+
+def find_table_in_the_way(answer: Family, policy: Policy) -> ConfigTable | None:
+    """Return a table that an answer would override. A limit does nothing to a declared leader."""
+    tables = (
+        table
+        for table in policy.tables
+        if table.scope is not Scope.NAME or table.limits.get("kind", Kind.LOCK) is Kind.LOCK
+    )
+    return find_overridden_table(answer, replace(policy, tables=tuple(tables)))
 
 
 def _build_example(pattern: bytes, table: ConfigTable) -> bytes:
@@ -75,39 +86,56 @@ def split_by_name(family: Family) -> Iterator[Family]:
         yield replace(one, held=held, freed=freed, holds=holds, also_matches=())
 
 
-def widen(family: Family, longest_s: Mapping[bytes, float], policy: Policy) -> Family | None:
-    """
-    Return an answer about one lock, with the narrowest safe pattern that reaches a like one.
+def select_matches(pattern: bytes, names: Iterable[bytes], policy: Policy) -> tuple[bytes, ...]:
+    """Return the names that a pattern matches, except declared leaders and registrations."""
+    matched = filter(compile_name_pattern(pattern).fullmatch, names)
+    return tuple(name for name in matched if policy.specific_kind_of(name) in {None, Kind.LOCK})
 
-    Args:
-        longest_s: The longest hold of each lock that the scan or the history has seen.
+
+def list_wider_patterns(
+    answer: Family, seen: Mapping[bytes, SeenLock], policy: Policy
+) -> Iterator[Family]:
     """
-    name, kind = family.subject, family.table.get("kind")
-    if family.scope is not Scope.NAME or not can_be_pattern(name):
-        return None
-    if kind is Kind.REGISTRATION:
-        return None  # it would silence the real locks next door
-    if kind is Kind.LOCK:
-        # With that kind, `revoke --yes` would delete the waiters and registrations next door.
-        if not is_named_like_lock(name):
-            return None
-        family = replace(family, table=Limits(max_hold_s=family.table["max_hold_s"]))
-    patterns, stem = [family_pattern(name)], name.rstrip(b"/")
-    if directory := stem.rpartition(b"/")[0]:  # locks at the top level have nothing in common
-        patterns.append(directory + b"/" + WILDCARD + name.removeprefix(stem))
-    # A job among brief locks shares only its directory with them.
-    alike_s = min(longest_s[name], BLOCKING_WARNS_AFTER_S) / 2
+    Yield an answer with each safe pattern that reaches similar locks, narrowest first.
+
+    A scan compares a lock with its family, or else with the keys that have the same directory and
+    recipe. So /funds/fy27/audio gives /funds/fy*/audio, and then /funds/fy27/*.
+    """
+    name, limits, is_one = answer.subject, answer.table, answer.scope is Scope.NAME
+    if limits.get("kind") is Kind.REGISTRATION:
+        return  # it would silence the real locks next door
+    if not (can_be_pattern(name) if is_one else answer.has_leaked):
+        return
+    # Checks find keys such as /lock/a by their names. With a kind, `revoke --yes` could delete the
+    # waiters and registrations next door, so a pattern gets one only if checks would skip its keys.
+    if limits.get("kind") is Kind.LOCK and is_named_like_lock(name):
+        limits = Limits(max_hold_s=limits["max_hold_s"])
+    declares_locks = limits.get("kind") is Kind.LOCK
+
+    patterns, stem = [family_pattern(name)] if is_one else [], name.rstrip(b"/")
+    # At the top level, a pattern would match the locks of every team, and need all keys read.
+    if (directory := similar_keys_prefix_of(stem)).strip(b"/"):
+        patterns.append(directory + WILDCARD + name.removeprefix(stem))
+    own, reached = seen[min(answer.names)], set(answer.names)
+    # A job among brief locks shares only its directory with them. But how long a leak lasted says
+    # nothing about that lock's healthy holds.
+    alike_s = min(own.longest_s, BLOCKING_WARNS_AFTER_S) / 2
     for pattern in patterns:
-        others = tuple(
-            other
-            for other in filter(compile_name_pattern(pattern).fullmatch, longest_s)
-            if other != name and policy.specific_kind_of(other) in {None, Kind.LOCK}
+        matched = select_matches(pattern, seen, policy)
+        wider = replace(
+            answer, subject=pattern, scope=Scope.PATTERN, table=limits, also_matches=matched
         )
-        wider = replace(family, subject=pattern, scope=Scope.PATTERN, also_matches=others)
-        # How long a leak lasted says nothing about that lock's healthy holds.
-        is_alike = any(family.freed or longest_s[other] >= alike_s for other in others)
+        has_similar = any(
+            seen[other].recipe is own.recipe
+            and (answer.has_leaked or seen[other].longest_s >= alike_s)
+            and (seen[other].acts_like_lock or not declares_locks)
+            for other in set(matched) - reached
+        )
         # The bug that leaked /orders/17 will leak /orders/18 next, which no run has seen yet.
-        is_next_leak = family.freed and pattern == family_pattern(name) != name
-        if (is_alike or is_next_leak) and not find_overridden_table(wider, policy):
-            return wider
-    return None
+        is_next_leak = answer.has_leaked and pattern == family_pattern(name) != name
+        is_wanted = has_similar or (is_next_leak and not declares_locks)
+        if is_wanted and not find_table_in_the_way(wider, policy):
+            yield wider
+            if not answer.has_leaked:
+                return
+            reached.update(matched)

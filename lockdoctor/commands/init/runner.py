@@ -6,6 +6,7 @@ import dataclasses
 import os
 import sys
 from collections.abc import Iterator, Mapping, Sequence
+from functools import partial
 from pathlib import Path
 from typing import TextIO
 
@@ -27,7 +28,7 @@ from lockdoctor.commands.init.plan import (
 from lockdoctor.commands.init.questions import ask_about_login, ask_for_tables
 from lockdoctor.commands.init.scope import Prefixes, covers
 from lockdoctor.commands.init.screen import Dialog, render_families, show, show_steps
-from lockdoctor.commands.init.survey import Survey, build_survey
+from lockdoctor.commands.init.survey import Survey, build_survey, read_locks
 from lockdoctor.commands.init.toml_text import format_beginning
 from lockdoctor.config import clusters
 from lockdoctor.config.connection import ConnectionValues
@@ -98,7 +99,9 @@ def run_init(flags: InitFlags) -> ExitStatus:
         return ExitStatus.NOTHING_FOUND
 
     dialog = Dialog(sys.stdin, sys.stderr) if is_interactive else None
-    tables = _choose_tables(survey, file, dialog)
+    tables = [family for family in families if family.table]
+    if dialog:
+        tables = ask_for_tables(dialog, survey, file, partial(read_locks, run.settings))
     if is_doubted:  # with --config, its limits would let `revoke --yes` act on this cluster
         show(out, "", _update(file, families, tables, survey.policy, dialog, writes=flags.write))
         show(out, f"\n{file.name} may be for another cluster. {OWN_FILE}")
@@ -252,14 +255,6 @@ def _prepare_connection(
     return cron_line.replace_secrets(connection, os.environ)
 
 
-def _choose_tables(survey: Survey, file: ConfigFile, dialog: Dialog | None) -> list[Family]:
-    """Return the families that get a table: those with a proposal, and those with an answer."""
-    if dialog is None:
-        return [family for family in survey.families if family.table]
-    tables = ask_for_tables(dialog, survey.families, file, survey.policy, survey.longest_s)
-    return list(changes.confine(tables, survey.policy, dialog))
-
-
 def _offer_prefixes(
     run: Run[InitFlags],
     survey: Survey,
@@ -281,18 +276,15 @@ def _offer_prefixes(
         if coverage.hides_settings(prefix, survey.policy):
             show(out, f"\n{coverage.describe_gap(subject)}")
             continue
-        request = replace(build_scan_request(run), prefixes=(prefix,), window_s=0.0)
         try:
-            result = execute_scan(run, request)
+            locks = read_locks(run.settings, prefix, run.policy)
         except ClusterError as error:
             show(out, f"\n{coverage.describe_gap(subject)} {safe(str(error))}")
             continue
-        if result.by_signal:
-            raise KeyboardInterrupt
-        show(out, *coverage.describe_prefix(prefix, subject, result.report))
+        show(out, *coverage.describe_prefix(prefix, subject, locks))
         if survey.checks and login.identify(own) and not login.identify(in_file):
             show(out, UNKNOWN_LOGIN)
-        if dialog is None and coverage.covers_other_leased_key(tables, result.report):
+        if dialog is None and coverage.covers_other_leased_key(tables, locks):
             show(out, "It is not added, because those keys may be locks. Omit --write to confirm.")
         elif dialog is None or dialog.confirm("Add this prefix?"):
             yield prefix

@@ -11,11 +11,11 @@ from typing import TextIO
 from rich.text import Text
 
 from lockdoctor.commands.init.cron_line import Instruction
-from lockdoctor.commands.init.facts import format_age, format_length
+from lockdoctor.commands.init.facts import format_length
 from lockdoctor.commands.init.family import Family, estimate_s
 from lockdoctor.commands.init.grouping import MAX_RUN_GAP_S
 from lockdoctor.commands.init.toml_text import format_settings
-from lockdoctor.core.formatting import at_least, display_name, duration
+from lockdoctor.core.formatting import at_least, display_name, duration, format_hold_time
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.run_notes import empty_prefix_text
 from lockdoctor.output.rows import EMPTY_CELL
@@ -118,7 +118,7 @@ def _format_longest(family: Family) -> str:
     longest = max(family.holds, key=estimate_s, default=None)
     if longest and estimate_s(longest) >= family.held_s:
         return format_length(longest)
-    return format_age(family.held_s) if family.held_s >= 1 else EMPTY_CELL
+    return format_hold_time(family.held_s) if family.held_s >= 1 else EMPTY_CELL
 
 
 def _format_proposal(family: Family) -> str:

@@ -8,25 +8,29 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.answers import apply_flags, find_answered_lock
-from lockdoctor.commands.init.family import Family
+from lockdoctor.commands.init.family import Family, SeenLock
 from lockdoctor.commands.init.grouping import (
     find_families,
+    find_seen_locks,
     measure_history_s,
-    measure_longest_holds,
 )
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.commands.init.plan import Selection, Setup
 from lockdoctor.commands.init.proposals import propose_all
 from lockdoctor.commands.init.scope import find_wider_prefixes, names_locks
-from lockdoctor.core.locks.locks import LockId, outermost_prefixes
+from lockdoctor.core.locks.grouping import group_into_locks
+from lockdoctor.core.locks.locks import Lock, LockId, outermost_prefixes
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.core.model.hold_lengths import HoldRecord
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import HistoryError
+from lockdoctor.etcd.client import connect
+from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.history.reader import open_reader
 from lockdoctor.options.cluster import EVERY_KEY
 from lockdoctor.runtime.clock import SystemClock
+from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message
 from lockdoctor.scan.prepare import Run
 from lockdoctor.scan.request import ScanMode
@@ -39,8 +43,7 @@ class Survey(NamedTuple):
     families: list[Family]
     policy: Policy
     """That of the config file, without the flags: it is the file that changes."""
-    longest_s: Mapping[bytes, float]
-    """The longest hold of each lock that the scan or the history has seen."""
+    seen: Mapping[bytes, SeenLock]
     answered: Family | None
     """The lock that --max-hold or --kind is about, with its new table."""
     setup: Setup
@@ -60,9 +63,9 @@ class _History(NamedTuple):
 def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other: bool) -> Survey:
     """Join a scan with the history, and propose what each family of locks should get."""
     records, runs, sightings, lineage = _read_history(run, report.cluster.cluster_id)
-    longest_s = measure_longest_holds(report, records.values(), sightings)
-    wider = find_wider_prefixes(report.prefixes, setup.configured, longest_s, runs)
-    named = find_answered_lock(run.flags, report.prefixes, longest_s, is_part=bool(wider))
+    seen = find_seen_locks(report, records.values(), sightings)
+    wider = find_wider_prefixes(report.prefixes, setup.configured, seen, runs)
+    named = find_answered_lock(run.flags, report.prefixes, seen, is_part=bool(wider))
     policy = run.config.build_policy(Limits())
     found = find_families(report, records, runs, policy, named)
     answered = [apply_flags(family, run.flags) for family in found if family.subject == named]
@@ -70,7 +73,7 @@ def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other:
 
     freed = {lock.name for family in found for lock in family.freed}
     selection = setup.selection
-    if selection is Selection.PREFIXES and names_locks(report.prefixes, longest_s):
+    if selection is Selection.PREFIXES and names_locks(report.prefixes, seen):
         selection = (
             Selection.FREED_LOCKS if names_locks(report.prefixes, freed) else Selection.LOCKS
         )
@@ -90,7 +93,7 @@ def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other:
         report=report,
         families=answered + propose_all(others, policy, is_other_cluster=is_other),
         policy=policy,
-        longest_s=longest_s,
+        seen=seen,
         answered=next(iter(answered), None),
         setup=setup,
         checks=checks,
@@ -112,3 +115,19 @@ def _read_history(run: Run[InitFlags], cluster_id: int) -> _History:
     except HistoryError as error:
         print_message(str(error))
         return _History()
+
+
+def read_locks(settings: ConnectionSettings, prefix: bytes, policy: Policy) -> list[Lock]:
+    """
+    Return what is under a prefix now, without most plain data. This samples and stores nothing.
+
+    Raises:
+        ClusterError: The prefix could not be read.
+    """
+
+    async def read() -> list[Lock]:
+        async with await connect(settings, SystemClock()) as cluster:
+            snapshot = await cluster.keys(prefix, policy.may_matter)
+        return group_into_locks(snapshot.keys, prefix, policy)
+
+    return SignalAwareRunner().run(read())

@@ -1,9 +1,9 @@
 """
-Leak a lock twice in each language. The commands that lockdoctor prints must get the second mailed.
+Leak a lock in each language, and then a sibling. The printed commands must get the second mailed.
 
-The person is not root, and their etcd role is read-only. They type one `scan`, and after that only
-paste: `revoke`, `init`, the cron line, and each command in the mail. The needs are those of
-`python -m tests.e2e.real_clients`.
+A registration in the same directory must raise no alarm. The person is not root, and their etcd
+role is read-only. They type one `scan`, and after that only paste: `revoke`, `init`, the cron line,
+and each command in the mail. The needs are those of `python -m tests.e2e.real_clients`.
 """
 
 from __future__ import annotations
@@ -12,10 +12,11 @@ import argparse
 import asyncio
 import contextlib
 import re
+import subprocess
 import sys
 import tempfile
 import time
-from collections.abc import Sequence
+from collections.abc import Iterator, Sequence
 from concurrent.futures import ThreadPoolExecutor
 from dataclasses import dataclass
 from pathlib import Path
@@ -31,8 +32,10 @@ from tests.support.etcd.servers import EtcdServer
 from tests.support.paths import ROOT
 
 LANGUAGES = ("go", "jetcd", "etcd3-refresh", "node")
+SINGLE_KEY_CLIENTS = (CLIENTS["etcd3-refresh"], CLIENTS["node"])
 TRANSCRIPTS = ROOT / "build" / "monitoring"
-TENANT = "acme"
+FIRST, SIBLING, OTHER = "acme", "globex", "initech"
+"""The tenants. The first two leak their locks in turn."""
 READER, WRITER, SERVICE, PASSWORD = "lockdoctor", "oncall", "service", "not-a-secret"
 
 LIMIT_S = 15
@@ -48,21 +51,35 @@ class Story:
     service: Service
     account: Account
     root_home: Path
+    etcd: EtcdServer
 
     @property
-    def lock(self) -> str:
-        return self.client.locks.replace("*", TENANT)
+    def registration(self) -> str:
+        return f"{self.client.prefix}gateway"
+
+    def name_lock(self, tenant: str) -> str:
+        return self.client.locks.replace("*", tenant)
 
     def play(self) -> float:
         """Return how long the second leak took to be mailed, or raise AssertionError."""
-        self.service.leak(TENANT)
-        cron_line = self._set_up_cron(self._free_first_leak())
-        assert self.service.request(TENANT) == "done", "the lock is still held"
+        self.service.leak(FIRST)
+        with self.service.traffic([SIBLING, OTHER], pause_s=0.2):
+            screen = self.account.paste(f"lockdoctor scan {self.client.prefix}")
+        revoked = self._free_first_leak(screen)
+        with _register(self.etcd, self.registration):
+            return self._catch_second_leak(self._set_up_cron(revoked))
+
+    def _catch_second_leak(self, cron_line: str) -> float:
+        assert self.service.request(FIRST) == "done", "the lock is still held"
         quiet = self.account.run_from_cron(cron_line)
-        assert (quiet.code, quiet.stdout) == (0, ""), "cron mails about a healthy service"
+        # The first check says once that it skips an undeclared registration.
+        expected = [] if self.client in SINGLE_KEY_CLIENTS else ["NOTE"]
+        statuses = re.findall(r"^([A-Z]+) on ", quiet.stdout, re.MULTILINE)
+        assert (quiet.code, statuses) == (0, expected), "cron warns about a healthy service"
+        assert expected or not quiet.stdout, "cron mails about a healthy service"
 
         # Right after a check is the worst time for a leak.
-        holder_pid, leaked_at = self.service.leak(TENANT), time.monotonic()
+        holder_pid, leaked_at = self.service.leak(SIBLING), time.monotonic()
         checks, mail = 0, ""
         while not mail:
             checks += 1
@@ -70,15 +87,16 @@ class Story:
             time.sleep(CRON_S)  # from the end of a check, which a busy machine can delay by seconds
             mail = self.account.run_from_cron(cron_line).stdout
         mailed_after_s = time.monotonic() - leaked_at
-        assert f"{self.lock} is leaked" in mail.partition("\n")[0], "the mail is not about the leak"
+        subject = mail.partition("\n")[0]
+        assert f"{self.name_lock(SIBLING)} is leaked" in subject, "the mail is not about the leak"
+        assert self.registration not in mail, "the registration raises an alarm"
 
         self._follow_mail(mail, holder_pid)
-        assert self.service.request(TENANT) == "done", "the lock is still held"
+        assert self.service.request(SIBLING) == "done", "the lock is still held"
         assert self.account.run_from_cron(cron_line).stdout.startswith("RESOLVED")
         return mailed_after_s
 
-    def _free_first_leak(self) -> Result:
-        screen = self.account.paste(f"lockdoctor scan {self.client.prefix}")
+    def _free_first_leak(self, screen: Result) -> Result:
         if not _find_step(screen, "revoke"):  # an unrecognized key gets a verdict from `show`
             screen = self.account.paste(_require_step(screen, "show"))
         step = _require_step(screen, "revoke")
@@ -90,6 +108,12 @@ class Story:
         """Follow the suggested `init` and its steps, and return the command of its cron line."""
         screen = self.account.paste(_require_step(revoked, "init"), self._answer).stdout
         assert "not warn" not in screen, "init says that cron will miss the next leak"
+        assert f"  {self.registration}, held now" in screen, "the registration is not listed"
+        # Beside a queue, a single key is no lock whatever its limit. Elsewhere it would become one.
+        if self.client in SINGLE_KEY_CLIENTS:
+            (step,) = re.findall(r"`(init KEY .*)`", screen)
+            exempted = self.account.paste(f"lockdoctor {step.replace('KEY', self.registration)}")
+            assert exempted.code == 0, "the registration cannot be exempted"
         (save_password,) = re.findall(r"^  (\(umask .*)", screen, re.MULTILINE)
         assert self.account.paste(save_password).code == 0
         (cron_line,) = re.findall(r"^  \*/5 \* \* \* \* (.*)", screen, re.MULTILINE)
@@ -129,7 +153,25 @@ class Story:
             return PASSWORD
         if "how long" in prompt:
             return f"{LIMIT_S}s"
-        return "y" if prompt.endswith("[y/N] ") else self.lock
+        if prompt.endswith("[y/N] "):
+            return "y"
+        return self.name_lock(SIBLING if f"Revoke {self.name_lock(SIBLING)}" in screen else FIRST)
+
+
+@contextlib.contextmanager
+def _register(etcd: EtcdServer, key: str) -> Iterator[None]:
+    """Keep a service's registration alive."""
+    etcdctl = ["etcdctl", f"--endpoints={etcd.endpoint}", f"--user={SERVICE}:{PASSWORD}"]
+    etcdctl.append("--dial-timeout=10s")
+    lease = subprocess.check_output([*etcdctl, "lease", "grant", "30"], text=True).split()[1]
+    subprocess.check_output([*etcdctl, "put", key, "up", f"--lease={lease}"])
+    keepalive = [*etcdctl, "lease", "keep-alive", lease]
+    with subprocess.Popen(keepalive, stdout=subprocess.DEVNULL) as process:
+        try:
+            yield
+            assert process.poll() is None, "the registration was revoked"
+        finally:
+            process.kill()
 
 
 def _find_step(screen: Result, name: str) -> str | None:
@@ -173,7 +215,7 @@ def play(name: str, command: Sequence[str], bin_directory: Path) -> bool:
         }
         account = Account(home, bin_directory, variables)
         try:
-            mailed_after_s = Story(client, service, account, root_home).play()
+            mailed_after_s = Story(client, service, account, root_home, etcd).play()
             outcome = f"mailed after {mailed_after_s:.0f}s, passed"
         except AssertionError as failure:
             print(f"{name}: FAILED: {failure}", _format(account.transcript), sep="\n", flush=True)  # noqa: T201

@@ -6,12 +6,10 @@ import uuid
 from pathlib import Path
 
 import pytest
-from msgspec.structs import replace
 
 from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Scope
-from lockdoctor.scan.bootstrap import execute_scan
 from tests.support.commands.incident import keys_of, put, unwrapped
 
 FILE = Path("lockdoctor.toml")
@@ -166,15 +164,16 @@ def test_family_gets_one_question(incident):
     assert tables() == {"/orders/*": LIMIT}
 
 
-def test_unrecognized_keys_of_one_family_are_declared_only_by_name(incident):
+@pytest.mark.parametrize(("answer", "subjects"), [("", ["jobs/17", "jobs/18"]), ("y", ["jobs/*"])])
+def test_unrecognized_keys_of_one_family_get_a_pattern_only_after_a_yes(incident, answer, subjects):
     for name in ("jobs/17", "jobs/18"):
         put(incident, name)
         free(incident, name, "--kind lock")
 
-    screen = incident.run("init", "5m\ny\n")
+    screen = incident.run("init", f"5m\n{answer}\ny\n")
 
-    assert (screen.count(QUESTION), tables()) == (1, {"jobs/17": DECLARED, "jobs/18": DECLARED})
-    assert "still skip other keys like jobs/*" in unwrapped(screen)
+    assert (screen.count(QUESTION), tables()) == (1, dict.fromkeys(subjects, DECLARED))
+    assert "Checks skip such keys" in unwrapped(screen)
 
 
 def test_one_numbered_lock_is_offered_its_family_and_a_line_for_it(incident):
@@ -324,16 +323,14 @@ def test_signal_during_the_scan_of_an_offered_prefix_changes_nothing(incident, m
     config = '[[prefix]]\nprefix = "/other/"\n'
     FILE.write_text(config)
     incident.lock("/jobs/a")
-    scans = []
 
-    def interrupt_second_scan(run, request):
-        scans.append(execute_scan(run, request))
-        return replace(scans[-1], by_signal=len(scans) == 2)
+    def interrupt(*_):
+        raise KeyboardInterrupt
 
-    monkeypatch.setattr("lockdoctor.commands.init.runner.execute_scan", interrupt_second_scan)
+    monkeypatch.setattr("lockdoctor.commands.init.runner.read_locks", interrupt)
     incident.run("init /jobs/a/ --max-hold 5m --write")
 
-    assert (len(scans), incident.status, FILE.read_text()) == (2, 130, config)
+    assert (incident.status, FILE.read_text()) == (130, config)
 
 
 @pytest.mark.parametrize(("neighbor", "added"), [("/t/b/export", ["/t/"]), ("/t/b/leader", [])])

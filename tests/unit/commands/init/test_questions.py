@@ -4,23 +4,30 @@ from __future__ import annotations
 
 import io
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.config_file import ConfigFile
-from lockdoctor.commands.init.family import LEADER, Family, ReasonToAsk
+from lockdoctor.commands.init.family import LEADER, Family, ReasonToAsk, SeenLock
 from lockdoctor.commands.init.questions import ask_for_tables
 from lockdoctor.commands.init.screen import Dialog
+from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
 
-QUESTION = Family(subject=b"/a", suggested_s=3600.0, doubt=ReasonToAsk.NEVER_RELEASED)
+QUESTION = Family(
+    subject=b"/a", names=frozenset({b"/a"}), suggested_s=3600.0, doubt=ReasonToAsk.NEVER_RELEASED
+)
 
 
 def ask(typed, families, longest_s=None):
     file = ConfigFile(path=Path("/etc/lockdoctor.toml"), content=b"")
     dialog = Dialog(io.StringIO(typed), io.StringIO())
-    return ask_for_tables(dialog, families, file, Policy(), longest_s or {b"/a": 0.0})
+    holds = (longest_s or {b"/a": 0.0}).items()
+    seen = {name: SeenLock(Recipe.GO_MUTEX, held_s) for name, held_s in holds}
+    survey = SimpleNamespace(families=families, policy=Policy(), seen=seen)
+    return ask_for_tables(dialog, survey, file, read_locks=lambda *_: [])
 
 
 @pytest.mark.parametrize(

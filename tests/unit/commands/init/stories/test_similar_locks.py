@@ -1,0 +1,218 @@
+"""After a leak, `init` offers its limit for similar locks, and lists the keys that would get it."""
+
+import re
+from functools import partial
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.config.file import read_config
+from lockdoctor.core.locks.policy import Scope
+from tests.support.commands.incident import keys_of, put
+
+FILE = Path("lockdoctor.toml")
+CRON_S = 300
+WEEKLY, DAILY, HOURLY = "/mail/send/weekly", "/mail/send/daily", "/mail/send/hourly"
+REGISTRATION = "/mail/send/smtp-relay"
+AUDIO = "/funds/fy27/audio"
+FUNDS = [f"/funds/fy27/{name}" for name in ("books", "film", "maps", "music", "print")]
+
+
+def subjects():
+    tables = read_config(FILE).tables
+    return [table.prefix.decode() for table in tables if table.scope is not Scope.PREFIX]
+
+
+def offers(screen):
+    return re.findall(r"Apply this to (\S+)\?", screen)
+
+
+def listed(screen):
+    return re.findall(r"^  (/[^\s,]+)", screen, re.MULTILINE)
+
+
+def mailed_leaks(incident, screen):
+    """Run the printed cron line for longer than a limit of 5m, and return the locks it reports."""
+    (line,) = re.findall(r"\*/5 .*? (check .*)", screen)
+    mails = ""
+    for _ in range(3):
+        incident.cluster.clock.advance(CRON_S)
+        mails += incident.run(line)
+    return set(re.findall(r"(\S+) is (?:leaked|suspect|blocking)", mails))
+
+
+def free_mutex(incident, name, beside):
+    """Scan a leaked mutex while others are held, release those, and free the leak."""
+    incident.lock(name)
+    leases = {other: incident.lock(other) for other in beside}
+    incident.run("scan --all-keys --window 0")
+    for other, lease in leases.items():
+        incident.unlock(other, lease)
+    incident.run(f"revoke {name} --force --yes")
+
+
+def free_plain_key(incident, busy=(DAILY, HOURLY)):
+    """Scan a leaked lock of npm's etcd3 beside locks with holds of 1s, and free the leak."""
+    cluster = incident.cluster
+
+    def hold(key):
+        lease = cluster.session(15)
+        cluster.put(key.encode(), b"", lease)
+        cluster.at(cluster.now + 1, partial(cluster.revoke, lease))
+
+    put(incident, WEEKLY, value="")
+    for key in busy:
+        for number in range(8):
+            cluster.at(cluster.now + 0.5 + 2 * number, partial(hold, key))
+    incident.run("scan /mail/ --window 20s")
+    cluster.clock.advance(20)  # until the other locks are free
+    incident.run(f"revoke {WEEKLY} --kind lock --force --yes")
+
+
+@pytest.mark.parametrize(
+    ("answers", "written", "mailed"),
+    [
+        ("\ny\n", ["/funds/fy27/*"], {FUNDS[0]}),
+        ("y\ny\n", ["/funds/fy*/audio", "/funds/fy27/*"], {FUNDS[0], "/funds/fy28/audio"}),
+        ("\n\n", [AUDIO], set()),
+    ],
+    ids=["the directory", "the family too", "Enter"],
+)
+def test_lock_with_a_number_in_its_directory_is_offered_its_neighbors(
+    incident, answers, written, mailed
+):
+    free_mutex(incident, AUDIO, beside=FUNDS)
+
+    screen = incident.run(f"init {AUDIO}/", f"5m\n{answers}y\n")
+    incident.lock(FUNDS[0])
+    incident.lock("/funds/fy28/audio")
+    put(incident, "/funds/fy27/ledger-service")
+
+    assert (listed(screen), subjects()) == (FUNDS, written)
+    assert mailed_leaks(incident, screen) == mailed
+
+
+@pytest.mark.parametrize(
+    ("name", "beside", "patterns"),
+    [
+        ("/locks/job-1", ["/locks/job-2"], ["/locks/job-*"]),
+        ("/locks/job-1", ["/locks/backup"], ["/locks/job-*", "/locks/*"]),
+        ("/locks/a", ["/locks/b/c", "/other/b"], []),
+        ("app:lock:a", ["app:lock:b"], ["app:lock:*"]),
+        ("/a", ["/b"], []),
+    ],
+    ids=["family", "both", "other directories", "colons", "top level"],
+)
+def test_pattern_is_offered_for_the_family_and_for_the_directory(incident, name, beside, patterns):
+    free_mutex(incident, name, beside)
+
+    assert offers(incident.run(f"init {name}/", "5m\n\n\n\n")) == patterns
+
+
+def test_key_of_another_recipe_is_no_reason_for_a_pattern(incident):
+    put(incident, "/jobs/scheduler")
+    free_mutex(incident, "/jobs/a", beside=[])
+
+    assert offers(incident.run("init /jobs/a/", "5m\n\n")) == []
+
+
+def test_wider_pattern_replaces_the_one_that_it_covers(incident):
+    free_mutex(incident, "/locks/job-1", beside=["/locks/backup"])
+
+    incident.run("init /locks/job-1/", "5m\ny\ny\ny\n")
+
+    assert subjects() == ["/locks/*"]
+
+
+@pytest.mark.parametrize(("answer", "patterns"), [("k", ["/jobs/*"]), ("j", [])])
+def test_held_lock_is_offered_its_brief_neighbors_only_as_a_leak(incident, answer, patterns):
+    incident.lock("/jobs/a")
+    lease = incident.lock("/jobs/b")
+    incident.run("check /jobs/")
+    incident.unlock("/jobs/b", lease)
+    incident.cluster.clock.advance(CRON_S)
+
+    assert offers(incident.run("init /jobs/a/", f"{answer}\n1h\n\n\n")) == patterns
+
+
+@pytest.mark.parametrize(
+    ("answer", "written", "reported"),
+    [("y", "/mail/send/*", {DAILY, REGISTRATION}), ("", WEEKLY, set())],
+)
+def test_unrecognized_keys_become_locks_only_after_a_yes_to_their_list(
+    incident, answer, written, reported
+):
+    free_plain_key(incident)
+    put(incident, REGISTRATION)  # no scan has seen it
+    incident.cluster.put(b"/mail/send/template", b"data")
+
+    screen = incident.run(f"init {WEEKLY} --kind lock", f"5m\n{answer}\ny\n")
+    put(incident, DAILY, value="")
+
+    assert (listed(screen), subjects()) == ([REGISTRATION, DAILY, HOURLY], [written])
+    assert screen.count(REGISTRATION) == (2 if answer else 1)  # again before the file is written
+    assert mailed_leaks(incident, screen) == reported
+    incident.run("revoke --prefix /mail/ --yes")
+    assert keys_of(incident) == {DAILY, REGISTRATION, "/mail/send/template"} - reported
+
+
+@pytest.mark.parametrize("kind", ["registration", "election"])
+def test_declared_neighbor_keeps_its_kind_under_the_pattern(incident, kind):
+    FILE.write_text(f'[[lock]]\nname = "{REGISTRATION}"\nkind = "{kind}"\n')
+    put(incident, REGISTRATION)
+    free_plain_key(incident)
+
+    screen = incident.run(f"init {WEEKLY}", "5m\ny\ny\n")
+    put(incident, DAILY, value="")
+
+    assert (REGISTRATION in screen, mailed_leaks(incident, screen)) == (False, {DAILY})
+    incident.run("revoke --prefix /mail/ --yes")
+    assert keys_of(incident) == {REGISTRATION}
+
+
+def test_unrecognized_key_beside_only_a_registration_is_offered_no_pattern(incident):
+    put(incident, REGISTRATION, value="")
+    free_plain_key(incident, busy=())
+
+    screen = incident.run(f"init {WEEKLY}", "5m\ny\ny\n")
+
+    assert (offers(screen), subjects()) == ([], [WEEKLY])
+
+
+def test_unrecognized_key_is_offered_no_pattern_whose_matches_cannot_be_read(incident):
+    free_plain_key(incident)
+    incident.cluster.denied_prefixes.add(b"/mail/send/")
+
+    screen = incident.run(f"init {WEEKLY}", "5m\ny\ny\n")
+
+    assert (offers(screen), subjects()) == ([], [WEEKLY])
+
+
+@pytest.mark.parametrize("typed", [None, "y\ny\n"], ids=["script", "terminal"])
+def test_write_declares_only_the_named_key(incident, typed):
+    free_plain_key(incident)
+
+    screen = incident.run(f"init {WEEKLY} --kind lock --max-hold 5m --write", typed)
+
+    assert (offers(screen), subjects()) == ([], [WEEKLY])
+
+
+def test_every_held_lock_is_listed_except_those_of_the_same_family(incident):
+    free_mutex(incident, "/orders/17", beside=[])
+    leaders = [f"/orders/leader-{letter}" for letter in "abcdefghijkl"]
+    for name in (*leaders, *(f"/orders/{number}" for number in range(100, 130))):
+        incident.lock(name)
+
+    screen = incident.run("init /orders/17/", "5m\n\n\n")
+
+    assert (listed(screen)[10:], "and 20 more" in screen) == (leaders, True)
+
+
+def test_question_about_a_family_lists_the_other_locks_that_its_pattern_matches(incident):
+    free_mutex(incident, "/orders/17", beside=[])
+    free_mutex(incident, "/orders/18", beside=[])
+    others = ["/orders/audit", "/orders/backup"]
+    for name in others:
+        incident.lock(name)
+
+    assert listed(incident.run("init /orders/ --window 0", "\n\n\n\n")) == others
