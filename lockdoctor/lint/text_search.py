@@ -14,6 +14,7 @@ import re
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cache
 from itertools import chain, takewhile
 from pathlib import Path
 from typing import NamedTuple
@@ -182,13 +183,14 @@ def find_mentions(
     texts = {way.text for ways in spellings.values() for way in ways}
     search = _Search(texts, set(locks.values()), now)
     search.run(root)
-    names = sorted(scanned)
+    # Thousands of locks can share one beginning.
+    names, list_hits = sorted(scanned), cache(search.list_hits)
     mentions = {}
     for lock, holder in locks.items():
         parts = [
             _Part(way, hits, is_last=way.end == len(lock.name))
             for way in spellings[lock]
-            if (hits := search.list_hits(way.text, holder))
+            if (hits := list_hits(way.text, holder))
         ]
         is_missing = holder.language not in search.languages and not search.is_cut_short
         mentions[lock] = CodeMentions(

@@ -1,4 +1,4 @@
-"""Lint rules for etcd3 and etcd3gw locks in Python code."""
+"""Lint rules for etcd3, etcd3gw and tooz locks in Python code."""
 
 from __future__ import annotations
 
@@ -21,10 +21,8 @@ from lockdoctor.lint.lock_names.python_names import (
 )
 from lockdoctor.lint.python_sharing import PythonFile, Sharing, has_decorator, index_reads
 
-_IMPORT = rb"(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)%s\b"
+_IMPORT = rb"(?m)(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)%s\b"
 """Matches an import of a package, even in `import contextlib, etcd3`."""
-USES_ETCD = re.compile(_IMPORT % rb"etcd3(?:gw)?", re.MULTILINE)
-USES_TOOZ = re.compile(_IMPORT % rb"tooz", re.MULTILINE)
 _CLIENT = re.compile(r"etcd3(gw)?\b")
 _SAFE_CALL = re.compile(
     r"print|.*\.(debug|info|warn|warning|error|exception|critical|log)|traceback\.\w+"
@@ -54,6 +52,14 @@ class PythonLock(Struct, frozen=True, kw_only=True):
     """The parameter that is the name, if the function is a helper such as `held(name)`."""
 
 
+def uses_etcd(source: bytes) -> bool:
+    return b"etcd3" in source and re.search(_IMPORT % rb"etcd3(?:gw)?", source) is not None
+
+
+def uses_tooz(source: bytes) -> bool:
+    return b"tooz" in source and re.search(_IMPORT % rb"tooz", source) is not None
+
+
 def list_imported_names(source: bytes) -> list[bytes]:
     """Return the words of a file's import statements."""
     statements = re.findall(rb"(?m)^[ \t]*(?:from|import) [^(\n]*(?:\([^)]*)?", source)
@@ -76,8 +82,8 @@ def check_python(
     """
     tree = ast.parse(source)
     lines = source.splitlines()
-    etcd_locks = _find_lock_constructors(tree) if USES_ETCD.search(source) else set()
-    tooz_locks = _find_calls(tree, ".get_lock") if USES_TOOZ.search(source) else set()
+    etcd_locks = _find_lock_constructors(tree) if uses_etcd(source) else set()
+    tooz_locks = _find_calls(tree, ".get_lock") if uses_tooz(source) else set()
     constructors = etcd_locks | tooz_locks
     findings: list[Violation] = []
     locks: list[PythonLock] = []
