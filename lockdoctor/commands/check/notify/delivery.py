@@ -91,7 +91,7 @@ def _apprise_sender(url: str) -> tuple[str, Callable[[Message, float], Sequence[
             with_title=is_shortened,
         )
         is_sent = services.notify(
-            title=heading if details else "",
+            title=heading if details or plugin == "NotifyEmail" else "",  # a mail needs a subject
             body=details or heading,  # apprise refuses an empty body
             body_format=apprise.NotifyFormat.TEXT,
             notify_type=_APPRISE_TYPES[message.alerts[0].lead.severity],
