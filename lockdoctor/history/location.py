@@ -3,6 +3,8 @@
 from __future__ import annotations
 
 import contextlib
+import os
+import pwd
 from collections.abc import Mapping
 from pathlib import Path
 
@@ -10,7 +12,13 @@ from lockdoctor.config.file import Config, find_config, read_history_setting
 from lockdoctor.errors import ConfigError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.files.safe_writes import can_write_in, require_writable
-from lockdoctor.history.database.paths import HISTORY, OPEN_LOCK, is_open, resolve_place
+from lockdoctor.history.database.paths import (
+    HISTORY,
+    OPEN_LOCK,
+    default_path,
+    is_open,
+    resolve_place,
+)
 from lockdoctor.options.run import HistoryFlags
 
 
@@ -44,8 +52,32 @@ def _is_out_of_reach(path: Path) -> bool:
     `init` names the cron user's history in the config, so that root finds it. A colleague or
     another host with that config has no access to it, and keeps a history of their own.
     """
-    default = Path(".local", "state", "lockdoctor", "history.sqlite3").parts
-    return path.parts[-len(default) :] == default and not can_write_in(path.parent)
+    return is_in_home(path) and not can_write_in(path.parent)
+
+
+def is_in_home(path: Path) -> bool:
+    """Return whether a path is some account's default history."""
+    return path.match(".local/state/lockdoctor/history.sqlite3")
+
+
+def find_unusual_history(
+    history: HistoryLocation | None, configured: HistoryLocation | None
+) -> HistoryLocation | None:
+    """
+    Return this run's history, unless a command without this environment would find it by itself.
+
+    Args:
+        configured: The history in the config file that the command names.
+    """
+    history = history.absolute() if isinstance(history, Path) else history
+    found = configured
+    if found is None:
+        try:
+            found = default_path({"HOME": pwd.getpwuid(os.getuid()).pw_dir})
+        except KeyError:  # a container's user may have no account
+            return history
+    is_same = str(history) == str(found.absolute() if isinstance(found, Path) else found)
+    return None if is_same else history
 
 
 def resolve_scan_history(

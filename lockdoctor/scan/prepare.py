@@ -33,7 +33,7 @@ from lockdoctor.errors import ConfigError, FileRefusedError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
-from lockdoctor.history.location import resolve_scan_history
+from lockdoctor.history.location import find_unusual_history, resolve_scan_history
 from lockdoctor.options.cluster import (
     ConnectionFlags,
     PrefixFlags,
@@ -82,13 +82,15 @@ class Run(Generic[_Flags_co]):
         try:
             return resolve_scan_history(self.flags, os.environ, self.config)
         except FileRefusedError as error:
-            # The commands in a notification name the monitor's config file, but they are run on the
-            # holder's host. The history that the config names may be unusable there, so let
-            # read-only commands continue without it.
+            # The commands in a notification name the monitor's history, or its config file, but the
+            # one with --local is run on the holder's host. That history may be unusable there, so
+            # let read-only commands continue without it.
             is_own = self.flags.history or os.environ.get("LOCKDOCTOR_HISTORY")
-            if is_own or self.config.history is None or not self.mode.is_inspection:
+            is_local = getattr(self.flags, "local", False)
+            is_monitors = is_local or (self.config.history is not None and not is_own)
+            if not (is_monitors and self.mode.is_inspection):
                 raise
-            print_message(f"Continuing without the config's history. {error}")
+            print_message(f"Continuing without the history. {error}")
             return None
 
     @cached_property
@@ -115,6 +117,9 @@ class Run(Generic[_Flags_co]):
         flags = self.flags
         repeated = build_user_flags(flags, self.settings, os.environ)
         repeated = with_config_flags(repeated, flags, self.config, os.environ)
+        if self.mode.is_alerting:  # people paste its commands into a shell without its variables
+            configured = self.config.history if repeated.config else None
+            repeated = repeated.with_history(find_unusual_history(self.history, configured))
         # Suggested commands repeat the prefixes from the command line, but not those from the
         # config.
         prefixes: tuple[bytes, ...] = ()

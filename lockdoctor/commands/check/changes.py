@@ -9,6 +9,7 @@ from __future__ import annotations
 import contextlib
 import io
 import shlex
+import socket
 import sys
 from collections.abc import Iterator, Sequence
 
@@ -34,6 +35,8 @@ from lockdoctor.commands.check.options import CheckFlags, CheckFormat
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.model.notifications import AlertRecord
 from lockdoctor.errors import ConfigError, HistoryError
+from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
+from lockdoctor.history.location import is_in_home
 from lockdoctor.runtime.program import PROGRAM, find_program
 from lockdoctor.runtime.terminal import write_output
 
@@ -128,7 +131,8 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
             due.sort(key=lambda message: rank_alert(message.alerts[0]))
             notified: list[Alert] = []
             try:
-                texts = [format_mail(message, remark, self.program) for message in due]
+                access = _describe_access(job.history)
+                texts = [format_mail(message, remark, self.program, access) for message in due]
                 if texts:
                     mail = "\n\n".join(f"{text.title}\n{text.body}".rstrip("\n") for text in texts)
                     write_output("the result", lambda out: write_escaped(f"{mail}\n", out))
@@ -163,6 +167,20 @@ def build_change_printer(flags: CheckFlags) -> ChangePrinter:
             f"--changes prints its own text. Replace --format {name} with --output {name}=FILE."
         )
     return ChangePrinter(is_terminal=sys.stdout.isatty(), program=shlex.join(find_program()))
+
+
+def _describe_access(history: HistoryLocation | None) -> str:
+    """Say who can use the history; "" if it is in the home of the user who set up the check."""
+    if isinstance(history, DatabaseAddress):
+        return "Run these commands from an account that can log in to the history's database."
+    if history is None or is_in_home(history):
+        return ""
+    try:
+        owner = history.owner()
+    except (KeyError, OSError):  # a container's user has no name, or the file was not created
+        return ""
+    accounts = "root" if owner == "root" else f"root or {owner}"
+    return f"Run these commands as {accounts}: the check's history is on {socket.gethostname()}."
 
 
 def _build_unrecorded_message(job: Job, topic: Topic) -> Message:

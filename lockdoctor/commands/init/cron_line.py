@@ -10,7 +10,6 @@ from __future__ import annotations
 
 import hashlib
 import os
-import pwd
 import shlex
 import shutil
 from collections.abc import Iterable, Iterator, Mapping, Sequence
@@ -26,7 +25,7 @@ from lockdoctor.core.locks.locks import outermost_prefixes
 from lockdoctor.core.report.user_flags import is_descriptor_path
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.files.safe_writes import state_directory
-from lockdoctor.history.database.paths import default_path
+from lockdoctor.history.location import find_unusual_history
 from lockdoctor.options.cluster import EVERY_KEY, list_configured_prefixes
 from lockdoctor.options.run import LookupFlags
 from lockdoctor.runtime.http_client import parse_address
@@ -145,7 +144,7 @@ def _list_check_flags(
     """Yield the flags for whatever this run used and the config file does not say."""
     in_file = config.cluster(flags.cluster) if flags.cluster else config.connection
     yield from format_flags([("cluster", flags.cluster), *find_differences(connection, in_file)])
-    if unusual := _find_unusual_history(history, config):
+    if unusual := find_unusual_history(history, config.history):
         yield from ("--history", str(unusual))
     yield from format_limit_flags(flags)
     for url in flags.metrics:
@@ -192,21 +191,6 @@ def _build_save_command(path: Path, variable: str | None) -> str:
     source = f"printenv {variable}" if variable else "head -n 1"
     directory, target = shlex.quote(str(path.parent)), shlex.quote(str(path))
     return f"(umask 077; mkdir -p {directory}; {source} > {target})"
-
-
-def _find_unusual_history(
-    history: HistoryLocation | None, config: Config
-) -> HistoryLocation | None:
-    """Return this run's history, unless a check from cron would find it by itself."""
-    history = history.absolute() if isinstance(history, Path) else history
-    found = config.history
-    if found is None:
-        try:
-            found = default_path({"HOME": pwd.getpwuid(os.getuid()).pw_dir})
-        except KeyError:  # a container's user may have no account
-            return history
-    is_same = str(history) == str(found.absolute() if isinstance(found, Path) else found)
-    return None if is_same else history
 
 
 def _prefix_words(prefix: bytes) -> list[str]:

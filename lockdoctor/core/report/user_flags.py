@@ -40,6 +40,8 @@ class UserFlags(Struct, frozen=True):
     """Connection flags for lockdoctor and etcdctl that work without this environment or config."""
     configured: tuple[str, ...] = ()
     """Connection flags that use the config file and work from any directory; may be empty."""
+    history: tuple[str, ...] = ()
+    """The --history flag for a shell that would not find this run's history by itself."""
     is_portable: bool = False
     """Whether the commands are for another account or host, which lacks our history and secrets."""
     credentials: str = ""
@@ -56,6 +58,19 @@ class UserFlags(Struct, frozen=True):
         """The value of --cluster; empty if it was not given."""
         return dict(pairwise(self.lockdoctor)).get("--cluster", "")
 
+    def with_history(self, history: object) -> UserFlags:
+        """
+        Return the flags with a history that a command must name along with the config file.
+
+        With the file's limits and another history, a leak would look like a new, healthy hold.
+        """
+        if history is None:
+            return self
+        flags = replace(self, history=("--history", str(history)))
+        if "--config" not in self.lockdoctor:
+            return flags
+        return replace(flags, lockdoctor=(*self.without("--history").lockdoctor, *flags.history))
+
     def for_other_machine(self) -> UserFlags:
         """Return the flags for someone who will run the command on another machine."""
         flags = self.portable
@@ -70,7 +85,8 @@ class UserFlags(Struct, frozen=True):
         That makes the command shorter. It also applies the file's limits and kinds. Without those,
         the command could classify a lock differently than the web page that suggests it.
         """
-        return replace(self.for_other_machine(), lockdoctor=self.configured or self.portable)
+        flags = (*self.configured, *self.history) if self.configured else self.portable
+        return replace(self.for_other_machine(), lockdoctor=flags)
 
     def for_lock(self, name: bytes) -> UserFlags:
         """

@@ -54,19 +54,26 @@ def format_title(message: Message) -> str:
     return f"{first.label}{f' on {safe(cluster)}' if cluster else ''}: {first.headline}"
 
 
-def format_mail(message: Message, remark: str = "", program: str = PROGRAM) -> Text:
+def format_mail(
+    message: Message, remark: str = "", program: str = PROGRAM, access: str = ""
+) -> Text:
     """
     Return the text for cron to mail.
 
     Args:
         remark: A closing paragraph.
         program: The shell command that starts lockdoctor, such as its full path.
+        access: Who can use the check's history. It is shown if the commands use that history.
     """
+    message = message.with_flags(lambda flags: replace(_select_mail_flags(flags), program=program))
+    flags = message.check.report.user_flags.lockdoctor if message.check else ()
+    has_steps = any(change.notification.finding for change in message.changes)
+    if not has_steps or {"--config", "--history"}.isdisjoint(flags):
+        access = ""
 
     def finish(text: str) -> str:
-        return "\n\n".join((text, *filter(None, (remark, message.page_url))))
+        return "\n\n".join((text, *filter(None, (access, remark, message.page_url))))
 
-    message = message.with_flags(lambda flags: replace(_select_mail_flags(flags), program=program))
     return _fit(message, format_title(message), finish, MAX_MAIL_CHARS, is_chat=False)
 
 
@@ -212,4 +219,7 @@ def _select_mail_flags(flags: UserFlags) -> UserFlags:
     if {"--config", "--endpoints"}.isdisjoint(flags.lockdoctor):
         return flags.for_page()
     config = ("--config", flags.config) if flags.config else ()
-    return replace(flags, lockdoctor=(*config, *flags.without("--config").lockdoctor))
+    others = flags.without("--config")
+    if flags.history:
+        others = others.without("--history")
+    return replace(flags, lockdoctor=(*config, *others.lockdoctor, *flags.history))
