@@ -1,5 +1,5 @@
 # lockdoctor check every five minutes, in the namespace of the etcd that it reads.
-# Fill in: the image (docs/guides/checks.md says how to build it), the endpoints, the password, the CA of
+# Fill in: the image (deploy/chart/README.md says how to build it), the endpoints, the password, the CA of
 # etcd's certificates. The last is a ConfigMap of this file: etcd-ca.
 apiVersion: v1
 kind: ConfigMap

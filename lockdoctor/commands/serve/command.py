@@ -22,7 +22,7 @@ def serve(flags: ServeFlags) -> int:
     Serves the UI at /, metrics at /metrics and the JSON report at
     /api/v1/report; docs/reference/metrics.md lists every route. Reloads lockdoctor.toml
     when it changes, and never writes to etcd.
-    Needs the `serve` extra: in a checkout, pipx install --force '.[serve]'.
+    Needs the `serve` extra.
     """
     try:
         from lockdoctor.commands.serve.runner import run_serve  # needs the extra

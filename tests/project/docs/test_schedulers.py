@@ -55,7 +55,7 @@ def test_cron_entry_mails_the_changes_every_five_minutes() -> None:
     (words,) = arguments(cron_command())
     assert accepted(words)["changes"] is True
     assert f"{environ['XDG_STATE_HOME']}/lockdoctor/history.sqlite3" == HISTORY
-    assert environ["LOCKDOCTOR_CONFIG"] == "/etc/lockdoctor/lockdoctor.toml"
+    assert accepted(words)["config"] == Path("/etc/lockdoctor/lockdoctor.toml")
 
 
 def test_systemd_service_has_a_valid_command_paths_and_timeout() -> None:
