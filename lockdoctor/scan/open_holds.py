@@ -6,7 +6,7 @@ from collections.abc import Iterator
 
 from lockdoctor.core.inference.holds import find_aging_since
 from lockdoctor.core.inference.ttl_resets import build_trace
-from lockdoctor.core.locks.leases import LeaseId, LeaseSample
+from lockdoctor.core.locks.leases import LeaseSample
 from lockdoctor.core.locks.locks import Kind, Lock, LockId, LockKey
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.rules.deadlock_rules import compute_min_wait_age_s
@@ -59,7 +59,7 @@ class OpenHolds:
         rewrites = self._count_rewrites()
         self._has_rewrites = bool(rewrites)
         self._limits = self._find_live_limits(rewrites)
-        self._suspects = self._find_suspect_leases() if request.full_window else []
+        self._suspects = self._find_suspects() if request.full_window else []
         self._missed = next(self._find_missed_holders(), None)
         min_wait_s = compute_min_wait_age_s(request.window_s, request.policy)
         # An unattended `revoke` never acts on a deadlock between clients that retry, so it does not
@@ -71,14 +71,12 @@ class OpenHolds:
 
     def build_outlook(self, now: float) -> Outlook:
         """Return the current state of these holds, for the wait rules."""
-        has_lost_keys, window_ends_at = self._sampler.has_lost_keys, self._sampler.window_ends_at
+        has_left, window_ends_at = self._collector.leases.has_left, self._sampler.window_ends_at
         rewrites = self._count_rewrites() if self._has_rewrites else {}
         # A holder that has moved its key to a new lease still holds the lock, although its first
         # lease no longer has a key.
         limits = (
-            at
-            for lock, at in self._limits
-            if lock.id in rewrites or not has_lost_keys(lock.keys[0].lease_id)
+            at for lock, at in self._limits if lock.id in rewrites or not has_left(lock.keys[0])
         )
         return Outlook(
             now=now,
@@ -86,7 +84,7 @@ class OpenHolds:
             window_ends_at=window_ends_at,
             policy=self._policy,
             readers=self._collector.readers,
-            has_suspect=not all(map(has_lost_keys, self._suspects)),
+            has_suspect=not all(map(has_left, self._suspects)),
             limit_at=max(limits, default=0.0),
             deadlock_at=min(self._waits.find_decided_at(), window_ends_at),
             missed=self._missed,
@@ -133,14 +131,14 @@ class OpenHolds:
             for lock_id, count in reader.count_holder_rewrites().items()
         }
 
-    def _find_suspect_leases(self) -> list[LeaseId]:
+    def _find_suspects(self) -> list[LockKey]:
         """
-        Return the holders' leases of the locks that have no limit.
+        Return the holders of the locks that have no limit.
 
         Such a lock stays suspect unless the scan sees it released.
         """
         return [
-            lock.holder.lease_id
+            lock.holder
             for reader in self._collector.readers
             for lock in reader.locks
             if lock.kind is Kind.LOCK and lock.holder and lock.holder.has_lease

@@ -5,6 +5,7 @@ from __future__ import annotations
 import asyncio
 from collections import Counter
 from collections.abc import Callable, Collection, Iterable
+from typing import TypeAlias
 
 from msgspec.structs import replace
 
@@ -28,6 +29,9 @@ CATCH_UP_TIMEOUT_S = 2.0
 MAX_DATA_DIRECTORIES = 1000
 """The maximum number of directories in which the watcher keeps the first new plain-data key."""
 
+OnKeyDeleted: TypeAlias = Callable[[LockKey], None]
+"""Called with a leased key once it is deleted, or has moved to another lease."""
+
 
 class KeyWatcher:
     """Watches a prefix starting from a snapshot, collecting events and keeping the keys current."""
@@ -38,7 +42,7 @@ class KeyWatcher:
         prefix: bytes,
         snapshot: KeySnapshot,
         may_matter: MayMatter,
-        on_last_key_deleted: Callable[[LeaseId], None],
+        on_key_deleted: OnKeyDeleted,
         stop: StopRequest,
     ) -> None:
         """
@@ -47,27 +51,26 @@ class KeyWatcher:
         Args:
             may_matter: Returns whether a key without a lease could be a lock. If it could not, its
                 events are dropped.
-            on_last_key_deleted: Called with a lease when it loses its last key under the prefix.
             stop: Used to end the run immediately if a different cluster responds.
         """
         self.has_gap = False
         """Whether events were missed: the keys are then unknown until they are read again."""
         self._may_matter = may_matter
         self._wrong_cluster_error: WrongClusterError | None = None
-        self._reset(snapshot, on_last_key_deleted, stop)
+        self._reset(snapshot, on_key_deleted, stop)
         self._task = asyncio.ensure_future(self._run(cluster, prefix, snapshot.revision + 1))
 
     def _reset(
         self,
         snapshot: KeySnapshot,
-        on_last_key_deleted: Callable[[LeaseId], None],
+        on_key_deleted: OnKeyDeleted,
         stop: StopRequest,
     ) -> None:
         """Forget all events, and take the snapshot as the current state of the keys."""
         self._events: list[WatchEvent] = []
         self.revision = snapshot.revision
         """The revision up to which all events are known."""
-        self._on_last_key_deleted = on_last_key_deleted
+        self._on_key_deleted = on_key_deleted
         self._stop = stop
         self._first = snapshot
         self._checkpoint: KeySnapshot | None = None
@@ -85,12 +88,12 @@ class KeyWatcher:
     def hand_over(
         self,
         snapshot: KeySnapshot,
-        on_last_key_deleted: Callable[[LeaseId], None],
+        on_key_deleted: OnKeyDeleted,
         stop: StopRequest,
     ) -> None:
         """Reset for the next run, which starts from `snapshot`, and keep only the later events."""
         later_events = [event for event in self._events if is_after(event, snapshot.revision)]
-        self._reset(snapshot, on_last_key_deleted, stop)
+        self._reset(snapshot, on_key_deleted, stop)
         for event in later_events:
             self._apply(event)
 
@@ -102,6 +105,10 @@ class KeyWatcher:
     def has_key_on(self, lease_id: LeaseId) -> bool:
         """Return whether a lease has a key under the prefix, after all events so far."""
         return lease_id in self._key_counts
+
+    def is_attached(self, key: LockKey) -> bool:
+        """Return whether a key still exists with the same create revision and lease."""
+        return self.has_hold(key.hold) and self._keys[key.key].lease_id == key.lease_id
 
     def has_hold(self, hold: Hold) -> bool:
         """Return whether a hold's key still exists with the same create revision."""
@@ -252,24 +259,25 @@ class KeyWatcher:
         previous = self._keys.get(key.key)
         self._sorted = None  # `snapshot` has to sort the keys again
         self._keys[key.key] = key
-        self._key_counts[key.lease_id] += 1
-        if previous is not None:
-            self._detach_key(previous.lease_id)
+        if previous is None or previous.lease_id != key.lease_id:
+            self._key_counts[key.lease_id] += 1
+            if previous is not None:
+                self._detach_key(previous)
 
     def _delete(self, key: bytes) -> None:
         """Remove a key if it is known, and decrement its lease's key count."""
         previous = self._keys.pop(key, None)
         if previous is not None:
             self._sorted = None  # `snapshot` has to sort the keys again
-            self._detach_key(previous.lease_id)
+            self._detach_key(previous)
 
-    def _detach_key(self, lease_id: LeaseId) -> None:
-        """Decrement a lease's key count, and call `on_last_key_deleted` if it reaches zero."""
-        self._key_counts[lease_id] -= 1
-        if not self._key_counts[lease_id]:
-            del self._key_counts[lease_id]
-            if lease_id:  # 0 means no lease
-                self._on_last_key_deleted(lease_id)
+    def _detach_key(self, key: LockKey) -> None:
+        """Decrement the key count of a key's lease, and call `on_key_deleted`."""
+        self._key_counts[key.lease_id] -= 1
+        if not self._key_counts[key.lease_id]:
+            del self._key_counts[key.lease_id]
+        if key.has_lease:
+            self._on_key_deleted(key)
 
 
 def is_after(event: WatchEvent, revision: int) -> bool:

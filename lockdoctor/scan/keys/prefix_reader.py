@@ -2,8 +2,9 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterator
+from collections.abc import Iterator
 from functools import cached_property
+from itertools import filterfalse
 
 from lockdoctor.core.analysis.scan_data import PrefixData
 from lockdoctor.core.inference.queue_activity import (
@@ -28,7 +29,7 @@ from lockdoctor.core.locks.locks import (
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.rules.session_rules import find_replaced_leases
 from lockdoctor.errors import WrongClusterError
-from lockdoctor.scan.keys.key_watcher import KeyWatcher, is_after
+from lockdoctor.scan.keys.key_watcher import KeyWatcher, OnKeyDeleted, is_after
 
 MAX_EXAMPLE_KEYS = 1000
 """How many keys, and how many events, are enough to tell which clients use a prefix."""
@@ -59,19 +60,16 @@ class PrefixReader:
         self.locks = group_into_locks(self.first.keys, self.prefix, self._policy, self._outside)
         self._latest_grouping = self.first.keys, self.locks
 
-    def watch(
-        self, cluster: Cluster, on_last_key_deleted: Callable[[LeaseId], None], stop: StopRequest
-    ) -> None:
+    def watch(self, cluster: Cluster, on_key_deleted: OnKeyDeleted, stop: StopRequest) -> None:
         """
         Start watching the prefix from the revision after the first read.
 
         Args:
-            on_last_key_deleted: Called with a lease when it loses its last key under the prefix.
             stop: Requested if a different cluster responds.
         """
         # `may_matter` filters out keys without a lease that can only be plain data.
         self._watch = KeyWatcher(
-            cluster, self.prefix, self.first, self._policy.may_matter, on_last_key_deleted, stop
+            cluster, self.prefix, self.first, self._policy.may_matter, on_key_deleted, stop
         )
 
     @property
@@ -85,7 +83,7 @@ class PrefixReader:
         return self._watch.revision if self._watch else self.first.revision
 
     def hand_over(
-        self, policy: Policy, on_last_key_deleted: Callable[[LeaseId], None], stop: StopRequest
+        self, policy: Policy, on_key_deleted: OnKeyDeleted, stop: StopRequest
     ) -> PrefixReader | None:
         """
         Return a new reader that starts from this reader's last read and takes over its watch.
@@ -96,7 +94,7 @@ class PrefixReader:
             return None
         successor = PrefixReader(self.prefix, self._last, policy, self._outside)
         successor._watch, self._watch = self._watch, None
-        successor._watch.hand_over(self._last, on_last_key_deleted, stop)
+        successor._watch.hand_over(self._last, on_key_deleted, stop)
         return successor
 
     def add_checkpoint(self, checkpoint: KeySnapshot) -> None:
@@ -179,6 +177,10 @@ class PrefixReader:
         """Return whether a key is under this prefix, and the watch has not seen it deleted."""
         return self._watch is not None and self._watch.has_hold(key.hold)
 
+    def has_key_on(self, lease_id: LeaseId) -> bool:
+        """Return whether a lease has a key under this prefix, as far as the watch has seen."""
+        return self._watch is not None and self._watch.has_key_on(lease_id)
+
     def has_seen_lock(self) -> bool:
         """Return whether a lock or an election has had a key at any time during the run."""
         written = {event.key.key: event.key for event in self.events if isinstance(event, KeyPut)}
@@ -187,17 +189,16 @@ class PrefixReader:
         )
         return any(lock.kind in CONTENDED_KINDS for lock in (*self.locks, *new_locks))
 
-    def find_leases_missing_from_last_read(self) -> set[LeaseId]:
-        """Return the leases that had a key under the prefix, but have none at the last read."""
-        current = (key.lease_id for key in (self._last or self.first).keys)
-        return set(filter(None, self.leases.difference(current)))  # 0 means no lease
+    @property
+    def last_leases(self) -> set[LeaseId]:
+        """The leases that had a key under the prefix at the last read."""
+        return {key.lease_id for key in (self._last or self.first).keys}
 
-    def find_leases_missing_from_watch(self) -> set[LeaseId]:
-        """Return the first read's leases that have since lost all their keys under the prefix."""
-        if self._watch is None:
-            return set()
-        leases = (key.lease_id for key in self.first.keys if key.has_lease)
-        return {lease_id for lease_id in leases if not self._watch.has_key_on(lease_id)}
+    def list_deleted_keys(self) -> Iterator[LockKey]:
+        """Yield the first read's leased keys that are gone, or are now on another lease."""
+        if self._watch is not None and self._watch.revision > self.first.revision:
+            leased = (key for key in self.first.keys if key.has_lease)
+            yield from filterfalse(self._watch.is_attached, leased)
 
     def replay(self) -> QueueActivityIndex:
         """Return what the watch has seen in each queue so far."""

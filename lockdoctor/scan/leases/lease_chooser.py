@@ -12,7 +12,7 @@ from lockdoctor.core.analysis.context_builder import count_needed_renewals
 from lockdoctor.core.evidence.coverage import Stage
 from lockdoctor.core.inference.holds import find_aging_since
 from lockdoctor.core.interfaces import Clock, StopRequest
-from lockdoctor.core.locks.leases import LeaseId, Sample
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, Sample
 from lockdoctor.core.locks.locks import (
     CONTENDED_KINDS,
     Kind,
@@ -84,8 +84,8 @@ class LeaseChooser:
         # those deletions now, or the leases would stay tracked as locks and would not be counted as
         # keyless.
         for reader in self._readers:
-            for lease_id in reader.find_leases_missing_from_watch():
-                self.on_key_deleted(lease_id)
+            for key in reader.list_deleted_keys():
+                self.on_key_deleted(key)
 
     def track(
         self, locks: Iterable[Lock], needs_renewals: Callable[[Lock], bool], *, wait: bool = False
@@ -150,8 +150,9 @@ class LeaseChooser:
         return followed
 
     def has_left(self, key: LockKey) -> bool:
-        """Return whether a key that the run has tracked is gone."""
-        return self._sampler.has_lost_keys(key.lease_id)
+        """Return whether a key that the run has tracked is gone, or is no longer sampled."""
+        is_gone = not any(reader.still_has(key) for reader in self._readers)
+        return is_gone or self._sampler.has_lost_keys(key.lease_id)
 
     def ignore_renewals_before_hold(
         self, samples: Mapping[LeaseId, Sequence[Sample]], prior_runs: PriorRuns
@@ -168,17 +169,24 @@ class LeaseChooser:
                 if stored[0].asked_at < held_since:
                     self._sampler.count_from(holder.lease_id, held_since)
 
-    def on_key_deleted(self, lease_id: LeaseId) -> None:
+    def on_key_deleted(self, key: LockKey) -> None:
         """
-        Handle the deletion of a lease's last key under a prefix, as reported by the watch.
+        Handle the deletion of a key, as reported by the watch of any prefix.
 
-        The lease may now be a leaked session. It is still sampled if the run looks for leaked
-        sessions and etcd lets it list leases.
+        A lease belongs to a session, not to a prefix. A session that releases /stock/9 may have
+        leaked /orders/17, so its lease is sampled for the keys that it still has under any prefix.
+
+        Without such keys, the lease may be a leaked session. It is still sampled if the run looks
+        for leaked sessions and etcd lets it list leases.
 
         If the lease may have expired, the deletion does not show that the lock is healthy. The scan
         then also waits for the next holder's renewals (`wait=True`), and shows that holder's TTL
         history in place of the old holder's.
         """
+        lease_id = key.lease_id
+        if any(reader.has_key_on(lease_id) for reader in self._readers):
+            self._sampler.untrack(key)
+            return
         if self._follows_sessions:
             self._sampler.track_session(lease_id, just_lost_key=True)
         else:
@@ -227,11 +235,13 @@ class LeaseChooser:
         for key in islice(due, MAX_STAYING_KEYS):
             self._sampler.follow(key)
 
-    async def sample_lost_in_gap(self, reader: PrefixReader) -> None:
-        """Sample the leases that lost their keys during a gap in the watch. They may be leaked."""
+    async def sample_lost_in_gap(self) -> None:
+        """Sample the leases that lost their keys during a gap in a watch. They may be leaked."""
         # The watch missed these deletions, so only the second read of the keys reveals them.
-        if reader.has_gap and self._follows_sessions and not self._stop.reason:
-            lost = reader.find_leases_missing_from_last_read() - self._sampler.unread.keys()
+        lost = {lease for reader in self._readers if reader.has_gap for lease in reader.leases}
+        if lost and self._follows_sessions and not self._stop.reason:
+            lost.difference_update(*(reader.last_leases for reader in self._readers))
+            lost.difference_update(self._sampler.unread, [NO_LEASE])
             await self._sampler.sample_as_sessions(set(filterfalse(self._sampler.is_session, lost)))
 
     @property

@@ -265,21 +265,18 @@ class LeaseSampler:
         """
         lease_id = key.lease_id
         lease = self._tracked.get(lease_id)
-        if lease and lease_id in self.unread and lease.role is LeaseRole.DROPPED:
+        if lease is None:
+            lease = self._tracked[lease_id] = TrackedLease(LeaseRole.DROPPED, 0)
+        elif lease_id in self.unread and lease.role is LeaseRole.DROPPED:
             return  # a continuous scan would otherwise repeat a denied request with every report
-        if lease and lease.role is LeaseRole.LOCK and needed <= lease.needed_renewals and not wait:
+        is_tracked = lease.role is LeaseRole.LOCK and needed <= lease.needed_renewals
+        lease.add_key(key.key, needed)
+        if is_tracked and not wait:
             return  # already tracked for at least this many renewals
         # A pooled session is keyless between holds, and is tracked again each time it acquires a
         # lock.
         self.keyless.discard(lease_id)
-        if lease is None:
-            self._tracked[lease_id] = TrackedLease(LeaseRole.LOCK, needed)
-        else:
-            lease.needed_renewals = max(
-                needed, lease.needed_renewals if lease.role is LeaseRole.LOCK else 0
-            )
-            lease.role = LeaseRole.LOCK
-            lease.is_leaving = False  # its key was deleted, but it has a key again
+        lease.is_leaving = False  # if its key was deleted, it has a key again
         # Before sampling begins, all leases share one due time, which keeps the queue cheap.
         at = self._clock.now() if self.began_at else 0.0
         # In a continuous scan, a recent sample from an earlier run postpones the first one.
@@ -287,14 +284,20 @@ class LeaseSampler:
             at = self._resample_at(self._prior_samples.get(lease_id, ())) or at
         self._schedule(lease_id, at, wait=wait)
 
+    def untrack(self, key: LockKey) -> None:
+        """Stop waiting for the renewals that a deleted key needed. Its lease has other keys."""
+        lease = self._tracked.get(key.lease_id)
+        if lease and lease.remove_key(key.key):
+            # One more sample shows whether the lease ended too, and decides it if that is enough.
+            self._schedule(key.lease_id, self._clock.now(), wait=True)
+
     def track_session(self, lease_id: LeaseId, *, just_lost_key: bool = False) -> None:
         """
         Track a lease as a possible leaked session, until it is renewed or turns out to have keys.
 
         Args:
             just_lost_key: The lease's last key was just deleted. Its client may be about to close
-            it,
-                so only a renewal after this moment shows that it was left open.
+                it, so only a renewal after this moment shows that it was left open.
         """
         lease = self._tracked.get(lease_id)
         if lease is None:
