@@ -51,7 +51,7 @@ from lockdoctor.core.report.notes import CycleNote, find_shared_names, find_unap
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.deadlock_rules import (
     analyze_waits,
-    note_awaited_readers,
+    note_outside_waits,
     unify_foreign_holder_verdicts,
 )
 from lockdoctor.core.rules.program_facts import add_program_facts, find_locks_that_leak_sessions
@@ -99,9 +99,7 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
     waits = analyze_waits(
         per_lock, queued, data.policy, window_s=data.window_s, compared_s=compared_s
     )
-    reports = unify_foreign_holder_verdicts(
-        note_awaited_readers(waits.reports, data.awaited_readers)
-    )
+    reports = unify_foreign_holder_verdicts(note_outside_waits(waits.reports, data.outside_waits))
     blocked_holds = track_blocked_holds(reports, waits.blockers, data)
     reports = list(mark_grace_periods(reports, blocked_holds, data))
     losses = list_recent_losses(reports, data) if data.policy.is_alerting else []
@@ -177,7 +175,6 @@ def _build_report(
             *(key for key, _ in (data.cached.skipped if data.cached else ())),
         ),
         seen_holders=data.current_holders,
-        exited_leases=data.exited_leases,
         pending=(*locks.losses, *expiring_waiters, *resolver.pending),
         blocked_holds=locks.blocked_holds,
         resolved=tuple(resolver.resolved),

@@ -126,7 +126,7 @@ class _SpecialCases:
         # Also locks that were lost recently, and those whose waiters gave up before the run.
         followed = (*prior_runs.losses, *prior_runs.pending)
         self._names.update(finding.lock.name for finding in followed if finding.lock)
-        with_waits = (*data.earlier_waiters, *prior_runs.queued_since, *data.awaited_readers)
+        with_waits = (*data.earlier_waiters, *prior_runs.queued_since, *data.outside_waits)
         self._names.update(hold.key.rpartition(b"/")[0] for hold in with_waits)
         # A session that queued for one of those locks may hold another lock while it waits. That
         # other lock needs its own analysis too.

@@ -32,6 +32,7 @@ from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeylessCount, PriorRuns
 from lockdoctor.core.model.recent_runs import HoldFacts, SeenHolder
 from lockdoctor.core.report.report import ClusterInfo
+from lockdoctor.core.rules.deadlock_rules import OutsideWait
 
 
 class PrefixData(Struct, frozen=True, kw_only=True):
@@ -129,12 +130,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     """The waiters that gave up behind each hold before the run, as far as old revisions show."""
     confirmed_waits: frozenset[tuple[Hold, LeaseId]] = frozenset()
     """The (hold, session) pairs in `PriorRuns.queued_since` that this run saw still waiting."""
-    awaited_readers: Mapping[Hold, bytes] = {}
-    """
-    For each writer of a read-write lock that is waiting for readers, the oldest reader's key.
-
-    Such a writer already holds the lock's mutex, so it looks like a holder.
-    """
+    outside_waits: Mapping[Hold, OutsideWait] = {}
+    """The holders that are waiting for a key that is in no scanned queue."""
     previous_leaders: Mapping[LockId, LockKey] = {}
     """For some elections, the key of a previous leader in etcd's old revisions."""
 

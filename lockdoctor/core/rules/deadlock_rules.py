@@ -61,6 +61,19 @@ number of seconds for which it has been retrying, or to 0.
 """
 
 
+class OutsideWait(NamedTuple):
+    """
+    A holder's wait for a lock that was not scanned, or a writer's wait for a reader.
+
+    The writer of a read-write lock already holds the lock's mutex, so it looks like a holder. If it
+    were force-released, it would enter the critical section together with the next writer.
+    """
+
+    wait: HolderWaits
+    blocker_revision: int = 0
+    """The create revision of the blocking hold; 0 for readers, for which a writer waits once."""
+
+
 class WaitAnalysis(NamedTuple):
     """The result of analyzing which locks wait for which: adjusted reports, tree rows and notes."""
 
@@ -471,21 +484,16 @@ def _note_wait(report: LockReport, wait: HolderWaits) -> LockReport:
     return replace(report, waits_for=wait, verdicts=verdicts)
 
 
-def note_awaited_readers(
-    reports: list[LockReport], readers: Mapping[Hold, bytes]
+def note_outside_waits(
+    reports: list[LockReport], waits: Mapping[Hold, OutsideWait]
 ) -> list[LockReport]:
-    """
-    Record which writers of a read-write lock are still waiting for a reader.
-
-    It is not safe to force-release such a writer. Once the readers are gone, it would enter the
-    critical section at the same time as the next writer.
-    """
+    """Record which holders are waiting for a key that is in no scanned queue."""
 
     def note(report: LockReport) -> LockReport:
-        reader = readers.get(report.lock.holder.hold) if report.lock.holder else None
-        return _note_wait(report, HolderWaits(reader)) if reader else report
+        outside = waits.get(report.lock.holder.hold) if report.lock.holder else None
+        return _note_wait(report, outside.wait) if outside else report
 
-    return list(map(note, reports)) if readers else reports
+    return list(map(note, reports)) if waits else reports
 
 
 KEY_VERDICTS = frozenset(

@@ -31,7 +31,7 @@ async def follow_lock_chain(
     with contextlib.suppress(AccessDeniedError):
         while pending and len(reached) < MAX_LOCKS:
             queue = pending.pop()
-            keys = await _read_queue(cluster, queue, registry)
+            keys = await read_queue(cluster, queue, registry)
             # The oldest key is the holder, and any further key is a waiter.
             if len(keys) > 1 and keys[0].has_lease and keys[0].lease_id not in followed:
                 followed.add(keys[0].lease_id)
@@ -41,7 +41,7 @@ async def follow_lock_chain(
     return frozenset(reached)
 
 
-async def _read_queue(cluster: Cluster, queue: QueueId, registry: RecipeRegistry) -> list[LockKey]:
+async def read_queue(cluster: Cluster, queue: QueueId, registry: RecipeRegistry) -> list[LockKey]:
     """Read the keys of a queue, the oldest first."""
     prefix = registry.definition_of(queue.recipe).queue_prefix(queue.name)
     keys = (await cluster.keys(prefix)).keys

@@ -19,9 +19,6 @@ from lockdoctor.core.model.prior_runs import BlockedHold
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Advice, Verdict
 from lockdoctor.core.report.findings import LockReport
 
-READERS_REVISION = 0
-"""Stands for the readers that block a go-etcd-lock writer, which waits for them only once."""
-
 _ADVICE_TO_REVOKE = (Advice.FREE_AND_FIX, Advice.REVOKE_AND_FIX, Advice.WAIT_OR_REVOKE)
 
 
@@ -35,7 +32,7 @@ def track_blocked_holds(
         blockers: For each session, the create revisions of the stuck holds that it queued behind.
     """
     known = data.prior_runs.blocked_holds
-    if not (known or blockers or data.awaited_readers):
+    if not (known or blockers or data.outside_waits):
         return {}
     holders = [report.lock.holder for report in reports if not report.is_released]
     # A cached lock has no report, but its wait begins and ends like any other.
@@ -45,8 +42,8 @@ def track_blocked_holds(
     blocked: dict[Hold, BlockedHold] = {}
     for holder in filter(None, holders):
         hold, revisions = holder.hold, blockers.get(holder.lease_id, ())
-        if hold in data.awaited_readers:
-            revisions = [READERS_REVISION]
+        if hold in data.outside_waits:
+            revisions = [*revisions, data.outside_waits[hold].blocker_revision]
         state = _record_wait(known.get(hold), revisions)
         if state is None:
             continue
