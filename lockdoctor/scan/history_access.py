@@ -253,11 +253,13 @@ class RunHistory:
         # Store when each process exited. If its lease gets a keepalive after that time, a later run
         # knows that another process has taken the lease over.
         exited = {
-            lease_id: holder
+            holder.hold: (lease_id, holder)
             for lease_id, holder in data.current_holders.items()
             if holder.exited_at is not None and holder.exited_at >= data.started_at
         }
-        record = replace(record, holders=tuple((exited | dict(list_found_holders(report))).items()))
+        # One lease can have several holds, and there is no telling which of them will last.
+        found = {holder.hold: (lease_id, holder) for lease_id, holder in list_found_holders(report)}
+        record = replace(record, holders=tuple((exited | found).values()))
         if request.mode is ScanMode.SCAN:
             record = replace(record, limit_flags=request.policy.overrides)
         # If a previous interval of a continuous scan saw a hold, store that earlier first-seen

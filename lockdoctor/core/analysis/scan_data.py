@@ -117,7 +117,7 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each lease's session, for the processes that were profiled."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
-    """The process last identified as the holder, for each hold that existed when the run began."""
+    """The process last identified as the holder, for each lease of a hold in the first read."""
     alive_at: Mapping[LeaseId, float] = {}
     """When the process that keeps each lease alive was last seen running."""
     exited_at: Mapping[LeaseId, float] = {}
@@ -172,12 +172,12 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def current_holders(self) -> dict[LeaseId, SeenHolder]:
-        """The `seen_holders` whose hold still exists, and was not taken over by another process."""
+        """The `seen_holders` whose lease still has a key, unless another process took it over."""
         keys = (key for prefix in self.prefixes for key in prefix.latest.keys)
         return {
             key.lease_id: holder
             for key in (keys if self.seen_holders else ())
-            if (holder := self.seen_holders.get(key.lease_id)) and holder.hold == key.hold
+            if (holder := self.seen_holders.get(key.lease_id))
             if holder.exited_at is None or key.lease_id in self.exited_leases
         }
 

@@ -89,8 +89,9 @@ def load_recent_runs(
 
 def load_seen_holders(
     connection: Connection, timeline: ClockTranslator, lineage_id: int, keys: Sequence[LockKey]
-) -> Iterator[tuple[LeaseId, SeenHolder]]:
-    """Yield the process that was last found for each requested key, with the key's lease."""
+) -> dict[LeaseId, SeenHolder]:
+    """Return the process that was last found for the lease of each requested key."""
+    holders = []
     for row in connection.execute(sql("hold_processes"), {"lineage_id": lineage_id}).fetchall():
         key, clock_id, scope = keys[row["place"]], row["clock_id"], row["scope"]
         # Only exact times tell whether a keepalive came after the exit.
@@ -103,7 +104,9 @@ def load_seen_holders(
             process_id=ProcessId(scope, row["pid"], row["start_ticks"]) if scope else None,
             exited_at=timeline.translate(clock_id, row["exited_at"]) if has_exited else None,
         )
-        yield key.lease_id, holder
+        holders.append((key.lease_id, holder))
+    # A lease can have several holds. The latest news about any of them counts.
+    return dict(sorted(holders, key=lambda pair: pair[1].exited_at or pair[1].seen_at))
 
 
 def _shift_samples(facts: RunFacts, by_s: float) -> RunFacts:

@@ -226,6 +226,20 @@ def test_holder_is_dropped_when_its_hold_ends_during_the_run(incident, name):
     assert (holders(report), report.seen_holders) == ([], {})
 
 
+@pytest.mark.parametrize("busy", [b"/l/a", b"/l/z"])
+@pytest.mark.parametrize("name", ["show", "revoke"])
+def test_holder_is_remembered_after_its_session_has_released_another_lock(tmp_path, busy, name):
+    incident = LeakIncident(tmp_path)
+    key = b"%s/%x" % (busy, incident.lease_id)
+    incident.cluster.put(key, b"", incident.lease_id)
+    incident.run(LOCAL, sources=[Search()])
+    incident.cluster.delete(key)
+
+    report = incident.run(COMMANDS[name])
+
+    assert report.seen_holders[incident.lease_id].process == "orders (pid 4711)"
+
+
 def test_holder_that_is_killed_during_the_scan_leaves_the_live_screen(tmp_path):
     incident, viewer = LeakIncident(tmp_path), Viewer()
     killed_at = incident.cluster.now + 13.0
