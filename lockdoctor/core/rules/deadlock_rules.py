@@ -133,12 +133,13 @@ def analyze_waits(
     roots = {row.lock for row in rows if not row.level}  # the locks at the top of the tree
     # The tree omits waits in queues that keep moving, because no single hold blocks them. But such
     # a wait can still explain why the waiting session has held another lock for so long.
-    queued_for = map_awaited_locks(recent.contended, recent.has_lasted)
+    queued_for = map_awaited_locks(recent.locks, recent.has_lasted)
 
     def adjust(report: LockReport) -> LockReport:
         """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
-        if not report.lock.waiters or report.age is None:
-            return report  # the lock is not in the wait-for graph
+        # Waiters that time out come and go, so their absence at this moment changes nothing.
+        if not report.is_blocking or report.age is None:
+            return report
         lock_id = report.lock.id
         if lock_id in deadlocks:
             return _add_deadlock(report, deadlocks[lock_id])

@@ -61,7 +61,7 @@ async def read_outside_waits(
             continue
         if waiter := next((key for key in other.waiters if key.key == name), None):
             # `analyze_waits` draws the same line: only a lasting wait that blocks others is proven.
-            is_proven = bool(lock.lock.waiters) and waiter.create_revision <= old_revision
+            is_proven = lock.is_blocking and waiter.create_revision <= old_revision
             wait = HolderWaits(other.name, is_attempt=not is_proven)
             waits[lock.lock.keys[0].hold] = OutsideWait(wait, other.keys[0].create_revision)
     return waits
