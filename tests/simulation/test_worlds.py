@@ -30,6 +30,11 @@ RARE_WORLDS = {
     20008062: "expired lease outlasts its released key",
     20008750: "services start with keyless sessions",
     20009860: "pool grows while unrenewed leases expire",
+    30000604: "unlock just after a late keepalive, without a list of leases",
+    30001550: "idle session although the list of leases is denied",
+    30002340: "watch stops just after etcd was rebuilt",
+    30003300: "watch stops just after a compaction",
+    30004470: "unlock near the deadline during a continuous scan",
 }
 
 

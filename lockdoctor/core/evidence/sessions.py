@@ -18,6 +18,8 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
     """The net growth per second; 0 if too few leases were added to measure a rate."""
     locks: tuple[bytes, ...] = ()
     """The locks that some of these sessions gave up waiting for, the most frequent first."""
+    is_partial: bool = False
+    """The leases were not listed, so there may be more."""
 
     @property
     def is_not_growing(self) -> bool:
@@ -25,7 +27,7 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
         return self.over_s > 0 and self.count <= self.before
 
     def sentence(self) -> str:
-        text = f"{self.clause()}."
+        text = f"{self.clause().capitalize()}."
         if self.rate_per_s:
             text = (
                 f"Keyless leases grew from {self.before:,} to {self.count:,} in"
@@ -39,9 +41,8 @@ class SessionLeak(Evidence, frozen=True, tag="session-leak"):
         )
 
     def clause(self) -> str:
-        if not self.rate_per_s:
-            return count(self.count, "keyless lease")
-        return f"{count(self.count, 'keyless lease')} ({format_growth_rate(self.rate_per_s)})"
+        leases = f"{'at least ' if self.is_partial else ''}{count(self.count, 'keyless lease')}"
+        return f"{leases} ({format_growth_rate(self.rate_per_s)})" if self.rate_per_s else leases
 
 
 def format_growth_rate(per_s: float) -> str:

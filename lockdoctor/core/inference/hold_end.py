@@ -94,7 +94,7 @@ def _read_samples(trace: RenewalTrace, gone_at: float) -> EndingDetail | None:
     # If the lease still existed after the key was gone, a client deleted the key. A lease with a
     # negative TTL counts only later, because etcd may have been in the middle of revoking it.
     revoking_s = MAX_REVOKE_DELAY_S if last.remaining_ttl_s < 0 else 0.0
-    if last.asked_at > gone_at + revoking_s:
+    if last.asked_at >= gone_at + revoking_s:
         return EndingDetail.DELETED
     missing = (sample for sample in trace.samples if isinstance(sample, LeaseNotFound))
     if any(gone_at - sample.answered_at > MAX_EVENT_DELAY_S for sample in missing):

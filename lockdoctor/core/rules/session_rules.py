@@ -183,6 +183,7 @@ def _add_counts(
         over_s=over_s,
         rate_per_s=added / over_s if added >= MIN_NEW_SESSIONS else 0.0,
         locks=find_locks_that_leak_sessions(contexts, prior_runs)[:MAX_PLACES],
+        is_partial=window.last_counted_at is None,
     )
     evidence = (
         replace(growth, before=leak.before, after=leak.count) if growth and fact is growth else fact

@@ -28,6 +28,7 @@ from lockdoctor.scan.leases.next_holders import (
     NextHolders,
     StayingHolders,
     find_keys_near_deadline,
+    may_have_expired,
 )
 from lockdoctor.scan.request import ScanRequest
 
@@ -187,11 +188,13 @@ class LeaseChooser:
         if any(reader.has_key_on(lease_id) for reader in self._readers):
             self._sampler.untrack(key)
             return
+        now, samples = self._clock.now(), self._sampler.samples.get(lease_id, ())
         if self._follows_sessions:
             self._sampler.track_session(lease_id, just_lost_key=True)
         else:
-            self._sampler.stop_tracking(lease_id)
-        now, samples = self._clock.now(), self._sampler.samples.get(lease_id, ())
+            # An unlock just after a late keepalive looks like an expiry, unless the lease lives on.
+            is_in_doubt = bool(samples) and may_have_expired(samples, now)
+            self._sampler.stop_tracking(lease_id, samples_once_more=is_in_doubt)
         # The watch reports deletions during every step, but the next holder can be sampled only
         # during the sampling step.
         is_sampling = self._stop.stage is Stage.READ_LEASES and now < self._sampler.window_ends_at

@@ -338,11 +338,13 @@ class LeaseSampler:
         if follow_up.is_session_verdict_final and not self.lists.first_missing_at:
             self.lists.is_awaited = False
 
-    def stop_tracking(self, lease_id: LeaseId) -> None:
-        """Stop sampling a lease. Its samples stay."""
+    def stop_tracking(self, lease_id: LeaseId, *, samples_once_more: bool = False) -> None:
+        """Stop sampling a lease, now or after one more sample. Its samples stay."""
         self._queue.drop(lease_id)
         if lease := self._tracked.get(lease_id):
-            lease.role = LeaseRole.DROPPED
+            lease.role, lease.needed_renewals = LeaseRole.DROPPED, 0
+            if samples_once_more and lease_id not in self.unread:
+                self._schedule(lease_id, self._clock.now(), wait=True)
 
     def await_sessions(self, sessions: Iterable[LeaseId]) -> None:
         """Make the run wait until these sessions are renewed or gone."""
@@ -569,7 +571,9 @@ class LeaseSampler:
             self._queue.awaited.discard(lease_id)
             # The one extra sample that the scan was waiting for has arrived.
             lease.is_leaving = False
-        self._schedule_next(lease_id, lease)
+        # If the key was deleted while this request was in flight, one more sample may be planned.
+        if lease.role is not LeaseRole.DROPPED or lease_id not in self._queue:
+            self._schedule_next(lease_id, lease)
 
     def _schedule_next(self, lease_id: LeaseId, lease: TrackedLease) -> None:
         """Schedule the next sample that could decide something, or stop sampling the lease."""
@@ -599,11 +603,7 @@ class LeaseSampler:
         self._queue.drop(lease_id)
         # A continuous scan keeps checking that decided leases are still alive. In other scans,
         # `_resample_at` returns None.
-        if (
-            lease.needed_renewals
-            and lease.role is not LeaseRole.DROPPED
-            and (next_at := self._resample_at(samples))
-        ):
+        if lease.needed_renewals and (next_at := self._resample_at(samples)):
             self._schedule(lease_id, next_at)
 
     def _resample_at(self, samples: Sequence[Sample]) -> float | None:

@@ -50,7 +50,7 @@ def find_keys_near_deadline(
     due = (
         key
         for key in keys
-        if key.has_lease and _may_have_expired(samples.get(key.lease_id, ()), now)
+        if key.has_lease and may_have_expired(samples.get(key.lease_id, ()), now)
     )
     unknown = (
         lock.holder
@@ -123,7 +123,7 @@ class NextHolders:
         - The lock now has a holder with a lease.
         - Neither MAX_LOCKS nor MAX_HOLDERS has been reached.
         """
-        if not _may_have_expired(samples, now):
+        if not may_have_expired(samples, now):
             return
         if not self._lock_by_lease:
             # Index the locks by lease only when first needed: most runs see no expiry.
@@ -149,7 +149,7 @@ class NextHolders:
                 yield lock
 
 
-def _may_have_expired(samples: Sequence[Sample], now: float) -> bool:
+def may_have_expired(samples: Sequence[Sample], now: float) -> bool:
     """Return whether a lease is near or past its last known deadline, or has no usable sample."""
     usable = [sample for sample in samples if isinstance(sample, LeaseSample) and is_usable(sample)]
     return not usable or infer_deadline(usable[-1]).earliest - EXPIRY_SLACK_S <= now

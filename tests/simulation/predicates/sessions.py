@@ -92,6 +92,8 @@ def _session_leak(claim: Claim) -> bool | None:
     # After a reboot, the time between two runs is only as good as their wall clocks.
     offsets_s = {claim.run.look.clock_s - run.look.clock_s for run in claim.played.runs}
     grown = evidence.count - evidence.before
+    if evidence.is_partial:
+        return claim.played.world.lease_list_denied and evidence.count == len(ids)
     return (
         evidence.count == len(ids)
         and any(was_count(claim, evidence.before, end - evidence.over_s + s) for s in offsets_s)
