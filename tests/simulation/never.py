@@ -120,6 +120,7 @@ ASKS_ONLY: frozenset[Sentence] = frozenset(
         Advice.FIND_ELECTIONS,
         Advice.STOP_OLD_HOLDER,
         Advice.KEEP_WAITERS_ALIVE,
+        Advice.UNLOCK_THEN_KEEP_ALIVE,
         Advice.FREE_OTHER_LOCK_FIRST,
         Advice.LET_HOLDER_FINISH,
         Advice.SCAN_AGAIN,

@@ -108,6 +108,11 @@ class Advice(enum.Enum):
         "Unless the waiters were just stopped, start the keepalive before Lock or Campaign, not"
         " after it. A waiter whose lease has expired can later act as the holder without being it."
     )
+    UNLOCK_THEN_KEEP_ALIVE = (
+        "First check that Unlock gets the key that Lock returned, not the lock's name: with"
+        " keepalives, a lock that is never released would never expire. Then, unless the waiters"
+        " were just stopped, start the keepalive before Lock, not after it."
+    )
     FIND_SERVICE = "Check whether the service is still running."
     FREE_OTHER_LOCK_FIRST = (
         "First release the lock that this holder is waiting for. Then scan again."

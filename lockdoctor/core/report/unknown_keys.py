@@ -8,13 +8,15 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from lockdoctor.core.locks.hand_made import (
     has_leader_word,
     looks_like_registration,
     may_be_unnamed_lock,
 )
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
-from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.locks.locks import Kind, Lock, LockKey
 from lockdoctor.core.report.findings import LockReport, expand_in_order, expand_locks
 
 MAX_UNKNOWN_ROWS = 3
@@ -30,6 +32,8 @@ MAX_RANKED_KEYS = 1000
 """The maximum number of keys to test for signs of a registration. The test runs several regexes."""
 
 _NPM_LAYOUT = "single-key-empty"
+
+_PROGRAM_NAME = re.compile(rb"^/?(?:worker|agent)/(?=[^/]+/)")
 
 _SLASH = re.compile(rb"/")
 
@@ -168,9 +172,17 @@ def pick_key_to_declare(locks: Iterable[Lock]) -> Lock | None:
     for lock in locks:
         if has_leader_word(lock.name):
             leader = leader or lock
-        elif not looks_like_registration(lock.keys[0]):
+        elif not looks_like_registration(_strip_program_name(lock)):
             return lock
     return leader
+
+
+def _strip_program_name(lock: Lock) -> LockKey:
+    """Return a lock's key, without a first directory that only says which program wrote it."""
+    # npm's lock worker/assign/a belongs to the program `worker`, while worker/web-1 lists a worker.
+    key = lock.keys[0]
+    is_npm_key = lock.layout == _NPM_LAYOUT
+    return replace(key, key=_PROGRAM_NAME.sub(b"", key.key)) if is_npm_key else key
 
 
 def _is_unclassified(report: LockReport) -> bool:

@@ -301,11 +301,14 @@ def detect_expiring_waiters(context: LockContext, state: Verdict) -> Verdict | N
         return None
     if not (is_alerting or context.is_kept_alive):
         return None
+    # A check cannot see how holds end. If the holder has no keepalive either, the queue may move
+    # only because its keys expire.
+    may_never_unlock = lock.kind is Kind.LOCK and not context.is_kept_alive
     return context.build_verdict(
         VerdictKind.EXPIRING_WAITERS,
         Severity.OK if is_alerting and not runs else Severity.WARNING,
         [*context.queue_evidence()],
-        Advice.KEEP_WAITERS_ALIVE,
+        Advice.UNLOCK_THEN_KEEP_ALIVE if may_never_unlock else Advice.KEEP_WAITERS_ALIVE,
         confidence=Confidence.LIKELY if is_seen_now else Confidence.POSSIBLE,
         key=lock.waiters[0] if lock.waiters else None,
     )

@@ -22,6 +22,7 @@ from lockdoctor.core.evidence.keys import (
     SessionsIdle,
 )
 from lockdoctor.core.evidence.queue import (
+    EndingDetail,
     HandedOver,
     HoldEnded,
     WaitCycle,
@@ -134,6 +135,13 @@ def _explain_undetermined(reason: UndeterminedReason, lock: LockReport) -> str:
         return compare_with_limit(lock)
     if reason is UndeterminedReason.NO_RENEWAL_SEEN and lock.slow_expiry:
         return f"{REASON_TEXTS[reason]}, and its lease {lock.slow_expiry.clause()}"
+    return state_undetermined(reason, lock)
+
+
+def state_undetermined(reason: UndeterminedReason, lock: LockReport) -> str:
+    """Return the clause for why a lock has no verdict, and say if its previous holder expired."""
+    if any(end.how is EndingDetail.EXPIRED for end in lock.activity.ended[-1:]):
+        return f"{REASON_TEXTS[reason]}; the previous holder's lease expired"
     return REASON_TEXTS[reason]
 
 
