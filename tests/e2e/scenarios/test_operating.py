@@ -33,6 +33,7 @@ class Machine:
     def run(self, command: str) -> subprocess.CompletedProcess[str]:
         """Run a command from the shipped files, using the lockdoctor under test."""
         program = f"{shlex.quote(sys.executable)} -m lockdoctor"
+        command = command.replace("/etc/lockdoctor", shlex.quote(str(self.directory)))
         return subprocess.run(
             ["/bin/sh", "-c", command.replace(PROGRAM, program)],
             env=os.environ
