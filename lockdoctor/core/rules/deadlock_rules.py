@@ -111,7 +111,7 @@ def analyze_waits(
     - A leader that may be queued behind its own key is no longer proven healthy.
 
     Args:
-        compared_s: The time between the run's first and last read of the keys.
+        compared_s: The time between the first and the last read of the keys.
     """
     # Only a lock that has a holder has an age.
     held = [report for report in reports if report.age is not None]
@@ -133,13 +133,15 @@ def analyze_waits(
     roots = {row.lock for row in rows if not row.level}  # the locks at the top of the tree
     # The tree omits waits in queues that keep moving, because no single hold blocks them. But such
     # a wait can still explain why the waiting session has held another lock for so long.
-    queued_for = map_awaited_locks(recent.locks, recent.has_lasted)
+    queued_for = map_awaited_locks(recent.contended, recent.has_lasted)
+    # Waiters that time out come and go. A wait behind a stuck hold counts in their absence too.
+    stuck = [lock for lock in recent.locks if recent.has_lasted(lock, lock.keys[0])]
+    queued_for = map_awaited_locks(stuck, recent.has_lasted) | queued_for
 
     def adjust(report: LockReport) -> LockReport:
         """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
-        # Waiters that time out come and go, so their absence at this moment changes nothing.
         if not report.is_blocking or report.age is None:
-            return report
+            return report  # the lock is not in the wait-for graph
         lock_id = report.lock.id
         if lock_id in deadlocks:
             return _add_deadlock(report, deadlocks[lock_id])

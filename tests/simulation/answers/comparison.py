@@ -125,7 +125,7 @@ def compare_seed(seed: int, counts: Counter[str]) -> Iterator[Difference]:
             traffic,
             delay_s=random.uniform(0, 30),
             earlier=Question(earlier, random.choice(PREFIXES)),
-            pause_s=random.choice([2.0, 20.0, 200.0, 900.0]),
+            pause_s=random.choice([2.0, 5.0, 20.0, 200.0, 900.0]),
         ),
     ]
     questions = [

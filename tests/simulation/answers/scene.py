@@ -159,8 +159,8 @@ def draw_traffic(random: Random) -> Traffic:
             Use(
                 lock=f"{random.choice([ORDERS, STOCK, STOCK])}{first_id + number}",
                 hold_s=random.choice([0.2, 1.0, 2.0, 4.0]) * random.uniform(0.8, 1.2),
-                rest_s=random.choice([0.5, 3.0, 3.0, 12.0]) * random.uniform(0.8, 1.2),
-                rivals=random.choice([0, 0, 1, 2]),
+                rest_s=random.choice([0.2, 0.5, 3.0, 12.0]) * random.uniform(0.8, 1.2),
+                rivals=random.choice([0, 0, 1, 2, 3]),
             )
             for number in range(random.randint(min_count, 2))
         )

@@ -47,6 +47,15 @@ def test_wait_in_a_moving_queue_outside_the_prefix_protects_no_leak():
     assert ask(scene, queueing, Question(Command.SCRIPT, Selection.PREFIX)).outcome == "freed"
 
 
+@pytest.mark.parametrize("pause_s", [2.0, 2.8, 3.7])
+def test_revoke_after_a_scan_is_not_refused_for_a_wait_in_a_busy_queue(pause_s):
+    scene = Scene(Layout.GO, Holder.LEAKED, Waiters.PATIENT, ttl_s=30, limit_s=None)
+    traffic = Traffic(on_session=(Use(f"{STOCK}9", hold_s=2, rest_s=0.2, rivals=2),))
+    after_scan = Occasion(traffic, earlier=Question(Command.SCAN, Selection.ROOT), pause_s=pause_s)
+
+    assert ask(scene, after_scan, Question(Command.PROMPT, Selection.NAME)).outcome == "offered"
+
+
 def test_waiters_that_time_out_do_not_make_a_protection_come_and_go():
     scene = Scene(Layout.GO, Holder.WAITING, Waiters.TIMING_OUT, ttl_s=10, limit_s=20)
     by_name = Question(Command.SCRIPT, Selection.NAME)
