@@ -14,6 +14,7 @@ COMMITS = {
     "0.8.0": "b4f33474",
     "0.9.0": "84783b13",
     "0.10.0": "7288b80a",
+    "0.11.0": "b89c7dae",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
