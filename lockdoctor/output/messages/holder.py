@@ -29,7 +29,6 @@ from lockdoctor.output.messages.clients import (
     Client,
     HolderLine,
     collect_evidence,
-    list_evidence,
     merge_clients,
     shorten_name,
 )
@@ -280,8 +279,6 @@ def _describe_goroutines(dump: ProcessReport | None) -> str:
 
 def _address_lines(finding: Finding) -> Iterator[HolderLine]:
     """Yield the client addresses from a capture or log, and the command that maps one to a PID."""
-    if {WrittenFrom, KeptAliveFrom}.isdisjoint(map(type, list_evidence(finding))):
-        return  # the usual case; `python -m tests.benchmarks.jobs renewed` measures it
     actions = {fact.address: "wrote the key" for fact in collect_evidence(finding, WrittenFrom)}
     for keepalives in collect_evidence(finding, KeptAliveFrom):
         actions[keepalives.address] = "sends the keepalives"
