@@ -123,7 +123,7 @@ def as_date(raw: Any) -> date:
             return date.fromisoformat(raw.strip())
     if isinstance(raw, date) and not isinstance(raw, datetime):
         return raw
-    day = raw.date() if isinstance(raw, datetime) else "2026-12-31"
+    day = raw.date() if isinstance(raw, datetime) else "YYYY-MM-DD"
     raise ValueError(f"must be a date without quotes, like {day}")
 
 

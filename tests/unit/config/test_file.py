@@ -220,7 +220,7 @@ def test_full_config_is_parsed_with_paths_relative_to_file(tmp_path: Path) -> No
         ),
         (
             '[[accept]]\nlock = "/a"\nuntil = "in March"\n',
-            "lockdoctor.toml line 3: until: must be a date without quotes, like 2026-12-31",
+            "lockdoctor.toml line 3: until: must be a date without quotes, like YYYY-MM-DD",
         ),
         (
             '[[accept]]\nlock = "/a"\nuntil = 2026-03-31T12:00:00Z\n',
