@@ -102,7 +102,7 @@ def ask(question: Question, answers: TextIO, prompts: TextIO) -> Answer:
     """
     prompt = f"\n{question.prompt}"
     while True:
-        line = _read_line(prompt, answers, prompts)
+        line = read_answer(prompt, answers, prompts)
         if line.strip() in (question.answer, *question.short_answers):
             return Answer.CONFIRM
         if not line.endswith("\n"):  # Ctrl-D, which leaves the cursor on the prompt's line
@@ -113,7 +113,8 @@ def ask(question: Question, answers: TextIO, prompts: TextIO) -> Answer:
         prompt = f"No match. Press Enter to skip, or type {question.answer} to confirm: "
 
 
-def _read_line(prompt: str, answers: TextIO, prompts: TextIO) -> str:
+def read_answer(prompt: str, answers: TextIO, prompts: TextIO) -> str:
+    """Print a prompt, and return the typed line. It has no newline if the input has ended."""
     # Input that was typed before the question appeared must not confirm it.
     drop_typed_input(answers)
     try:

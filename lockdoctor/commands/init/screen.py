@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import contextlib
 import os
 import sys
 from collections.abc import Iterator, Sequence
@@ -21,6 +20,7 @@ from lockdoctor.output.messages.run_notes import empty_prefix_text
 from lockdoctor.output.rows import EMPTY_CELL
 from lockdoctor.output.terminal.layout import NoWrapText, write_renderables
 from lockdoctor.output.terminal.table import Column, PlainTable
+from lockdoctor.remediation.prompt import read_answer
 from lockdoctor.runtime import terminal
 
 MAX_LISTED_LOCKS = 10
@@ -74,17 +74,7 @@ class Dialog:
         """Return a line without its spaces; "" once the input has ended."""
         if self.has_ended:
             return ""
-        terminal.drop_typed_input(self._answers)  # such as the Enter that ended the scan
-        print(prompt, end="", file=self._prompts, flush=True)
-        try:
-            terminal.wait_for_input(self._answers)
-            line = self._answers.readline()
-        except KeyboardInterrupt:
-            with contextlib.suppress(OSError):  # the terminal might be gone
-                self._prompts.write("\nInterrupted. Nothing was changed.\n")
-            raise
-        except UnicodeDecodeError:
-            return "\ufffd"
+        line = read_answer(prompt, self._answers, self._prompts)
         if not line.endswith("\n"):
             self._prompts.write("\n")
             self.has_ended = True
