@@ -22,12 +22,11 @@ class Http2Pool:
     Once `notes` is not empty, the pool is disabled and hands out no more connections.
     """
 
-    def __init__(self, connection: Connection, clock: Clock, path: str) -> None:
-        """Start with no connections. All calls will go to the RPC method at `path`."""
+    def __init__(self, connection: Connection, clock: Clock) -> None:
+        """Start with no connections. All calls will go to LeaseTimeToLive."""
         self.notes: list[str] = []
         self._connection = connection
         self._clock = clock
-        self._path = path
         self._connections: list[Http2Connection] = []
         self._failed_connection_count = 0
 
@@ -82,7 +81,7 @@ class Http2Pool:
         self._failed_connection_count += 1
         timeout_s = self._connection.attempt_timeout_s(attempt.deadline - self._clock.now())
         try:
-            opened = await open_connection(attempt.member, self._path, self._clock, timeout_s)
+            opened = await open_connection(attempt.member, self._clock, timeout_s)
         except OSError:
             return None
         except ProtocolError as error:
