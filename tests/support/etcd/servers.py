@@ -62,7 +62,7 @@ class EtcdServer(etcd_server.EtcdServer):
             tls: The TLS files for clients; None means plain HTTP.
             flags: Extra etcd flags, which override the defaults.
         """
-        super().__init__(folder, binary)
+        super().__init__(folder, Path(binary).resolve() if binary else etcd_server.find_etcd())
         self.name = name
         self.tls = tls
         self._flags = flags
