@@ -3,14 +3,13 @@
 from __future__ import annotations
 
 import re
-import sys
 from collections.abc import Iterable
 from dataclasses import replace
 from functools import cache, cached_property
 from itertools import groupby
 from operator import itemgetter
 
-from msgspec import Struct
+from msgspec import Struct, toml
 
 from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockKey, Recipe
 from lockdoctor.core.locks.name_pattern import PatternSet
@@ -249,12 +248,8 @@ def load_built_in_recipes() -> RecipeRegistry:
     """Return the registry of built-in recipes. The files are read once, on the first call."""
     from importlib import resources  # noqa: PLC0415  # deferred to keep --help fast
 
-    if sys.version_info >= (3, 11):
-        import tomllib  # noqa: PLC0415
-    else:
-        import tomli as tomllib  # noqa: PLC0415
     directory = resources.files(__package__)
     texts = (directory.joinpath(name).read_text(encoding="utf-8") for name in BUILT_IN_FILES)
-    tables = (table for text in texts for table in tomllib.loads(text)["recipe"])
+    tables = (table for text in texts for table in toml.decode(text)["recipe"])
     recipes = map(parse_built_in_recipe, add_unleased_variants(tables))
     return RecipeRegistry(user_defined=(), built_in=tuple(recipes))
