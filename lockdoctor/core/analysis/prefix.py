@@ -11,7 +11,12 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.context_builder import LockContextBuilder
 from lockdoctor.core.analysis.equivalence import group_equivalent_locks
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
-from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
+from lockdoctor.core.evidence.coverage import (
+    KEYS_NOT_READ_AGAIN,
+    CoverageGap,
+    CoverageGapReason,
+    Part,
+)
 from lockdoctor.core.inference.queue_activity import replay_events
 from lockdoctor.core.inference.watch_events import GapReason, WatchGap
 from lockdoctor.core.locks.grouping import build_released_lock, queue_of
@@ -135,12 +140,7 @@ class PrefixAnalyzer:
                 yield CoverageGap(what=Part.QUEUE_CHANGES, count=None, why=gap)
         # The keys could not be read again at the end of the run.
         if self.prefix.last is None:
-            yield CoverageGap(
-                what=Part.KEYS_AT_END,
-                count=None,
-                why=CoverageGapReason.NOT_READ_AGAIN,
-                is_failure=True,
-            )
+            yield KEYS_NOT_READ_AGAIN
 
     @cached_property
     def _product_data_ids(self) -> frozenset[LockId]:

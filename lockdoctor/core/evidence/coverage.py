@@ -88,6 +88,11 @@ class CoverageGap(Struct, frozen=True, kw_only=True):
     """Whether a failure caused the gap. If so, `check` cannot rule out findings in this part."""
 
 
+KEYS_NOT_READ_AGAIN = CoverageGap(
+    what=Part.KEYS_AT_END, count=None, why=CoverageGapReason.NOT_READ_AGAIN, is_failure=True
+)
+
+
 class Stage(enum.Enum):
     """The current step of a run, named in the report if the run ends early."""
 

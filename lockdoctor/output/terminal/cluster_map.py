@@ -13,12 +13,12 @@ from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more, format_past_time
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.cluster_map import (
     CHANGES_TITLE,
-    EMPTY_CELL,
     LEADER_CAVEAT,
     MAX_INSTANCES,
     change_lines,
     instance_rows,
 )
+from lockdoctor.output.rows import EMPTY_CELL
 from lockdoctor.output.terminal.layout import bullets
 from lockdoctor.output.terminal.table import (
     GUTTER,

@@ -7,7 +7,7 @@ import os
 import re
 import struct
 from collections.abc import Iterator
-from contextlib import contextmanager, suppress
+from contextlib import suppress
 from typing import BinaryIO
 
 from lockdoctor.core.evidence.process_data import Frame
@@ -71,10 +71,8 @@ def list_functions(file: BinaryIO) -> list[Frame]:
     return []
 
 
-@contextmanager
-def _mapped(file: BinaryIO) -> Iterator[mmap.mmap]:
-    with mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ) as data:
-        yield data
+def _mapped(file: BinaryIO) -> mmap.mmap:
+    return mmap.mmap(file.fileno(), 0, access=mmap.ACCESS_READ)
 
 
 def _read_table(data: mmap.mmap, start: int) -> Iterator[Frame]:
