@@ -60,6 +60,9 @@ Weaker signs of a service registry. They count only as a whole path segment, and
 key with a lock's name from being treated as a lock.
 """
 
+_LEADER_TEXT = re.compile(b"|".join([*_LEADER_WORDS, _MASTER]))
+"""Spares splitting most names into words: 0.9% of `python -m tests.benchmarks.jobs renewed`."""
+
 _WORD = re.compile(rb"[A-Z]?[a-z]+|[A-Z]+(?![a-z])")
 """A word in snake case, kebab case or camel case."""
 
@@ -131,6 +134,8 @@ def has_leader_word(name: bytes, *, has_short_holds: bool = False) -> bool:
     Args:
         has_short_holds: The lock has short holds of its own. "master" is then ignored.
     """
+    if not _LEADER_TEXT.search(name.lower()):
+        return False
     words = _split_words(name)
     return not _LEADER_WORDS.isdisjoint(words) or (_MASTER in words and not has_short_holds)
 

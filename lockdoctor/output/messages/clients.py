@@ -69,6 +69,8 @@ def merge_clients(report: Report) -> Iterator[Client]:
 def list_evidence(finding: Finding) -> Sequence[Evidence]:
     """Return the evidence of a finding, and of the other verdicts of its lock."""
     verdicts = finding.lock.verdicts if finding.lock else [finding.verdict]
+    if len(verdicts) == 1:  # a copy costs 0.5% of `python -m tests.benchmarks.jobs renewed`
+        return verdicts[0].evidence
     return [fact for verdict in verdicts for fact in verdict.evidence]
 
 

@@ -29,6 +29,7 @@ from lockdoctor.output.messages.clients import (
     Client,
     HolderLine,
     collect_evidence,
+    list_evidence,
     merge_clients,
     shorten_name,
 )
@@ -279,6 +280,8 @@ def _describe_goroutines(dump: ProcessReport | None) -> str:
 
 def _address_lines(finding: Finding) -> Iterator[HolderLine]:
     """Yield the client addresses from a capture or log, and the command that maps one to a PID."""
+    if {WrittenFrom, KeptAliveFrom}.isdisjoint(map(type, list_evidence(finding))):
+        return  # the usual case, which saves 0.6% of `python -m tests.benchmarks.jobs renewed`
     actions = {fact.address: "wrote the key" for fact in collect_evidence(finding, WrittenFrom)}
     for keepalives in collect_evidence(finding, KeptAliveFrom):
         actions[keepalives.address] = "sends the keepalives"
