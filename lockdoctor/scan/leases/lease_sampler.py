@@ -526,11 +526,16 @@ class LeaseSampler:
             self.lists.note_all_sampled(self.keyless)
 
     def _wants_keys(self, lease_id: LeaseId) -> bool:
-        """Return whether to request a lease's keys: always for a session, once for a holder."""
+        """Return whether to request a lease's keys: always for a session, first for a holder."""
         lease = self._tracked[lease_id]
         if lease.role is LeaseRole.SESSION or lease.needs_keys:
             return True
-        return lease.needed_renewals > 0 and lease_id not in self.samples
+        last = self.samples.get(lease_id, (None,))[-1]
+        # A session may use other locks only now and then. To see that it is shared, keep asking
+        # for the keys of a holder that is on screen, until it has a second one.
+        has_one_key = isinstance(last, LeaseSample) and len(last.attached_keys or ()) == 1
+        is_watched = has_one_key and not self._resampling and lease_id in self._charted
+        return lease.needed_renewals > 0 and (last is None or is_watched)
 
     async def _request_samples(self, lease_ids: set[LeaseId], *, with_keys: bool) -> None:
         """Send one TimeToLive request per lease, and record each response as it arrives."""
