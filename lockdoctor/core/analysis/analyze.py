@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 from collections import Counter
 from collections.abc import Iterable, Iterator, Mapping
 from typing import NamedTuple
@@ -96,11 +95,8 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
     compared_s = min(
         (prefix.latest.asked_at - prefix.first.answered_at for prefix in data.prefixes), default=0.0
     )
-    if data.window_s and data.prior_runs.follow_up.holds:
-        # A follow-up ends within seconds, so any wait for a busy lock could last for all of it.
-        # Its evidence goes back to the runs that it reuses.
-        since_at = min((run.started_at for run in data.prior_runs.recent), default=-math.inf)
-        compared_s = max(compared_s, data.ended_at - since_at)
+    # A follow-up ends within seconds, so any wait for a busy lock could last for all of it.
+    compared_s += data.started_at - data.observed_since
     queued = find_queued_sessions(per_lock, data)
     waits = analyze_waits(
         per_lock, queued, data.policy, window_s=data.window_s, compared_s=compared_s

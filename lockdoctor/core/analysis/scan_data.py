@@ -259,6 +259,12 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         return self.ended_at - self.started_at
 
     @property
+    def observed_since(self) -> float:
+        """When this run began, or, if it is a follow-up with a window, the runs that it reuses."""
+        reused = self.prior_runs.recent if self.window_s and self.prior_runs.follow_up.holds else ()
+        return min([self.started_at, *(run.started_at for run in reused)])
+
+    @property
     def prior_runs(self) -> PriorRuns:
         """What earlier runs saw; empty if there is no history."""
         return self.loaded_prior_runs or NO_PRIOR_RUNS

@@ -10,6 +10,7 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterator
 from itertools import islice
+from typing import NamedTuple
 
 from lockdoctor.core.analysis.across_runs.history_record import list_revision_times
 from lockdoctor.core.analysis.scan_data import ScanData
@@ -17,7 +18,8 @@ from lockdoctor.core.evidence.queue import MIN_WAIT_AGE_S, HolderWaits
 from lockdoctor.core.inference.earlier_waiters import find_recent_revision
 from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.grouping import QueueId, group_into_locks, queue_of_key
-from lockdoctor.core.locks.locks import Hold, Lock
+from lockdoctor.core.locks.locks import Hold, LockKey
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
@@ -31,40 +33,61 @@ MAX_KEYS = 50
 """How many keys a run looks up, worst findings first. A run that may write looks up all of them."""
 
 
+class _Queue(NamedTuple):
+    """The head of a queue that was not scanned."""
+
+    holder: LockKey
+    is_stuck: bool
+    """Whether that key already held the lock at the old revision."""
+
+
 async def read_outside_waits(
     cluster: Cluster, request: ScanRequest, data: ScanData, report: Report
 ) -> dict[Hold, OutsideWait]:
     """Return the holds whose session is queued behind a stuck hold outside the prefixes."""
-    # As under the prefixes, a queue that keeps moving blocks nobody. etcd stores no times, so a
-    # hold counts as stuck if its key existed at a revision that is known to be old enough.
+    # etcd stores no times. A hold or a wait has lasted if it existed at a revision that is old
+    # enough, or as old as the evidence of a run with a window.
     times = [*data.prior_runs.latest_revision_times, *list_revision_times(data.prefixes)]
+    if data.window_s:
+        times = [timed for timed in times if timed.answered_at >= data.observed_since]
     old_revision = find_recent_revision(times, data.ended_at, MIN_WAIT_AGE_S)
-    queues: dict[QueueId, Lock | None] = {}
-
-    async def read_lock(name: bytes) -> Lock | None:
-        """Return the lock in whose queue a key is; None if there is none, or it is denied."""
-        policy = request.policy
-        with contextlib.suppress(AccessDeniedError):
-            for key in await read_single_key(cluster, name):
-                queue = queue_of_key(key, policy.recipes)
-                if queue.recipe in FIFO_RECIPES and queue not in queues:
-                    keys = await read_queue(cluster, queue, policy.recipes)
-                    locks = group_into_locks(keys, b"", policy)
-                    queues[queue] = next(filter(can_deadlock, locks), None)
-                return queues.get(queue)
-        return None
-
+    queues: dict[QueueId, _Queue | None] = {}
     waits = {}
     for lock, name in islice(_list_outside_keys(report), None if request.may_write else MAX_KEYS):
-        other = await read_lock(name)
-        if other is None or other.keys[0].create_revision > old_revision:
-            continue
-        if waiter := next((key for key in other.waiters if key.key == name), None):
-            # `analyze_waits` draws the same line: only a lasting wait that blocks others is proven.
-            is_proven = lock.is_blocking and waiter.create_revision <= old_revision
-            wait = HolderWaits(other.name, is_attempt=not is_proven)
-            waits[lock.lock.keys[0].hold] = OutsideWait(wait, other.keys[0].create_revision)
+        with contextlib.suppress(AccessDeniedError):
+            for key in await read_single_key(cluster, name):
+                queue_id = queue_of_key(key, request.policy.recipes)
+                if queue_id not in queues:
+                    queues[queue_id] = await _read(cluster, queue_id, request.policy, old_revision)
+                queue = queues[queue_id]
+                if queue is None or key.create_revision <= queue.holder.create_revision:
+                    continue
+                # As in `analyze_waits`, a wait in a moving queue counts only if it has lasted and
+                # blocks others.
+                has_lasted = key.create_revision <= old_revision
+                if queue.is_stuck or (has_lasted and lock.lock.waiters):
+                    is_attempt = not (has_lasted and lock.is_blocking)
+                    waits[lock.lock.keys[0].hold] = OutsideWait(
+                        HolderWaits(queue_id.name, is_attempt), queue.holder.create_revision
+                    )
     return waits
+
+
+async def _read(
+    cluster: Cluster, queue_id: QueueId, policy: Policy, old_revision: int
+) -> _Queue | None:
+    """Read a lock's queue; None if it has no waiters, or they wait by design, as in an election."""
+    if queue_id.recipe not in FIFO_RECIPES:
+        return None
+    keys = await read_queue(cluster, queue_id, policy.recipes)
+    if len(keys) <= 1 or not any(map(can_deadlock, group_into_locks(keys, b"", policy))):
+        return None
+    holder = keys[0]
+    if holder.create_revision > old_revision:
+        return _Queue(holder, is_stuck=False)
+    then = await cluster.oldest_keys(holder.key.rpartition(b"/")[0] + b"/", old_revision, 1)
+    # If that revision was compacted, assume the worse, which protects the waiter.
+    return _Queue(holder, is_stuck=then is None or holder.hold in {key.hold for key in then.keys})
 
 
 def _list_outside_keys(report: Report) -> Iterator[tuple[LockReport, bytes]]:

@@ -64,11 +64,29 @@ def _asks_about_whole_lease(difference: Difference) -> bool:
     return difference.scene.holder is Holder.LEAKED_TWICE and outcomes == ("freed", "offered")
 
 
+def _compares_similar_locks(difference: Difference) -> bool:
+    outcomes = {difference.asked.answer.outcome, difference.reference.answer.outcome}
+    is_crashed = difference.scene.holder is Holder.CRASHED
+    return is_crashed and outcomes in ({"long-ttl", "suspect"}, {"kept", "offered"})
+
+
+def _misses_a_shared_session(difference: Difference) -> bool:
+    question, answer = difference.asked.question, difference.asked.answer
+    is_narrow = question.selection in {
+        Selection.NAME,
+        Selection.NAME_UNDER_PREFIX,
+        Selection.PREFIX,
+    }
+    return is_narrow and answer.outcome == "refused (outside-keys)"
+
+
 INTENDED: dict[str, Callable[[Difference], bool]] = {
     "`check` and `serve` wait an hour before they warn of a lock without waiters": _alerts_later,
     "`watch` and `serve` read no queue outside their prefixes": _streams_only_its_prefixes,
     "naming a lock allows more writes, and is refused where a prefix skips": _allows_more_by_name,
     "a wider plan also has the lease's other lock, which needs an answer": _asks_about_whole_lease,
+    "a hold without keepalives is suspect only beside busy similar locks": _compares_similar_locks,
+    "a lease that gains an unscanned key just before the plan is refused": _misses_a_shared_session,
 }
 """Every difference that is allowed, by its reason."""
 

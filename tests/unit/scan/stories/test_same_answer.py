@@ -84,6 +84,25 @@ def test_worker_gets_its_grace_period_after_a_wait_outside_the_prefix(incident):
     assert not is_held_after_checks(1)
 
 
+def test_revoke_by_name_keeps_a_session_that_uses_another_lock_now_and_then(incident):
+    cluster, session = incident.cluster, incident.lock("/orders/17")
+    cluster.at(cluster.now + 3, lambda: incident.lock("/stock/9", session))
+    cluster.at(cluster.now + 5, lambda: incident.unlock("/stock/9", session))
+
+    incident.run("revoke /orders/17", typed="/orders/17\n")
+
+    assert (cluster.key_names, cluster.lease_ids) == (set(), {session})
+
+
+def test_wait_outside_the_prefix_is_seen_although_the_history_is_older(incident):
+    incident.run("check /pay/")
+    incident.cluster.clock.advance(86_400)
+    incident.lock("/stock/eu")
+    incident.lock("/stock/eu", incident.lock("/pay/orders"))
+
+    assert "/stock/eu" in incident.run("scan /pay/")
+
+
 def test_role_that_may_not_read_the_other_queue_still_gets_its_finding(incident):
     incident.lock("/stock/eu")
     worker = incident.lock("/stock/eu", incident.lock("/pay/orders"))
