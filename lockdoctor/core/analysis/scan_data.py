@@ -30,7 +30,7 @@ from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.progress_page import PageSample
 from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeylessCount, PriorRuns
-from lockdoctor.core.model.recent_runs import HoldFacts, SeenHolder
+from lockdoctor.core.model.recent_runs import REUSED_FOR_S, HoldFacts, SeenHolder
 from lockdoctor.core.report.report import ClusterInfo
 from lockdoctor.core.rules.deadlock_rules import OutsideWait
 
@@ -260,9 +260,9 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
 
     @property
     def observed_since(self) -> float:
-        """When this run began, or, if it is a follow-up with a window, the runs that it reuses."""
-        reused = self.prior_runs.recent if self.window_s and self.prior_runs.follow_up.holds else ()
-        return min([self.started_at, *(run.started_at for run in reused)])
+        """How far back the evidence of a run with a window goes. A follow-up reuses older runs."""
+        is_follow_up = self.window_s and self.prior_runs.follow_up.holds
+        return self.started_at - (REUSED_FOR_S if is_follow_up else 0.0)
 
     @property
     def prior_runs(self) -> PriorRuns:

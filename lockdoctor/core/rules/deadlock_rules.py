@@ -70,8 +70,8 @@ class OutsideWait(NamedTuple):
     """
 
     wait: HolderWaits
-    blocker_revision: int = 0
-    """The create revision of the blocking hold; 0 for readers, for which a writer waits once."""
+    blockers: tuple[int, ...] = (0,)
+    """The create revisions of the stuck holds. 0 is for readers, which block a writer only once."""
 
 
 class WaitAnalysis(NamedTuple):

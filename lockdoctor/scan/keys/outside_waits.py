@@ -48,6 +48,8 @@ async def read_outside_waits(
     # etcd stores no times. A hold or a wait has lasted if it existed at a revision that is old
     # enough, or as old as the evidence of a run with a window.
     times = [*data.prior_runs.latest_revision_times, *list_revision_times(data.prefixes)]
+    # A few seconds are enough to refuse a write, but not to give a leak a grace period.
+    grace_revision = find_recent_revision(times, data.ended_at, MIN_WAIT_AGE_S)
     if data.window_s:
         times = [timed for timed in times if timed.answered_at >= data.observed_since]
     old_revision = find_recent_revision(times, data.ended_at, MIN_WAIT_AGE_S)
@@ -66,10 +68,12 @@ async def read_outside_waits(
                 # blocks others.
                 has_lasted = key.create_revision <= old_revision
                 if queue.is_stuck or (has_lasted and lock.lock.waiters):
-                    is_attempt = not (has_lasted and lock.is_blocking)
-                    waits[lock.lock.keys[0].hold] = OutsideWait(
-                        HolderWaits(queue_id.name, is_attempt), queue.holder.create_revision
+                    wait = HolderWaits(
+                        queue_id.name, is_attempt=not (has_lasted and lock.is_blocking)
                     )
+                    revision = queue.holder.create_revision
+                    blockers = (revision,) if queue.is_stuck and revision <= grace_revision else ()
+                    waits[lock.lock.keys[0].hold] = OutsideWait(wait, blockers)
     return waits
 
 

@@ -14,6 +14,9 @@ from tests.simulation.answers.scene import Holder, Scene, Traffic, Waiters, draw
 QUIET = Occasion(Traffic())
 """No traffic and no history."""
 
+SHORT_TTL_S = 10
+"""With this TTL, a scan sees two keepalives in seven seconds."""
+
 PREFIXES = [selection for selection in Selection if not selection.is_named]
 NAMES = [selection for selection in Selection if selection.is_named]
 
@@ -54,8 +57,9 @@ def _allows_more_by_name(difference: Difference) -> bool:
     if difference.asked.question.selection is not Selection.NAME_UNDER_ROOT:
         return False
     by_name, by_prefix = difference.asked.answer.outcome, difference.reference.answer.outcome
-    if by_prefix == "refused (holder-is-stuck)":  # unless it blocks others, a name overrides this
-        return difference.scene.waiters is Waiters.NONE
+    scene = difference.scene
+    if scene.holder is Holder.WAITING and by_prefix.startswith("refused"):
+        return scene.waiters is Waiters.NONE  # a wait protects even a named lock that blocks others
     return by_prefix == "kept" or (by_name, by_prefix) == ("freed", "offered")
 
 
@@ -80,6 +84,20 @@ def _misses_a_shared_session(difference: Difference) -> bool:
     return is_narrow and answer.outcome == "refused (outside-keys)"
 
 
+def _waits_for_the_whole_run(difference: Difference) -> bool:
+    scene, both = difference.scene, (difference.asked, difference.reference)
+    # With a history, a run that has a limit ends at the next keepalive.
+    has_history = any(asked.occasion.earlier for asked in both)
+    is_short = scene.ttl_s <= SHORT_TTL_S or (has_history and scene.limit_s is not None)
+    busy = {use.lock for asked in both for use in asked.occasion.traffic.on_session if use.rivals}
+    first, second = (asked.answer for asked in both)
+    if not (is_short and busy):
+        return False
+    if "refused (holder-is-stuck)" in {first.outcome, second.outcome}:
+        return scene.holder is not Holder.WAITING
+    return first[:2] == second[:2] and not busy.isdisjoint([first.waits_for, second.waits_for])
+
+
 INTENDED: dict[str, Callable[[Difference], bool]] = {
     "`check` and `serve` wait an hour before they warn of a lock without waiters": _alerts_later,
     "`watch` and `serve` read no queue outside their prefixes": _streams_only_its_prefixes,
@@ -87,6 +105,7 @@ INTENDED: dict[str, Callable[[Difference], bool]] = {
     "a wider plan also has the lease's other lock, which needs an answer": _asks_about_whole_lease,
     "a hold without keepalives is suspect only beside busy similar locks": _compares_similar_locks,
     "a lease that gains an unscanned key just before the plan is refused": _misses_a_shared_session,
+    "in a run of a few seconds, a wait for a busy lock can last it all": _waits_for_the_whole_run,
 }
 """Every difference that is allowed, by its reason."""
 

@@ -43,7 +43,7 @@ def track_blocked_holds(
     for holder in filter(None, holders):
         hold, revisions = holder.hold, blockers.get(holder.lease_id, ())
         if hold in data.outside_waits:
-            revisions = [*revisions, data.outside_waits[hold].blocker_revision]
+            revisions = [*revisions, *data.outside_waits[hold].blockers]
         state = _record_wait(known.get(hold), revisions)
         if state is None:
             continue

@@ -84,6 +84,23 @@ def test_worker_gets_its_grace_period_after_a_wait_outside_the_prefix(incident):
     assert not is_held_after_checks(1)
 
 
+def test_job_that_outlasts_one_short_run_gives_a_leak_no_grace_period(incident):
+    script = "revoke -p /pay/ --max-hold 10m --how release --yes"
+    leak = incident.lock("/pay/orders")
+    incident.run("check /pay/")
+    incident.cluster.clock.advance(900)
+    job = incident.lock("/stock/9")
+    incident.lock("/stock/9", leak)
+    incident.run(script)
+    assert incident.status == 1
+    incident.cluster.revoke(job)
+    incident.unlock("/stock/9", leak)
+
+    incident.run(script)
+
+    assert (incident.status, incident.cluster.key_names) == (0, set())
+
+
 def test_revoke_by_name_keeps_a_session_that_uses_another_lock_now_and_then(incident):
     cluster, session = incident.cluster, incident.lock("/orders/17")
     cluster.at(cluster.now + 3, lambda: incident.lock("/stock/9", session))
