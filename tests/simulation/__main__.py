@@ -81,13 +81,15 @@ def summary_lines(tally: Tally) -> Iterator[str]:
         f"Clusters that fail the run: {len(set(tally.failed_seeds)):,}."
         f" Detectable problems that were missed: {tally.missed.total():,}"
         f" of {tally.missed.total() + tally.reported.total():,}.\n"
+        f"Leaked locks that no run suspected, detectable or not: {tally.leaks[False]:,}"
+        f" of {tally.leaks.total():,}.\n"
         f"Healthy without a reason: {tally.false[REASON]:,} of {tally.checked[REASON]:,} verdicts."
         f" Wrongly planned or revoked: {tally.wrong:,} of {tally.targets:,} targets.\n"
         f"Targets that their clients had not leaked: {tally.in_use['locks']:,} locks and"
         f" {tally.in_use['sessions']:,} sessions.\n\n"
     )
     yield from degrees.lines(tally.degrees, tally.checked[PROVEN], tally.false[PROVEN])
-    yield "\n| `likely` verdict | given | wrong | what it really was |\n"
+    yield "\n| verdict, `likely` unless noted | given | wrong | what it really was |\n"
     yield "| --- | ---: | ---: | --- |\n"
     for kind in VerdictKind:
         name = f"{name_of(kind)} (likely)"
@@ -95,6 +97,9 @@ def summary_lines(tally: Tally) -> Iterator[str]:
             wrong = tally.false[name]
             what = LOOK_ALIKES[kind].what if wrong and kind in LOOK_ALIKES else "-"
             yield f"| `{kind.value}` | {given:,} | {wrong:,} | {what} |\n"
+    name = f"{name_of(VerdictKind.LOCK_PILE_UP)} (possible)"
+    counts = f"{tally.checked[name]:,} | {tally.false[name]:,}"
+    yield f"| `lock-pile-up`, `possible` | {counts} | long jobs with new names |\n"
 
 
 def table(tally: Tally) -> Iterator[str]:

@@ -25,7 +25,7 @@ from tests.simulation.predicates import (  # noqa: F401  # they register
 )
 from tests.simulation.predicates.reasons import REASON
 from tests.simulation.predicates.registry import PREDICATES, Claim, Sentence
-from tests.simulation.recall import MISSED, Recall, recalled
+from tests.simulation.recall import MISSED, Recall, list_leaks, recalled
 from tests.simulation.safety import is_in_use, wrong_targets
 from tests.simulation.truth import NO_LEASE, Truth
 from tests.simulation.world import World
@@ -51,6 +51,8 @@ class Tally:
     cannot_tell: Counter[str] = field(default_factory=Counter)
     reported: Counter[str] = field(default_factory=Counter)
     missed: Counter[str] = field(default_factory=Counter)
+    leaks: Counter[bool] = field(default_factory=Counter)
+    """All leaked locks, detectable or not, by whether a run has suspected them."""
     targets: int = 0
     """Number of targets that were planned by default or remediated."""
     wrong: int = 0
@@ -97,6 +99,7 @@ class Tally:
         self.add_past_holds(played)
         for recall in recalled(played):
             self._recall(recall)
+        self.leaks.update(list_leaks(played))
         self.degrees.update(degrees(played))
 
     def add_report(self, played: Played, run: Run) -> None:

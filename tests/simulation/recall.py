@@ -48,6 +48,22 @@ def recalled(played: Played) -> Iterator[Recall]:
                 yield Recall(kind.value, name, bool(reported & {kind, *EXPLAINED_BY}))
 
 
+def list_leaks(played: Played) -> Iterator[bool]:
+    """Yield whether any run has suspected each lock that is leaked at the end. None is excused."""
+    stuck = {*EXPLAINED_BY, VerdictKind.BLOCKED_QUEUE}
+    suspected = {
+        lock.lock.holder.key
+        for run in played.runs
+        for lock in run.report.all_locks
+        if lock.lock.holder and (lock.leak or lock.verdict.kind in stuck)
+    }
+    for last in played.runs[-1:]:
+        for life in played.truth.keys_at(last.read_at):
+            has_leaked = max(life.forgotten_at, life.held_from) < last.started_at
+            if life.purpose is Purpose.LOCK and has_leaked and life.lease_at(last.read_at):
+                yield life.key in suspected
+
+
 def _detectable_verdicts(
     played: Played, last: Run, before: Run, first: KeyLife
 ) -> Iterator[VerdictKind]:
