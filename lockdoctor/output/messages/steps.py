@@ -307,9 +307,13 @@ def is_only_suspect(finding: Finding) -> bool:
 
 def list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
     """Return a finding, followed by the other leaks of its session that may be freed with it."""
+    return _keep_releasable(*_list_session_findings(finding, report))
+
+
+def _keep_releasable(finding: Finding, *same_session: Finding) -> list[Finding]:
     others = [
         other
-        for other in _list_session_findings(finding, report)[1:]
+        for other in same_session
         if other.lock and not other.lock.is_in_grace_period
         if classify_finding(other) in RELEASABLE
     ]
@@ -322,7 +326,7 @@ def list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
 def _release_session(first: Finding, report: Report) -> Step | None:
     """Return the step that frees a finding's lock, and its session's other leaks."""
     _, *others = findings = _list_session_findings(first, report)
-    releasable = list_session_leaks(first, report)
+    releasable = _keep_releasable(*findings)
     release = release_group(releasable, report)
     if release is None or len(release.command) > MAX_STEP_CHARS:
         return None
