@@ -22,6 +22,8 @@ FIELDS = {
 """The lists of a JSON document that are compared, and the fields of their items."""
 LEASE_SUFFIX = re.compile(r"(?<=/)[0-9a-f]{12,16}$")
 """The end of a mutex's key. Each release runs on an etcd of its own, with other lease IDs."""
+SERIAL_NUMBER = re.compile(r"\d{7,}")
+"""Busy clients make up names as they run. This is never masked in a finding or a write."""
 WRITES = "writes: "
 
 Outcome = Counter[str]
@@ -77,6 +79,8 @@ def writes_more(old: Outcome, new: Outcome) -> bool:
 def _format(field: str, value: Any) -> str:
     if field == "reasons":
         return " ".join(reason["kind"] for reason in value)
+    if field == "name":
+        return SERIAL_NUMBER.sub("#", value)
     return LEASE_SUFFIX.sub("LEASE", value) if field == "key" else str(value)
 
 

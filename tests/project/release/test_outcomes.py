@@ -68,7 +68,7 @@ def deletes_more(old, new):
         (["/a"], ["/b"], True),
         (["/a"], ["/a", "/b"], True),
         (["/a"], ["/a", "/a"], True),
-        (["/orders/17"], ["/orders/18"], True),
+        (["/orders/1000017"], ["/orders/1000018"], True),
         (["/orders/17"], ["/orders/17", "/orders/18", "/orders/19"], True),
         (["/orders/deadbeefdeadbeef"], ["/orders/feedbeeffeedbeef"], True),
         (["/a"], ["/a", None], True),
@@ -138,8 +138,9 @@ def test_mail_in_place_of_silence_is_a_difference():
         ("LOCKDOCTOR OK - 1 lock", "LOCKDOCTOR OK - one lock"),
         ({"findings": [LEAK]}, {"findings": [{**LEAK, "lease": "2b"}]}),
         ({"findings": [LEAK]}, {"findings": [{**LEAK, "new_field": 1}]}),
+        ({"locks": [{"name": "/orders/1000017"}]}, {"locks": [{"name": "/orders/1000018"}]}),
     ],
-    ids=["wording", "lease ID", "new field"],
+    ids=["wording", "lease ID", "new field", "a passing lock"],
 )
 def test_what_may_vary_is_no_difference(old, new):
     assert differences(old, new) == []
