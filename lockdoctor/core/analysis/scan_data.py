@@ -172,8 +172,13 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
 
     @cached_property
     def current_holders(self) -> dict[LeaseId, SeenHolder]:
-        """The `seen_holders` whose lease still has a key, unless another process took it over."""
-        keys = (key for prefix in self.prefixes for key in prefix.latest.keys)
+        """The `seen_holders` with a hold that has outlasted the run, unless it was taken over."""
+        keys = (
+            key
+            for prefix in self.prefixes
+            for key in prefix.latest.keys
+            if key.create_revision <= prefix.first.revision
+        )
         return {
             key.lease_id: holder
             for key in (keys if self.seen_holders else ())
