@@ -69,16 +69,16 @@ class Command(enum.Enum):
 class Selection(enum.Enum):
     """How the user selects the lock."""
 
-    ALL_KEYS = ("--all-keys",)
-    ROOT = ("-p", "/")
-    PREFIX = ("-p", ORDERS)
-    SEVERAL = ("-p", ORDERS, "-p", STOCK, "-p", SERVICES)
-    REVERSED = ("-p", STOCK, "-p", ORDERS)
-    OVERLAPPING = ("-p", f"{ORDERS}1", "-p", STOCK, "-p", ORDERS, "-p", f"{STOCK}2")
-    CONFIG = ()
-    NAME = ("NAME",)
-    NAME_UNDER_PREFIX = ("NAME", "-p", ORDERS)
-    NAME_UNDER_ROOT = ("NAME", "-p", "/")
+    ALL_KEYS = "--all-keys"
+    ROOT = "-p /"
+    PREFIX = f"-p {ORDERS}"
+    SEVERAL = f"-p {ORDERS} -p {STOCK} -p {SERVICES}"
+    REVERSED = f"-p {STOCK} -p {ORDERS}"
+    OVERLAPPING = f"-p {ORDERS}1 -p {STOCK} -p {ORDERS} -p {STOCK}2"
+    CONFIG = ""
+    NAME = "NAME"
+    NAME_UNDER_PREFIX = f"NAME -p {ORDERS}"
+    NAME_UNDER_ROOT = "NAME -p /"
 
     @property
     def is_named(self) -> bool:
@@ -161,7 +161,7 @@ def _run(scene: Scene, cluster: LiveCluster, question: Question) -> Answer:
     command, selection = question
     words = [
         *command.value.split(),
-        *(word.replace("NAME", scene.lock) for word in selection.value),
+        *(word.replace("NAME", scene.lock) for word in selection.value.split()),
     ]
     if command in {Command.PROMPT, Command.SCRIPT}:
         return _read_plan(scene, _plan(words))

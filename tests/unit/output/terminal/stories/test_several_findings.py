@@ -206,7 +206,7 @@ def four_findings():
         ({"bc": "helper"}, "", "ab", "a"),
         ({"a": "similar"}, "", "ab", "b"),
         ({"b": "similar", "d": "limit"}, "d", "b", "a"),
-        ({"abd": "helper"}, "", "ab", "d"),
+        ({"ab": "helper", "d": "helper"}, "", "ab", "d"),
         ({"ab": "limit", "d": "similar"}, "ab", "", "d"),
         ({"a": "usual, helper", "b": "limit", "c": "similar", "d": "helper"}, "ba", "", "d"),
     ],
