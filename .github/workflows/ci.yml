@@ -59,7 +59,7 @@ jobs:
   whole:
     name: What a change must pass
     runs-on: ubuntu-24.04
-    timeout-minutes: 120 # twice what it takes on two cores
+    timeout-minutes: 60 # twice what it takes on two cores
     steps:
       - uses: actions/checkout@v6
         with:
@@ -76,8 +76,43 @@ jobs:
       - run: sudo sysctl kernel.yama.ptrace_scope=0 # --pid reads the memory of the test clients
       - run: .ci/run
 
+  audit:
+    name: Known vulnerabilities in the pinned dependencies
+    runs-on: ubuntu-24.04
+    timeout-minutes: 10
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - run: python -m pip install 'pip-audit>=2.10,<3'
+      - run: pip-audit --strict --require-hashes --disable-pip -r requirements/constraints.txt
+
+  real-time:
+    name: Slow tests, whole incidents and interrupted runs
+    if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
+    runs-on: ubuntu-24.04
+    timeout-minutes: 120
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+          fetch-depth: 0
+      - uses: actions/setup-python@v6
+        with:
+          python-version: "3.11"
+      - uses: actions/setup-go@v6
+        with:
+          go-version: stable
+          cache: false
+      - run: sudo .ci/install
+      - run: sudo sysctl kernel.yama.ptrace_scope=0
+      - run: .ci/run prepare slow_table monitoring stories shapes slow real_life
+
   long:
-    name: The previous release, coverage, simulated clusters and interrupted runs
+    name: The previous release, coverage and simulated clusters
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 300 # `make audit` alone searches for 30 minutes
@@ -94,12 +129,12 @@ jobs:
           go-version: stable
           cache: false
       - run: sudo .ci/install
-      - run: .ci/run prepare all_macos compare coverage long_real_life long_simulation
+      - run: .ci/run prepare all_macos compare coverage long_simulation answers
       - run: make audit
         if: ${{ !cancelled() }}
 
   newest:
-    name: Each Python, with the newest libraries
+    name: Each Python, and the oldest and newest libraries
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 180 # six Pythons, one after another
@@ -122,7 +157,7 @@ jobs:
           go-version: stable
           cache: false
       - run: sudo .ci/install
-      - run: .ci/run prepare pythons newest
+      - run: .ci/run prepare pythons oldest newest
 
   releases:
     name: Every test that meets etcd, on each of its releases

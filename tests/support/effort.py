@@ -28,7 +28,7 @@ QUICK = (
 """What `make test` runs. It must pass on a busy machine, without Go, a browser or root."""
 
 NOT_QUICK = {"benchmark", "go", "slow"}
-"""Markers that leave a test to CI."""
+"""Markers that leave a test to CI or the release checks."""
 
 COSTLY = Path(__file__).with_name("costly_tests.txt")
 """Lists the tests under QUICK that `make test` leaves to CI only because of their CPU time."""
