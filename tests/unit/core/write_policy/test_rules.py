@@ -15,6 +15,7 @@ from lockdoctor.core.locks.policy import TreatSettings
 from lockdoctor.core.model.verdict import Accepted, VerdictKind
 from lockdoctor.core.write_policy import reasons, rules
 from lockdoctor.core.write_policy.facts import Facts, LeaseFacts, OtherKey, TreatFacts
+from lockdoctor.core.write_policy.reasons import NotTreated, TreatSkip
 from lockdoctor.core.write_policy.request import SELECTABLE_VERDICTS, Caller, Request
 from lockdoctor.core.write_policy.rules import KEY_RULES, SESSION_RULES, Outcome, decide
 from tests.support.effort import examples
@@ -42,6 +43,14 @@ ACCEPTED = Accepted(date(2999, 1, 1), "known")
 SUSPECT = {"verdict": VerdictKind.SUSPECTED_LEAK, "status": "blocking", "is_proven": False}
 UNKNOWN = {"verdict": VerdictKind.UNDETERMINED, "status": "unknown", "is_proven": False}
 OUTSIDE, INSIDE = OtherKey(b"/services/a", is_outside=True), OtherKey(b"/l/b", is_outside=False)
+COMPANION = OUTSIDE._replace(is_companion=True)
+BLOCKING = {"statuses": frozenset({"blocking"})}
+PENDING = {**SUSPECT, "pending_limit_s": 3600.0}
+TREATABLE = TreatFacts(
+    settings=TreatSettings(how=Action.REVOKE, min_held_s=1.0, min_runs=1),
+    is_kind_configured=True,
+    has_seen_keepalive=True,
+)
 
 
 def revoked(*others, key_count=2, **more):
@@ -78,12 +87,7 @@ KEY_CASES = {
     "kind_from_another_config": ({"foreign_kind": FOREIGN}, {}, ASKED, {}),
     "waiter": ({"is_waiter": True}, {}, ONLY_BY_NAME, {}),
     "possible_waiter": ({"may_be_waiter": True}, {}, ONLY_BY_NAME, {}),
-    "within_limit": (
-        {**SUSPECT, "pending_limit_s": 3600.0},
-        {"statuses": frozenset({"blocking"})},
-        ONLY_BY_FORCE,
-        SUSPECT,
-    ),
+    "within_limit": (PENDING, BLOCKING, ONLY_BY_FORCE, SUSPECT),
     "no_finding": (UNKNOWN, {}, ONLY_BY_FORCE, {}),
     "not_kept_alive": ({**UNKNOWN, "has_stopped": True}, {}, ASKED_BY_NAME, {}),
     "nearly_declared": ({"nearly_declared_by": b"/l/Job"}, {}, REFUSED, {}),
@@ -156,15 +160,172 @@ def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session
             {"verdicts": frozenset({VerdictKind.SUSPECTED_LEAK})},
             ALLOWED,
         ),
-        ({}, {"statuses": frozenset({"blocking"})}, ONLY_BY_FORCE),
+        ({}, BLOCKING, ONLY_BY_FORCE),
+        (
+            {**SUSPECT, "is_strong_suspect": True},
+            {"verdicts": frozenset({VerdictKind.LEAKED_LOCK})},
+            ONLY_BY_FORCE,
+        ),
+        ({**PENDING, "has_stopped": True}, {}, ASKED_BY_NAME),
+        ({**PENDING, "has_stopped": True}, BLOCKING, ONLY_BY_FORCE),
+        ({**UNKNOWN, "has_stopped": True, "nearly_declared_by": b"/l/Job"}, {}, ASKED_BY_NAME),
+        ({"has_stopped": True}, {}, ALLOWED),
+        ({"lease": LeaseFacts(key_count=11)}, {}, ALLOWED),
         ({**UNKNOWN, "has_stopped": True, "waits_for": HolderWaits(b"/r")}, {}, ONLY_BY_FORCE),
-        (revoked(OUTSIDE._replace(is_companion=True)), {}, "allow refuse allow refuse"),
+        (revoked(COMPANION), {}, "allow refuse allow refuse"),
         (revoked(OUTSIDE), {"outside_keys": True}, ALLOWED),
         ({"is_quarantine_futile": True}, {"action": Action.QUARANTINE}, REFUSED),
     ],
 )
 def test_rules_combine(facts, flags, expected):
     assert outcomes(replace(LEAK, **facts), **flags) == expected
+
+
+def decide_each_risk(**flags):
+    """Return the decision on a leaked lock with each risk, by the name of its rule."""
+    return {
+        name: decide(replace(LEAK, **risk), Request(**own_flags, **flags))
+        for name, (risk, own_flags, _, _) in KEY_CASES.items()
+    }
+
+
+def list_risks(outcome, **flags):
+    return {name for name, found in decide_each_risk(**flags).items() if found.outcome is outcome}
+
+
+WRITE_RISKS = {"impossible_write", "unlisted_keys", "too_many_keys", "keys_outside"}
+DATA_RISKS = {"data_under_a_lock", "unknown_kind"}
+
+
+@pytest.mark.parametrize("force", [False, True])
+@pytest.mark.parametrize("caller", [Caller.PROMPT, Caller.SCRIPT])
+def test_whole_prefix_frees_only_known_locks_and_no_waiter_or_young_hold(caller, force):
+    flags = {"whole_prefix": True, "caller": caller, "force": force}
+    guesses = {"guessed_lock", "guessed_other_kind", "kind_from_another_config"}
+    refused = {"product_key", *guesses, *DATA_RISKS, *WRITE_RISKS}
+
+    assert list_risks(Outcome.REFUSE, **flags) == refused
+    assert list_risks(Outcome.SKIP, **flags) == {"too_young", "waiter"}
+
+
+def test_force_by_name_deletes_no_data_and_no_young_or_new_hold():
+    kept = {"too_young", "new_holder", "guessed_lock", "kind_from_another_config"}
+
+    assert list_risks(Outcome.REFUSE, names=(LOCK,), force=True) == kept | DATA_RISKS | WRITE_RISKS
+
+
+def test_force_under_a_prefix_selects_no_other_lock_and_no_key_of_a_product():
+    assert list_risks(Outcome.SKIP, force=True) == list_risks(Outcome.SKIP)
+    assert "product_key" in list_risks(Outcome.REFUSE, force=True)
+
+
+def test_only_a_risk_that_asks_needs_an_answer():
+    for decision in decide_each_risk(caller=Caller.PROMPT).values():
+        assert decision.needs_answer == (decision.outcome is Outcome.ASK)
+
+
+def test_each_risk_gives_one_reason():
+    for name, decision in decide_each_risk(names=(LOCK,)).items():
+        assert len(decision.reasons) == (decision.outcome is Outcome.REFUSE), name
+
+
+@pytest.mark.parametrize("scope", [{}, {"whole_prefix": True}])
+@pytest.mark.parametrize("doubt", [SUSPECT, {"is_proven": False}, {"has_few_keepalives": True}])
+def test_new_holder_that_is_no_confirmed_leak_is_skipped(doubt, scope):
+    facts = replace(LEAK, is_new_holder=True, **doubt)
+
+    assert decide(facts, Request(caller=Caller.PROMPT, **scope)).outcome is Outcome.SKIP
+
+
+def test_verdict_flag_does_not_select_a_hold_within_its_limit():
+    assert rules.is_selected(replace(LEAK, **SUSPECT), Request(**BLOCKING))
+    assert not rules.is_selected(replace(LEAK, **PENDING), Request(**BLOCKING))
+
+
+@pytest.mark.parametrize(
+    ("facts", "flags", "expected"),
+    [
+        ({}, {"keys": (KEY,)}, Outcome.ALLOW),
+        (UNKNOWN, {"keys": (KEY,), "force": True}, Outcome.ALLOW),
+        (SUSPECT, {"keys": (KEY,)}, Outcome.REFUSE),
+        ({}, {"names": (KEY,), "force": True}, Outcome.REFUSE),
+        ({}, {"leases": (LEASE,), "force": True}, Outcome.REFUSE),
+        ({"is_kind_likely": True}, {"keys": (KEY,), "force": True}, Outcome.REFUSE),
+    ],
+)
+def test_key_with_a_lock_under_its_name_needs_lock_key_and_a_known_kind(facts, flags, expected):
+    guarded = replace(LEAK, has_lock_under_name=True, **facts)
+
+    assert decide(guarded, Request(caller=Caller.PROMPT, **flags)).outcome is expected
+
+
+@pytest.mark.parametrize(
+    ("facts", "expected"),
+    [
+        ({"is_in_session_leak": False}, "refuse refuse ask skip"),
+        ({"is_leak_likely": False}, OFFERED_BY_PREFIX),
+    ],
+)
+def test_script_revokes_an_abandoned_session_only_as_part_of_a_leak(facts, expected):
+    assert outcomes(replace(SESSION, **facts)) == expected
+
+
+def test_whole_prefix_does_not_select_more_keyless_leases():
+    for risk, expected in SESSION_CASES.values():
+        assert outcomes(replace(SESSION, **risk), whole_prefix=True) == expected
+
+
+FORCE, RELEASE, TERMINAL = reasons.USE_FORCE, reasons.USE_RELEASE, reasons.USE_TERMINAL
+
+
+@pytest.mark.parametrize(
+    ("facts", "expected"),
+    [
+        (PENDING, FORCE.flags),
+        ({**PENDING, "may_be_waiter": True}, None),
+        (UNKNOWN, FORCE.flags),
+        ({**UNKNOWN, "is_sampled_once": True}, TERMINAL.flags),
+        ({**SUSPECT, "has_few_keepalives": True}, TERMINAL.flags),
+        ({**PENDING, "has_few_keepalives": True}, FORCE.flags),
+        (revoked(OUTSIDE), RELEASE.flags),
+        (revoked(OUTSIDE, COMPANION), RELEASE.flags),
+        (revoked(COMPANION), TERMINAL.flags),
+        (revoked(INSIDE), RELEASE.flags),
+        (revoked(INSIDE._replace(is_companion=True)), TERMINAL.flags),
+    ],
+)
+def test_refused_script_is_pointed_to_the_mildest_override(facts, expected):
+    (reason,) = decide(replace(LEAK, **facts), Request(names=(LOCK,))).reasons
+
+    assert reason.find_way_out().flags == expected
+
+
+def test_refusal_at_a_prompt_suggests_no_flag_that_would_skip_the_question():
+    facts = replace(LEAK, **SUSPECT, **revoked(OUTSIDE))
+
+    decision = decide(facts, Request(caller=Caller.PROMPT, names=(LOCK,)))
+
+    assert decision.reasons == (reasons.OutsideKeys(1, OUTSIDE.key),)
+
+
+@pytest.mark.parametrize(
+    ("facts", "treat", "expected"),
+    [
+        ({"verdict": VerdictKind.ETERNAL_LOCK}, {}, TreatSkip.NOT_PROVEN),
+        ({"has_few_keepalives": True}, {}, TreatSkip.NOT_PROVEN),
+        ({"may_be_data": True}, {}, TreatSkip.NOT_PROVEN),
+        ({"is_kind_likely": True}, {}, TreatSkip.NOT_PROVEN),
+        ({"is_in_grace_period": True}, {}, TreatSkip.IN_GRACE_PERIOD),
+        ({}, {"is_kind_configured": False}, TreatSkip.NEVER_RELEASED),
+        ({}, {"has_reported_releases": True}, None),
+    ],
+)
+def test_treat_says_why_it_skips_a_lock(facts, treat, expected):
+    lock = replace(LEAK, treat=replace(TREATABLE, **treat), **facts)
+
+    decision = decide(lock, Request(caller=Caller.TREAT))
+
+    assert decision.reasons == ((NotTreated(expected),) if expected else ())
 
 
 def test_refusal_of_a_key_that_may_be_data_gives_no_advice_for_other_reasons():
@@ -227,11 +388,6 @@ def all_requests():
 
 
 REQUESTS = list(all_requests())
-TREATABLE = TreatFacts(
-    settings=TreatSettings(how=Action.REVOKE, min_held_s=1.0, min_runs=1),
-    is_kind_configured=True,
-    has_seen_keepalive=True,
-)
 
 
 @examples(2000)
