@@ -110,7 +110,9 @@ def _change_node(node: ast.AST) -> Iterator[Change]:  # noqa: C901, PLR0912 - on
     match node:
         case ast.BoolOp(op=op):
             for operand, rest in _drop_each(node, "values"):
-                yield Change(node, rest, operand, when=isinstance(op, ast.Or))
+                # The last operand can be a default, as in `x or 0`, which counts even if false.
+                when = None if operand is node.values[-1] else isinstance(op, ast.Or)
+                yield Change(node, rest, operand, when)
         case ast.Compare(ops=[op]) if type(op) in SWAPS:
             yield Change(node, _edit(node, ops=[SWAPS[type(op)]()]))
         case ast.BinOp(op=op) if type(op) in SWAPS:
