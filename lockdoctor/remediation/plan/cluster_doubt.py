@@ -55,7 +55,7 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
 
     def _rests_on_foreign_limit(self, lock: LockReport, verdict: Verdict | None) -> bool:
         """Return whether only a config that may be for another cluster confirms a finding."""
-        if self.refusal is None or verdict is None:
+        if verdict is None:
             return False
         is_confirmed = any(
             _confirms(policy.thresholds_for(lock.lock.name), verdict, lock.observed_held_s)
@@ -65,7 +65,7 @@ class ClusterDoubt(Struct, frozen=True, kw_only=True):
 
     def _rests_on_foreign_kind(self, lock: LockReport) -> bool:
         """Return whether a key counts as a lock only because of the untrusted config file."""
-        if self.refusal is None or lock.lock.basis not in {Basis.POLICY, Basis.OWN_RECIPE}:
+        if lock.lock.basis not in {Basis.POLICY, Basis.OWN_RECIPE}:
             return False
         return all(policy.kind_of(lock.lock.name) is not lock.lock.kind for policy in self.trusted)
 

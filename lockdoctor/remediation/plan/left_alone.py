@@ -39,7 +39,7 @@ def request_by_status(contender: Contender) -> Request:
 def _may_be_suggested(contender: Contender) -> bool:
     """Return whether `revoke NAME` is safe to suggest for this key, and would not be refused."""
     queued, verdict, facts = contender.queued, contender.verdict, contender.facts
-    if not has_finding(facts) or facts.may_be_waiter or facts.is_new_holder:
+    if not has_finding(facts) or facts.may_be_waiter:
         return False
     if queued.report.is_presumed_leader or (facts.waits_for and facts.waits_for.is_likely_cause):
         return False
