@@ -51,11 +51,25 @@ def test_name_confirms_despite_surrounding_spaces():
         ("/shop/production/locks/holds/east", "s/east", False),
         ("/shop/production/locks/holds/east", "hol…east", False),
         ("/locks/y", "y", False),
+        ("/locks/yes", "yes", False),
         ("/locks/no", "no", False),
     ],
 )
 def test_only_lock_is_confirmed_by_its_name_in_the_table(name, typed, is_confirmed):
     assert bool(answered(a_plan(lock(name.encode())), f"{typed}\n")[0]) is is_confirmed
+
+
+@pytest.mark.parametrize(("typed", "is_confirmed"), [("a", True), ("b", False)])
+def test_lease_with_several_locks_is_confirmed_only_by_the_one_in_the_question(typed, is_confirmed):
+    target = a_target(approved_holds=(an_approved_hold(b"/l/a"), an_approved_hold(b"/l/b")))
+
+    assert bool(answered(a_plan(target), f"{typed}\n")[0]) is is_confirmed
+
+
+def test_ctrl_d_skips_the_remaining_questions():
+    targets, screen = answered(a_plan(offered=(lock(b"/c"),)), "")
+
+    assert (targets, "[1/2]" in screen, "[2/2]" in screen) == ((), True, False)
 
 
 def test_several_leaks_are_confirmed_by_their_count():

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from datetime import date
 from typing import Any
 
 import pytest
@@ -16,7 +17,7 @@ from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Basis, Kind
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, TreatSettings
-from lockdoctor.core.model.verdict import Confidence, VerdictKind
+from lockdoctor.core.model.verdict import Accepted, Confidence, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.write_policy.reasons import TreatSkip
 from lockdoctor.remediation.plan.journal_entry import Entry
@@ -163,6 +164,28 @@ def test_leak_seen_in_too_few_runs_is_skipped() -> None:
     assert why(choice(a_leak(runs=2))) == [TreatSkip.IN_TOO_FEW_RUNS]
     assert why(choice(a_leak(evidence=()), min_runs=2)) == [TreatSkip.IN_TOO_FEW_RUNS]
     assert choice(a_leak(evidence=()), min_runs=1).chosen
+
+
+@pytest.mark.parametrize(
+    ("ttl_s", "first_keepalive_s", "runs"),
+    [(3600, -300.0, 11), (3600, 0.0, 10), (3600, 0.5, 10), (3600, 420.0, 3), (60, 420.0, 11)],
+)
+def test_runs_before_the_first_keepalive_of_a_long_lease_do_not_count(
+    ttl_s: int, first_keepalive_s: float, runs: int
+) -> None:
+    """Eleven runs, one a minute, have reported the lock. The keepalive is timed from the first."""
+    at = first_keepalive_s - 600.0
+    samples = (at, ttl_s - 30), (at + 1.0, ttl_s - 1), (0.0, ttl_s - 30), (20.0, ttl_s - 1)
+    leak = with_samples(a_leak(runs=11), *samples, granted_ttl_s=ttl_s)
+
+    assert choice(leak, min_runs=runs).chosen
+    assert why(choice(leak, min_runs=runs + 1)) == [TreatSkip.IN_TOO_FEW_RUNS]
+
+
+def test_accepted_leak_is_ignored() -> None:
+    accepted = a_leak(accepted=Accepted(date(2030, 1, 1), "known"))
+
+    assert choice(accepted) == RemediationChoice((), ())
 
 
 def test_foreign_key_under_the_lock_is_skipped() -> None:
