@@ -347,7 +347,7 @@ def release_several(findings: Sequence[Finding], report: Report, evidence: str =
         evidence: Completes "Free those". Without it, the label warns that they may be healthy.
     """
     releasable = list(dropwhile(lambda found: not release_group([found], report), findings))
-    release = release_group(releasable, report) if releasable else None
+    release = release_group(releasable, report)
     while release and len(release.command) > MAX_STEP_CHARS and releasable[1:]:
         releasable = releasable[: max(1, release.lock_count // 2)]
         release = release_group(releasable, report)
@@ -407,7 +407,7 @@ def _free_unrenewed(finding: Finding, report: Report) -> Step | None:
         return step
     if lock is None or finding.verdict.kind is not VerdictKind.BLOCKED_QUEUE:
         return None
-    if lock.waits_for or lock.is_in_grace_period:
+    if lock.waits_for:
         return None
     if release := release_stopped_session(lock, report):
         # With a TTL of a day, a live holder sends no keepalive for hours either.
