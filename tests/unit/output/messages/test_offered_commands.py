@@ -1,0 +1,240 @@
+"""An offered `revoke` selects only the intended keys, with the flags that protect the rest."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.queue import HolderWaits
+from lockdoctor.core.locks.locks import Basis, Kind, Recipe, Seniority
+from lockdoctor.core.locks.policy import Scope
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.report.notes import SharedName, UnmatchedTable
+from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
+from lockdoctor.output.messages.release_steps import release_group
+from lockdoctor.output.messages.steps import MAX_STEP_CHARS, release_step
+from lockdoctor.output.messages.suggested_commands import (
+    DEFAULT_MAX_TARGETS,
+    MAX_NAME_BYTES,
+    prepare_release,
+    revoke_command,
+)
+from tests.support.factories.offers import (
+    NOT_RENEWED,
+    SHARED,
+    a_hold,
+    a_leak,
+    offered,
+    offers,
+    with_lease_keys,
+    with_lock,
+    with_verdict,
+)
+from tests.support.factories.report_examples import a_deadlock, accepted
+from tests.support.factories.reports import a_finding, a_key, a_report
+
+FAMILY = [a_leak(f"job/{number}") for number in (1, 2, 3)]
+BY_NAME, BY_PREFIX = "/l/job/1 /l/job/2 /l/job/3", "--prefix /l/job/"
+LIMIT = UserFlags(limits=("--max-hold", "5m"))
+MAILED = LIMIT.for_other_machine()
+UNREPORTED = with_verdict(a_hold("job/4"), severity=Severity.OK)
+"""A suspect that `check` does not report yet, but that `revoke` would ask about."""
+LONG_NAME = "n" * MAX_NAME_BYTES
+
+
+def single_key(hold, **fields):
+    """Turn a mutex into a lock that is only one key."""
+    key = replace(hold.lock.holder, key=hold.lock.name)
+    hold = with_lock(hold, holder=key, has_queue=False, recipe=Recipe.SINGLE_KEY, **fields)
+    return with_verdict(hold, key=key.key)
+
+
+def without_lease(hold):
+    hold = with_lock(hold, holder=replace(hold.lock.holder, lease_id=0))
+    return with_verdict(hold, kind=VerdictKind.ETERNAL_LOCK, leases=())
+
+
+@pytest.mark.parametrize(
+    ("other", "command"),
+    [
+        (a_hold("job/4", VerdictKind.HEALTHY), BY_PREFIX),
+        (a_hold("mail"), BY_PREFIX),
+        (replace(UNREPORTED, verdicts=(accepted(a_hold("job/4").verdict),)), BY_PREFIX),
+        (UNREPORTED, BY_NAME),
+        (without_lease(a_hold("job/4")), BY_NAME),
+    ],
+)
+def test_family_is_selected_by_prefix_only_if_revoke_would_take_no_other_lock(other, command):
+    assert offered(*FAMILY, other) == [command]
+
+
+def test_unrelated_locks_are_named_although_they_share_a_directory():
+    assert offered(a_leak("1/a"), a_leak("2/b"), a_leak("3/c")) == ["/l/1/a /l/2/b /l/3/c"]
+
+
+def test_family_is_named_if_a_prefix_would_select_other_keys_or_skip_some():
+    retrying = replace(FAMILY[2], waits_for=HolderWaits(b"/x", is_attempt=True, limit_s=60.0))
+    mistyped = UnmatchedTable(Scope.NAME, b"/l/jbo/3", (b"/l/job/3",))
+
+    assert offered(*FAMILY, user_flags=UserFlags(limits=("--kind", "lock"))) == [
+        f"{BY_NAME} --kind lock"
+    ]
+    assert offered(*FAMILY[:2], retrying) == [BY_NAME]
+    assert offered(*FAMILY, notes=(mistyped,)) == ["/l/job/1 /l/job/2"]
+
+
+@pytest.mark.parametrize("count", [2, 3], ids=["by name", "by prefix"])
+def test_one_shared_session_keeps_every_lease(count):
+    (step,) = offers(*FAMILY[: count - 1], a_leak(f"job/{count}", SHARED))
+
+    assert step.command.endswith(" --how release")
+    assert step.note == "asks first; deletes only the keys"
+
+
+def test_family_keeps_its_leases_if_their_other_keys_cannot_be_listed():
+    assert offered(*map(with_lease_keys, FAMILY)) == [f"{BY_PREFIX} --how release"]
+
+
+def test_label_and_note_describe_only_the_locks_that_are_named():
+    names = "abcdefghijklmnop"[:DEFAULT_MAX_TARGETS]
+
+    (step,) = offers(*map(a_leak, names), a_leak("z", SHARED))
+
+    assert step.command.split()[2:] == [f"/l/{name}" for name in names]
+    assert (step.label, step.note) == ("Free 10 of those over the limit", "asks first")
+
+
+def test_kind_of_one_lock_is_not_applied_to_another():
+    declared = single_key(a_leak("a"), basis=Basis.POLICY)
+
+    assert offered(declared, a_leak("b")) == ["/l/a --kind lock"]
+
+
+@pytest.mark.parametrize("names", ["ab", "ba"])
+def test_refused_lock_is_left_out_and_hides_no_other(names):
+    mistyped = UnmatchedTable(Scope.NAME, b"/l/A", (b"/l/a",))
+
+    assert offered(*map(a_leak, names), notes=(mistyped,)) == ["/l/b"]
+
+
+def test_family_whose_worst_lock_must_stay_has_no_command():
+    holds = [replace(FAMILY[0], is_in_grace_period=True), *FAMILY[1:]]
+
+    assert release_group(list(map(a_finding, holds)), a_report(*holds)) is None
+
+
+def test_command_that_could_be_truncated_names_fewer_locks():
+    (step,) = offers(*(a_leak(letter * 200) for letter in "ghjklmnp"))
+
+    assert len(step.command) <= MAX_STEP_CHARS
+    assert step.label == "Free 4 of those over the limit"
+
+
+@pytest.mark.parametrize(
+    "holds",
+    [
+        [a_leak("a")],
+        [a_leak("a"), a_leak("b")],
+        [a_hold("a", VerdictKind.EXPIRING, NOT_RENEWED)],
+        a_deadlock().lock_groups,
+    ],
+)
+def test_command_that_cannot_be_shortened_is_not_offered(holds):
+    """A truncated command could lose the flags that select its cluster."""
+    flags = UserFlags(("--endpoints", "e" * MAX_STEP_CHARS))
+
+    assert offered(*holds)
+    assert offered(*holds, user_flags=flags) == []
+
+
+def test_step_for_a_single_leak_is_never_too_long_either():
+    leak, flags = a_leak("a"), UserFlags(("--endpoints", "e" * MAX_STEP_CHARS))
+
+    assert release_step(a_finding(leak), a_report(leak, user_flags=flags)) is None
+
+
+LEAK = a_leak("a", lease_id=7)
+OTHER_KEY = a_key(lock=b"/l/a", lease_id=8, create_revision=11)
+KEY_LOCK = single_key(LEAK)
+CLASH = SharedName(b"/elsewhere")
+
+
+@pytest.mark.parametrize(
+    ("hold", "notes", "command"),
+    [
+        (LEAK, (CLASH,), "/l/a"),
+        (with_lock(LEAK, sharers=(OTHER_KEY,)), (), "--lock-key /l/a/7"),
+        (
+            with_lock(
+                LEAK, foreign_holder=True, foreign_kind=Kind.LOCK, foreign_basis=Basis.LAYOUT
+            ),
+            (),
+            "--lock-key /l/a/7",
+        ),
+        (KEY_LOCK, ("A recipe was skipped.",), "/l/a"),
+        (KEY_LOCK, (CLASH,), "--lock-key /l/a"),
+        (single_key(LEAK, basis=Basis.NAME), (CLASH,), "/l/a"),
+        (with_lock(KEY_LOCK, name=b"/l"), (), "--lock-key /l/a"),
+        (with_lease_keys(LEAK), (), "/l/a --how release"),
+        (a_leak(LONG_NAME, lease_id=7), (), f"{7:016x}"),
+        (a_leak(LONG_NAME, SHARED), (), None),
+        (without_lease(a_leak(LONG_NAME)), (), None),
+    ],
+)
+def test_argument_selects_exactly_the_leaked_key(hold, notes, command):
+    assert offered(hold, notes=notes) == [command] * bool(command)
+
+
+def test_longest_key_that_fits_is_selected_instead_of_its_lease():
+    hold = single_key(a_leak(LONG_NAME[3:]))
+
+    assert offered(hold, notes=(CLASH,)) == [f"--lock-key /l/{LONG_NAME[3:]}"]
+
+
+def test_locks_that_no_argument_selects_are_not_offered():
+    assert offered(a_leak(LONG_NAME, SHARED), a_leak(f"{LONG_NAME}x", SHARED)) == []
+
+
+def test_waiter_without_a_lease_is_freed_instead_of_the_holder():
+    waiter = a_key(b"/l/a/stale", lease_id=0, create_revision=11)
+    hold = with_lock(a_hold("a", VerdictKind.ETERNAL_LOCK), waiters=(waiter,))
+
+    assert offered(with_verdict(hold, key=waiter.key, leases=())) == ["--lock-key /l/a/stale"]
+
+
+@pytest.mark.parametrize("hold", [with_lock(LEAK, seniority=Seniority.LATER), a_hold("leader")])
+def test_possible_waiter_or_leader_has_no_command(hold):
+    assert prepare_release(hold, NO_USER_FLAGS) is None
+
+
+@pytest.mark.parametrize(
+    ("hold", "user_flags", "command"),
+    [
+        (LEAK, LIMIT, "/l/a --max-hold 5m"),
+        (LEAK, MAILED, "/l/a"),
+        (a_leak("leader"), MAILED, "/l/leader"),
+        (single_key(LEAK, basis=Basis.NAME), MAILED, "/l/a"),
+        (single_key(a_leak("leader"), basis=Basis.NAME), MAILED, "/l/leader --max-hold 5m"),
+        (replace(LEAK, is_stored=False), NO_USER_FLAGS, "/l/a"),
+    ],
+)
+def test_limit_is_kept_unless_the_command_will_lack_the_history(hold, user_flags, command):
+    assert offered(hold, user_flags=user_flags) == [command]
+
+
+@pytest.mark.parametrize(
+    ("user_flags", "is_stored", "command"),
+    [
+        (NO_USER_FLAGS, True, "/l/a"),
+        (NO_USER_FLAGS, False, "/l/a --kind lock"),
+        (MAILED, True, "/l/a --kind lock"),
+    ],
+)
+def test_guessed_lock_gets_kind_only_if_revoke_lacks_the_evidence(user_flags, is_stored, command):
+    hold = replace(single_key(LEAK, basis=Basis.SHORT_HOLDS), is_stored=is_stored)
+
+    assert offered(hold, user_flags=user_flags) == [command]
+
+
+def test_empty_prefix_is_written_as_all_keys():
+    assert revoke_command(NO_USER_FLAGS, prefixes=[b""]) == "lockdoctor revoke --all-keys"

@@ -1,0 +1,347 @@
+"""Which locks a report offers for `revoke`, and with which caution."""
+
+from __future__ import annotations
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.code import CreatorState, LeakingCode, StillRunning
+from lockdoctor.core.evidence.holds import MovesByExpiry
+from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
+from lockdoctor.core.evidence.renewals import Unobservable
+from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import Basis, Kind, LockId, Recipe, Seniority
+from lockdoctor.core.model.prior_runs import ResolvedFinding
+from lockdoctor.core.model.verdict import Severity, VerdictKind
+from lockdoctor.core.report.findings import Finding
+from lockdoctor.output.messages.next_steps import MAX_STEPS_FOR_SEVERAL, next_steps
+from lockdoctor.output.messages.steps import Situation, classify_finding, finding_steps
+from tests.support.factories.offers import (
+    NOT_RENEWED,
+    SHARED,
+    a_hold,
+    a_leak,
+    offered,
+    offers,
+    with_lease_keys,
+    with_lock,
+    with_trace,
+    with_verdict,
+)
+from tests.support.factories.processes import code_lead
+from tests.support.factories.report_examples import a_deadlock, a_healthy_lock, leaked_sessions
+from tests.support.factories.reports import NOON, a_finding, a_report
+
+SUSPECT, BLOCKED = VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE
+SLOW_EXPIRY = SlowExpiry(3000.0, NOON + 3000)
+OWN_HOLDS = ShortHolds(9, 0.3, is_own=True)
+FAR_LONGER = {"short_holds": OWN_HOLDS, "is_much_longer": True}
+CAN_LEAK = LeakingCode("a.go", 9, "run", "lock-not-released", 1, None, None)
+RETURNED = replace(CAN_LEAK, creator=CreatorState.RETURNED)
+BREAK = CheapestBreak(LeaseId(7), 2, 1)
+NOT_A_JOB, NOT_JOBS = "If it is not a long job, free it", "If they are not long jobs, free them"
+PILE_UP = replace(leaked_sessions(), kind=VerdictKind.LOCK_PILE_UP, key=b"/l/")
+"""A finding on keys that belongs to no single lock."""
+
+
+def a_waiting_hold(name, wait, **fields):
+    return a_hold(name, SUSPECT, wait, waits_for=wait, **fields)
+
+
+def a_stopped_hold(name, kind=VerdictKind.EXPIRING, **fields):
+    return a_hold(name, kind, NOT_RENEWED, **fields)
+
+
+def a_long_ttl_hold(kind):
+    """Build a hold that `revoke` would ask about, because its next keepalive is an hour away."""
+    hold = a_hold("a", kind, SLOW_EXPIRY, Unobservable(3600, 9000, 45.0, 3000.0), waiters=1)
+    sample = replace(hold.holder_trace.last, granted_ttl_s=9000, remaining_ttl_s=8000)
+    return with_trace(hold, samples=(sample,))
+
+
+def exited(hold):
+    return with_trace(hold, has_client_exited=True, renewals=0)
+
+
+def never_renewed(hold):
+    return with_trace(hold, renewals=0)
+
+
+@pytest.mark.parametrize(
+    ("hold", "situation"),
+    [
+        (a_hold("a", short_holds=OWN_HOLDS), Situation.POSSIBLE_LEAK),
+        (a_hold("a", SUSPECT, code_lead()), Situation.KNOWN_LEAK),
+        (a_hold("a", max_hold_s=600.0), Situation.BEFORE_LIMIT),
+        (a_hold("a", VerdictKind.STALLED_HOLDER), Situation.SLOW_HOLDER),
+        (a_hold("a", VerdictKind.DEADLOCK, BREAK), Situation.DEADLOCK),
+        (a_hold("a", VerdictKind.DEADLOCK), Situation.OTHER),
+        (a_hold("a", VerdictKind.SELF_DEADLOCK, BREAK), Situation.OTHER),
+    ],
+)
+def test_evidence_determines_the_kind_of_advice(hold, situation):
+    assert classify_finding(a_finding(hold)) is situation
+
+
+def test_session_leak_gets_advice_of_its_own():
+    assert classify_finding(Finding(leaked_sessions(), None)) is Situation.SESSION_LEAK
+
+
+@pytest.mark.parametrize(
+    ("evidence", "fields", "is_offered"),
+    [
+        ((), FAR_LONGER, True),
+        ((), {"short_holds": OWN_HOLDS}, False),
+        ((StillRunning("a.go", 9, "run", parked_in="select {}"),), FAR_LONGER, True),
+        ((StillRunning("a.go", 9, "run"),), FAR_LONGER, False),
+        ((RETURNED,), {}, True),
+        ((replace(CAN_LEAK, creator=CreatorState.INSIDE),), {}, False),
+        ((code_lead(),), {}, True),
+    ],
+)
+def test_one_of_two_suspects_is_offered_only_on_its_own_evidence(evidence, fields, is_offered):
+    assert offered(a_hold("a"), a_hold("b", SUSPECT, *evidence, **fields)) == ["/l/b"] * is_offered
+
+
+@pytest.mark.parametrize(
+    ("worse", "is_offered"),
+    [
+        (a_waiting_hold("a", HolderWaits(b"/l/b"), waiters=1), True),
+        (a_waiting_hold("a", HolderWaits(b"/elsewhere"), waiters=1), False),
+        (a_hold("a", BLOCKED, waiters=1, waits_for=HolderWaits(b"/l/b")), False),
+        (a_leak("a", is_in_grace_period=True), True),
+        (a_hold("a", BLOCKED, waiters=1, is_in_grace_period=True), False),
+    ],
+)
+def test_quiet_suspect_is_offered_only_if_each_worse_finding_is_explained(worse, is_offered):
+    assert offered(worse, a_hold("b")) == ["/l/b"] * is_offered
+
+
+def test_holds_that_all_have_an_excuse_are_not_offered():
+    assert offered(a_leak("a", is_in_grace_period=True), a_hold("leader", waiters=1)) == []
+
+
+def test_finding_without_a_lock_hides_no_leak():
+    (step,) = offers(a_leak("a"), a_leak("b"), group_verdicts=(PILE_UP,))
+
+    assert step[:2] == ("Free those over the limit", "lockdoctor revoke /l/a /l/b")
+
+
+def test_exited_holder_is_offered_instead_of_a_lock_that_only_blocks():
+    dead = exited(a_stopped_hold("a", BLOCKED, waiters=2))
+
+    (step,) = offers(dead, a_hold("b", waiters=1))
+
+    assert step[:2] == ("Free what an exited process held", "lockdoctor revoke /l/a")
+
+
+def test_only_the_worst_deadlock_is_offered():
+    first, second = a_deadlock(breaker_keys=3), a_deadlock(b"/l/x", b"/l/y", breaker_keys=3)
+
+    commands = offered(*first.lock_groups[:2], *second.lock_groups[:2])
+
+    assert commands == ["/my-lock/a --how release"]
+
+
+def test_weakest_offer_is_cut_from_a_long_list_of_steps():
+    holds = (
+        a_leak("a"),
+        a_hold("b", SUSPECT, RETURNED),
+        a_hold("c", **FAR_LONGER),
+        a_hold("d", leaks_sessions=True),
+        a_hold("e", SUSPECT, code_lead()),
+    )
+
+    assert len(next_steps(a_report(*holds))) == MAX_STEPS_FOR_SEVERAL
+    assert offered(*holds) == ["/l/a", "/l/b", "/l/c"]
+
+
+@pytest.mark.parametrize(
+    ("holds", "fields", "is_offered"),
+    [
+        ([a_hold("a")], {}, False),
+        ([a_hold("a")], {"session_verdicts": (leaked_sessions(),)}, False),
+        ([a_hold("a"), a_hold("leader", is_much_longer=True)], {}, False),
+        ([a_hold("a"), a_hold("b", is_in_grace_period=True, **FAR_LONGER)], {}, False),
+        ([a_hold("a", **FAR_LONGER), a_hold("b")], {}, True),
+        ([a_hold("a", waiters=1)], {}, True),
+    ],
+)
+def test_scan_after_a_revoke_offers_no_mere_suspect(holds, fields, is_offered):
+    freed = ResolvedFinding(
+        kind=SUSPECT,
+        lock=LockId(b"/l/freed", Recipe.GO_MUTEX),
+        since_at=NOON - 600,
+        runs=1,
+        force_released_at=NOON - 60,
+    )
+
+    assert offered(*holds, **fields) == ["/l/a"]
+    assert offered(*holds, **fields, resolved=(freed,)) == ["/l/a"] * is_offered
+
+
+@pytest.mark.parametrize(
+    ("others", "label"),
+    [
+        ([a_hold("b", is_declared_job=True)], NOT_A_JOB),
+        ([a_hold("b", SUSPECT, code_lead())], "If they are not long jobs or leaders, free them"),
+        ([a_hold("b", SUSPECT, code_lead(), is_declared_job=True)], NOT_JOBS),
+        (
+            [
+                with_lock(
+                    a_hold("b", SUSPECT, code_lead(), is_declared_job=True), basis=Basis.POLICY
+                )
+            ],
+            NOT_A_JOB,
+        ),
+    ],
+)
+def test_weak_evidence_comes_with_a_condition_that_covers_each_offered_lock(others, label):
+    job = a_hold("a", SUSPECT, code_lead(line=1), is_declared_job=True)
+
+    assert [step.label for step in offers(job, *others)] == [label]
+
+
+@pytest.mark.parametrize(
+    ("hold", "note"),
+    [
+        (a_leak("a", SHARED), "asks first; deletes only the key"),
+        (a_leak("a", leaks_sessions=True), "the next holder may leak too"),
+        (a_leak("a", StillRunning("a.go", 9, "run")), "only if it is hung"),
+        (a_leak("a", StillRunning("a.go", 9, "run", parked_in="select {}")), "asks first"),
+    ],
+)
+def test_offer_shows_the_most_important_caution(hold, note):
+    assert [step.note for step in offers(hold)] == [note]
+
+
+@pytest.mark.parametrize(
+    ("first", "second", "label", "command"),
+    [
+        (a_hold("a"), a_leak("b"), "Free the locks", "/l/a /l/b"),
+        (
+            with_lock(a_leak("a"), seniority=Seniority.OLDEST),
+            a_leak("b"),
+            "Free the locks",
+            "/l/a /l/b",
+        ),
+        (a_leak("a"), a_hold("b"), "Free the locks", "/l/a /l/b"),
+        (a_hold("a"), a_hold("b"), "Free 1 of them", "/l/a"),
+        (a_leak("a"), a_hold("b", max_hold_s=600.0), "Free 1 of them", "/l/a"),
+        (a_leak("a"), a_leak("b", HolderWaits(b"/x")), "Free 1 of them", "/l/a"),
+        (a_hold("a"), a_hold("b", is_in_grace_period=True), "Free 1 of them", "/l/a"),
+        (a_leak("a"), a_hold("leader"), "Free the lock", "/l/a"),
+        (a_leak("a"), with_lock(a_leak("b"), foreign_holder=True), "Free the lock", "/l/a"),
+        (
+            with_lock(a_hold("a"), seniority=Seniority.OLDEST),
+            with_lock(a_hold("b"), seniority=Seniority.LATER),
+            "Free the oldest",
+            "/l/a",
+        ),
+    ],
+)
+def test_lock_is_freed_with_only_the_leaks_of_its_session(first, second, label, command):
+    first, second = (on_one_session(hold, SHARED) for hold in (first, second))
+
+    assert own_offer(first, second) == (label, f"lockdoctor revoke {command} --how release")
+
+
+def test_lock_is_freed_alone_unless_its_session_is_known_to_be_shared():
+    holds = (on_one_session(a_leak(name)) for name in "ab")
+
+    assert own_offer(*holds) == ("Free the lock", "lockdoctor revoke /l/a")
+
+
+def test_hold_in_its_grace_period_is_not_freed_by_the_prefix_of_its_session():
+    holds = [a_leak("job/1"), a_leak("job/2"), a_leak("job/3", is_in_grace_period=True)]
+
+    _, command = own_offer(*(on_one_session(hold, SHARED) for hold in holds))
+
+    assert command == "lockdoctor revoke /l/job/1 /l/job/2 --how release"
+
+
+def on_one_session(hold, *evidence):
+    """Move a hold to lease 7, and add evidence to its verdict."""
+    lease_id = LeaseId(7)
+    trace = replace(hold.holder_trace, lease_id=lease_id)
+    hold = with_lock(hold, holder=replace(hold.lock.holder, lease_id=lease_id))
+    verdict = replace(hold.verdict.with_evidence(*evidence), leases=(lease_id,))
+    return replace(hold, verdicts=(verdict,), traces={lease_id: trace})
+
+
+def own_offer(first, *others):
+    """Return the label and command that an alert for the first hold offers."""
+    steps = finding_steps(a_finding(first), a_report(first, *others))
+    (step,) = (step for step in steps if step.is_revoke)
+    return step.label, step.command
+
+
+STOPPED = "Free it now", "only if its holder has stopped"
+GONE = "If its process is gone", "asks first"
+UNRENEWED = never_renewed(a_stopped_hold("a", BLOCKED, waiters=1))
+
+
+@pytest.mark.parametrize(
+    ("hold", "caution"),
+    [
+        (a_stopped_hold("a"), STOPPED),
+        (exited(a_stopped_hold("a")), ("Free it now", "")),
+        (never_renewed(a_stopped_hold("a")), None),
+        (a_long_ttl_hold(VerdictKind.EXPIRING), None),
+        (a_stopped_hold("a", VerdictKind.UNDETERMINED), None),
+        (with_lock(a_stopped_hold("a"), kind=Kind.REGISTRATION), None),
+        (a_stopped_hold("a", is_in_grace_period=True), None),
+        (a_stopped_hold("a", BLOCKED, waiters=1), STOPPED),
+        (with_verdict(a_stopped_hold("a", BLOCKED), reason=MovesByExpiry(3, 45.0)), STOPPED),
+        (a_hold("a", BLOCKED, waiters=1), None),
+        (a_long_ttl_hold(VerdictKind.LONG_TTL), None),
+        (never_renewed(a_long_ttl_hold(BLOCKED)), GONE),
+        (UNRENEWED, GONE),
+        (replace(UNRENEWED, waits_for=HolderWaits(b"/x", is_attempt=True)), None),
+        (replace(UNRENEWED, is_in_grace_period=True), None),
+        (with_lock(UNRENEWED, seniority=Seniority.LATER), None),
+    ],
+)
+def test_hold_that_has_not_leaked_is_offered_only_if_its_holder_seems_gone(hold, caution):
+    assert [(step.label, step.note) for step in offers(hold)] == [caution] * bool(caution)
+
+
+@pytest.mark.parametrize(
+    ("hold", "is_offered"),
+    [
+        (a_stopped_hold("a"), False),
+        (a_stopped_hold("a", waiters=1), True),
+        (exited(a_stopped_hold("a")), True),
+    ],
+)
+def test_expiring_lock_among_others_is_offered_only_if_it_blocks_or_is_dead(hold, is_offered):
+    assert offered(hold, a_healthy_lock()) == ["/l/a"] * is_offered
+
+
+def test_expiring_lock_is_not_offered_beside_a_finding_on_other_keys():
+    expiring = a_stopped_hold("a", waiters=1)
+    keyless = with_verdict(a_hold("b", VerdictKind.LONG_TTL), key=None, severity=Severity.WARNING)
+
+    assert offered(expiring, keyless) == []
+    assert offered(expiring, group_verdicts=(PILE_UP,)) == []
+
+
+@pytest.mark.parametrize(
+    ("other", "lease_keys", "is_included"),
+    [
+        (a_stopped_hold("b", lease_id=7), 2, True),
+        (a_stopped_hold("b", lease_id=8), 2, False),
+        (a_hold("b", VerdictKind.LEAKED_LOCK, lease_id=7), 2, False),
+        (with_lock(a_stopped_hold("b", lease_id=7), kind=Kind.REGISTRATION), 2, False),
+        (a_stopped_hold("b", lease_id=7), 1, False),
+    ],
+)
+def test_stopped_session_is_offered_with_only_its_own_locks(other, lease_keys, is_included):
+    keys = (b"/l/a/7", b"/l/b/7")[:lease_keys]
+    stopped = a_stopped_hold("a", BLOCKED, waiters=1, lease_id=7)
+
+    offer = own_offer(*(with_lease_keys(hold, *keys) for hold in (stopped, other)))
+
+    both = "Free its 2 locks now", "lockdoctor revoke /l/a /l/b"
+    assert offer == (both if is_included else ("Free it now", "lockdoctor revoke /l/a"))
