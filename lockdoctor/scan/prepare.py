@@ -33,6 +33,7 @@ from lockdoctor.errors import ConfigError, FileRefusedError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
+from lockdoctor.history.database.paths import default_path
 from lockdoctor.history.location import find_unusual_history, resolve_scan_history
 from lockdoctor.options.cluster import (
     ConnectionFlags,
@@ -79,19 +80,7 @@ class Run(Generic[_Flags_co]):
 
         It is resolved lazily, because `revoke --undo` and `--from-plan` must work without it.
         """
-        try:
-            return resolve_scan_history(self.flags, os.environ, self.config)
-        except FileRefusedError as error:
-            # The commands in a notification name the monitor's history, or its config file, but the
-            # one with --local is run on the holder's host. That history may be unusable there, so
-            # let read-only commands continue without it.
-            is_own = self.flags.history or os.environ.get("LOCKDOCTOR_HISTORY")
-            is_local = getattr(self.flags, "local", False)
-            is_monitors = is_local or (self.config.history is not None and not is_own)
-            if not (is_monitors and self.mode.is_inspection):
-                raise
-            print_message(f"Continuing without the history. {error}")
-            return None
+        return resolve_scan_history(self.flags, os.environ, self.config)
 
     @cached_property
     def history_addresses(self) -> tuple[str, ...]:
@@ -199,6 +188,8 @@ def prepare_run(
     whole_config, config = config, select_cluster(config, flags, os.environ)
     if isinstance(flags, LockFlags):
         select_prefixes(flags, config.tables)  # report bad usage before asking for a password
+    if mode.is_inspection:
+        flags = _with_usable_history(flags, config)
     policy = replace(config.build_policy(flags.limits()), is_alerting=mode.is_alerting)
     return Run(
         flags=flags,
@@ -208,6 +199,24 @@ def prepare_run(
         policy=with_revoke_settings(policy) if mode is ScanMode.REVOKE else policy,
         settings=resolve_connection_settings(flags, config, os.environ, warn, may_ask=may_ask),
     )
+
+
+def _with_usable_history(flags: _Flags, config: Config) -> _Flags:
+    """
+    Return the flags, with this account's default history if the monitor's is unusable here.
+
+    The commands in a notification name the monitor's history or config file, but the one with
+    --local is run on the holder's host. Since it is a flag, the next steps name that history too.
+    """
+    is_named = flags.history or os.environ.get("LOCKDOCTOR_HISTORY")
+    if not (getattr(flags, "local", False) if is_named else config.history):
+        return flags
+    try:
+        resolve_scan_history(flags, os.environ, config)
+    except FileRefusedError as error:
+        print_message(f"Continuing with this account's own history. {error}")
+        return dataclasses.replace(flags, history=default_path(os.environ))
+    return flags
 
 
 def with_revoke_settings(policy: Policy) -> Policy:
