@@ -15,6 +15,7 @@ _SCOPES = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Lambda, ast.ClassDef, ast.
 
 _READ_ONLY = frozenset({"is_acquired", "name", "ttl", "uuid", "remaining_ttl", "granted_ttl"})
 """Attributes of a lock or its lease. `key` and `id` are absent, since either can free the lock."""
+_REVOKES = ("revoke", "revoke_lease")
 _THREADS = ("Thread", "Timer")
 """These take a function as their second argument, and its arguments as a sequence or a dict."""
 _RUNNERS = ("submit", "partial", "to_thread", "spawn")
@@ -66,32 +67,22 @@ class PythonFile:
             return sharing
         if parent.attr == "release" and not self._is_called(parent):
             return Sharing.MAY_RELEASE  # as in `stack.callback(lock.release)`
-        # Whoever finds `self.lease = lock.lease` can revoke it, which frees the lock.
-        return sharing if sharing is Sharing.MAY_RELEASE and self._is_kept(parent) else Sharing.NONE
+        is_revoked = parent.attr == "lease" and self._find_field(parent) in self._revoked_fields
+        return Sharing.MAY_RELEASE if is_revoked else Sharing.NONE
 
-    def is_own_attribute(self, use: ast.Name, owner: ast.AST) -> bool:
-        """Return whether a use only reads an attribute, in `owner` itself and not in a closure."""
-        return isinstance(self.parents[use], ast.Attribute) and self._find_scope(use) is owner
+    @cached_property
+    def _revoked_fields(self) -> set[str]:
+        """The attributes in calls that revoke a lease, such as `self.lease.revoke()`."""
+        calls = (node for node in self.parents if isinstance(node, ast.Call))
+        revokes = (call for call in calls if getattr(call.func, "attr", "") in _REVOKES)
+        nodes = (node for call in revokes for node in ast.walk(call))
+        return {ast.unparse(node) for node in nodes if isinstance(node, ast.Attribute)}
 
-    def _is_kept(self, attribute: ast.Attribute) -> bool:
-        """Return whether a lock's lease or key is stored or returned."""
-        parent = self.parents[attribute]
-        while isinstance(parent, ast.Attribute | ast.Tuple | ast.List | ast.Dict):
-            parent = self.parents[parent]
-        match parent:
-            case _ if attribute.attr not in {"lease", "key"}:
-                return False
-            case ast.Assign([target, *_]) | ast.AnnAssign(target):
-                return not isinstance(target, ast.Name) or self._is_global(target)
-            case ast.Call(ast.Attribute(attr="append" | "add")) | ast.Return():
-                return True
-        return False
-
-    def _is_global(self, variable: ast.Name) -> bool:
-        statements = ast.walk(self._find_scope(variable))
-        return any(
-            isinstance(node, ast.Global) and variable.id in node.names for node in statements
-        )
+    def _find_field(self, value: ast.AST) -> str:
+        """Return where a lease or its ID is assigned, such as `self.lease`; empty if nowhere."""
+        while isinstance(value, ast.Attribute):
+            value = self.parents[value]
+        return ast.unparse(value.targets[0]) if isinstance(value, ast.Assign) else ""
 
     def _follow(self, lock: ast.expr, *, is_background: bool) -> Sharing:
         """Classify an expression that is a lock or its lease, by the code around it."""

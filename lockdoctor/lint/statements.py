@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Sequence
+from collections.abc import Collection, Sequence
 from typing import NamedTuple
 
 _MAX_LINES = 40
@@ -15,24 +15,28 @@ _MAX_CONTEXT_BYTES = 200
 _CONTINUED = (b",", b"(", b"[", b"{", b"=", b"+")
 """A line that ends like this is continued on the next."""
 
-_SAYS_LOCK = re.compile(rb"(?i)lock|mutex|acquire|synchronized|(?<!re)lease")
-_CREATES_LOCK = re.compile(rb"(?i)(?:lock|mutex)\w*\(")
+_SAYS_LOCK = re.compile(rb"Lock|Lease|(?i:(?<![bc])lock|mutex|acquire|synchronized|\blease|_lease)")
+"""Matches `jobLock`, but not `isBlocked`, `clock` or `release`."""
+_OPENS_CALL = re.compile(rb"(?<!Object\.freeze)\([^)]*$")
 _OPENS_LIST = re.compile(rb"(?:\[|(?:=|\bin|List|List\.of) ?\()[^\])]*$")
 
 _TYPE = rb"(?: *:[\w .<>\[\]]+)?"
-_VALUE = rb"(?P<value>[^=;)\[{]*)$"
-_CAPITALIZED = re.compile(rb".*\b(?P<name>[A-Z][A-Z\d_]+)(?:%s *=|:|\()%s" % (_TYPE, _VALUE))
+_VALUE = rb"""\s*(?:(?:[\w.]+|"[^"]*"|'[^']*')\s*(?:\+|\|\|)\s*)*\w?["'`]?$"""
+"""A string, or the last term of a concatenation. A call's result may be the lock itself."""
+_CAPITALIZED = re.compile(rb".*\b([A-Z][A-Z\d_]+)(?:%s *=|:|\()%s" % (_TYPE, _VALUE))
 """Also matches a member of an enum or an object: `BOOKS("books")`, `BOOKS: "books"`."""
 _DECLARED = re.compile(
-    rb"(?:(?:export )?(?:(?:const|let|var|val) )?|.*\bstatic [^=(]* )(?P<name>\w+)%s *=%s"
-    % (_TYPE, _VALUE)
+    rb"(?:(?:export )?(?:(?:const|let|var|val) )?|.*\bstatic [^=(]* )(\w+)%s *=%s" % (_TYPE, _VALUE)
 )
 """A variable at the top level of its file, or a static field."""
 _MEMBER = re.compile(rb".*\b([A-Z]\w+) (?:= (?:Object\.freeze\()?)?\{[^{}]*\b(\w+) ?[:=] ?.$")
 """`LOCKS = { books: "books" }` or `enum Kind { Books = "books" }`, which are used with a dot."""
 
-_ASSIGNS = re.compile(rb"%s *=(?!=)" % _TYPE)
-_ASSIGNS_TEXT = re.compile(rb"""%s *= *\w?["'`]""" % _TYPE)
+_OWNER = re.compile(rb"\b(?:class|enum|interface|object) (\w+)|\b(\w+) = (?:Object\.freeze\()?\{")
+"""The start of a type or an object that can contain constants."""
+_QUALIFIER = re.compile(rb"([\w)\]]+)(?:\??\.|::|->)$")
+_DEFINES = rb"""%s *=(?![=>])|[:(] *\w?["'`]""" % _TYPE
+"""Matches the text after a name that gets a value."""
 _NO_USE = re.compile(
     rb"^\s*(?:import\b|from\b|(?:const|let|var|export) \{[^}]*$)"
     rb"|^__all__|^(?:module\.)?exports[.\w]* = \{?[\w\s,]*$"
@@ -79,30 +83,45 @@ class Statement(NamedTuple):
         match = _CAPITALIZED.match(self.before)
         if match is None and is_code:
             match = _DECLARED.match(self.before)
-        if match is None:
-            member = _MEMBER.match(self.before)
-            return b".".join(member.groups()) if member else b""
-        # `LOCK = client.lock("books")` is already the line to show.
-        return b"" if _CREATES_LOCK.search(match["value"]) else match["name"]
+        match = match or _MEMBER.match(self.before)
+        if match is None or _OPENS_CALL.search(self.before, 0, match.start(1)):
+            return b""  # in `acquire(KEY="books")`, KEY is a parameter
+        return b".".join(match.groups())
+
+    @property
+    def qualifier(self) -> bytes:
+        """The `Jobs` of `Jobs.NAME`; empty for a bare name, and for `self.NAME`."""
+        match = _QUALIFIER.search(self.before)
+        return match[1] if match and match[1] not in {b"self", b"this", b"cls"} else b""
 
 
-def list_uses(content: bytes, constant: bytes, *, is_imported: bool) -> dict[int, Statement]:
+def count_definitions(content: bytes, constant: bytes) -> int:
+    """Return how often a file gives a value to a constant, or to the object that contains it."""
+    name = re.escape(constant.partition(b".")[0])
+    # `exports.NAME = NAME` defines nothing new.
+    return len(re.findall(rb"\b%s(?! *= *%s\b)(?:%s)" % (name, name, _DEFINES), content))
+
+
+def find_owner(content: bytes, line: int) -> bytes:
+    """Return the name of the last type or object that begins on or before a line."""
+    owners = _OWNER.findall(b"\n".join(content.split(b"\n")[:line]))
+    return b"".join(owners[-1]) if owners else b""
+
+
+def list_uses(content: bytes, constant: bytes, owners: Collection[bytes]) -> dict[int, Statement]:
     """
     Return the statements that may pass a constant to a lock, by their line numbers.
 
     Args:
-        is_imported: The constant is another file's, so one that this file defines hides it.
+        owners: The names that may qualify it. `Permission.EXPORT` is no use of `Jobs.EXPORT`.
     """
-    name = re.compile(rb"(?<!\w)%s(?!\w)" % re.escape(constant))
+    name = re.compile(rb"(?<!\w)%s(?![\w(]|%s)" % (re.escape(constant), _DEFINES))
     lines, uses = content.split(b"\n"), {}
     for index, line in enumerate(lines):
         if constant in line and (match := name.search(line)):
             statement = Statement.around(lines, index, *match.span())
-            if is_imported and _ASSIGNS_TEXT.match(statement.after):
-                return {}
-            is_definition = _ASSIGNS.match(statement.after) or statement.find_constant(
-                is_code=False
-            )
-            if not (is_definition or _NO_USE.search(statement.before)):
+            is_other = statement.qualifier not in {b"", *owners}
+            defines_another = statement.find_constant(is_code=False)
+            if not (is_other or defines_another or _NO_USE.search(statement.before)):
                 uses[index + 1] = statement
     return uses

@@ -14,7 +14,7 @@ import re
 import time
 from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
-from functools import cache
+from functools import cache, cached_property
 from itertools import chain, takewhile
 from pathlib import Path
 from typing import NamedTuple
@@ -25,7 +25,7 @@ from lockdoctor.core.locks.locks import LockId
 from lockdoctor.errors import InputError
 from lockdoctor.files.inputs import SEARCHED, read_bytes
 from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file, may_belong_to
-from lockdoctor.lint.statements import Statement, list_uses
+from lockdoctor.lint.statements import Statement, count_definitions, find_owner, list_uses
 
 MAX_SEARCH_S = 15
 """The search holds up the report, and a wrong directory can be a whole disk."""
@@ -297,6 +297,52 @@ def _to_mention(part: _Part, hit: _Hit) -> Mention:
 
 
 @dataclass
+class _Constant:
+    """Collects the uses of a constant, and tells them from those of others with its name."""
+
+    definition: _Hit
+    owner: bytes
+    """The type or object that contains it, if any."""
+    imported_uses: dict[_Hit, bytes] = field(default_factory=dict)
+    """The uses in other files, each with its qualifier."""
+    rival_modules: set[bytes] = field(default_factory=set)
+    """The other modules that define a constant of this name."""
+
+    @cached_property
+    def module(self) -> bytes:
+        return _name_module(self.definition.file)
+
+    def find_uses(self, path: str, content: bytes) -> dict[_Hit, bytes]:
+        """Return the lines of a file that use it, each with its qualifier."""
+        source = self.definition
+        uses = list_uses(content, source.constant, {self.module, self.owner})
+        return {
+            _Hit(
+                path, line, use.is_about_locks, is_list=use.is_list, definition=source
+            ): use.qualifier
+            for line, use in uses.items()
+            if (path, line) != (source.file, source.line)
+        }
+
+    def search_other_file(self, path: str, content: bytes) -> None:
+        """Note a file's own constant of this name, or else its uses if it names this module."""
+        name = self.definition.constant
+        if path == self.definition.file or name.partition(b".")[0] not in content:
+            return
+        if count_definitions(content, name):
+            self.rival_modules.add(_name_module(path))
+        elif self.module in content:
+            self.imported_uses |= self.find_uses(path, content)
+
+    def list_certain_uses(self) -> list[_Hit]:
+        """Return the uses in other files that cannot mean another constant."""
+        if self.module in self.rival_modules:  # two packages can each have a constants.py
+            return []
+        uses = self.imported_uses.items()
+        return [use for use, qualifier in uses if qualifier or not self.rival_modules]
+
+
+@dataclass
 class _Search:
     """Collects the best lines for each of some texts."""
 
@@ -405,23 +451,28 @@ class _Search:
 
     def _find_uses(self, definitions: Collection[_Hit]) -> None:
         """Find each constant's uses in its own file, or else in the program's other files."""
+        exported: list[_Constant] = []
         for hit in definitions:
-            if self._has_time():
-                self.uses[hit] = _find_uses_in(hit.file, _read_text(hit.file) or b"", hit)
-        exported = [hit for hit, uses in self.uses.items() if not uses]
-        # Two classes can each have a constant LOCK_NAME. A file that imports one names its file.
-        importing: dict[_Hit, list[_Hit]] = {}
+            content = (_read_text(hit.file) if self._has_time() else None) or b""
+            if count_definitions(content, hit.constant) > 1:
+                continue
+            constant = _Constant(hit, find_owner(content, hit.line))
+            uses = list(constant.find_uses(hit.file, content))
+            if hit.constant[:1].islower():
+                # Parameters have such names too, so some of several uses may be a parameter's.
+                self.uses[hit] = uses if len(uses) == 1 else []
+            elif uses:
+                self.uses[hit] = uses
+            else:
+                exported.append(constant)
         for path in self.program_files:
             if not (exported and self._has_time()):
                 break
-            usable = [hit for hit in exported if _can_import(path, hit.file)]
+            usable = [it for it in exported if _can_import(path, it.definition.file)]
             content = (_read_text(path) if usable else None) or b""
-            for hit in usable:
-                if hit.constant in content and (uses := _find_uses_in(path, content, hit)):
-                    self.uses[hit] += uses
-                    if os.fsencode(Path(hit.file).stem) in content:
-                        importing.setdefault(hit, []).extend(uses)
-        self.uses |= importing
+            for constant in usable:
+                constant.search_other_file(path, content)
+        self.uses |= {it.definition: it.list_certain_uses() for it in exported}
 
     def list_hits(self, text: bytes, holder: Holder) -> list[_Hit]:
         """Return the best lines for a text in a holder's language, with constants followed."""
@@ -456,14 +507,10 @@ def _can_import(path: str, definition: str) -> bool:
     return path.rpartition(".")[2] == definition.rpartition(".")[2]
 
 
-def _find_uses_in(path: str, content: bytes, definition: _Hit) -> list[_Hit]:
-    """Return the lines of a file that use a constant."""
-    uses = list_uses(content, definition.constant, is_imported=path != definition.file)
-    return [
-        _Hit(path, line, statement.is_about_locks, is_list=statement.is_list, definition=definition)
-        for line, statement in uses.items()
-        if (path, line) != (definition.file, definition.line)
-    ]
+def _name_module(path: str) -> bytes:
+    """Return the name by which other files import a file."""
+    file = Path(path).absolute()
+    return os.fsencode(file.parent.name if file.stem in {"__init__", "index"} else file.stem)
 
 
 def _keep_best(hits: Iterable[_Hit], holder: Holder) -> list[_Hit]:

@@ -4,7 +4,7 @@ Accuracy of `--source` outside Go: python -m tests.benchmarks.source_accuracy CH
 CHECKOUTS contains the repositories of lint_corpus/lock_names.tsv as OWNER/NAME, each at its commit.
 A row has a lock's name, with invented IDs, and the lines of the functions that acquire it. The rows
 are model-labelled. For each language, the five names with the lowest SHA-256 are the part `tune`,
-which was used to write the search. The part `held` was evaluated once afterward.
+which was used to write the search. The part `held` is only for measuring it.
 """
 
 from __future__ import annotations

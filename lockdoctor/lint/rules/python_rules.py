@@ -1,4 +1,4 @@
-"""Lint rules for etcd3, etcd3gw and tooz locks in Python code."""
+"""Lint rules for etcd3 and etcd3gw locks in Python code."""
 
 from __future__ import annotations
 
@@ -21,17 +21,18 @@ from lockdoctor.lint.lock_names.python_names import (
 )
 from lockdoctor.lint.python_sharing import PythonFile, Sharing, has_decorator, index_reads
 
-_IMPORT = rb"(?m)(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)%s\b"
-"""Matches an import of a package, even in `import contextlib, etcd3`."""
+_IMPORTS_CLIENT = re.compile(
+    rb"(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)etcd3(?:gw)?\b",
+    re.MULTILINE,
+)
+"""Matches an import of either client, even in `import contextlib, etcd3`."""
 _CLIENT = re.compile(r"etcd3(gw)?\b")
 _SAFE_CALL = re.compile(
     r"print|.*\.(debug|info|warn|warning|error|exception|critical|log)|traceback\.\w+"
     r"|time\.(time|monotonic|perf_counter)|((threading|asyncio)\.)?(Event|Thread|Timer)"
 )
 """Calls that are assumed not to raise. Correct code makes them between `acquire` and `try`."""
-_HEARTBEAT_CALL = re.compile(
-    r".*(Thread|Timer|Scheduler|\.(start|set|cancel|join|submit|create_task))"
-)
+_HEARTBEAT_CALL = re.compile(r".*(Thread|Timer|\.(start|set|cancel|join|submit|create_task))")
 """Calls that start or stop a heartbeat. If the lock has one, these are assumed not to raise."""
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _EXITS = (ast.Return, ast.Raise)
@@ -53,11 +54,7 @@ class PythonLock(Struct, frozen=True, kw_only=True):
 
 
 def uses_etcd(source: bytes) -> bool:
-    return b"etcd3" in source and re.search(_IMPORT % rb"etcd3(?:gw)?", source) is not None
-
-
-def uses_tooz(source: bytes) -> bool:
-    return b"tooz" in source and re.search(_IMPORT % rb"tooz", source) is not None
+    return b"etcd3" in source and _IMPORTS_CLIENT.search(source) is not None
 
 
 def list_imported_names(source: bytes) -> list[bytes]:
@@ -81,10 +78,7 @@ def check_python(
         SyntaxError: The file is not valid Python, or needs a newer version.
     """
     tree = ast.parse(source)
-    lines = source.splitlines()
-    etcd_locks = _find_lock_constructors(tree) if uses_etcd(source) else set()
-    tooz_locks = _find_calls(tree, ".get_lock") if uses_tooz(source) else set()
-    constructors = etcd_locks | tooz_locks
+    constructors, lines = _find_lock_constructors(tree), source.splitlines()
     findings: list[Violation] = []
     locks: list[PythonLock] = []
     followed = {node.context_expr for node in ast.walk(tree) if isinstance(node, ast.withitem)}
@@ -95,12 +89,12 @@ def check_python(
             uses, variables = _VariableUses(file, function), (Variables(function), file.variables)
             acquired_at: dict[ast.expr, Place] = {}
             for name, assigned in _find_lock_variables(function, constructors).items():
-                tracker = _LockTracker(scope, uses, name, is_tooz=assigned[-1] in tooz_locks)
+                tracker = _LockTracker(scope, uses, name)
                 findings += tracker.analyze()
                 if tracker.acquire_call is not None:
                     followed.add(assigned[-1])  # the tracker takes a variable for a single lock
                     acquired_at |= dict.fromkeys(assigned, scope.locate(tracker.acquire_call))
-            findings += _check_with_blocks(scope, function, etcd_locks)  # tooz raises instead
+            findings += _check_with_blocks(scope, function, constructors)
             locks += (
                 PythonLock(
                     place=scope.locate(call),
@@ -110,7 +104,7 @@ def check_python(
                     parameter=find_name_parameter(call, function),
                 )
                 for call in _walk_body(function.body)
-                if isinstance(call, ast.Call) and call in etcd_locks
+                if isinstance(call, ast.Call) and call in constructors
             )
     return findings, {Place(path, call.lineno): call in followed for call in constructors}, locks
 
@@ -204,6 +198,11 @@ def _is_failure_path(node: ast.AST, *, after_line: int) -> bool:
     return isinstance(node, ast.ExceptHandler)
 
 
+def _can_time_out(acquire: ast.Call) -> bool:
+    timeouts = [*acquire.args, *(word.value for word in acquire.keywords if word.arg == "timeout")]
+    return not timeouts or ast.unparse(timeouts[0]) != "None"
+
+
 def _catches_all(handler: ast.ExceptHandler) -> bool:
     return handler.type is None or ast.unparse(handler.type) in {"Exception", "BaseException"}
 
@@ -267,7 +266,6 @@ class _LockTracker:
     scope: _Scope
     uses: _VariableUses
     name: str
-    is_tooz: bool
     acquire_call: ast.Call | None = None
     """The most recent `acquire` call seen; None if the lock is not followed."""
     leaks: dict[int, Role] = field(default_factory=dict)
@@ -284,37 +282,22 @@ class _LockTracker:
         is_checked = any(method == "is_acquired" for method, _ in calls)
         for call in acquired:
             is_ignored = isinstance(self.uses.file.parents[call], ast.Expr) and not is_checked
-            if is_ignored and self._can_give_up(call):
+            if is_ignored and _can_time_out(call):
                 yield self.scope.finding(
                     call, LintRule.IGNORED_LOCK_ERROR, Severity.ERROR, Cause.RESULT
                 )
-        if Sharing.MAY_RELEASE in self._sharing.values():
-            return
-        if self._may_be_leader() and (self._is_handed_out or self.is_tooz):
+        if not self._must_release():
             return
         if self._walk_statements(body, held=False, guarded=False):
             self.leaks[body[-1].end_lineno or body[-1].lineno] = Role.LEAVES
-        if self.leaks and self._is_handed_out and self._only_prepares_for_try():
+        if self.leaks and self._only_prepares_for_try():
             self.acquire_call = None
         if self.leaks and self.acquire_call is not None:
             # These clients send no keepalives, so the lease expires unless a heartbeat is running.
             # The path may have stopped the heartbeat, so that case is only a warning too.
             rule, severity = LintRule.LOCK_NOT_RELEASED, Severity.WARNING
-            why = self._find_cause()
+            why = Cause.REFRESHED if self._heartbeat_uses else Cause.EXPIRES
             yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks.items())
-
-    def _can_give_up(self, acquire: ast.Call) -> bool:
-        """Return whether an `acquire` call returns False if another client keeps the lock."""
-        keyword, forever = ("blocking", "True") if self.is_tooz else ("timeout", "None")
-        waits = [*acquire.args, *(word.value for word in acquire.keywords if word.arg == keyword)]
-        return ast.unparse(waits[0]) != forever if waits else not self.is_tooz
-
-    def _find_cause(self) -> Cause:
-        if self.is_tooz:
-            return Cause.COORDINATED
-        if self._may_be_leader():
-            return Cause.KEPT
-        return Cause.REFRESHED if self._heartbeat_uses else Cause.EXPIRES
 
     @cached_property
     def _sharing(self) -> dict[ast.Name, Sharing]:
@@ -331,35 +314,26 @@ class _LockTracker:
         """The lines that give other code access to the lock."""
         return [use.lineno for use, how in self._sharing.items() if how is not Sharing.NONE]
 
-    @cached_property
-    def _is_handed_out(self) -> bool:
-        """Whether other code gets the lock itself, and not just `lock.refresh` to call."""
-        file = self.uses.file
-        return any(
-            how is not Sharing.NONE and not file.is_own_attribute(use, self.uses.function)
-            for use, how in self._sharing.items()
-        )
-
     def _only_prepares_for_try(self) -> bool:
         """
         Return whether the leaks are just calls before a `try` whose `finally` releases the lock.
 
         Correct code starts its heartbeat there, in more ways than `_is_safe` can recognize, or
-        records a metric.
+        records a metric. Only a lock that no other code uses is reported for such calls.
         """
-        return not self.has_leaking_exit and self._precedes_releasing_try(max(self.leaks))
-
-    def _precedes_releasing_try(self, line: int) -> bool:
-        blocks = (node for node in self._calls_in if isinstance(node, ast.Try))
-        return any(block.lineno > line and self._releases(block.finalbody) for block in blocks)
-
-    def _may_be_leader(self) -> bool:
-        """Return whether other code keeps using the lock, and no normal path releases it."""
-        # tooz's coordinator refreshes a lock from the start.
-        shared_at = [0] if self.is_tooz else self._shared_at
-        if not shared_at:
+        if self.has_leaking_exit or not self._shared_at:
             return False
-        first_shared_at = min(shared_at)
+        blocks = (node for node in self._calls_in if isinstance(node, ast.Try))
+        last_leak = max(self.leaks)
+        return any(block.lineno > last_leak and self._releases(block.finalbody) for block in blocks)
+
+    def _must_release(self) -> bool:
+        """Return whether this function, and no other code, is responsible for the release."""
+        if Sharing.MAY_RELEASE in self._sharing.values():
+            return False
+        if not self._shared_at:
+            return True
+        first_shared_at = min(self._shared_at)
         # A leader starts a heartbeat and returns, to keep the lock for the life of the process. It
         # releases the lock only if its startup fails, and a `finally` would end its leadership.
         on_failure = {
@@ -368,7 +342,7 @@ class _LockTracker:
             if _is_failure_path(node, after_line=first_shared_at)
             for _, call in calls
         }
-        return not any(
+        return any(
             method == "release" and call.lineno >= first_shared_at and call not in on_failure
             for method, call in self.uses.method_calls[self.name]
         )
@@ -446,11 +420,6 @@ class _LockTracker:
         if _SAFE_CALL.fullmatch(name):
             return True
         if self._heartbeat_uses and _HEARTBEAT_CALL.fullmatch(name):
-            return True
-        # `every(5, lock.refresh)` before a `try` is a timer. Without one, it may be the work.
-        methods = [argument.value for argument in call.args if isinstance(argument, ast.Attribute)]
-        is_timer = self._heartbeat_uses.intersection(methods)
-        if is_timer and self._precedes_releasing_try(call.lineno):
             return True
         return not self._heartbeat_uses.isdisjoint(call.args)
 

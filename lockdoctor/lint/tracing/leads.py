@@ -19,9 +19,6 @@ from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern, conc
 from lockdoctor.lint.messages import format_fix
 from lockdoctor.lint.tracing.session_map import CallerSite, LockLeak, SessionSite
 
-_SINGLETON_CAUSES = frozenset({Cause.RETURNS, Cause.PARKS, Cause.KEPT})
-"""A function that keeps its lock on purpose gets a finding with one of these."""
-
 
 class _Match(NamedTuple):
     site: CallerSite
@@ -89,7 +86,7 @@ class NameMatches:
             if known_chars >= best.known_chars
         )
         never_releases = not site.is_released or leak.cause.cause is Cause.PARKS
-        is_once = leak.fixed_by.cause in _SINGLETON_CAUSES and not leak.is_in_helper
+        is_once = leak.fixed_by.cause in {Cause.RETURNS, Cause.PARKS} and not leak.is_in_helper
         return replace(
             _make_lead(_place_of(site), leak.fixed_by, _describe_lock_leak(leak, site.release)),
             fit=Fit.NAME if self._is_certain(best) else Fit.POSSIBLE_NAME,

@@ -92,6 +92,8 @@ def test_only_an_exit_between_a_heartbeat_and_its_try_is_reported(statement, is_
         "lease_id = lock.lease.id",
         "self.ttl = lock.lease.ttl",
         "self.ok = lock.acquire()",
+        "run.fencing_token = lock.lease.id",
+        "if empty: return {'lock': lock.key}",
     ],
 )
 def test_lock_that_is_not_refreshed_in_the_background_expires(use):
@@ -116,11 +118,6 @@ def test_lock_that_is_not_refreshed_in_the_background_expires(use):
         "def end(): client.delete(lock.key)",
         "stack.callback(lock.release)",
         "self.lock = lock",
-        "self.lease = lock.lease",
-        "self.leases[name] = (lock.lease.id, now)",
-        "leases.append(lock.lease)",
-        "global LEASE; LEASE = lock.lease",
-        "if keep: return lock.key",
     ],
 )
 def test_lock_that_other_code_may_release_is_not_followed(use):
@@ -144,28 +141,35 @@ def test_leader_that_keeps_its_lock_is_not_told_to_release_it(statements):
     assert (report.findings, report.checked_calls) == ((), 0)
 
 
-TIMER = "timer = RepeatTimer(5, lock.refresh)\n  timer.start()"
+@pytest.mark.parametrize(
+    "statements",
+    [
+        ["scheduler.add_job(func=lock.refresh, seconds=5)", FINALLY],
+        ["pulse = Heartbeat(callback=lock.refresh)", "pulse.start()", FINALLY],
+        ["schedule.every(5).seconds.do(lock.refresh)", FINALLY],
+        ["gevent.spawn(partial(repeat, lock.refresh))", FINALLY],
+        ["ACTIVE.inc()", "try: upload(on_progress=lock.refresh)\n  finally: lock.release()"],
+        ["scheduler.add_job(lock.refresh, seconds=5)", "return True"],
+        ["PeriodicCallback(lock.refresh, 5000).start()", "loop.start()"],
+    ],
+)
+def test_correct_job_or_leader_that_passes_refresh_to_a_timer_is_not_reported(statements):
+    assert lint(*statements).findings == ()
 
 
 @pytest.mark.parametrize(
-    ("statements", "causes"),
+    ("store", "revoke", "is_reported"),
     [
-        (["upload(on_progress=lock.refresh)"], [Cause.KEPT]),
-        ([TIMER, "work()"], [Cause.KEPT]),
-        ([TIMER, "try: work()\n  except Exception: lock.release(); raise"], [Cause.KEPT]),
-        ([TIMER, "rows = load()", FINALLY], [Cause.REFRESHED]),
-        (["rows = load()", TIMER, FINALLY], [Cause.REFRESHED]),
-        ([TIMER, FINALLY], []),
-        (["every(5, lock.refresh)", FINALLY], []),
-        (["upload(path, lock.refresh)", "lock.release()"], [Cause.REFRESHED]),
-        (["upload(on_progress=lock.refresh)", FINALLY], [Cause.REFRESHED]),
-        (["try: upload(on_progress=lock.refresh)\n  finally: lock.release()"], []),
+        ("self.lease = lock.lease", "self.lease.revoke()", False),
+        ("self.lease_id = lock.lease.id", "client.revoke_lease(self.lease_id)", False),
+        ("self.token = lock.lease.id", "self.lease.revoke()", True),
+        ("self.lease = lock.lease", "print(self.lease.ttl)", True),
     ],
 )
-def test_lock_is_followed_if_other_code_can_only_refresh_it(statements, causes):
-    report = lint(*statements)
+def test_stored_lease_is_not_followed_if_another_method_revokes_it(store, revoke, is_reported):
+    report = lint(store, f"return\n def stop(self): {revoke}")
 
-    assert ([finding.cause for finding in report.findings], report.checked_calls) == (causes, 1)
+    assert (bool(report.findings), report.checked_calls) == (is_reported, is_reported)
 
 
 @pytest.mark.parametrize("use", [THREAD, "beat(lock)", "pass"])

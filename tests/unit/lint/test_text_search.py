@@ -195,8 +195,8 @@ def locate(root, files, lock=BOOKS, holder=Holder(), scanned=()):  # noqa: B008 
     ("file", "definition", "name"),
     [
         ("a.py", 'BOOKS = "books"', "BOOKS"),
-        ("a.py", '    BOOKS: Final[str] = b"books"', "Kind.BOOKS"),
-        ("a.py", 'BOOKS = os.environ.get("KIND", "books")', "BOOKS"),
+        ("a.py", 'class Kind: BOOKS: Final[str] = b"books"', "Kind.BOOKS"),
+        ("a.js", 'const BOOKS = process.env.KIND || "books";', "BOOKS"),
         ("a.py", 'books_kind = "books"', "books_kind"),
         ("A.java", '  private static final String BOOKS =\n      "books";', "BOOKS"),
         ("A.java", '  static final String booksKind = "books";', "booksKind"),
@@ -231,6 +231,60 @@ def test_constant_leads_to_its_use_and_not_to_the_helper_of_all_locks(
 )
 def test_line_that_defines_no_name_is_not_followed(line, tmp_path):
     assert locate(tmp_path, {"a.py": f"{line}\ntake(BOOKS)\n"}) == ["a.py:1"]
+
+
+@pytest.mark.parametrize(
+    ("file", "code"),
+    [
+        ("a.js", 'const held = await client.acquire("books");\ngauge.set(held.age);'),
+        ("a.js", 'const done = withLease(client, "books", run);\ndone.then(exit);'),
+        ("a.js", 'const VOTE = client.election("books");\nVOTE.observe();'),
+        ("a.py", 'guard(KEY="books")\nshow(KEY)'),
+        ("a.sh", 'ETCDCTL_API=3 etcdctl lock "books" ./run\nexport ETCDCTL_API'),
+        ("a.c", 'GUARD("books");\nGUARD(other);'),
+    ],
+)
+def test_line_that_passes_the_name_to_a_call_is_the_one_to_show(file, code, tmp_path):
+    assert locate(tmp_path, {file: code}) == [f"{file}:1"]
+
+
+JAVA_NAME = 'class Books { static final String NAME = "books"; }'
+PYTHON_NAME = 'NAME = "books"'
+
+
+@pytest.mark.parametrize(
+    "files",
+    [
+        {"Books.java": JAVA_NAME, "Main.java": "new Books();\nlock(Loans.NAME);"},
+        {"Kind.java": 'enum Kind { BOOKS("books") }', "Acl.java": "deny(Kind.ALL, Right.BOOKS);"},
+        {"a.py": 'class A: NAME = "books"\nclass B:\n  NAME = "maps"\n  lock(self.NAME)'},
+        {"names.py": PYTHON_NAME, "job.py": "from vendor import NAME\nlock(NAME)"},
+        {"x/names.py": PYTHON_NAME, "y/names.py": 'NAME = "maps"', "y/job.py": "lock(names.NAME)"},
+        {
+            "names.py": PYTHON_NAME,
+            "maps.py": 'NAME = "maps"',
+            "job.py": "import names\nfrom maps import NAME\nlock(NAME)",
+        },
+        {"a.js": 'const name = "books";\nfunction lockUser(name) {\n  mutex(name);\n}'},
+    ],
+)
+def test_definition_is_shown_if_a_use_may_be_of_another_constant(files, tmp_path):
+    assert locate(tmp_path, files) == [f"{next(iter(files))}:1"]
+
+
+def test_qualified_use_is_followed_although_another_class_has_the_same_constant(tmp_path):
+    files = {"Books.java": JAVA_NAME, "Loans.java": 'static final String NAME = "loans";'}
+    files["Main.java"] = "lock(Loans.NAME);\ntake(Books.NAME);"
+
+    assert locate(tmp_path, files) == ["Main.java:2"]
+
+
+@pytest.mark.parametrize("call", ["isBlocked", "clock.start", "please", "BLOCKED.add"])
+@pytest.mark.parametrize("acquire", ["lock", "jobLock", "withLease", "with_lease"])
+def test_word_that_only_contains_lock_is_not_about_locks(call, acquire, tmp_path):
+    code = f'BOOKS = "books"\n{call}(BOOKS)\n{acquire}(BOOKS)'
+
+    assert locate(tmp_path, {"a.py": code}) == ["a.py:3"]
 
 
 def test_local_variable_is_no_constant(tmp_path):
@@ -377,7 +431,8 @@ def test_holders_own_script_comes_first(script, file, is_first, tmp_path):
 
 
 def test_shared_constant_leads_to_its_use_in_the_holders_script(tmp_path):
-    files = {"names.py": 'BOOKS = "books"'} | dict.fromkeys(["a.py", "b.py", "c.py"], "take(BOOKS)")
+    files = dict.fromkeys(["a.py", "b.py", "c.py"], "take(names.BOOKS)")
+    files["names.py"] = 'BOOKS = "books"'
 
     assert locate(tmp_path, files, holder=Holder("Python", "c.py")) == ["c.py:1"]
 

@@ -9,7 +9,7 @@ from lockdoctor.lint.rules.python_rules import check_python
 
 def find_name(arguments, before="pass", top=""):
     code = f"{top}\ndef job(client, t):\n  {before}\n  client.lock({arguments})\n"
-    _, _, (lock,) = check_python("a.py", f"import etcd3\n{code}".encode())
+    _, _, (lock,) = check_python("a.py", code.encode())
     return lock.name
 
 

@@ -7,7 +7,7 @@ import time
 import pytest
 
 from lockdoctor.lint.engine import lint_sources
-from lockdoctor.lint.findings import Cause, Role
+from lockdoctor.lint.findings import Role
 from lockdoctor.lint.source_files import Source
 
 PYTHON = "import etcd3\n\ndef f(client):\n    lock = client.lock('orders')\n"
@@ -99,28 +99,17 @@ def test_lock_of_the_projects_own_client_is_counted_as_not_followed(
     assert (report.findings, report.checked_calls) == ((), 0)
 
 
-FINALLY = "try: work()\n  finally: lock.release()"
-
-
 @pytest.mark.parametrize(
-    ("body", "causes", "checked_calls"),
+    "body",
     [
-        (f"lock.acquire()\n  rows = load()\n  {FINALLY}", [Cause.COORDINATED], 1),
-        (f"lock.acquire()\n  {FINALLY}", [], 1),
-        (f"lock.acquire(blocking=True)\n  {FINALLY}", [], 1),
-        (f"lock.acquire(blocking=False)\n  {FINALLY}", [Cause.RESULT], 1),
-        (f"if not lock.acquire(5): return\n  {FINALLY}", [], 1),
-        ("lock.acquire()\n  lead()", [], 0),
-        ("with c.get_lock(b'b'), files.lock('c'): work()", [], 1),
+        "lock.acquire(blocking=False)\n  if not lock.acquired: return\n  lock.release()",
+        "try: lock.acquire(); work(); lock.release()\n  finally: c.stop()",
     ],
 )
-def test_tooz_lock_waits_by_default_and_is_kept_alive(body, causes, checked_calls):
+def test_tooz_lock_is_not_judged_by_the_rules_of_other_clients(body):
     code = f"from tooz import coordination\ndef f(c):\n  lock = c.get_lock(b'a')\n  {body}\n"
 
-    report = lint_sources([Source("a.py", code.encode())])
-
-    assert [finding.cause for finding in report.findings] == causes
-    assert report.checked_calls == checked_calls
+    assert lint_sources([Source("a.py", code.encode())]).findings == ()
 
 
 RELEASE_ON_ERROR = "try: yield\n  except {}: lock.release(); raise\n  lock.release()"

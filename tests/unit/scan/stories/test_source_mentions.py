@@ -346,9 +346,29 @@ def test_leaking_context_manager_is_named_with_its_yield_and_its_caller(tmp_path
     ],
 )
 def test_leaking_helper_is_no_lead_for_a_name_that_no_caller_passes(caller, is_lead, tmp_path):
-    facts = list_python_evidence(tmp_path, {"locks.py": HELD, "jobs.py": caller}, b"/locks/payouts")
+    files = {"locks.py": HELD, "jobs.py": caller, "pay.py": ROSTER.replace("NAME", '"payouts"')}
+
+    facts = list_python_evidence(tmp_path, files, b"/locks/payouts")
 
     assert (CodeLead in map(type, facts)) is is_lead
+
+
+@pytest.mark.parametrize("script", ["", 'held("payouts")'], ids=["outside", "without-suffix"])
+def test_leaking_helper_stays_a_lead_if_no_other_call_has_the_name(script, tmp_path):
+    files = {"locks.py": HELD, "jobs.py": 'held("reminders")', "pay": script}
+
+    lead, *_ = list_python_evidence(tmp_path, files, b"/locks/payouts")
+
+    assert lead.function == "held"
+
+
+def test_of_two_leaking_helpers_the_lead_is_the_one_that_gets_the_name(tmp_path):
+    files = {"a.py": HELD, "b.py": HELD.replace("held", "guard")}
+    files["jobs.py"] = 'held("reminders"); guard("payouts")'
+
+    lead, *_ = list_python_evidence(tmp_path, files, b"/locks/payouts")
+
+    assert (lead.function, lead.candidates) == ("guard", ())
 
 
 @pytest.mark.parametrize(
@@ -358,13 +378,6 @@ def test_leaking_helper_is_no_lead_for_a_name_that_no_caller_passes(caller, is_l
 def test_helper_whose_callers_do_not_decide_its_name_stays_a_lead(old, new, tmp_path):
     helper = HELD.replace(old, new).replace("yield lock", "work()")
     files = {"locks.py": helper, "jobs.py": 'held("reminders")'}
+    files["pay.py"] = ROSTER.replace("NAME", '"payouts"')
 
     assert isinstance(list_python_evidence(tmp_path, files, b"/locks/payouts")[0], CodeLead)
-
-
-def test_lock_that_a_timer_keeps_permanently_may_be_a_singleton(tmp_path):
-    code = REPORTS.replace("EXIT\n    lock.release()", "Timer(5, lock.refresh).start()")
-
-    lead, *_ = list_python_evidence(tmp_path, {"jobs.py": code}, b"/locks/report-acme")
-
-    assert lead.may_be_for_life
