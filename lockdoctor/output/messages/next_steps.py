@@ -85,8 +85,10 @@ class _Case(enum.Enum):
     """It can leak at a line that fits no other finding: `revoke`, if it is not a long job."""
     BLOCKS_WITH_SIGN = enum.auto()
     """It blocks others, and has weak evidence: `revoke`, if it is not a long job."""
+    BLOCKS_MOST = enum.auto()
+    """The worst that only blocks, if no hold has evidence of its own: the same `revoke`."""
     ONLY_BLOCKS = enum.auto()
-    """`show`. The worst also gets that `revoke`, unless a lock is in one of the first two cases."""
+    """`show`."""
     OTHER = enum.auto()
     """`show`, for the one with the most evidence."""
 
@@ -206,7 +208,12 @@ def _sort_into_cases(causes: Sequence[Block], blocks: Sequence[Block]) -> list[t
         }
         return next((case for case, applies in cases.items() if applies), _Case.OTHER)
 
-    return [(hold, find_case(hold)) for hold in holds]
+    cases = list(map(find_case, holds))
+    exited = _select(causes, Situation.HOLDER_EXITED)
+    has_own_evidence = exited or _Case.OWN_SIGN in cases or _Case.OWN_LINE in cases
+    if _Case.ONLY_BLOCKS in cases and not has_own_evidence:
+        cases[cases.index(_Case.ONLY_BLOCKS)] = _Case.BLOCKS_MOST
+    return list(zip(holds, cases, strict=True))
 
 
 def _release_by_case(
@@ -224,9 +231,8 @@ def _release_by_case(
         findings = [hold.finding for hold, _ in holds if hold.leak_sign is sign]
         yield release_several(findings, report, evidence)
     doubtful = select(_Case.OWN_LINE, _Case.BLOCKS_WITH_SIGN)
-    blocking = select(_Case.ONLY_BLOCKS)
-    if blocking and not (exited or select(_Case.OWN_SIGN, _Case.OWN_LINE)):
-        doubtful += list_session_leaks(blocking[0], report)
+    for blocking in select(_Case.BLOCKS_MOST):
+        doubtful += list_session_leaks(blocking, report)
     # Restore the report's order, because a command names only the first few locks.
     names = {finding.verdict.lock for finding in doubtful}
     ordered = [hold.finding for hold, _ in holds if hold.finding.verdict.lock in names]
@@ -242,9 +248,12 @@ def _steps_for_holds(
     unknown = (finding for finding in findings if not is_holder_known(finding, report))
     for finding in islice(chain(unknown, findings), 1):
         yield find_holder(underlying_leak(finding), report, for_all=True)
-    blocking = (hold for hold, case in holds if case is _Case.ONLY_BLOCKS)
+    blocking = [hold for hold, case in holds if case in {_Case.BLOCKS_MOST, _Case.ONLY_BLOCKS}]
     others = sorted((hold for hold, case in holds if case is _Case.OTHER), key=_rank_by_sign)
-    for doubtful in islice(chain(blocking, others), 1):
+    # That `revoke` may be for a healthy job, so a hold with some evidence must get a step too.
+    is_guess_offered = any(case is _Case.BLOCKS_MOST for _, case in holds)
+    rivals = (hold for hold in others if is_guess_offered and hold.leak_sign)
+    for doubtful in islice(chain(rivals, blocking, others), 1):
         word = finding_status(doubtful.finding)
         is_only = sum(lock_status(lock) == word for lock in report.flagged_locks) == 1
         label = f"Inspect {'the' if is_only else 'a'} {word} lock"
