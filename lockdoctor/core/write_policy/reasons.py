@@ -246,7 +246,8 @@ class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
 
     def find_way_out(self) -> WayOut:
         if self.limit_s is None:
-            return WayOut("Free that one first, or use --force.")
+            # It may be a healthy leader's, or may not have been scanned.
+            return WayOut("Inspect that one first, or use --force.")
         # naming the target overrides this, and every suggested command names its target
         if self.is_attempt:
             return WayOut("If it is not waiting for that job, name it.", {})
