@@ -92,11 +92,12 @@ def analyze(data: ScanData) -> Report:
 def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) -> _LockAnalysis:
     """Analyze each lock on its own, then apply the rules that span several locks."""
     per_lock = [report for analyzer in analyzers.values() for report in analyzer.analyze_locks()]
-    compared_s = min(
-        (prefix.latest.asked_at - prefix.first.answered_at for prefix in data.prefixes), default=0.0
-    )
     # A follow-up ends within seconds, so any wait for a busy lock could last for all of it.
-    compared_s += data.started_at - data.observed_since
+    spans_s = (
+        prefix.latest.asked_at - min(prefix.first.answered_at, data.followed_since)
+        for prefix in data.prefixes
+    )
+    compared_s = min(spans_s, default=0.0)
     queued = find_queued_sessions(per_lock, data)
     waits = analyze_waits(
         per_lock, queued, data.policy, window_s=data.window_s, compared_s=compared_s

@@ -263,11 +263,13 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
         """The duration of the run, from its first response to its last."""
         return self.ended_at - self.started_at
 
-    @property
-    def observed_since(self) -> float:
-        """How far back the evidence of a run with a window goes. A follow-up reuses older runs."""
+    @cached_property
+    def followed_since(self) -> float:
+        """When the runs that a follow-up reuses first read the keys; infinity for other runs."""
         is_follow_up = self.window_s and self.prior_runs.follow_up.holds
-        return self.started_at - (REUSED_FOR_S if is_follow_up else 0.0)
+        reads = self.prior_runs.latest_revision_times if is_follow_up else ()
+        times = (read.answered_at for read in reads)
+        return min((at for at in times if at >= self.started_at - REUSED_FOR_S), default=math.inf)
 
     @property
     def prior_runs(self) -> PriorRuns:

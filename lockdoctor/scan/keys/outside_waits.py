@@ -49,9 +49,11 @@ async def read_outside_waits(
     # enough, or as old as the evidence of a run with a window.
     times = [*data.prior_runs.latest_revision_times, *list_revision_times(data.prefixes)]
     # A few seconds are enough to refuse a write, but not to give a leak a grace period.
-    grace_revision = find_recent_revision(times, data.ended_at, MIN_WAIT_AGE_S)
+    old_times = (timed for timed in times if timed.answered_at <= data.ended_at - MIN_WAIT_AGE_S)
+    grace_revision = max((timed.revision for timed in old_times), default=0)
     if data.window_s:
-        times = [timed for timed in times if timed.answered_at >= data.observed_since]
+        since = min(data.started_at, data.followed_since)
+        times = [timed for timed in times if timed.answered_at >= since]
     old_revision = find_recent_revision(times, data.ended_at, MIN_WAIT_AGE_S)
     queues: dict[QueueId, _Queue | None] = {}
     waits = {}

@@ -64,6 +64,17 @@ def test_waiters_that_time_out_do_not_make_a_protection_come_and_go():
     assert list(compare(scene, questions, Counter())) == []
 
 
+@pytest.mark.parametrize("selection", [Selection.NAME_UNDER_ROOT, Selection.NAME_UNDER_PREFIX])
+def test_revoke_right_after_a_short_scan_spares_a_waiting_holder(selection):
+    scene = Scene(Layout.GO, Holder.WAITING, Waiters.TIMING_OUT, ttl_s=30, limit_s=None)
+    # At this moment the scan lasts under 30s, and `revoke` finds no waiter in the queue.
+    after_scan = Occasion(Traffic(), 2.5, Question(Command.SCAN, Selection.ROOT), pause_s=2.0)
+
+    answer = ask(scene, after_scan, Question(Command.PROMPT, selection))
+
+    assert answer.outcome == "refused (holder-is-stuck)"
+
+
 def test_worker_gets_its_grace_period_after_a_wait_outside_the_prefix(incident):
     Path("lockdoctor.toml").write_text(
         '[[prefix]]\nprefix = "/pay/"\nkind = "lock"\nmax_hold = "10m"\ntreat = "release"\n'
@@ -99,6 +110,16 @@ def test_job_that_outlasts_one_short_run_gives_a_leak_no_grace_period(incident):
     incident.run(script)
 
     assert (incident.status, incident.cluster.key_names) == (0, set())
+
+
+def test_job_that_outlasts_a_first_scan_gives_a_leak_no_grace_period(incident):
+    job, leak = incident.lock("/stock/9"), incident.lock("/pay/orders")
+    incident.lock("/stock/9", leak)
+    assert "/stock/9" in incident.run("scan /pay/")
+    incident.cluster.revoke(job)
+    incident.unlock("/stock/9", leak)
+
+    assert "lockdoctor revoke /pay/orders" in incident.run("scan /pay/")
 
 
 def test_revoke_by_name_keeps_a_session_that_uses_another_lock_now_and_then(incident):
