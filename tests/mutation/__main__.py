@@ -82,6 +82,8 @@ class Plugin:
         }
         is_chosen = self.options.paths != DEFAULT_PATHS  # such tests may just have been edited
         new = [item for name, item in items.items() if is_chosen or name not in self.tests]
+        for item in new:
+            self.tests.pop(item.nodeid, None)  # it may fail now, and would seem to kill any mutant
         self.tests |= in_fork(partial(self._probe, new))
         reaching = defaultdict(set)
         for name in items.keys() & self.tests.keys():

@@ -36,11 +36,15 @@ TARGETS = {
     "remediation.planner": "(?!_name_holder|_count_own)",
     "remediation.prompt": "confirm_plan|ask|_group_targets|_list_short|_typable",
     "remediation.unattended": "",
+    "scan.keys.outside_waits": "",
     "commands.revoke.runner": "build_|validate|is_inter|will_|executes_|run_revoke|_scan|_confirm",
     "output.messages.block": "is_finishing|leak_sign",
     "output.messages.next_steps": "next_steps|_is_guess|_steps_for_sev|_drop|_sort|_release|_OWN",
     "output.messages.release_steps": "",
-    "output.messages.steps": "_?classify|find_leak|_?release_s|_?list_sess|_free|stopped_|RELEAS",
+    "output.messages.steps": (
+        "_?classify|find_leak|_?release_s|_?list_sess|_free|stopped_|RELEAS"
+        "|_keep_releasable|_build_release_step|is_only_suspect"
+    ),
     "output.messages.suggested_commands": "prepare_release|release_command|revoke_command",
 }
 """Each module, and a pattern for the names of its functions and constants that decide a write."""
@@ -240,18 +244,24 @@ def plant_probes(mutants: list[Mutant], reached: set[str]) -> None:
         probes.setdefault(mutant.change.probed or mutant.change.node, []).append(mutant)
     numbers = {node: number for number, node in enumerate(probes)}
     names = [
-        [[m.name for m in group if m.change.when in {None, truth}] for truth in (False, True)]
+        {when: [m.name for m in group if m.change.when is when] for when in (None, False, True)}
         for group in probes.values()
     ]
 
-    def probe(number: int, value: object) -> object:
-        reached.update(names[number][bool(value)])
-        return value
+    def probe(number: int) -> Callable[[object], object]:
+        reached.update(names[number][None])  # before the expression, which may raise
+
+        def pass_on(value: object) -> object:
+            reached.update(names[number][bool(value)])
+            return value
+
+        return pass_on
 
     def replace(node: ast.AST, copy: ast.AST) -> ast.AST:
         if node not in numbers:
             return copy
-        return ast.Call(ast.Name("_probe", ast.Load()), [ast.Constant(numbers[node]), copy], [])
+        entered = ast.Call(ast.Name("_probe", ast.Load()), [ast.Constant(numbers[node])], [])
+        return ast.Call(entered, [copy], [])
 
     builtins._probe = probe
     for module in TARGETS:
