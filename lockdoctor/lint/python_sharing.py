@@ -70,11 +70,6 @@ class PythonFile:
         is_revoked = parent.attr == "lease" and self._find_field(parent) in self._revoked_fields
         return Sharing.MAY_RELEASE if is_revoked else Sharing.NONE
 
-    def is_progress_callback(self, use: ast.Name) -> bool:
-        """Return whether a use is like `on_progress=lock.refresh`, which ends with its call."""
-        argument = self.parents[self.parents[use]]
-        return isinstance(argument, ast.keyword) and "progress" in (argument.arg or "")
-
     @cached_property
     def _revoked_fields(self) -> set[str]:
         """The attributes in calls that revoke a lease, such as `self.lease.revoke()`."""

@@ -331,8 +331,7 @@ class _LockTracker:
         """Return whether this function, and no other code, is responsible for the release."""
         if Sharing.MAY_RELEASE in self._sharing.values():
             return False
-        shared = (use for use, how in self._sharing.items() if how is not Sharing.NONE)
-        if all(map(self.uses.file.is_progress_callback, shared)):
+        if not self._shared_at:
             return True
         first_shared_at = min(self._shared_at)
         # A leader starts a heartbeat and returns, to keep the lock for the life of the process. It

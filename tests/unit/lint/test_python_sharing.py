@@ -158,17 +158,6 @@ def test_correct_job_or_leader_that_passes_refresh_to_a_timer_is_not_reported(st
 
 
 @pytest.mark.parametrize(
-    "statement",
-    [
-        "upload(on_progress=lock.refresh)",
-        "try: upload(progress=lock.refresh)\n  except Exception: lock.release(); raise",
-    ],
-)
-def test_progress_callback_does_not_make_a_lock_a_leaders(statement):
-    assert [finding.cause for finding in lint(statement).findings] == [Cause.REFRESHED]
-
-
-@pytest.mark.parametrize(
     ("store", "revoke", "is_reported"),
     [
         ("self.lease = lock.lease", "self.lease.revoke()", False),
