@@ -2,8 +2,13 @@
 
 from __future__ import annotations
 
+import re
+
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.core.locks.recipes.go_etcd_lock import name_intent_key
+
+_REENTRANT_OWNER = re.compile(rb":(?:proc|thrd|host):")
+"""Part of the value of etcd3-py's reentrant lock. The key's prefix is configurable."""
 
 
 def name_companion_key(holder: LockKey) -> bytes:
@@ -16,7 +21,6 @@ def name_companion_key(holder: LockKey) -> bytes:
 
     Source: Revolution1/etcd3-py, etcd3/stateful/lock.py.
     """
-    # etcd3-py's prefix is configurable, so only the layout of a Go mutex tells the two apart.
-    if holder.key.endswith(b"/%x" % holder.lease_id):
-        return name_intent_key(holder)
-    return holder.key + b"/holders"
+    if _REENTRANT_OWNER.search(holder.value):
+        return holder.key + b"/holders"
+    return name_intent_key(holder)
