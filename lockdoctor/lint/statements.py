@@ -108,6 +108,13 @@ def find_owner(content: bytes, line: int) -> bytes:
     return b"".join(owners[-1]) if owners else b""
 
 
+def list_aliases(content: bytes, module: bytes) -> list[bytes]:
+    """Return the other names under which a Python or JavaScript file imports a whole module."""
+    name = rb"\b%s\b" % re.escape(module)
+    python = re.findall(name + rb" as (\w+)", content)
+    return python + re.findall(rb"\b(\w+)(?: from | = require\()[\"'][^\"'\n]*" + name, content)
+
+
 def list_uses(content: bytes, constant: bytes, owners: Collection[bytes]) -> dict[int, Statement]:
     """
     Return the statements that may pass a constant to a lock, by their line numbers.

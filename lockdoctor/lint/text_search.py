@@ -25,7 +25,13 @@ from lockdoctor.core.locks.locks import LockId
 from lockdoctor.errors import InputError
 from lockdoctor.files.inputs import SEARCHED, read_bytes
 from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file, may_belong_to
-from lockdoctor.lint.statements import Statement, count_definitions, find_owner, list_uses
+from lockdoctor.lint.statements import (
+    Statement,
+    count_definitions,
+    find_owner,
+    list_aliases,
+    list_uses,
+)
 
 MAX_SEARCH_S = 15
 """The search holds up the report, and a wrong directory can be a whole disk."""
@@ -315,7 +321,8 @@ class _Constant:
     def find_uses(self, path: str, content: bytes) -> dict[_Hit, bytes]:
         """Return the lines of a file that use it, each with its qualifier."""
         source = self.definition
-        uses = list_uses(content, source.constant, {self.module, self.owner})
+        owners = {self.module, self.owner, *list_aliases(content, self.module)}
+        uses = list_uses(content, source.constant, owners)
         return {
             _Hit(
                 path, line, use.is_about_locks, is_list=use.is_list, definition=source
@@ -461,10 +468,11 @@ class _Search:
             if hit.constant[:1].islower():
                 # Parameters have such names too, so some of several uses may be a parameter's.
                 self.uses[hit] = uses if len(uses) == 1 else []
-            elif uses:
-                self.uses[hit] = uses
             else:
-                exported.append(constant)
+                self.uses[hit] = uses
+                # A use such as a table of all names does not show that the lock is acquired here.
+                if not any(use.is_about_locks for use in uses):
+                    exported.append(constant)
         for path in self.program_files:
             if not (exported and self._has_time()):
                 break
@@ -472,7 +480,8 @@ class _Search:
             content = (_read_text(path) if usable else None) or b""
             for constant in usable:
                 constant.search_other_file(path, content)
-        self.uses |= {it.definition: it.list_certain_uses() for it in exported}
+        for constant in exported:
+            self.uses[constant.definition] += constant.list_certain_uses()
 
     def list_hits(self, text: bytes, holder: Holder) -> list[_Hit]:
         """Return the best lines for a text in a holder's language, with constants followed."""

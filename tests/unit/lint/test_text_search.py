@@ -354,6 +354,26 @@ def test_other_constant_of_the_same_name_is_no_use(file, code, tmp_path):
     assert locate(tmp_path, files | {file: code}) == ["Z.java:1"]
 
 
+@pytest.mark.parametrize(
+    ("suffix", "line"),
+    [
+        ("py", "import names as N"),
+        ("js", 'import * as N from "./names.js"'),
+        ("js", 'const N = require("./names")'),
+    ],
+)
+def test_constant_is_followed_through_an_alias_of_its_module(suffix, line, tmp_path):
+    files = {f"names.{suffix}": 'BOOKS = "books"', f"job.{suffix}": f"{line}\nlock(N.BOOKS)"}
+
+    assert locate(tmp_path, files) == [f"job.{suffix}:2"]
+
+
+def test_table_beside_a_constant_does_not_hide_its_use_in_another_file(tmp_path):
+    files = {"names.py": 'BOOKS = "books"\nTTLS = {BOOKS: 10}', "job.py": "lock(names.BOOKS)"}
+
+    assert locate(tmp_path, files) == ["job.py:1"]
+
+
 def test_list_of_ids_comes_after_the_use_of_a_constant(tmp_path):
     code = 'TOWNS = ["ely"]\nBOOKS = "books"\nROOT = "/locks/"\ntake(BOOKS, town)\nlock(ROOT + key)'
 
