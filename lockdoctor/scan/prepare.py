@@ -33,7 +33,6 @@ from lockdoctor.errors import ConfigError, FileRefusedError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
-from lockdoctor.history.database.paths import default_path
 from lockdoctor.history.location import find_unusual_history, resolve_scan_history
 from lockdoctor.options.cluster import (
     ConnectionFlags,
@@ -80,7 +79,17 @@ class Run(Generic[_Flags_co]):
 
         It is resolved lazily, because `revoke --undo` and `--from-plan` must work without it.
         """
-        return resolve_scan_history(self.flags, os.environ, self.config)
+        try:
+            return resolve_scan_history(self.flags, os.environ, self.config)
+        except FileRefusedError as error:
+            # The commands in a notification name the monitor's config file, but they are run on the
+            # holder's host. The history that the config names may be unusable there, so let
+            # read-only commands continue without it.
+            is_own = self.flags.history or os.environ.get("LOCKDOCTOR_HISTORY")
+            if is_own or self.config.history is None or not self.mode.is_inspection:
+                raise
+            print_message(f"Continuing without the config's history. {error}")
+            return None
 
     @cached_property
     def history_addresses(self) -> tuple[str, ...]:
@@ -188,8 +197,8 @@ def prepare_run(
     whole_config, config = config, select_cluster(config, flags, os.environ)
     if isinstance(flags, LockFlags):
         select_prefixes(flags, config.tables)  # report bad usage before asking for a password
-    if mode.is_inspection:
-        flags = _with_usable_history(flags, config)
+    if mode.is_inspection and flags.history and getattr(flags, "local", False):
+        flags = _drop_unusable_history(flags)
     policy = replace(config.build_policy(flags.limits()), is_alerting=mode.is_alerting)
     return Run(
         flags=flags,
@@ -201,21 +210,17 @@ def prepare_run(
     )
 
 
-def _with_usable_history(flags: _Flags, config: Config) -> _Flags:
+def _drop_unusable_history(flags: _Flags) -> _Flags:
     """
-    Return the flags, with this account's default history if the monitor's is unusable here.
+    Return the flags without --history if it is unusable here, so that no next step repeats it.
 
-    The commands in a notification name the monitor's history or config file, but the one with
-    --local is run on the holder's host. Since it is a flag, the next steps name that history too.
+    A mail's commands can name the monitor's history, but the one with --local runs on other hosts.
     """
-    is_named = flags.history or os.environ.get("LOCKDOCTOR_HISTORY")
-    if not (getattr(flags, "local", False) if is_named else config.history):
-        return flags
     try:
-        resolve_scan_history(flags, os.environ, config)
+        resolve_scan_history(flags, os.environ)
     except FileRefusedError as error:
-        print_message(f"Continuing with this account's own history. {error}")
-        return dataclasses.replace(flags, history=default_path(os.environ))
+        print_message(f"Ignoring --history. {error}")
+        return dataclasses.replace(flags, history=None)
     return flags
 
 

@@ -117,18 +117,15 @@ def test_mail_without_commands_names_no_account(incident):
 def test_only_a_search_for_the_holder_continues_on_a_host_without_that_history(incident):
     show = f"show {LOCK} --config jobs.toml --history missing/h.sqlite3 --endpoints 127.0.0.1:1"
 
-    assert "Continuing with this account's own history" in incident.run(f"{show} --local")
+    assert "Ignoring --history" in incident.run(f"{show} --local")
     incident.run(show)
     assert incident.status == 2
 
 
-@pytest.mark.parametrize("is_in_config", [True, False])
-def test_next_steps_work_on_a_host_without_that_history(incident, is_in_config):
-    setting = 'history = "missing/h.sqlite3"\n' if is_in_config else ""
-    Path("jobs.toml").write_text(f'{setting}[[prefix]]\nprefix = "/jobs/"\n')
-    flag = "" if is_in_config else "--history missing/h.sqlite3"
+def test_next_steps_work_on_a_host_without_that_history(incident):
+    show = f"show {LOCK} --local --history missing/h.sqlite3 --endpoints 127.0.0.1:1"
 
-    screen = incident.run(f"show {LOCK} --local --config jobs.toml {flag} --endpoints 127.0.0.1:1")
+    screen = incident.run(show)
     (command,) = revoke_steps(screen)
 
     assert f"{LOCK}  blocking " in incident.run(f"{command} --dry-run")
