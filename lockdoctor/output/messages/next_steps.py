@@ -159,6 +159,9 @@ def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
         steps.append(unknown_key_step(key.lock, report, brief_title(key)))
     for leader in _select(blocks, Situation.PRESUMED_LEADER)[:MAX_STEPS]:
         steps += leader.steps[:1]
+    # That `revoke` may be for a healthy job, so a hold with some evidence gets a step too.
+    if any(case is _Case.BLOCKS_MOST for _, case in holds):
+        steps += (_inspect(hold, report) for hold in _rank_others(holds)[:1] if hold.leak_sign)
     doubtful = _select(blocks, Situation.POSSIBLE_LEAK)
     if any(block.leak_sign is not LeakSign.FAR_LONGER for block in doubtful):
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")
@@ -249,22 +252,24 @@ def _steps_for_holds(
     for finding in islice(chain(unknown, findings), 1):
         yield find_holder(underlying_leak(finding), report, for_all=True)
     blocking = [hold for hold, case in holds if case in {_Case.BLOCKS_MOST, _Case.ONLY_BLOCKS}]
-    others = sorted((hold for hold, case in holds if case is _Case.OTHER), key=_rank_by_sign)
-    # That `revoke` may be for a healthy job, so a hold with some evidence must get a step too.
-    is_guess_offered = any(case is _Case.BLOCKS_MOST for _, case in holds)
-    rivals = (hold for hold in others if is_guess_offered and hold.leak_sign)
-    for doubtful in islice(chain(rivals, blocking, others), 1):
-        word = finding_status(doubtful.finding)
-        is_only = sum(lock_status(lock) == word for lock in report.flagged_locks) == 1
-        label = f"Inspect {'the' if is_only else 'a'} {word} lock"
-        yield inspect_step(doubtful.finding, report)._replace(label=label)
+    for doubtful in islice(chain(blocking, _rank_others(holds)), 1):
+        yield _inspect(doubtful, report)
     yield from releases
     if not releases and holds[0][1] is not _Case.OTHER:
         yield stop_rewriter(underlying_leak(findings[0]), report)
 
 
-def _rank_by_sign(hold: Block) -> float:
-    return hold.leak_sign.value if hold.leak_sign else math.inf
+def _inspect(hold: Block, report: Report) -> Step:
+    word = finding_status(hold.finding)
+    is_only = sum(lock_status(lock) == word for lock in report.flagged_locks) == 1
+    label = f"Inspect {'the' if is_only else 'a'} {word} lock"
+    return inspect_step(hold.finding, report)._replace(label=label)
+
+
+def _rank_others(holds: Sequence[tuple[Block, _Case]]) -> list[Block]:
+    """Return the holds of the last case, those with the most evidence first."""
+    others = (hold for hold, case in holds if case is _Case.OTHER)
+    return sorted(others, key=lambda hold: hold.leak_sign.value if hold.leak_sign else math.inf)
 
 
 def _steps_without_findings(report: Report) -> Iterator[Step]:
