@@ -207,7 +207,7 @@ def _offer_pattern(
     if lines := list(_list_matches(wider, held, survey)):
         dialog.say("", f"The pattern {pattern} also matches these, and any later ones:", *lines)
     else:
-        dialog.say("", f"The pattern {pattern} matches no other lock yet, only later ones.")
+        dialog.say("", f"The pattern {pattern} matches no other lock that a run has seen.")
     if declares_locks:
         dialog.say(
             "Checks skip such keys now. With the pattern, each counts as a lock: a registration or"
