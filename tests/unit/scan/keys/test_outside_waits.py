@@ -19,8 +19,9 @@ treat_min_runs = 2
 
 
 @pytest.fixture(autouse=True)
-def config(incident):
+def incident(incident):
     Path("treat.toml").write_text(TREAT_CONFIG)
+    return incident
 
 
 @pytest.fixture
@@ -69,6 +70,20 @@ def test_wait_in_a_moving_queue_counts_only_if_it_has_lasted(incident, worker, h
         incident.lock("/stock/eu", worker)
 
     assert is_freed(incident, worker, TREAT) != has_lasted
+
+
+@pytest.mark.parametrize(("hold_s", "is_spared"), [(12, False), (60, True)])
+def test_short_run_waits_to_see_whether_the_other_queue_moves(incident, worker, hold_s, is_spared):
+    run_checks(incident)
+    job = incident.lock("/stock/eu")
+    incident.lock("/stock/eu", worker)
+    sessions = job, worker
+    incident.cluster.at(
+        incident.cluster.now + hold_s, lambda: [incident.unlock("/stock/eu", it) for it in sessions]
+    )
+
+    assert is_freed(incident, worker) != is_spared
+    assert incident.took_s < min(hold_s, 30) + 5
 
 
 def test_grace_period_follows_a_wait_behind_a_hold_that_the_last_check_saw(incident, worker):
