@@ -7,7 +7,7 @@ from collections.abc import Iterator, Sequence
 from lockdoctor.core.evidence.holds import LimitSource
 from lockdoctor.core.formatting import display_name, duration, safe
 from lockdoctor.core.locks.actions import Action
-from lockdoctor.core.locks.recipes.companions import name_companion_key
+from lockdoctor.core.locks.recipes.companions import list_possible_companions
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.status import LEAKED
@@ -139,7 +139,7 @@ def name_session(targets: Sequence[Target]) -> str:
 
 def _has_companion(target: Target) -> bool:
     """Return whether the lease has a second key of the same hold, such as etcd3-py's counter."""
-    companions = {name_companion_key(hold) for hold in target.holds}
+    companions = {key for hold in target.holds for key in list_possible_companions(hold)}
     return any(other.key in companions for other in target.others)
 
 
