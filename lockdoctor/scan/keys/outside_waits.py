@@ -16,7 +16,7 @@ from lockdoctor.core.analysis.across_runs.history_record import list_revision_ti
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.evidence.queue import MIN_WAIT_AGE_S, HolderWaits
 from lockdoctor.core.inference.earlier_waiters import find_recent_revision
-from lockdoctor.core.interfaces import Clock, Cluster
+from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.grouping import QueueId, group_into_locks, queue_of_key
 from lockdoctor.core.locks.locks import Hold, LockKey
 from lockdoctor.core.locks.policy import Policy
@@ -32,9 +32,6 @@ from lockdoctor.scan.request import ScanRequest
 MAX_KEYS = 50
 """How many keys a run looks up, worst findings first. A run that may write looks up all of them."""
 
-POLL_S = 1.0
-"""How often a run that may write reads a young queue again."""
-
 
 class _Queue(NamedTuple):
     """The head of a queue that was not scanned."""
@@ -45,7 +42,7 @@ class _Queue(NamedTuple):
 
 
 async def read_outside_waits(
-    cluster: Cluster, clock: Clock, request: ScanRequest, data: ScanData, report: Report
+    cluster: Cluster, request: ScanRequest, data: ScanData, report: Report
 ) -> dict[Hold, OutsideWait]:
     """Return the holds whose session is queued behind a stuck hold outside the prefixes."""
     # etcd stores no times. A hold or a wait has lasted if it existed at a revision that is old
@@ -58,9 +55,6 @@ async def read_outside_waits(
         since = min(data.started_at, data.followed_since)
         times = [timed for timed in times if timed.answered_at >= since]
     old_revision = find_recent_revision(times, data.ended_at, MIN_WAIT_AGE_S)
-    # A shorter run cannot tell a stuck queue from a busy one, so a write waits to find out.
-    decided_at = min((timed.answered_at for timed in times), default=0.0) + MIN_WAIT_AGE_S
-    must_wait = request.may_write and data.window_s and data.ended_at < decided_at
     queues: dict[QueueId, _Queue | None] = {}
     waits = {}
     for lock, name in islice(_list_outside_keys(report), None if request.may_write else MAX_KEYS):
@@ -75,11 +69,7 @@ async def read_outside_waits(
                 # As in `analyze_waits`, a wait in a moving queue counts only if it has lasted and
                 # blocks others.
                 has_lasted = key.create_revision <= old_revision
-                lasting = [queue.holder] if queue.is_stuck else []
-                lasting += [key] if has_lasted and lock.lock.waiters else []
-                if must_wait and not await _lasts(cluster, clock, lasting, decided_at):
-                    continue
-                if lasting:
+                if queue.is_stuck or (has_lasted and lock.lock.waiters):
                     wait = HolderWaits(
                         queue_id.name, is_attempt=not (has_lasted and lock.is_blocking)
                     )
@@ -87,16 +77,6 @@ async def read_outside_waits(
                     blockers = (revision,) if queue.is_stuck and revision <= grace_revision else ()
                     waits[lock.lock.keys[0].hold] = OutsideWait(wait, blockers)
     return waits
-
-
-async def _lasts(cluster: Cluster, clock: Clock, keys: list[LockKey], until: float) -> bool:
-    """Return whether one of the keys still exists at a time. Return early once all are gone."""
-    for key in keys:
-        while key.hold in {now.hold for now in await read_single_key(cluster, key.key)}:
-            if clock.now() >= until:
-                return True
-            await clock.sleep(POLL_S)
-    return False
 
 
 async def _read(

@@ -72,20 +72,6 @@ def test_wait_in_a_moving_queue_counts_only_if_it_has_lasted(incident, worker, h
     assert is_freed(incident, worker, TREAT) != has_lasted
 
 
-@pytest.mark.parametrize(("hold_s", "is_spared"), [(12, False), (60, True)])
-def test_short_run_waits_to_see_whether_the_other_queue_moves(incident, worker, hold_s, is_spared):
-    run_checks(incident)
-    job = incident.lock("/stock/eu")
-    incident.lock("/stock/eu", worker)
-    sessions = job, worker
-    incident.cluster.at(
-        incident.cluster.now + hold_s, lambda: [incident.unlock("/stock/eu", it) for it in sessions]
-    )
-
-    assert is_freed(incident, worker) != is_spared
-    assert incident.took_s < min(hold_s, 30) + 5
-
-
 def test_grace_period_follows_a_wait_behind_a_hold_that_the_last_check_saw(incident, worker):
     run_checks(incident)
     leak = incident.lock("/stock/eu")
