@@ -110,7 +110,7 @@ def find_owner(content: bytes, line: int) -> bytes:
 
 def list_aliases(content: bytes, module: bytes) -> list[bytes]:
     """Return the other names under which a Python or JavaScript file imports a whole module."""
-    name = rb"\b%s\b" % re.escape(module)
+    name = rb"(?<![\w-])%s(?![\w-])" % re.escape(module)
     python = re.findall(name + rb" as (\w+)", content)
     return python + re.findall(rb"\b(\w+)(?: from | = require\()[\"'][^\"'\n]*" + name, content)
 

@@ -468,11 +468,10 @@ class _Search:
             if hit.constant[:1].islower():
                 # Parameters have such names too, so some of several uses may be a parameter's.
                 self.uses[hit] = uses if len(uses) == 1 else []
-            else:
+            elif uses:
                 self.uses[hit] = uses
-                # A use such as a table of all names does not show that the lock is acquired here.
-                if not any(use.is_about_locks for use in uses):
-                    exported.append(constant)
+            else:
+                exported.append(constant)
         for path in self.program_files:
             if not (exported and self._has_time()):
                 break
@@ -480,8 +479,7 @@ class _Search:
             content = (_read_text(path) if usable else None) or b""
             for constant in usable:
                 constant.search_other_file(path, content)
-        for constant in exported:
-            self.uses[constant.definition] += constant.list_certain_uses()
+        self.uses |= {it.definition: it.list_certain_uses() for it in exported}
 
     def list_hits(self, text: bytes, holder: Holder) -> list[_Hit]:
         """Return the best lines for a text in a holder's language, with constants followed."""

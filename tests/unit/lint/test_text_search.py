@@ -368,10 +368,10 @@ def test_constant_is_followed_through_an_alias_of_its_module(suffix, line, tmp_p
     assert locate(tmp_path, files) == [f"job.{suffix}:2"]
 
 
-def test_table_beside_a_constant_does_not_hide_its_use_in_another_file(tmp_path):
-    files = {"names.py": 'BOOKS = "books"\nTTLS = {BOOKS: 10}', "job.py": "lock(names.BOOKS)"}
+def test_alias_of_a_module_with_a_longer_name_is_no_use(tmp_path):
+    other = 'const P = require("./permission-names")\nlock(P.BOOKS)'
 
-    assert locate(tmp_path, files) == ["job.py:1"]
+    assert locate(tmp_path, {"names.js": 'BOOKS = "books"', "job.js": other}) == ["names.js:1"]
 
 
 def test_list_of_ids_comes_after_the_use_of_a_constant(tmp_path):
