@@ -42,7 +42,7 @@ TARGETS = {
     "output.messages.next_steps": "next_steps|_is_guess|_steps_for_sev|_drop|_sort|_release|_OWN",
     "output.messages.release_steps": "",
     "output.messages.steps": (
-        "_?classify|find_leak|_?release_s|_?list_sess|_free|stopped_|RELEAS"
+        "_?classify|find_leak|_?release_s|_?list_sess|_free|stopped_|RELEASABLE"
         "|_keep_releasable|_build_release_step|is_only_suspect"
     ),
     "output.messages.suggested_commands": "prepare_release|release_command|revoke_command",
