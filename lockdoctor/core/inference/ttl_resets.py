@@ -118,10 +118,7 @@ class RenewalTrace(Struct, frozen=True, kw_only=True):
     @property
     def attached_keys(self) -> tuple[bytes, ...]:
         """The lease's keys, sorted, according to the last sample that included them."""
-        for sample in reversed(self.samples):
-            if isinstance(sample, LeaseSample) and sample.attached_keys is not None:
-                return sample.attached_keys
-        return ()
+        return find_last_keys(self.samples)
 
     def renewals_since(self, since: float) -> int:
         """Return the minimum number of renewals proven to have happened after `since`."""
@@ -236,6 +233,14 @@ def build_trace(
         term_changed=builder.term_changed,
         is_densely_sampled=is_densely_sampled,
     )
+
+
+def find_last_keys(samples: Sequence[Sample]) -> tuple[bytes, ...]:
+    """Return a lease's keys, sorted, according to the last sample that included them."""
+    for sample in reversed(samples):
+        if isinstance(sample, LeaseSample) and sample.attached_keys is not None:
+            return sample.attached_keys
+    return ()
 
 
 class Traces(Mapping[LeaseId, RenewalTrace]):

@@ -151,6 +151,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The goroutine that created each lease's session, as far as profiles show."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process that an earlier run identified as keeping each holder's lease alive."""
+    exited_leases: frozenset[LeaseId] = frozenset()
+    """The leases whose process is proven to have exited. Each trace knows, but is slow to build."""
     session_facts: SessionFacts | None = None
     """What this run observed about the keyless leases, stored for follow-up runs."""
     previous_keyless_count: KeylessCount | None = None

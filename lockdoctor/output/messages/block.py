@@ -217,13 +217,13 @@ def _list_unflagged_blocks(report: Report) -> Iterator[Block]:
         report.recognized_locks if is_searched or report.seen_holders else report.recognized_groups
     )
     for lock in locks:
-        if lock.has_finding or (report.located_findings and not has_exited(lock)):
+        if lock.has_finding or (report.located_findings and not has_exited(lock, report)):
             continue
         block = Block.of_lock(lock, report)
         is_remembered = lock.lock.holder and lock.lock.holder.lease_id in report.seen_holders
         if is_remembered and not is_searched and lock.verdict.kind is VerdictKind.HEALTHY:
             continue
-        is_known = has_exited(lock) or is_holder_known(block.finding, report)
+        is_known = has_exited(lock, report) or is_holder_known(block.finding, report)
         is_missed = is_searched and report.lock_count == 1
         if ((is_known or is_missed) and block.holder) or block.code:
             yield block

@@ -81,7 +81,7 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         if waiters := describe_own_waiters(lock, report):
             first = first._replace(text=f"{first.text}; {waiters}")
         return [first, *others]
-    if has_exited(lock):
+    if has_exited(lock, report):
         # The history stores process names only for holders. If this client was still a waiter when
         # it was found, its name is unknown.
         seen = report.seen_holders.get(key.lease_id)
@@ -168,9 +168,9 @@ def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
     return f"{safe(seen.process)}{host}, as of {seen_at}"
 
 
-def has_exited(lock: LockReport) -> bool:
+def has_exited(lock: LockReport, report: Report) -> bool:
     """Return whether the holder's process has exited, whether or not its lease still exists."""
-    return lock.holder_trace is not None and lock.holder_trace.has_client_exited
+    return lock.lock.holder is not None and lock.lock.holder.lease_id in report.exited_leases
 
 
 def _describe_expiry(lock: LockReport, report: Report) -> str:

@@ -93,6 +93,9 @@ class _Case(enum.Enum):
     """`show`, for the one with the most evidence."""
 
 
+_BLOCKING = (_Case.BLOCKS_MOST, _Case.ONLY_BLOCKS)
+
+
 def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[Step]:
     """
     Return the steps for the worst findings, or else a step that could lead to a verdict.
@@ -195,21 +198,21 @@ def _sort_into_cases(causes: Sequence[Block], blocks: Sequence[Block]) -> list[t
     which hold has leaked. `python -m tests.simulation.offers` counts the mistakes of this table.
     """
     holds = [block for block in causes if block.situation in RELEASABLE]
-    findings_by_line = Counter(locate_leak(block.finding) for block in blocks)
+    has_lines = any(hold.leak_sign is LeakSign.CODE for hold in holds)
+    findings_by_line = Counter(locate_leak(block.finding) for block in blocks if has_lines)
     # If the worst finding is the only such hold, there is no choice to make. It then needs no
     # waiters, just as in a report of its own.
     is_alone = len(holds) == 1 and holds[0] is causes[0]
 
     def find_case(hold: Block) -> _Case:
         sign, is_blocking = hold.leak_sign, finding_status(hold.finding) == BLOCKING
-        is_own_line = findings_by_line[locate_leak(hold.finding)] == 1
-        cases = {
-            _Case.OWN_SIGN: sign in _OWN_SIGNS,
-            _Case.OWN_LINE: sign is LeakSign.CODE and is_own_line,
-            _Case.BLOCKS_WITH_SIGN: is_blocking and sign is not None,
-            _Case.ONLY_BLOCKS: is_blocking or is_alone,
-        }
-        return next((case for case, applies in cases.items() if applies), _Case.OTHER)
+        if sign in _OWN_SIGNS:
+            return _Case.OWN_SIGN
+        if sign is LeakSign.CODE and findings_by_line[locate_leak(hold.finding)] == 1:
+            return _Case.OWN_LINE
+        if is_blocking and sign is not None:
+            return _Case.BLOCKS_WITH_SIGN
+        return _Case.ONLY_BLOCKS if is_blocking or is_alone else _Case.OTHER
 
     cases = list(map(find_case, holds))
     exited = _select(causes, Situation.HOLDER_EXITED)
@@ -251,7 +254,7 @@ def _steps_for_holds(
     unknown = (finding for finding in findings if not is_holder_known(finding, report))
     for finding in islice(chain(unknown, findings), 1):
         yield find_holder(underlying_leak(finding), report, for_all=True)
-    blocking = [hold for hold, case in holds if case in {_Case.BLOCKS_MOST, _Case.ONLY_BLOCKS}]
+    blocking = [hold for hold, case in holds if case in _BLOCKING]
     for doubtful in islice(chain(blocking, _rank_others(holds)), 1):
         yield _inspect(doubtful, report)
     yield from releases

@@ -16,6 +16,7 @@ from lockdoctor.core.analysis.across_runs.history_record import list_revision_ti
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.evidence.queue import MIN_WAIT_AGE_S, HolderWaits
 from lockdoctor.core.inference.earlier_waiters import find_recent_revision
+from lockdoctor.core.inference.ttl_resets import find_last_keys
 from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.grouping import QueueId, group_into_locks, queue_of_key
 from lockdoctor.core.locks.locks import Hold, LockKey
@@ -57,7 +58,8 @@ async def read_outside_waits(
     old_revision = find_recent_revision(times, data.ended_at, MIN_WAIT_AGE_S)
     queues: dict[QueueId, _Queue | None] = {}
     waits = {}
-    for lock, name in islice(_list_outside_keys(report), None if request.may_write else MAX_KEYS):
+    outside_keys = _list_outside_keys(report, data)
+    for lock, name in islice(outside_keys, None if request.may_write else MAX_KEYS):
         with contextlib.suppress(AccessDeniedError):
             for key in await read_single_key(cluster, name):
                 queue_id = queue_of_key(key, request.policy.recipes)
@@ -96,18 +98,21 @@ async def _read(
     return _Queue(holder, is_stuck=then is None or holder.hold in {key.hold for key in then.keys})
 
 
-def _list_outside_keys(report: Report) -> Iterator[tuple[LockReport, bytes]]:
+def _list_outside_keys(report: Report, data: ScanData) -> Iterator[tuple[LockReport, bytes]]:
     """Yield each stuck lock, with each unscanned key of its holder that may be in a queue."""
     for lock in report.lock_groups:
-        trace = lock.holder_trace if lock.has_finding else None
+        holder = lock.lock.holder
+        if holder is None or not lock.has_finding:
+            continue
+        names = find_last_keys(data.samples.get(holder.lease_id, ()))
         # One key on the lease is the lock's own.
-        if trace is None or len(trace.attached_keys) <= 1 or lock.leak is None:
+        if len(names) <= 1 or lock.leak is None:
             continue
         # A deadlock can only be broken by freeing a holder that waits.
         if lock.verdict.kind in DEADLOCK_VERDICTS:
             continue
         # A key in a queue is named after its lease: in hex by Go, and in decimal by Vitess.
-        suffixes = b"%x" % trace.lease_id, b"%d" % trace.lease_id
-        for name in trace.attached_keys:
+        suffixes = b"%x" % holder.lease_id, b"%d" % holder.lease_id
+        for name in names:
             if name.endswith(suffixes) and not name.startswith(report.prefixes):
                 yield lock, name
