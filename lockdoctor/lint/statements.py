@@ -40,10 +40,14 @@ _DEFINES = rb"""%s *=(?![=>])|[:(] *\w?["'`]""" % _TYPE
 _NO_USE = re.compile(
     rb"^\s*(?:import\b|from\b|(?:const|let|var|export) \{[^}]*$)"
     rb"|^__all__|^(?:module\.)?exports[.\w]* = \{?[\w\s,]*$"
+    rb"|\b[A-Z][A-Z\d_]+(?::[^=()]+)? *= *(?:Object\.freeze|\w+\.of|frozenset)?[(\[{][^()]*$"
     rb"|^\s*/?\*|(?:^|\s)(?:#|//)"
     rb"|(?i:\b(?:log|logger|logging|console)\.|\bprint\w*\(|(?:unlock|release)\w*\([^)]*$)"
 )
-"""Matches the text before a name that is only imported, exported, explained, logged or released."""
+"""
+Matches the text before a name that is only imported, exported, put in a constant table, explained,
+logged or released.
+"""
 
 
 class Statement(NamedTuple):

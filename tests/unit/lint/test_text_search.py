@@ -368,6 +368,27 @@ def test_constant_is_followed_through_an_alias_of_its_module(suffix, line, tmp_p
     assert locate(tmp_path, files) == [f"job.{suffix}:2"]
 
 
+@pytest.mark.parametrize(
+    "table",
+    [
+        "ALL_LOCKS = [BOOKS]",
+        "ALL: tuple[str, ...] = (\n  MAPS,\n  BOOKS,\n)",
+        "TTLS = {BOOKS: 10}",
+        "ALL = frozenset({BOOKS})",
+    ],
+)
+def test_constant_table_hides_neither_a_use_nor_the_definition(table, tmp_path):
+    names = {"names.py": f'BOOKS = "books"\n{table}'}
+
+    assert locate(tmp_path, names) == ["names.py:1"]
+    assert locate(tmp_path, names | {"job.py": "lock(names.BOOKS)"}) == ["job.py:1"]
+
+
+@pytest.mark.parametrize("use", ["JOBS = {'a': lambda: lock(BOOKS)}", "redlock.acquire([BOOKS])"])
+def test_call_in_or_around_a_table_is_a_use(use, tmp_path):
+    assert locate(tmp_path, {"job.py": f'BOOKS = "books"\n{use}'}) == ["job.py:2"]
+
+
 def test_alias_of_a_module_with_a_longer_name_is_no_use(tmp_path):
     other = 'const P = require("./permission-names")\nlock(P.BOOKS)'
 
