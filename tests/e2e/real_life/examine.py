@@ -28,6 +28,11 @@ def every_command(scene: Scene, cuts: int) -> list[str]:
     """Run each command to completion, then interrupt it at random times. Return the faults."""
     jobs: list[Job] = [partial(_compare, scene)]
     jobs += [partial(_run, scene, *COMMANDS[command]) for command in ("check", "show", "watch")]
+    # These runs must keep up with their watch, which takes a sixth of a core each in this scene.
+    # Beside the interrupted runs they would fall behind, and rightly say so.
+    if faults := _run_concurrently(scene, jobs, AT_ONCE):
+        return faults
+    jobs = []
     for command, args in COMMANDS.items():
         random = Random(command)  # noqa: S311  # no secret: the same moments each time
         drawn = (Cut.draw(command, random) for _ in range(cuts))
