@@ -31,10 +31,11 @@ PARALLEL_RELEASES = 3
 
 PYTEST = [sys.executable, "-m", "pytest", "-q", "-m", "etcd"]
 PYTEST += ["--dist", "loadscope", "--no-loadscope-reorder"]
-TABLES = "tests/e2e/verdict_table"
+ALONE = ("tests/e2e/verdict_table", "tests/e2e/test_shapes.py")
+"""Each of these modules needs the machine to itself, as in .ci/run."""
 
-ALL_TESTS = ((TABLES,), ("-n6", "--ignore", TABLES))
-"""The arguments of two runs: each module of the verdict table needs the machine to itself."""
+ALL_TESTS = (ALONE, ("-n6", *(f"--ignore={path}" for path in ALONE)))
+"""The arguments of two runs."""
 
 LINE_TESTS = (
     "-n2",
