@@ -87,6 +87,10 @@ class OwnershipAnalysis:
         self.not_followed.append(NotAnalyzed(place, f"this {resource.kind} {reason}"))
 
     @cached_property
+    def _releases_locks(self) -> bool:
+        return any(called_name(call) in RELEASE_METHODS for _, call in self.package.lock_calls)
+
+    @cached_property
     def _closes_client(self) -> bool:
         types, closes = self.locks.module.types, find_calls(self.package, "Close")
         methods = (types.find_method(call, function.file) for function, call in closes)
@@ -352,10 +356,9 @@ class OwnershipAnalysis:
                 resource, Cause.NOT_IN_RELEASE, self._rate_release(resource), related, fix=fix
             )
             return
-        releases = any(called_name(call) in RELEASE_METHODS for _, call in self.package.lock_calls)
-        if not releases and self._closes_client:
+        if not self._releases_locks and self._closes_client:
             return
-        severity = Severity.WARNING if releases else Severity.NOTE
+        severity = Severity.WARNING if self._releases_locks else Severity.NOTE
         stored = (Related(resource.place, Role.STORED),)
         fix = fix_unowned_session(self.locks, resource, [])
         self._report(resource, Cause.STORED, severity, stored, fix=fix)
