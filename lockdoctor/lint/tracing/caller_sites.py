@@ -235,7 +235,7 @@ class LockCallers:
             found
             for found in self.analysis.findings
             if found.rule in SESSION_LEAK_RULES
-            if (found.place.file, found.function) == (leak.place.file, leak.function)
+            if found.function_id == leak.function_id
             if found.literal_line in (None, leak.literal_line)
         )
         return next(reported, leak)
