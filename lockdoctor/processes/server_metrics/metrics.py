@@ -53,6 +53,8 @@ STARTED_AT = "process_start_time_seconds"
 
 STREAMS_STARTED, STREAMS_ENDED = "grpc_server_started_total", "grpc_server_handled_total"
 
+KEEPALIVE_METHOD = "LeaseKeepAlive"
+
 WANTED_METRICS = (*COUNTER_METRICS.values(), IS_LEADER, STARTED_AT, STREAMS_STARTED, STREAMS_ENDED)
 
 
@@ -150,6 +152,9 @@ def _parse_samples(body: bytes) -> Iterator[tuple[str, Mapping[str, str], float]
         if number >= MAX_LINES:
             raise ProcessReadError("these are not the metrics of an etcd member")
         text = line[0].decode("utf-8", "replace")
+        # Nearly all matching lines count other gRPC methods, and the parser is slow.
+        if text.startswith((STREAMS_STARTED, STREAMS_ENDED)) and KEEPALIVE_METHOD not in text:
+            continue
         try:
             families = list(text_string_to_metric_families(text + "\n"))
         except (ValueError, LookupError):
@@ -168,7 +173,7 @@ _WANTED_LINE = re.compile(
 def _is_keepalive_stream(labels: Mapping[str, str]) -> bool:
     return (
         labels.get("grpc_service") == "etcdserverpb.Lease"
-        and labels.get("grpc_method") == "LeaseKeepAlive"
+        and labels.get("grpc_method") == KEEPALIVE_METHOD
     )
 
 
