@@ -26,6 +26,8 @@ pytestmark = [pytest.mark.etcd, pytest.mark.slow]
 def test_real_scan_produces_valid_json_csv_and_html(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
+    # A first scan imports its modules. On a busy machine that outlasts the crashed client's lease.
+    scan(etcd.endpoint, prefix, "--window", "0")
     with (
         run_workloads(etcd.address, prefix) as service,
         closing(LockClient(etcd.address)) as client,
