@@ -6,6 +6,10 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
+nodeSelector: {}
+tolerations: []
+podAnnotations: {}
+
 # lockdoctor.toml: docs/operating/lockdoctor.toml has every key.
 config: |
   [connection]
@@ -23,7 +27,7 @@ files: []
 # Further variables, such as LOCKDOCTOR_NOTIFY (for the checks) from a Secret.
 env: []
 
-# The history in a volume. Without one, each check is the first, and cannot tell how long a lock has been held.
+# The history in a volume. Without it or PostgreSQL, each check is a first run, and reports UNKNOWN.
 persistence:
   enabled: true
   existingClaim: ""
@@ -34,7 +38,7 @@ persistence:
 check:
   enabled: true
   schedule: "*/5 * * * *"
-  args: [--notify-unknown]
+  args: [] # in addition to --notify-unknown
   deadlineSeconds: 300
   resources:
     requests: { cpu: 50m, memory: 64Mi }

@@ -24,8 +24,17 @@ spec:
           labels:
             {{- include "lockdoctor.selector" . | nindent 12 }}
             app.kubernetes.io/component: check
+          {{- with .Values.podAnnotations }}
+          annotations:
+            {{- toYaml . | nindent 12 }}
+          {{- end }}
         spec:
           restartPolicy: Never
-          {{- $args := concat (list "check" "--config" "/etc/lockdoctor/lockdoctor.toml") .Values.check.args }}
+          {{- $args := list "check" "--config" "/etc/lockdoctor/lockdoctor.toml" "--notify-unknown" }}
+          {{- if not .Values.persistence.enabled }}
+          {{- /* Unless a Secret names a database, every check is a first run, which would be OK during a leak. */}}
+          {{- $args = append $args "--first-run-unknown" }}
+          {{- end }}
+          {{- $args = concat $args .Values.check.args }}
           {{- include "lockdoctor.pod" (dict "root" . "args" $args "resources" .Values.check.resources) | nindent 10 }}
 {{- end }}

@@ -15,6 +15,9 @@ metadata:
   name: {{ include "lockdoctor.name" . }}
   labels:
     {{- include "lockdoctor.labels" . | nindent 4 }}
+  annotations:
+    # Otherwise an upgrade with persistence.enabled=false would delete the history and the journal.
+    helm.sh/resource-policy: keep
 spec:
   accessModes: [ReadWriteOnce]
   {{- with .Values.persistence.storageClassName }}

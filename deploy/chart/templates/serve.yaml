@@ -34,6 +34,10 @@ spec:
       labels:
         {{- include "lockdoctor.selector" . | nindent 8 }}
         app.kubernetes.io/component: serve
+      {{- with .Values.podAnnotations }}
+      annotations:
+        {{- toYaml . | nindent 8 }}
+      {{- end }}
     spec:
       restartPolicy: Always
       {{- $args := concat (list "serve" "--config" "/etc/lockdoctor/lockdoctor.toml" "--listen" "0.0.0.0:9817") .Values.serve.args }}

@@ -51,7 +51,7 @@ def test_schema_lists_exactly_the_chart_values() -> None:
 
     assert schema.keys() == values.keys() | {"global", "enabled"}
     for name, value in values.items():
-        if isinstance(value, dict):
+        if isinstance(value, dict) and value:  # an empty one, like nodeSelector, takes any key
             assert schema[name]["properties"].keys() == value.keys()
 
 
@@ -115,6 +115,46 @@ def test_liveness_probe_matches_the_web_config(values: list[str], probe: dict[st
     spec = rendered(*serves, *values)["Deployment"]["spec"]["template"]["spec"]
 
     assert spec["containers"][0]["livenessProbe"] == {**probe, "timeoutSeconds": 5}
+
+
+def render_check_args(*values: str) -> list[str]:
+    job = rendered(*values)["CronJob"]["spec"]["jobTemplate"]
+    (container,) = job["spec"]["template"]["spec"]["containers"]
+    return list(container["args"])
+
+
+@pytest.mark.parametrize("has_volume", [True, False])
+def test_first_run_is_unknown_only_without_a_volume(*, has_volume: bool) -> None:
+    args = render_check_args("--set-json", f"persistence.enabled={json.dumps(has_volume)}")
+
+    assert ("--first-run-unknown" in args) is not has_volume
+
+
+@pytest.mark.parametrize(
+    "added", [[], ["--notify-unknown"], ["--prefix", "/a/", "--prefix", "/b/"]], ids=str
+)
+def test_check_args_are_added_after_notify_unknown(added: list[str]) -> None:
+    args = render_check_args("--set-json", f"check.args={json.dumps(added)}")
+
+    assert args[args.index("--notify-unknown") + 1 :] == added
+    assert callable(main._parse(args))
+
+
+def test_helm_keeps_the_claim_of_the_history() -> None:
+    claim = rendered()["PersistentVolumeClaim"]
+
+    assert claim["metadata"]["annotations"] == {"helm.sh/resource-policy": "keep"}
+
+
+def test_both_pods_get_the_scheduling_values_and_annotations() -> None:
+    file = CHART / "ci" / "postgres-values.yaml"
+    values, manifests = yaml.safe_load(file.read_text()), rendered("--values", str(file))
+
+    for workload in (manifests["Deployment"], manifests["CronJob"]["spec"]["jobTemplate"]):
+        pod = workload["spec"]["template"]
+        assert pod["metadata"]["annotations"] == values["podAnnotations"]
+        assert pod["spec"]["nodeSelector"] == values["nodeSelector"]
+        assert pod["spec"]["tolerations"] == values["tolerations"]
 
 
 def test_helm_leaves_prometheus_templates_unexpanded() -> None:
