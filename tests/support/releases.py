@@ -15,6 +15,7 @@ COMMITS = {
     "0.9.0": "84783b13",
     "0.10.0": "7288b80a",
     "0.11.0": "b89c7dae",
+    "0.12.0": "56fbfffd",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
