@@ -31,11 +31,9 @@ PARALLEL_RELEASES = 3
 
 PYTEST = [sys.executable, "-m", "pytest", "-q", "-m", "etcd"]
 PYTEST += ["--dist", "loadscope", "--no-loadscope-reorder"]
-ALONE = ("tests/e2e/verdict_table", "tests/e2e/test_shapes.py")
-"""Each of these modules needs the machine to itself, as in .ci/run."""
 
-ALL_TESTS = (ALONE, ("-n6", *(f"--ignore={path}" for path in ALONE)))
-"""The arguments of two runs."""
+ALL_TESTS = (("-m", "etcd and alone"), ("-m", "etcd and not alone", "-n6"))
+"""The arguments of two runs. Their -m replaces the one in PYTEST."""
 
 LINE_TESTS = (
     "-n2",
