@@ -33,7 +33,7 @@ class CommonFlags:
     how: str | None = option(
         "--how ACTION",
         "revoke the lease, release only the key, or quarantine it, which can be undone"
-        " (default revoke; a prompt keeps a shared session).",
+        " (default revoke; release on a shared session).",
         **choices(Action.REVOKE.value, Action.RELEASE.value, Action.QUARANTINE.value),
     )
     verify_s: float | None = option(

@@ -119,7 +119,7 @@ def build_selection(flags: RevokeFlags, *, may_prompt: bool = False) -> Selectio
     )
     return Selection(
         action=Action(flags.how or Action.REVOKE),
-        keeps_shared_sessions=may_prompt and not (flags.how or flags.outside_keys),
+        keeps_shared_sessions=not (flags.how or flags.outside_keys),
         leases=tuple(lease for lease, _ in leases),
         lease_arguments=leases,
         names=tuple(
@@ -416,8 +416,8 @@ def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_pref
     text = NOTHING_CHANGED
     if run.flags.dry_run:
         text = f"Dry run. {text}"
-        if _keeps_session_by_default(run.flags, plan):
-            text += " With --yes, the lease stays only if you add --how release."
+        if _needs_how_in_script(run.flags, plan):
+            text += " To do the same with --yes, add --how release."
     if plan.offered and all(target.expires_by for target in plan.offered):
         return f"{text} To be asked about a holder that is not kept alive, use a terminal."
     if plan.offered and build_selection(run.flags).is_named:
@@ -443,14 +443,16 @@ def _explain_how_to_confirm(flags: RevokeFlags, plan: RevokePlan) -> str:
 
 def _format_yes_flags(flags: RevokeFlags, plan: RevokePlan) -> str:
     """Return the flags that execute exactly this plan without a prompt."""
-    return "--how release --yes" if _keeps_session_by_default(flags, plan) else "--yes"
+    return "--how release --yes" if _needs_how_in_script(flags, plan) else "--yes"
 
 
-def _keeps_session_by_default(flags: RevokeFlags, plan: RevokePlan) -> bool:
-    """Return whether the plan keeps a shared session that a plain `revoke --yes` would end."""
+def _needs_how_in_script(flags: RevokeFlags, plan: RevokePlan) -> bool:
+    """Return whether the plan keeps a shared session that plain --yes would refuse or end."""
+    script = build_selection(flags)
     is_kept = any(
         target.is_session_shared and target.action is Action.RELEASE
         for target in (*plan.targets, *plan.offered)
+        if target.kept or script.asks_to_end_session(target.lease_id)
     )
     return is_kept and not (flags.how or flags.from_plan)
 

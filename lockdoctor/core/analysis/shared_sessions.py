@@ -18,6 +18,7 @@ from lockdoctor.core.evidence.keys import OtherKeys
 from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.queue import CheapestBreak, WaitCycle
 from lockdoctor.core.evidence.shared_sessions import LeaseReused
+from lockdoctor.core.inference.ttl_resets import find_last_keys
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
@@ -110,6 +111,23 @@ def list_shown_sharing(locks: Iterable[LockReport]) -> Iterator[tuple[Hold, Shar
             yield lock.lock.holder.hold, fact
 
 
+def find_shared_leases(
+    locks: Iterable[LockReport], data: ScanData
+) -> dict[LeaseId, tuple[Hold, bytes]]:
+    """Return a hold and another key of each shared lease, to store for later runs."""
+    # The known leases are stored again, so that they are not pruned with the run that found them.
+    reused = dict(data.prior_runs.shared_leases)
+    for lock in locks:
+        holder = lock.lock.holder
+        if holder is None or holder.lease_id in reused or not is_session_shared(lock):
+            continue
+        if earlier := first_evidence(lock.verdicts, LeaseReused):
+            reused[holder.lease_id] = holder.hold, earlier.key
+        elif others := first_evidence(lock.verdicts, OtherKeys):
+            reused[holder.lease_id] = holder.hold, others.keys[0]
+    return reused
+
+
 def recall_sharing(
     locks: list[LockReport], shown: Mapping[Hold, SharedSession]
 ) -> list[LockReport]:
@@ -169,3 +187,9 @@ def list_lease_uses(data: ScanData) -> Iterator[tuple[LeaseId, Hold]]:
         written = (event.key for event in prefix.events if isinstance(event, KeyPut))
         for key in (*prefix.first.keys, *written):
             yield key.lease_id, key.hold
+    for lease_id, (hold, other_key) in data.prior_runs.shared_leases.items():
+        # If the lease has a second key now, that key decides. It may be a companion, which a
+        # release would leave behind.
+        if len(find_last_keys(data.samples.get(lease_id, ()))) <= 1:
+            yield lease_id, hold
+            yield lease_id, Hold(other_key, create_revision=0)  # a lease lists only key names

@@ -244,6 +244,8 @@ class PriorRuns(Struct, frozen=True, kw_only=True):
     """The evidence from `recent` that is still valid. Set after this run's first samples."""
     shared: Mapping[Hold, SharedSession] = {}
     """The holds whose session is shared, according to an earlier run with --source."""
+    shared_leases: Mapping[LeaseId, tuple[Hold, bytes]] = {}
+    """For each lease that an earlier run saw to be shared: a hold, and another key that it had."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process that an earlier run identified as each current holder, by lease."""
     probes: tuple[LeadershipProbe, ...] = ()

@@ -93,6 +93,8 @@ class RunRecord(Struct, frozen=True, kw_only=True):
     """See `HistoryQuery.addresses`."""
     shared: tuple[tuple[Hold, SharedSession], ...] = ()
     """See `PriorRuns.shared`."""
+    shared_leases: Mapping[LeaseId, tuple[Hold, bytes]] = {}
+    """See `PriorRuns.shared_leases`."""
     endpoint: str = ""
     """The cluster's name in lockdoctor.toml, or else the endpoint that was read."""
     probes: tuple[LeadershipProbe, ...] = ()

@@ -48,11 +48,7 @@ class Request(Struct, frozen=True, kw_only=True):
     action: Action = Action.REVOKE
     """--how: revoke the lease, or only release or quarantine the key."""
     keeps_shared_sessions: bool = False
-    """
-    Delete only the key if its session is shared.
-
-    This is true at a prompt, unless --how or --include-outside-keys is given.
-    """
+    """True for `revoke` without --how or --include-outside-keys. --treat always sets an action."""
     force: bool = False
     outside_keys: bool = False
     """--include-outside-keys: allow revoking a lease that has keys outside the scanned prefixes."""
@@ -75,5 +71,11 @@ class Request(Struct, frozen=True, kw_only=True):
         return self.caller is Caller.PROMPT and not self.has_verdict_flag
 
     def choose_action(self, *, is_session_shared: bool) -> Action:
-        """Return the action for a target. At a prompt, a shared session's lease is not revoked."""
-        return Action.RELEASE if self.keeps_shared_sessions and is_session_shared else self.action
+        """Return the action that the rules judge. A prompt releases the key of a shared session."""
+        is_kept = self.keeps_shared_sessions and is_session_shared and self.caller is Caller.PROMPT
+        return Action.RELEASE if is_kept else self.action
+
+    def asks_to_end_session(self, lease_id: LeaseId) -> bool:
+        """Return whether a script's revoke is meant to end this session even if it is shared."""
+        is_explicit = self.force or self.whole_prefix or lease_id in self.leases
+        return is_explicit or not self.keeps_shared_sessions

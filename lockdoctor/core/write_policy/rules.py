@@ -20,7 +20,7 @@ so it never selects another lock. The selected keys on one lease share the stric
 different leases are independent.
 
 A write revokes the target's lease, unless --how says otherwise. But if the session is shared (its
-lease has or had another key), a prompt deletes only the lock's key: see `Request.choose_action`.
+lease has or had another key), only the lock's key is deleted by default: see `Request`.
 
 docs/reference/revoke.md is generated from the tables, and from the first paragraph of each rule.
 """

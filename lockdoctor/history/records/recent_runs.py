@@ -53,6 +53,11 @@ def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
     # The json module escapes a path that is not UTF-8, which msgspec rejects.
     shared = ({**hold._asdict(), "evidence": dumps(to_builtins(fact))} for hold, fact in run.shared)
     writer.put("put_shared_hold", shared)
+    reused = (
+        {**hold._asdict(), "lease_id": lease_id, "other_key": other_key}
+        for lease_id, (hold, other_key) in run.shared_leases.items()
+    )
+    writer.put("put_shared_lease", reused)
 
 
 def load_shared_holds(connection: Connection, lineage_id: int) -> dict[Hold, SharedSession]:

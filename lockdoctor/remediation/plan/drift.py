@@ -97,7 +97,7 @@ def _find_lease_changes(target: Target, lease: Sample | FailedSample | None) -> 
         # The extra second allows for rounding, and for the clocks of the scan and of this read.
         elif lease.asked_at + lease.remaining_ttl_s > (target.expires_by or math.inf) + 1:
             yield KeptAliveAgain()
-        if target.action is Action.REVOKE:
+        if target.action is Action.REVOKE or target.replaces_revoke:
             yield from _find_unapproved_keys(target, lease)
 
 

@@ -210,7 +210,7 @@ def test_saved_plan_still_knows_that_the_session_is_shared(incident):
     session = incident.cluster.session(15)
     incident.job(LOCK, session)
     incident.lock(LOCK, session)
-    incident.run(f"{REVOKE} --max-hold 5s --plan plan.json")
+    incident.run(f"{REVOKE} --max-hold 5s --how revoke --plan plan.json")
 
     plan = incident.run("revoke --from-plan plan.json --dry-run")
 
@@ -287,3 +287,77 @@ def test_command_that_overrides_a_refusal_keeps_a_shared_session(incident, selec
     incident.run(f"{step} --yes")
     assert not incident.cluster.key_names
     assert (session in incident.cluster.lease_ids) is is_shared
+
+
+def leak_between_jobs(incident):
+    session = incident.cluster.session(15)
+    incident.job(LOCK, session)
+    return incident.lock(LOCK, session)
+
+
+@pytest.mark.parametrize(
+    ("selection", "is_kept"),
+    [
+        (LOCK, True),
+        ("--prefix /shop/", True),
+        ("{lease:016x}", False),
+        (f"{LOCK} --how revoke", False),
+        (f"{LOCK} --include-outside-keys", False),
+        (f"{LOCK} --force", False),
+        ("--prefix /shop/ --whole-prefix", False),
+    ],
+)
+def test_script_ends_a_shared_session_only_if_it_asks_to(incident, selection, is_kept):
+    session = leak_between_jobs(incident)
+
+    incident.run(f"revoke {selection.format(lease=session)} --max-hold 1s --yes")
+
+    assert (incident.status, incident.cluster.key_names) == (0, set())
+    assert (session in incident.cluster.lease_ids) is is_kept
+
+
+def test_script_is_refused_while_the_shared_session_has_another_key(incident):
+    incident.lock("/other/job", leak_between_jobs(incident))
+
+    incident.run("revoke --prefix /shop/ --max-hold 1s --yes")
+
+    assert (incident.status, len(incident.cluster.key_names)) == (1, 2)
+
+
+@pytest.mark.parametrize(("how", "keys_left"), [("", 2), ("--how release", 1)])
+def test_key_added_after_the_plan_refuses_a_release_in_place_of_a_revoke(incident, how, keys_left):
+    session = leak_between_jobs(incident)
+    incident.run(f"{REVOKE} {how} --max-hold 1s --plan plan.json")
+    incident.lock("/other/job", session)
+
+    incident.run("revoke --from-plan plan.json --yes")
+
+    assert len(incident.cluster.key_names) == keys_left
+
+
+@pytest.mark.parametrize(
+    ("first", "flags"),
+    [("scan /shop/", ""), ("scan /shop/ --max-hold 1h", "--yes"), ("check /shop/", "--yes")],
+)
+def test_second_key_that_one_run_saw_keeps_only_that_session(incident, first, flags):
+    session = incident.lock(LOCK)
+    incident.lock("/shop/stock")
+    incident.cluster.put(b"/services/shop", b"up", session)
+    incident.run(first)
+    incident.cluster.delete(b"/services/shop")
+
+    incident.run(f"{REVOKE} /shop/stock --max-hold 1s {flags}", "2\n")
+
+    assert (incident.cluster.key_names, incident.cluster.lease_ids) == (set(), {session})
+
+
+def test_sharing_that_old_revisions_showed_is_remembered_after_a_compaction(incident):
+    session = incident.cluster.session(15)
+    incident.job("/shop/stock", session)
+    incident.lock(LOCK, session)
+    incident.run("scan /shop/")
+    incident.cluster.compact()
+
+    incident.run(f"{REVOKE} --max-hold 1s --yes")
+
+    assert (incident.cluster.key_names, incident.cluster.lease_ids) == (set(), {session})

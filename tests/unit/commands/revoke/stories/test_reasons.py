@@ -40,18 +40,18 @@ def test_script_lists_each_finding_that_it_leaves_alone_with_the_real_reason(inc
 
 
 @pytest.mark.parametrize("is_shared", [True, False])
-@pytest.mark.parametrize("limit", ["", "--max-hold 5s"])
-def test_dry_run_says_if_yes_would_end_a_session_that_it_keeps(incident, is_shared, limit):
+@pytest.mark.parametrize("flags", ["--force", "--max-hold 5s"])
+def test_dry_run_says_if_yes_would_end_a_session_that_it_keeps(incident, is_shared, flags):
     session = incident.cluster.session(15)
     if is_shared:
         incident.job("/l/other", session)
     incident.lock("/l/job", session)
 
-    screen = unwrapped(incident.run(f"revoke /l/job {limit} --dry-run"))
+    screen = unwrapped(incident.run(f"revoke /l/job {flags} --dry-run"))
 
     assert ("lease stays" in screen, "--how release" in screen.partition("Dry run")[2]) == (
         is_shared,
-        is_shared,
+        is_shared and flags == "--force",
     )
 
 
