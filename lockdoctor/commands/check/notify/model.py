@@ -148,7 +148,7 @@ class FindingOutcome(Struct, frozen=True, kw_only=True):
     A message prints this after the lock's name, as in "/my-lock/ is within its new limit of 90m".
     """
     hold_end: str = ""
-    """How the finding's hold ended, such as "was released after 38m+"; empty if no hold ended."""
+    """How the finding's hold ended, such as "expired after 38m+"; empty if no hold ended."""
     lock_state: str = ""
     """A sentence on the lock's current state, such as whether it has a new holder."""
     ending: Ending | None = None

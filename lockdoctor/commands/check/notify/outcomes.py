@@ -60,12 +60,8 @@ The finding stays open because the next client to lock the mutex would be blocke
 long without a waiter, the application may have renamed the mutex.
 """
 
-_ENDING_VERBS = {
-    Ending.RELEASED: "was released",
-    Ending.EXPIRED: "expired",
-    Ending.FORCE_RELEASED: "was force-released",
-    Ending.UNKNOWN: "ended",
-}
+_ENDING_VERBS = {Ending.EXPIRED: "expired", Ending.FORCE_RELEASED: "was force-released"}
+"""Any other hold just "ended": a revoke from another account looks like its client's release."""
 
 
 def not_reported(reason: str) -> FindingOutcome:
@@ -239,7 +235,7 @@ class OutcomeFinder:
             lock_state += " If a go-etcd-lock intent key was left, readers are still blocked."
         return FindingOutcome(
             event=Event.ENDED,
-            hold_end=f"{_ENDING_VERBS[ending]}{after}",
+            hold_end=f"{_ENDING_VERBS.get(ending, 'ended')}{after}",
             lock_state=lock_state,
             ending=ending,
         )

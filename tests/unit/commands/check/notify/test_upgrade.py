@@ -55,7 +55,7 @@ def test_open_finding_is_not_announced_again_and_resolves_once(cron):
 
     (mail,) = cron.run_for(15).values()
 
-    assert mail.startswith("RESOLVED on prod: /l/reserve\nThe hold was released after")
+    assert mail.startswith("RESOLVED on prod: /l/reserve\nThe hold ended after")
 
 
 def test_reminder_keeps_its_time(cron):

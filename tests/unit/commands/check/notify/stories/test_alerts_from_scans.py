@@ -86,7 +86,7 @@ def test_hold_that_ends_while_a_limit_is_set_is_resolved(cron):
     cron.cluster.close_sessions(cron.holder, cron.waiter)
 
     assert only(cron.run_for(10)) == (
-        "RESOLVED on prod: /l/reserve\nThe hold was released after 25m+. The lock is free.\n"
+        "RESOLVED on prod: /l/reserve\nThe hold ended after 25m+. The lock is free.\n"
     )
 
 
@@ -135,7 +135,7 @@ def test_leak_that_returns_while_mails_are_lost_is_told_as_a_new_hold(cron):
 
     mail = only(cron.run_for(10))
 
-    assert "the one in the last message was released after 25m+" in mail
+    assert "the one in the last message ended after 25m+" in mail
     assert "RESOLVED" not in mail
 
 
