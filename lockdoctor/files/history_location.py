@@ -126,6 +126,12 @@ def parse_history_location(text: str) -> HistoryLocation:
     return DatabaseAddress(f"postgresql://?{urlencode(pairs, quote_via=quote, safe='/:,')}")
 
 
+def has_password(history: HistoryLocation | None) -> bool:
+    """Return whether a history is a database whose URL contains a password."""
+    url = history.full_url if isinstance(history, DatabaseAddress) else ""
+    return re.search(r"//[^/]*:[^/]+@|password=", url) is not None
+
+
 def _unquote(value: str) -> str:
     """Remove libpq's single quotes and backslash escapes from a value."""
     inner = value[1:-1] if value.startswith("'") else value

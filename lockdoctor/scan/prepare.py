@@ -32,7 +32,7 @@ from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.errors import ConfigError, FileRefusedError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
+from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation, has_password
 from lockdoctor.history.location import find_unusual_history, resolve_scan_history
 from lockdoctor.options.cluster import (
     ConnectionFlags,
@@ -79,17 +79,7 @@ class Run(Generic[_Flags_co]):
 
         It is resolved lazily, because `revoke --undo` and `--from-plan` must work without it.
         """
-        try:
-            return resolve_scan_history(self.flags, os.environ, self.config)
-        except FileRefusedError as error:
-            # The commands in a notification name the monitor's config file, but they are run on the
-            # holder's host. The history that the config names may be unusable there, so let
-            # read-only commands continue without it.
-            is_own = self.flags.history or os.environ.get("LOCKDOCTOR_HISTORY")
-            if is_own or self.config.history is None or not self.mode.is_inspection:
-                raise
-            print_message(f"Continuing without the config's history. {error}")
-            return None
+        return resolve_scan_history(self.flags, os.environ, self.config)
 
     @cached_property
     def history_addresses(self) -> tuple[str, ...]:
@@ -115,7 +105,9 @@ class Run(Generic[_Flags_co]):
         flags = self.flags
         repeated = build_user_flags(flags, self.settings, os.environ)
         repeated = with_config_flags(repeated, flags, self.config, os.environ)
-        if self.mode.is_alerting:  # people paste its commands into a shell without its variables
+        # People paste a check's commands into a shell without its variables. But a URL is printed
+        # without its password, and would override a LOCKDOCTOR_HISTORY that can log in.
+        if self.mode.is_alerting and not has_password(self.history):
             configured = self.config.history if repeated.config else None
             repeated = repeated.with_history(find_unusual_history(self.history, configured))
         # Suggested commands repeat the prefixes from the command line, but not those from the
@@ -197,8 +189,8 @@ def prepare_run(
     whole_config, config = config, select_cluster(config, flags, os.environ)
     if isinstance(flags, LockFlags):
         select_prefixes(flags, config.tables)  # report bad usage before asking for a password
-    if mode.is_inspection and flags.history and getattr(flags, "local", False):
-        flags = _drop_unusable_history(flags)
+    if mode.is_inspection:
+        flags = _drop_unusable_history(flags, config)
     policy = replace(config.build_policy(flags.limits()), is_alerting=mode.is_alerting)
     return Run(
         flags=flags,
@@ -210,17 +202,22 @@ def prepare_run(
     )
 
 
-def _drop_unusable_history(flags: _Flags) -> _Flags:
+def _drop_unusable_history(flags: _Flags, config: Config) -> _Flags:
     """
-    Return the flags without --history if it is unusable here, so that no next step repeats it.
+    Return the flags of a read-only command, without the monitor's history if it is unusable here.
 
-    A mail's commands can name the monitor's history, but the one with --local runs on other hosts.
+    A notification's commands name that history or its config file, but may run on the holder's
+    host. --history is dropped only with --local, and no next step repeats it.
     """
     try:
-        resolve_scan_history(flags, os.environ)
+        resolve_scan_history(flags, os.environ, config)
     except FileRefusedError as error:
-        print_message(f"Ignoring --history. {error}")
-        return dataclasses.replace(flags, history=None)
+        if flags.history and getattr(flags, "local", False):
+            print_message(f"Ignoring --history. {error}")
+            return _drop_unusable_history(dataclasses.replace(flags, history=None), config)
+        if config.history and not (flags.history or os.environ.get("LOCKDOCTOR_HISTORY")):
+            print_message(f"Continuing without the config's history. {error}")
+            return dataclasses.replace(flags, no_history=True)
     return flags
 
 

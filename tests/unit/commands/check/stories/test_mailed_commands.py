@@ -10,9 +10,9 @@ from types import SimpleNamespace
 import pytest
 
 from lockdoctor.commands.check.changes import ChangePrinter, _describe_access
-from lockdoctor.core.report.user_flags import UserFlags
-from lockdoctor.files.history_location import DatabaseAddress
-from lockdoctor.history.location import find_unusual_history
+from lockdoctor.commands.check.options import CheckFlags
+from lockdoctor.scan.prepare import load_config, prepare_run
+from lockdoctor.scan.request import ScanMode
 from tests.support.commands.incident import open_incident, revoke_steps
 from tests.support.factories.checks import a_check_result, a_leak
 from tests.support.factories.reports import NOON
@@ -132,16 +132,37 @@ def test_next_steps_work_on_a_host_without_that_history(incident):
     assert incident.status != 2
 
 
-def test_database_is_named_without_its_password(tmp_path, capsys):
-    database = DatabaseAddress("postgresql://ops:secret@db/locks?password=secret")
-    flags = UserFlags(lockdoctor=("--config", "/etc/l.toml"), config="/etc/l.toml")
-    check = a_check_result(
-        a_leak(), user_flags=flags.with_history(find_unusual_history(database, None))
-    )
+@pytest.mark.parametrize("flags", ["", "--local --history absent/h.sqlite3"])
+def test_only_a_read_only_command_continues_without_the_configs_history(incident, flags):
+    Path("jobs.toml").write_text(f'history = "missing/h.sqlite3"\n{CONFIG}')
+
+    screen = incident.run(f"show {LOCK} --config jobs.toml --endpoints 127.0.0.1:1 {flags}")
+
+    assert screen.count("Continuing without the config's history") == 1
+    assert incident.status != 2
+    incident.run(f"revoke {LOCK} --config jobs.toml --dry-run")
+    assert incident.status == 2
+
+
+@pytest.mark.usefixtures("incident")
+@pytest.mark.parametrize(
+    ("url", "named"),
+    [
+        ("postgresql://ops@db:5432/locks?connect_timeout=5", "postgresql://ops@db:5432/locks"),
+        ("postgresql://ops:secret@db/locks", ""),
+        ("postgresql://ops@db/locks?password=secret", ""),
+        ("host=db password=secret", ""),
+    ],
+)
+def test_database_is_named_unless_that_would_lose_its_password(url, named, tmp_path, capfd):
+    os.environ["LOCKDOCTOR_HISTORY"] = url  # the fixture restores it
+    flags = CheckFlags(config=Path("jobs.toml"))
+    run = prepare_run(flags, ScanMode.CHECK, load_config(flags))
+    check = a_check_result(a_leak(), user_flags=run.user_flags)
 
     ChangePrinter().print_changes(a_job(tmp_path), check, "ams1", NOON)
 
-    mail = capsys.readouterr().out
-    assert revoke_steps(mail)[0].endswith("--history postgresql://ops@db/locks")
+    mail = capfd.readouterr().out
+    assert revoke_steps(mail)[0].partition(" --history ")[2] == named
     assert "secret" not in mail
-    assert "log in to the history's database" in _describe_access(database)
+    assert ("can log in" if named else "same LOCKDOCTOR_HISTORY") in _describe_access(run.history)
