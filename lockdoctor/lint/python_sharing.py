@@ -67,8 +67,7 @@ class PythonFile:
             return sharing
         if parent.attr == "release" and not self._is_called(parent):
             return Sharing.MAY_RELEASE  # as in `stack.callback(lock.release)`
-        is_revoked = parent.attr == "lease" and self._find_field(parent) in self._revoked_fields
-        return Sharing.MAY_RELEASE if is_revoked else Sharing.NONE
+        return self._classify_lease(parent) if parent.attr == "lease" else Sharing.NONE
 
     @cached_property
     def _revoked_fields(self) -> set[str]:
@@ -78,11 +77,22 @@ class PythonFile:
         nodes = (node for call in revokes for node in ast.walk(call))
         return {ast.unparse(node) for node in nodes if isinstance(node, ast.Attribute)}
 
-    def _find_field(self, value: ast.AST) -> str:
-        """Return where a lease or its ID is assigned, such as `self.lease`; empty if nowhere."""
-        while isinstance(value, ast.Attribute):
-            value = self.parents[value]
-        return ast.unparse(value.targets[0]) if isinstance(value, ast.Assign) else ""
+    def _classify_lease(self, lease: ast.Attribute) -> Sharing:
+        """Classify `lock.lease` by whether a caller or another method can revoke it."""
+        user = self.parents[lease]
+        while isinstance(user, ast.Attribute | ast.Tuple):
+            user = self.parents[user]
+        match user:
+            case ast.Return() if not isinstance(self.parents[lease], ast.Attribute):
+                return Sharing.MAY_RELEASE
+            case ast.Assign([target, *_]) | ast.AnnAssign(target) if (
+                ast.unparse(target) in self._revoked_fields
+            ):
+                # If the same block releases the lock, the stored lease is only for a shutdown.
+                block = ast.unparse(ast.Module(getattr(self.parents[user], "body", []), []))
+                is_released = f"{ast.unparse(lease.value)}.release(" in block
+                return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
+        return Sharing.NONE
 
     def _follow(self, lock: ast.expr, *, is_background: bool) -> Sharing:
         """Classify an expression that is a lock or its lease, by the code around it."""

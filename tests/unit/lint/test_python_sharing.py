@@ -93,6 +93,7 @@ def test_only_an_exit_between_a_heartbeat_and_its_try_is_reported(statement, is_
         "self.ttl = lock.lease.ttl",
         "self.ok = lock.acquire()",
         "run.fencing_token = lock.lease.id",
+        "if empty: return lock.lease.id",
         "if empty: return {'lock': lock.key}",
     ],
 )
@@ -118,6 +119,8 @@ def test_lock_that_is_not_refreshed_in_the_background_expires(use):
         "def end(): client.delete(lock.key)",
         "stack.callback(lock.release)",
         "self.lock = lock",
+        "if keep: return lock.lease",
+        "if keep: return done, lock.lease",
     ],
 )
 def test_lock_that_other_code_may_release_is_not_followed(use):
@@ -162,14 +165,34 @@ def test_correct_job_or_leader_that_passes_refresh_to_a_timer_is_not_reported(st
     [
         ("self.lease = lock.lease", "self.lease.revoke()", False),
         ("self.lease_id = lock.lease.id", "client.revoke_lease(self.lease_id)", False),
+        ("self.lease: Lease = lock.lease", "self.lease.revoke()", False),
+        ("self.token: int = lock.lease.id", "self.lease.revoke()", True),
+        (
+            "if empty: return\n  self.lease = lock.lease; lock.release()",
+            "self.lease.revoke()",
+            True,
+        ),
+        (f"self.lease = lock.lease\n  {EARLY_RETURN}", "self.lease.revoke()", True),
+        ("if ok: self.lease = lock.lease; return\n  lock.release()", "self.lease.revoke()", False),
+        (
+            "self.lease = lock.lease\n  if bad(): lock.release(); raise",
+            "self.lease.revoke()",
+            False,
+        ),
         ("self.token = lock.lease.id", "self.lease.revoke()", True),
         ("self.lease = lock.lease", "print(self.lease.ttl)", True),
     ],
 )
-def test_stored_lease_is_not_followed_if_another_method_revokes_it(store, revoke, is_reported):
+def test_stored_lease_is_not_followed_if_it_is_left_to_another_method(store, revoke, is_reported):
     report = lint(store, f"return\n def stop(self): {revoke}")
 
     assert (bool(report.findings), report.checked_calls) == (is_reported, is_reported)
+
+
+def test_job_that_stores_its_lease_for_a_shutdown_and_always_releases_is_checked():
+    report = lint("self.lease = lock.lease", f"{FINALLY}\n def stop(self): self.lease.revoke()")
+
+    assert (report.findings, report.checked_calls) == ((), 1)
 
 
 @pytest.mark.parametrize("use", [THREAD, "beat(lock)", "pass"])
