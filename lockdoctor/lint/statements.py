@@ -19,6 +19,7 @@ _SAYS_LOCK = re.compile(rb"Lock|Lease|(?i:(?<![bc])lock|mutex|acquire|synchroniz
 """Matches `jobLock`, but not `isBlocked`, `clock` or `release`."""
 _OPENS_CALL = re.compile(rb"(?<!Object\.freeze)\([^)]*$")
 _OPENS_LIST = re.compile(rb"(?:\[|(?:=|\bin|List|List\.of) ?\()[^\])]*$")
+"""Only ranks a line lower: unlike a table in `_NO_USE`, `acquire([KEY])` can acquire a lock."""
 
 _TYPE = rb"(?: *:[\w .<>\[\]]+)?"
 _VALUE = rb"""\s*(?:(?:[\w.]+|"[^"]*"|'[^']*')\s*(?:\+|\|\|)\s*)*\w?["'`]?$"""

@@ -384,7 +384,15 @@ def test_constant_table_hides_neither_a_use_nor_the_definition(table, tmp_path):
     assert locate(tmp_path, names | {"job.py": "lock(names.BOOKS)"}) == ["job.py:1"]
 
 
-@pytest.mark.parametrize("use", ["JOBS = {'a': lambda: lock(BOOKS)}", "redlock.acquire([BOOKS])"])
+@pytest.mark.parametrize(
+    "use",
+    [
+        "JOBS = {'a': lambda: lock(BOOKS)}",
+        "redlock.acquire([BOOKS])",
+        "keys = [BOOKS]",
+        "for name in (BOOKS, MAPS):",
+    ],
+)
 def test_call_in_or_around_a_table_is_a_use(use, tmp_path):
     assert locate(tmp_path, {"job.py": f'BOOKS = "books"\n{use}'}) == ["job.py:2"]
 
