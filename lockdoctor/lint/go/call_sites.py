@@ -106,7 +106,7 @@ class OpeningCall:
             cause=why,
             call=" ".join(name.split()),
             function=self.function.name,
-            function_line=self.function.outermost.node.start_point[0] + 1,
+            function_id=self.function.id,
             literal_line=body.start_point[0] + 1 if body.type == "func_literal" else None,
             source=line_at(file.source, self.call.start_byte - self.call.start_point[1]),
             width=len(name.split("\n", 1)[0]),

@@ -85,7 +85,8 @@ def check_python(
     file = PythonFile(tree, Variables(tree))
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):
-            scope = _Scope(path, lines, getattr(function, "name", ""))
+            first_line = getattr(function, "lineno", 0)
+            scope = _Scope(path, lines, getattr(function, "name", ""), first_line)
             uses, variables = _VariableUses(file, function), (Variables(function), file.variables)
             acquired_at: dict[ast.expr, Place] = {}
             for name, assigned in _find_lock_variables(function, constructors).items():
@@ -115,6 +116,7 @@ class _Scope(Struct, frozen=True):
     path: str
     lines: Sequence[bytes]
     function: str
+    function_line: int
 
     def locate(self, call: ast.Call) -> Place:
         before = self.lines[call.lineno - 1][: call.col_offset]
@@ -140,6 +142,7 @@ class _Scope(Struct, frozen=True):
             cause=why,
             call=name,
             function=self.function,
+            function_id=(self.path, self.function, self.function_line),
             source=line.decode(errors="replace"),
             width=len(name),
             related=tuple(

@@ -219,11 +219,11 @@ class LockCallers:
         ]
         helper_files = {link.place.file for link in links if link is not site}
         for found in failed_releases:
-            if _is_in(found, site):
+            if found.function_id == site.function.id:
                 return LockLeak(found, found)
         for found in failed_releases:
-            is_callers = any(_is_in(found, other) for other in self.sites if other not in links)
-            if found.place.file in helper_files and not is_callers:
+            callers = (other.function.id for other in self.sites if other not in links)
+            if found.place.file in helper_files and found.function_id not in callers:
                 return LockLeak(found, found, is_in_helper=True)
         return None
 
@@ -239,10 +239,3 @@ class LockCallers:
             if found.literal_line in (None, leak.literal_line)
         )
         return next(reported, leak)
-
-
-def _is_in(finding: Violation, site: CriticalSection) -> bool:
-    """Return whether a finding is in the top-level function that contains a call."""
-    node = site.function.outermost.node
-    is_inside = node.start_point[0] < finding.place.line <= node.end_point[0] + 1
-    return is_inside and finding.place.file == site.place.file

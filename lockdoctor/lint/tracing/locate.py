@@ -7,6 +7,7 @@ from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from pathlib import Path, PurePosixPath
+from posixpath import dirname
 
 from lockdoctor.core.evidence.code import CodeDoubt, CodePlace
 from lockdoctor.core.evidence.process_data import Frame
@@ -64,7 +65,7 @@ class Program:
         """Return a frame's place, with its path in the source if that has the file."""
         names = _split_name(frame.function)
         functions = {
-            _directory_of(path): CodePlace(path, frame.line, span.name)
+            dirname(path): CodePlace(path, frame.line, span.name)
             for path, file in self.files.items()
             if path.rpartition("/")[2] == frame.file
             for span in file.functions
@@ -83,9 +84,9 @@ class Program:
                 if site.function in names and site.is_closure == is_closure
                 if Path(site.place.file).name == frame.file
             ]
-            nearest = _select_nearest({_directory_of(site.place.file) for site in sites}, frame)
+            nearest = _select_nearest({dirname(site.place.file) for site in sites}, frame)
             self._sites_by_frame[frame] = sorted(
-                (site for site in sites if _directory_of(site.place.file) in nearest),
+                (site for site in sites if dirname(site.place.file) in nearest),
                 key=lambda site: -site.place.line,
             )
         return self._sites_by_frame[frame]
@@ -115,12 +116,12 @@ def match_stacks(source: SessionMap, frames: Iterable[Frame]) -> Program | CodeD
     if not directories:
         return CodeDoubt.OTHER_SOURCE if directories is None else CodeDoubt.NOT_COMPARED
     # A library can be in the program although no goroutine is in it now.
-    libraries = {_directory_of(path) for path, file in source.files.items() if not file.is_main}
+    libraries = {dirname(path) for path, file in source.files.items() if not file.is_main}
     return _select_program(source, directories | libraries)
 
 
 def _select_program(source: SessionMap, directories: set[str]) -> Program:
-    paths = {path for path in source.files if _directory_of(path) in directories}
+    paths = {path for path in source.files if dirname(path) in directories}
     return Program(
         tuple(site for site in source.sites if site.place.file in paths),
         tuple(site for site in source.callers if site.place.file in paths),
@@ -171,7 +172,7 @@ def _compare_package(
     results: dict[str, bool] = {}
     for path, file in source.files.items():
         if file.is_main == is_main and (in_file := by_file.get(path.rpartition("/")[2])):
-            directory = _directory_of(path)
+            directory = dirname(path)
             is_same = all(agrees(frame, file) for frame in in_file)
             results[directory] = results.get(directory, True) and is_same
     return results
@@ -181,10 +182,6 @@ def _split_name(function: str) -> list[str]:
     """Split `example.com/api.(*Server[int]).handle` into the names after its package."""
     plain = re.sub(r"\[.*\]", "", function).rpartition("/")[2]
     return re.findall(r"\w+", plain.partition(".")[2]) or [""]
-
-
-def _directory_of(path: str) -> str:
-    return path.rpartition("/")[0]
 
 
 def _select_nearest(directories: set[str], frame: Frame) -> set[str]:

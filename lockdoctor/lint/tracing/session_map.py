@@ -16,6 +16,7 @@ class SessionSite(Struct, frozen=True, kw_only=True):
 
     place: Place
     function: str
+    function_id: tuple[str, str, int]
     is_closure: bool = False
     open_lines: range
     """The lines of the function at which the session can exist. In a loop, that is all of it."""

@@ -42,19 +42,15 @@ def find_session_sites(callers: LockCallers) -> list[SessionSite]:
         if call.helpers and call.shares_session is False:
             names = _select_known(callers.find_names(call, flow))
             sites[call.place] = _describe_helper_call(call, names, leaks, ignored)
-    followed = {
-        (helper.file.path, helper.name)
-        for helper in analysis.locks.helpers
-        if callers.is_followed(helper)
-    }
+    followed = {helper.id for helper in analysis.locks.helpers if callers.is_followed(helper)}
     owners = {
-        (call.place.file, call.function.name)
+        call.function.id
         for call in callers.sites
         if analysis.locks.is_in_helper(call) and call.shares_session is False
     }
     return [
         replace(site, is_in_helper=True, escapes=False, lock_escapes=False)
-        if (site.place.file, site.function) in followed & owners
+        if site.function_id in followed & owners
         else site
         for site in sites.values()
     ]
@@ -73,6 +69,7 @@ def _describe_helper_call(
     return SessionSite(
         place=call.place,
         function=call.function.name,
+        function_id=call.function.id,
         is_closure=call.function.node.type == "func_literal",
         open_lines=_find_open_lines(call.resource),
         closes=call.is_released,
@@ -114,6 +111,7 @@ def _describe_sessions(
         yield SessionSite(
             place=session.place,
             function=function.name,
+            function_id=function.id,
             is_closure=function.node.type == "func_literal",
             open_lines=_find_open_lines(session),
             closes=any(end.fate is Fate.CLOSED for end in ends),

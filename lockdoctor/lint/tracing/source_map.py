@@ -22,14 +22,12 @@ def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
         # With unknown sessions in the program, no stack can be traced to a call.
         return SessionMap(callers=lock_callers, leaks=leaks)
     sites = sorted(find_session_sites(callers), key=lambda site: (site.place.file, site.place.line))
-    with_site = {(site.place.file, site.function) for site in sites}
+    with_site = {site.function_id for site in sites}
     locking = {site.function.file for site in callers.sites}
     return SessionMap(
         sites=tuple(sites),
         callers=lock_callers,
-        other_leaks=tuple(
-            leak for leak in leaks if (leak.place.file, leak.function) not in with_site
-        ),
+        other_leaks=tuple(leak for leak in leaks if leak.function_id not in with_site),
         leaks=leaks,
         files={
             path: outline

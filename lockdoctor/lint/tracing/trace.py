@@ -229,7 +229,7 @@ def trace_leftover(program: Program, creator: SessionCreator | None) -> LeakingC
         *((site, site.leaks[0]) for site in program.sites if site.leaks),
         *((None, leak) for leak in program.other_leaks),
     ]
-    if len({(leak.place.file, leak.function) for _, leak in leaks}) != 1:
+    if len({leak.function_id for _, leak in leaks}) != 1:
         return None
     return _describe_leak(leaks[0][1], leaks[0][0], CreatorState.UNKNOWN)
 

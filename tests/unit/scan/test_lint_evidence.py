@@ -316,3 +316,56 @@ def test_leftover_of_a_command_is_traced_by_its_stack_or_to_the_only_leak():
     assert blamed(one, None) == ["leak"]
     assert blamed(two, None) == []
     assert blamed(two, two.inside("leakToo")) == ["leakToo"]
+
+
+def namesake_methods(*bodies):
+    """Return a program in which each body is the method `run` of a type of its own."""
+    program = Program(*bodies)
+    text = re.sub(rb"func (\w+)\(ctx", rb"func (\1) run(ctx", program.source.text)
+    program.source = Source(program.source.path, text)
+    return program
+
+
+@pytest.mark.parametrize(
+    ("bodies", "blamed"),
+    [
+        (("job", "leak"), "leak"),
+        (("job", "onShared"), "onShared"),
+        (("leak", "leakToo"), None),
+        (("leak", "onShared"), None),
+    ],
+)
+def test_leftover_is_traced_to_a_method_only_if_no_namesake_leaks_too(bodies, blamed):
+    def trace(program):
+        source = map_source_sessions([program.source])
+        return {code.line: code.function for code in find_leaking_code([None], source)}
+
+    with_own_names = trace(Program(*bodies))
+
+    assert list(with_own_names.values()) == ([blamed] if blamed else [])
+    assert trace(namesake_methods(*bodies)) == dict.fromkeys(with_own_names, "run")
+
+
+def test_leftover_is_traced_to_neither_of_two_leaking_python_namesakes():
+    method = " def run(self, c):\n  lock = c.lock('a')\n  if lock.acquire(): work()\n"
+    code = f"import etcd3\nclass A:\n{method}class B:\n{method}"
+    source = map_source_sessions([Source("a.py", code.encode())])
+
+    assert len(source.leaks) == 2
+    assert find_leaking_code([None], source) == []
+
+
+@pytest.mark.parametrize(
+    ("other", "confidence"), [("leak", Confidence.LIKELY), ("leakToo", Confidence.POSSIBLE)]
+)
+def test_sessions_that_a_namesake_method_leaked_do_not_make_a_leak_likely(other, confidence):
+    program = namesake_methods("leak", "leakToo")
+
+    def created_in(receiver, goroutine):
+        place = program.frame(receiver, "NewSession").place
+        return exited(goroutine, origin=(Frame(f"main.{receiver}.run", place, "/build/app"),))
+
+    creators = {lease: created_in(other, number) for number, lease in enumerate(KEYLESS, 2)}
+    report = program.trace({HELD: created_in("leak", 1), **creators})
+
+    assert report.all_locks[0].verdict.confidence is confidence
