@@ -143,7 +143,7 @@ class Soak:
             while terminal.process.poll() is None:
                 printed = terminal.read_for(1.0).decode()
                 screen += printed
-                if printed and screen.endswith("] "):
+                if printed and screen.endswith(("] ", "]: ")):
                     terminal.type(_answer(screen))
             screen += terminal.read_to_end(within_s=10)
         self.say(f"init:\n{screen}\n{config.read_text()}")
@@ -184,7 +184,7 @@ class Soak:
 
 
 def _answer(screen: str) -> bytes:
-    """Name the leaders, accept the default limit for every job, and confirm."""
+    """Name the leaders, accept the defaults for every job, and confirm."""
     if screen.endswith("[y/N] "):
         return b"y\n"
     if not screen.endswith("/S] "):

@@ -104,8 +104,8 @@ def _describe_change(file: ConfigFile, tables: Sequence[Family]) -> Iterator[str
 
 def _list_effects(family: Family) -> Iterator[str]:
     kind = family.table.get("kind")
-    if family.is_plain_key and family.scope is Scope.PATTERN:
-        names = sorted(family.names.union(family.also_matches))
+    if family.is_plain_key and family.scope is Scope.PATTERN and not family.doubt:
+        names = sorted(family.names)
         more = f" and {len(rest):,} more" if (rest := names[MAX_LISTED_LOCKS:]) else ""
         yield f"It matches {', '.join(map(brief_name, names[:MAX_LISTED_LOCKS]))}{more}."
     if kind is Kind.LOCK:

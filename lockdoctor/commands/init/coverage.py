@@ -128,13 +128,10 @@ def list_silent_leaks(families: Sequence[Family], policy: Policy) -> Iterator[st
     """
     for family in families:
         locks = [build_released_lock(QueueId(*lock.id), policy) for lock in family.freed]
+        single_keys = (lock.name for lock in locks if lock.kind is Kind.LOCK and not lock.has_queue)
         name = brief_name(family.subject)
         if any(lock.kind is Kind.UNKNOWN for lock in locks):
             yield f"Cron will not warn about {name}: it is not declared as a lock."
         # Checks see the waiters of a queue. A single key shows none, and may never be renewed.
-        elif any(_is_unlimited(lock, policy) and not lock.has_queue for lock in locks):
+        elif not all(map(policy.has_limit, single_keys)):
             yield f"Cron may not warn about {name} without a limit: its lease can expire first."
-
-
-def _is_unlimited(lock: Lock, policy: Policy) -> bool:
-    return lock.kind is Kind.LOCK and not policy.has_limit(lock.name)

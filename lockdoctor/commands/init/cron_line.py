@@ -102,9 +102,7 @@ def list_cron_instructions(
     program = [*find_program(), "check"]
     file = list(format_flags([("config", config.file and config.file.absolute())]))
     scope = file  # a prefix that is added to the file makes no new job
-    if is_extra or set(prefixes) != set(
-        outermost_prefixes(list_configured_prefixes(config.tables))
-    ):
+    if is_extra or set(prefixes) != set(list_file_prefixes(config)):
         scope = [*(word for prefix in prefixes for word in _prefix_words(prefix)), *file]
     command = shlex.join([*program, *scope, *_list_check_flags(flags, config, connection, history)])
 
@@ -136,6 +134,11 @@ def list_cron_instructions(
     line = f"{SCHEDULE} {_escape_for_cron(command)}"
     yield Instruction("To check from cron, add this line with `crontab -e`:", line)
     yield alerts
+
+
+def list_file_prefixes(config: Config) -> tuple[bytes, ...]:
+    """Return the prefixes that a line with only --config reads."""
+    return outermost_prefixes(list_configured_prefixes(config.tables))
 
 
 def _list_check_flags(

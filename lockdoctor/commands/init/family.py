@@ -3,12 +3,11 @@
 from __future__ import annotations
 
 import enum
-from typing import NamedTuple
 
 from msgspec import Struct, field
 
 from lockdoctor.core.evidence.queue import Ending
-from lockdoctor.core.locks.locks import Kind, Lock, Recipe
+from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.locks.name_pattern import WILDCARD
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Scope, Thresholds, inherit_limits
 from lockdoctor.core.model.hold_lengths import PastHold
@@ -37,16 +36,6 @@ class ReasonToAsk(enum.Enum):
     """Its pattern also matches a lock of another family that has no table."""
     OTHER_CLUSTER = "maybe another cluster"
     """The config file connects to other endpoints, where its table would apply too."""
-
-
-class SeenLock(NamedTuple):
-    """What the scan and the history know about a lock or a leased key."""
-
-    recipe: Recipe
-    longest_s: float
-    """Its longest hold, at least."""
-    acts_like_lock: bool = False
-    """Whether it had a short hold or was force-released, unlike a registration or a leader."""
 
 
 class Family(Struct, frozen=True, kw_only=True):
@@ -83,12 +72,17 @@ class Family(Struct, frozen=True, kw_only=True):
     """With a doubt, the limit that Enter accepts for a job."""
     also_matches: tuple[bytes, ...] = ()
     """The locks of other families that its pattern reaches."""
-    has_leaked: bool = False
-    """Whether a person gave it a limit after a leak."""
+    is_widened: bool = False
+    """Whether a person chose its pattern, which then answers for the families that it covers."""
     table: Limits = field(default_factory=Limits)
     """The settings to write, if any."""
     reason: str = ""
     """The comment above that table, or why it gets none."""
+
+    def covers(self, other: Family) -> bool:
+        """Return whether its chosen pattern gives another family the settings that it needs."""
+        lacks_kind = other.undeclared and "kind" not in self.table
+        return self.is_widened and not lacks_kind and other.names.issubset(self.also_matches)
 
     @property
     def new_table(self) -> ConfigTable:

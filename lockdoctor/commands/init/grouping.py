@@ -6,11 +6,11 @@ from collections import Counter, defaultdict
 from collections.abc import Container, Iterable, Mapping, Sequence
 from itertools import pairwise
 
-from lockdoctor.commands.init.family import Family, SeenLock, can_be_pattern, is_long
+from lockdoctor.commands.init.family import Family, can_be_pattern, is_long
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.durations import MINUTE_S
 from lockdoctor.core.locks.grouping import QueueId, build_released_lock
-from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId, Recipe
+from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId
 from lockdoctor.core.locks.name_pattern import WILDCARD
 from lockdoctor.core.locks.plain_keys import is_plain
 from lockdoctor.core.locks.policy import LockSettings, Policy, Scope, is_under_prefix
@@ -156,19 +156,14 @@ def measure_history_s(runs: Iterable[StoredRun], prefix: bytes) -> float:
 
 def find_seen_locks(
     report: Report, records: Iterable[HoldRecord], sightings: Iterable[StoredSightings]
-) -> dict[bytes, SeenLock]:
-    """Return each lock or leased key that the scan or the history has seen, by name."""
-    ended = [hold for record in records for hold in record.holds]
-    holds = [(lock.held_s, lock.lock.id) for lock in report.all_locks]
-    holds += ((hold.at_least_s, hold.lock) for hold in ended)
+) -> dict[bytes, float]:
+    """Return each lock or leased key in the scan or the history, with its longest hold."""
+    holds = [(lock.held_s, lock.lock.name) for lock in report.all_locks]
+    holds += ((hold.at_least_s, hold.lock.name) for record in records for hold in record.holds)
     for seen in sightings:
         # A later key of a possible queue is stored as a waiter, but may be a lock of its own.
         is_one_key = seen.hold.key == seen.lock_name
         since = seen.first_answered_at if is_one_key else seen.held_first_answered_at
         if since is not None:
-            holds.append((seen.last_asked_at - since, LockId(seen.lock_name, Recipe(seen.recipe))))
-    likely = {h.lock.name for h in ended if h.is_short_hold or h.ending is Ending.FORCE_RELEASED}
-    return {
-        lock.name: SeenLock(lock.recipe, held_s, acts_like_lock=lock.name in likely)
-        for held_s, lock in sorted(holds, key=lambda hold: hold[0])
-    }
+            holds.append((seen.last_asked_at - since, seen.lock_name))
+    return {name: held_s for held_s, name in sorted(holds)}

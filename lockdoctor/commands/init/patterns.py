@@ -1,5 +1,5 @@
 """
-Decide how far a [[lock]] pattern may reach: to similar locks, but never over another table.
+List the [[lock]] patterns for a lock, and keep them from overriding another table.
 
 A lock has no keys while it is free, so the scan cannot tell: /locks/* also matches a monthly job
 that only the file knows. The tables themselves are compared instead.
@@ -7,20 +7,18 @@ that only the file knows. The tables themselves are compared instead.
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Mapping
+import re
+from collections.abc import Iterable, Iterator
 from itertools import chain, repeat
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.init.family import Family, SeenLock, can_be_pattern
+from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.grouping import select_holds
-from lockdoctor.core.analysis.short_holds import similar_keys_prefix_of
-from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.name_pattern import WILDCARD, compile_name_pattern
-from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 from lockdoctor.core.model.hold_lengths import family_pattern
-from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 
 _FILLER = b"\x00\xff"
 """What a * stands for in an example. No table is expected to name it."""
@@ -40,16 +38,6 @@ def find_overridden_table(family: Family, policy: Policy) -> ConfigTable | None:
             if table in before.tables and old != (after.kind, after.configured_limit_s):
                 return table
     return None
-
-
-def find_table_in_the_way(answer: Family, policy: Policy) -> ConfigTable | None:
-    """Return a table that an answer would override. A limit does nothing to a declared leader."""
-    tables = (
-        table
-        for table in policy.tables
-        if table.scope is not Scope.NAME or table.limits.get("kind", Kind.LOCK) is Kind.LOCK
-    )
-    return find_overridden_table(answer, replace(policy, tables=tuple(tables)))
 
 
 def _build_example(pattern: bytes, table: ConfigTable) -> bytes:
@@ -79,63 +67,41 @@ def split_by_name(family: Family) -> Iterator[Family]:
     names.update(lock.lock.name for lock in family.deadlocked)
     names.update(lock.name for lock in family.freed)
     for name in sorted(names & family.names):
-        one = replace(family, subject=name, scope=Scope.NAME, names=frozenset({name}))
-        held = tuple(lock for lock in family.held if lock.lock.name == name)
-        freed = tuple(lock for lock in family.freed if lock.name == name)
-        holds = select_holds(family.holds, {name})
-        yield replace(one, held=held, freed=freed, holds=holds, also_matches=())
+        yield replace(narrow(family, {name}), subject=name, scope=Scope.NAME)
 
 
-def select_matches(pattern: bytes, names: Iterable[bytes], policy: Policy) -> tuple[bytes, ...]:
-    """Return the names that a pattern matches, except declared leaders and registrations."""
-    matched = filter(compile_name_pattern(pattern).fullmatch, names)
-    return tuple(name for name in matched if policy.specific_kind_of(name) in {None, Kind.LOCK})
+def narrow(family: Family, names: set[bytes]) -> Family:
+    """Return a family with only some of its locks."""
+    held = tuple(lock for lock in family.held if lock.lock.name in names)
+    freed = tuple(lock for lock in family.freed if lock.name in names)
+    family = replace(family, names=frozenset(names), held=held, freed=freed, also_matches=())
+    return replace(family, holds=select_holds(family.holds, names))
 
 
-def list_wider_patterns(
-    answer: Family, seen: Mapping[bytes, SeenLock], policy: Policy
-) -> Iterator[Family]:
+def select_matches(family: Family, names: Iterable[bytes], policy: Policy) -> Iterator[bytes]:
+    """Yield the names that a new pattern affects: no declared leader, and no job with a table."""
+    extended = replace(policy, tables=(*policy.tables, family.new_table))
+    for name in filter(compile_name_pattern(family.subject).fullmatch, names):
+        applies = family.table.items() & extended.settings_for(name).limits.items()
+        if applies and policy.specific_kind_of(name) in {None, Kind.LOCK}:
+            yield name
+
+
+def list_patterns(name: bytes) -> list[bytes]:
     """
-    Yield an answer with each safe pattern that reaches similar locks, narrowest first.
+    Return a name's family, and then patterns that replace one more part from the right.
 
-    A scan compares a lock with its family, or else with the keys that have the same directory and
-    recipe. So /funds/fy27/audio gives /funds/fy*/audio, and then /funds/fy27/*.
+    So /bins/north/b09 gives /bins/north/b*, /bins/north/* and /bins/*/*. The first part stays,
+    or a pattern would match the locks of every team.
     """
-    name, limits, is_one = answer.subject, answer.table, answer.scope is Scope.NAME
-    if limits.get("kind") is Kind.REGISTRATION:
-        return  # it would silence the real locks next door
-    if not (can_be_pattern(name) if is_one else answer.has_leaked):
-        return
-    # Checks find keys such as /lock/a by their names. With a kind, `revoke --yes` could delete the
-    # waiters and registrations next door, so a pattern gets one only if checks would skip its keys.
-    if limits.get("kind") is Kind.LOCK and is_named_like_lock(name):
-        limits = Limits(max_hold_s=limits["max_hold_s"])
-    declares_locks = limits.get("kind") is Kind.LOCK
-
-    patterns, stem = [family_pattern(name)] if is_one else [], name.rstrip(b"/")
-    # At the top level, a pattern would match the locks of every team, and need all keys read.
-    if (directory := similar_keys_prefix_of(stem)).strip(b"/"):
-        patterns.append(directory + WILDCARD + name.removeprefix(stem))
-    own, reached = seen[min(answer.names)], set(answer.names)
-    # A job among brief locks shares only its directory with them. But how long a leak lasted says
-    # nothing about that lock's healthy holds.
-    alike_s = min(own.longest_s, BLOCKING_WARNS_AFTER_S) / 2
-    for pattern in patterns:
-        matched = select_matches(pattern, seen, policy)
-        wider = replace(
-            answer, subject=pattern, scope=Scope.PATTERN, table=limits, also_matches=matched
-        )
-        has_similar = any(
-            seen[other].recipe is own.recipe
-            and (answer.has_leaked or seen[other].longest_s >= alike_s)
-            and (seen[other].acts_like_lock or not declares_locks)
-            for other in set(matched) - reached
-        )
-        # The bug that leaked /orders/17 will leak /orders/18 next, which no run has seen yet.
-        is_next_leak = answer.has_leaked and pattern == family_pattern(name) != name
-        is_wanted = has_similar or (is_next_leak and not declares_locks)
-        if is_wanted and not find_table_in_the_way(wider, policy):
-            yield wider
-            if not answer.has_leaked:
-                return
-            reached.update(matched)
+    stem = name.rstrip(b"/")
+    directory, slash, last = stem.rpartition(b"/")
+    separators = b"[-_.]" if directory and b":" not in last else b":"
+    last, patterns = family_pattern(last), [family_pattern(stem)]
+    ends = [found.end() for found in re.finditer(separators, last)]
+    patterns += (directory + slash + last[:end] + WILDCARD for end in reversed(ends))
+    while directory.strip(b"/"):
+        patterns.append(directory + b"/*" * stem.count(b"/", len(directory)))
+        directory = directory.rpartition(b"/")[0]
+    patterns = [re.sub(rb"\*+", WILDCARD, pattern) + name[len(stem) :] for pattern in patterns]
+    return [pattern for pattern in dict.fromkeys(patterns) if pattern != name]

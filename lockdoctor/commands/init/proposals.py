@@ -71,10 +71,8 @@ def propose_all(
 
 def _is_exposed(family: Family) -> bool:
     """Return whether it neither has nor gets a [[lock]] that would win over another's pattern."""
-    has_table = family.is_settled and any(
-        table.scope is not Scope.PREFIX for table in family.tables
-    )
-    return not (has_table or family.table)
+    has_table = any(table.scope is not Scope.PREFIX for table in family.tables)
+    return not ((has_table and family.is_settled) or family.table)
 
 
 def propose(family: Family, policy: Policy) -> Family:
@@ -140,9 +138,8 @@ def _limit_short_holds(family: Family, policy: Policy) -> Family:
     if limit_s > MAX_UNASKED_LIMIT_S or family.has_long_siblings:
         return replace(family, reason="none; the defaults fit")
     limited = replace(family, table=Limits(max_hold_s=limit_s), reason=explain_limit(family))
-    if any(table.concerns_holds for table in family.tables) or find_overridden_table(
-        limited, policy
-    ):
+    has_table = any(table.concerns_holds for table in family.tables)
+    if has_table or find_overridden_table(limited, policy):
         return replace(family, reason="none; would override a table")
     return limited
 

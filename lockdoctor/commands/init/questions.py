@@ -5,16 +5,18 @@ from __future__ import annotations
 import math
 from collections.abc import Callable, Iterable, Iterator, Sequence
 
+from msgspec import Struct, field
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.answers import MAY_BE_WAITER, apply_answer, may_wait
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.facts import list_facts
-from lockdoctor.commands.init.family import Family, ReasonToAsk
+from lockdoctor.commands.init.family import Family, ReasonToAsk, can_be_pattern
 from lockdoctor.commands.init.login import Logins
 from lockdoctor.commands.init.patterns import (
-    find_table_in_the_way,
-    list_wider_patterns,
+    find_overridden_table,
+    list_patterns,
+    narrow,
     select_matches,
     split_by_name,
 )
@@ -22,15 +24,17 @@ from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog
 from lockdoctor.commands.init.survey import Survey
 from lockdoctor.config.tables import merge_tables
 from lockdoctor.config.unchecked_locks import find_table_start
-from lockdoctor.core.formatting import brief_name, format_hold_time, safe
+from lockdoctor.core.formatting import brief_name, count, format_hold_time, safe
 from lockdoctor.core.locks.durations import format_duration, parse_duration
 from lockdoctor.core.locks.hand_made import is_named_like_lock
-from lockdoctor.core.locks.locks import Kind, Lock
-from lockdoctor.core.locks.name_pattern import compile_name_pattern
+from lockdoctor.core.locks.locks import Kind, Lock, LockId
+from lockdoctor.core.locks.name_pattern import WILDCARD, compile_name_pattern
 from lockdoctor.core.locks.plain_keys import is_plain
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.errors import ClusterError, FileRefusedError
+
+MAX_CHOICES = 5
 
 _ANSWERS = {
     **dict.fromkeys(("j", "job", "jobs"), "j"),
@@ -42,91 +46,178 @@ _ANSWERS = {
 _KINDS = {"l": Kind.ELECTION, "n": Kind.REGISTRATION}
 
 
-ReadLocks = Callable[[bytes, Policy], Sequence[Lock]]
-"""Reads the locks under a prefix, as a policy would classify them."""
+class Interview(Struct):
+    """The questions of one run. Each answer must fit the file and the earlier answers."""
 
+    dialog: Dialog
+    survey: Survey
+    file: ConfigFile
+    read_locks: Callable[[bytes, Policy], Sequence[Lock]]
+    """Reads the locks under a prefix, as a policy would classify them."""
+    tables: list[Family] = field(default_factory=list)
+    left_to_warn: set[bytes] = field(default_factory=set)
+    """The skipped locks. One may be a leak, which no pattern may silence."""
 
-def ask_for_tables(
-    dialog: Dialog, survey: Survey, file: ConfigFile, read_locks: ReadLocks
-) -> list[Family]:
-    """Ask about each doubt, and return the families that get a table: proposed, then answered."""
-    answers: list[Family] = []
-    offered: set[bytes] = set()  # or asked about: a second table for a pattern would conflict
-    accepted: list[set[bytes]] = []  # the locks of each pattern that the person agreed to
-    left_to_warn: set[bytes] = set()  # such as a leak, which no pattern may silence
+    def ask_for_tables(self) -> list[Family]:
+        """Ask about each doubt, and return the families with a table: proposed, then answered."""
+        self.tables = [family for family in self.survey.families if family.table]
+        for family in self.survey.families:
+            if family.doubt:
+                self._ask(family)
+        return list({(table.scope, table.subject): table for table in self.tables}.values())
 
-    def is_covered(family: Family) -> bool:
-        has_table = any(table.scope is Scope.NAME for table in family.tables)
-        return not has_table and any(family.names <= names for names in accepted)
+    def _ask(self, family: Family) -> None:
+        cover = next((table for table in reversed(self.tables) if table.covers(family)), None)
+        # A lock that is held now may be a long job or a leader, which needs a table of its own.
+        if self.dialog.has_ended or (cover and not family.held):
+            return
+        self.dialog.say("", " ".join(list_facts(family)))
+        if cover:
+            self.dialog.say(f"If you skip it, it gets the limit of {brief_name(cover.subject)}.")
+        while (answer := _ask_about(self.dialog, family)) and (error := self._find_error([answer])):
+            self.dialog.say(error)
+        if not (answer and (chosen := self._choose_locks(answer))):
+            self.left_to_warn |= family.names
+            return
+        self.tables = [*self._list_other_tables(chosen[0]), *chosen]
+        # A limit for the job /tracks/1 alone leaves the question about the freed /tracks/2 open.
+        rest = narrow(family, set(family.names).difference(*(table.names for table in chosen)))
+        if rest.suspect or rest.freed:
+            self._ask(rest if rest.suspect else replace(rest, doubt=ReasonToAsk.FORCE_RELEASED))
 
-    def widen(answer: Family) -> list[Family]:
-        tables = [answer]
-        offered.add(answer.subject)
-        for wider in list_wider_patterns(answer, survey.seen, survey.policy):
-            is_free = wider.subject not in offered and left_to_warn.isdisjoint(wider.also_matches)
-            # The file refuses a pattern for a lock whose table by name would win over it.
-            if not is_free or _find_error(wider, file):
-                continue
-            offered.add(wider.subject)
-            if agreed := _offer_pattern(dialog, wider, survey, read_locks):
-                accepted.append(set(agreed.also_matches))
-                matches = compile_name_pattern(wider.subject).fullmatch
-                tables = [*(table for table in tables if not matches(table.subject)), agreed]
-        return tables
+    def _choose_locks(self, answer: Family) -> list[Family]:
+        """Return an answer as tables by name, or with the pattern that the person chooses."""
+        locks = list(split_by_name(answer)) if answer.scope is Scope.PATTERN else [answer]
+        locks = [replace(apply_answer(one, answer.table), reason=answer.reason) for one in locks]
+        in_doubt = [one for one in locks if one.suspect or (one.long_holds and not one.freed)]
+        by_name = in_doubt or [one for one in locks if one.freed] or locks
+        offers = [answer] if answer.scope is Scope.PATTERN else []
+        if answer.undeclared:  # these keys need a kind, which Enter never gives to a pattern
+            answer = replace(answer, table=by_name[0].table)
+            offers = [self._widen(answer, offer.subject) for offer in offers]
+        is_limit = "max_hold_s" in answer.table  # any other answer would silence the neighbors
+        if is_limit and can_be_pattern(min(answer.names)):
+            offers += (self._widen(answer, pattern) for pattern in list_patterns(answer.subject))
+        objections = [self._find_objection(offer) for offer in offers]
+        if any(objections) and not answer.has_own_table:
+            self.dialog.say(next(filter(None, objections)))
+        allowed = ([offer] for offer, why in zip(offers, objections, strict=True) if not why)
+        choices = list(filter(None, (by_name, *allowed)))[:MAX_CHOICES]
+        default = [answer] if [answer] in choices else by_name
+        while True:
+            asks = is_limit and default and choices[1:]
+            chosen = self._ask_which(answer, choices, default) if asks else default
+            if not chosen or chosen[0].scope is Scope.NAME or self._review(chosen[0], by_name):
+                return chosen
 
-    for family in survey.families:
-        if not family.doubt or is_covered(family) or dialog.has_ended:
-            continue
-        answer = _ask_until_writable(dialog, family, survey, file)
-        if answer is None:
-            offered.add(family.subject)
-            left_to_warn |= family.names
-        for part in _split_undeclared(answer) if answer else ():
-            answers += [] if is_covered(part) else widen(part)
-    proposals = (family for family in survey.families if family.table and not is_covered(family))
-    return list(_confine([*proposals, *answers], survey.policy, dialog))
+    def _ask_which(
+        self, answer: Family, choices: list[list[Family]], default: list[Family]
+    ) -> list[Family]:
+        numbered = {str(number): choice for number, choice in enumerate(choices, 1)}
+        width = max(len(brief_name(choice[0].subject)) for choice in choices)
+        self.dialog.say("Which locks get this limit?")
+        for number, (first, *more) in numbered.items():
+            note = f"and {len(more):,} more, by name" if more else ""
+            if first.scope is Scope.PATTERN:
+                seen = filter(compile_name_pattern(first.subject).fullmatch, self.survey.seen)
+                note = f"{count(len(list(seen)), 'key')} seen"
+            self.dialog.say(f"  {number}  {brief_name(first.subject):{width}}  {note}".rstrip())
+        prompt = f"A number, or your own pattern [{choices.index(default) + 1}]: "
+        while (typed := self.dialog.read(prompt)) and typed not in numbered:
+            own = self._widen(answer, safe(typed).encode())
+            if named := [one for one in choices[0] if one.subject == own.subject]:
+                return named
+            if WILDCARD not in own.subject or not any(own.names & one.names for one in choices[0]):
+                name = brief_name(min(choices[0][0].names))
+                self.dialog.say(f"The pattern must match {name}. A * does not match a slash.")
+            elif objection := self._find_objection(own):
+                self.dialog.say(objection)
+            else:
+                return [own]
+        return numbered.get(typed, default)
 
+    def _widen(self, answer: Family, pattern: bytes) -> Family:
+        """Return an answer with a pattern, and with the seen locks that it would then affect."""
+        wider = narrow(answer, set(filter(compile_name_pattern(pattern).fullmatch, answer.names)))
+        wider = replace(wider, subject=pattern, scope=Scope.PATTERN, is_widened=True)
+        # Checks find keys such as /lock/a by their names. With a kind, `revoke --yes` could delete
+        # waiters and registrations next door, so a pattern gets one only if checks skip its keys.
+        if is_named_like_lock(min(answer.names)):
+            wider = replace(wider, table=Limits(max_hold_s=answer.table["max_hold_s"]))
+        matches = select_matches(wider, self.survey.seen, self.survey.policy)
+        return replace(wider, also_matches=tuple(matches))
 
-def _confine(tables: Sequence[Family], policy: Policy, dialog: Dialog) -> Iterable[Family]:
-    """Return the tables, but by name where a pattern would override another, old or new."""
-    confined: list[Family] = []
-    for family in tables:
-        overridden = None
-        if family.scope is Scope.PATTERN:
-            others = (other.new_table for other in tables if other is not family)
-            extended = replace(policy, tables=merge_tables((*policy.tables, *others)))
-            overridden = find_table_in_the_way(family, extended)
-        if overridden:
-            other = brief_name(overridden.prefix) if overridden.prefix else "all keys"
-            dialog.say(
-                f"\nThe pattern {brief_name(family.subject)} would override the settings for"
-                f" {other}. Only locks that had long holds get a table, by name."
+    def _list_other_tables(self, new: Family) -> list[Family]:
+        """Return this run's tables, less the unasked proposals that a new pattern replaces."""
+        return [table for table in self.tables if table.doubt or not new.covers(table)]
+
+    def _build_policy(self, tables: Iterable[Family]) -> Policy:
+        merged = merge_tables((*self.survey.policy.tables, *(table.new_table for table in tables)))
+        return replace(self.survey.policy, tables=merged)
+
+    def _find_objection(self, wider: Family) -> str | None:
+        """Return why a pattern is unsafe or would have no effect, if so."""
+        policy = self._build_policy(others := self._list_other_tables(wider))
+        # A limit does nothing to a leader or a registration that is declared by name.
+        named = (table for table in policy.tables if table.scope is Scope.NAME)
+        exempt = [table for table in named if table.limits.get("kind", Kind.LOCK) is not Kind.LOCK]
+        policy = replace(policy, tables=tuple(t for t in policy.tables if t not in exempt))
+        own, recipes = min(wider.names), {hold.lock.recipe for hold in wider.holds}
+        recipes.update(lock.lock.recipe for lock in wider.held)
+        neighbors = {LockId(name, r) for name in wider.also_matches if name != own for r in recipes}
+        if wider.is_widened and not find_table_start(wider.new_table).strip(b"/"):
+            why = "checks would have to read every key"
+        elif skipped := self.left_to_warn.intersection(wider.also_matches):
+            why = f"it matches {brief_name(min(skipped))}, which you skipped"
+        elif table := find_overridden_table(wider, policy):
+            other = brief_name(table.prefix) if table.prefix else "all keys"
+            why = f"it would override the settings for {other}"
+        elif wider.table.get("kind") is Kind.LOCK and not neighbors & self.survey.used_as_locks:
+            why = "no other key there was seen used as a lock"
+        elif self._find_error([*others, wider]):
+            why = "it conflicts with another table"
+        else:
+            return None
+        return f"Cannot use {brief_name(wider.subject)}: {why}."
+
+    def _find_error(self, tables: Sequence[Family]) -> str | None:
+        """Return why the file cannot take these tables, if it cannot."""
+        try:
+            self.file.compose(tables)
+        except FileRefusedError as error:
+            return safe(str(error))
+        return None
+
+    def _review(self, wider: Family, asked: Sequence[Family]) -> bool:
+        """List the other keys that a pattern affects. One that declares them locks needs a yes."""
+        pattern, declares_locks = brief_name(wider.subject), wider.table.get("kind") is Kind.LOCK
+        say, policy = self.dialog.say, self._build_policy(self._list_other_tables(wider))
+        # This run may have read only one lock, and the history lacks a registration that is new.
+        try:
+            locks = self.read_locks(find_table_start(wider.new_table), self._build_policy([wider]))
+        except ClusterError as error:
+            say("", f"Cannot list the keys that {pattern} matches now. {safe(str(error))}")
+            if declares_locks:
+                return False
+            locks = []
+        held = {lock.name for lock in locks if not is_plain(lock)}
+        others = held.union(self.survey.seen).difference(one.subject for one in asked)
+        if matches := set(select_matches(wider, others, policy)):
+            say("", f"The pattern {pattern} also covers these, and any later ones:")
+            say(*_list_matches(wider, {n: self.survey.seen.get(n, 0.0) for n in matches}, held))
+        else:
+            say("", f"The pattern {pattern} covers no other lock that a run has seen.")
+        if declares_locks:
+            say(
+                "Checks skip such keys now. With the pattern, each counts as a lock: a registration"
+                " or a leader there is reported as leaked, and `revoke --yes` can delete it."
             )
-        confined += split_by_name(family) if overridden else [family]
-    # Two patterns of one answer fall back on the same name.
-    return {(family.scope, family.subject): family for family in confined}.values()
-
-
-def _ask_until_writable(
-    dialog: Dialog, family: Family, survey: Survey, file: ConfigFile
-) -> Family | None:
-    dialog.say("", " ".join(list_facts(family)))
-    if family.also_matches[1:]:  # the facts name only the first
-        held = {lock.lock.name for lock in survey.report.all_locks if lock.lock.holder}
-        dialog.say("All other matches:", *_list_matches(family, held, survey))
-    while (answer := _ask_about(dialog, family)) and (error := _find_error(answer, file)):
-        dialog.say(error)
-    return answer
-
-
-def _split_undeclared(answer: Family) -> list[Family]:
-    """Return an answer, but by name for force-released keys whose kind is unknown."""
-    # With the kind in a pattern, `revoke --yes` could delete registrations that match it too. So a
-    # pattern gets it only from an offer, which lists them.
-    if not (answer.undeclared and answer.has_leaked):
-        return [answer]
-    keys = (one for one in split_by_name(answer) if one.undeclared)
-    return [replace(apply_answer(one, answer.table), reason=answer.reason) for one in keys]
+        exposed = [lock for lock in locks if lock.name in matches and lock.kind is Kind.LOCK]
+        if exposed:
+            say("For a longer job there, run `init LOCK --max-hold DURATION --write` afterward.")
+        if not all(lock.has_queue for lock in exposed):
+            say("To exempt a key afterward, run `init KEY --kind registration --write`.")
+        return not declares_locks or self.dialog.confirm(f"Apply this to {pattern}?")
 
 
 def _ask_about(dialog: Dialog, family: Family) -> Family | None:
@@ -141,13 +232,12 @@ def _ask_about(dialog: Dialog, family: Family) -> Family | None:
         dialog.say(MAY_BE_WAITER)
         return None
     if choice == "j":
-        job = replace(family, has_leaked=bool(family.freed))
-        return _ask_limit(dialog, job, family.suggested_s)
+        return _ask_limit(dialog, family, family.suggested_s)
     if family.limit_s is not None and not family.undeclared:
         return None
     dialog.say("With a limit, the next leak that blocks others is CRITICAL.")
     # How long a leak lasted says nothing about a healthy hold, so nothing is suggested.
-    answer = _ask_limit(dialog, replace(family, has_leaked=True), None)
+    answer = _ask_limit(dialog, family, None)
     return answer and replace(answer, reason="It has leaked before: a longer hold is a leak.")
 
 
@@ -187,43 +277,8 @@ def _ask_limit(dialog: Dialog, family: Family, suggested_s: float | None) -> Fam
         dialog.say("The limit must be at least 1s.")
 
 
-def _offer_pattern(
-    dialog: Dialog, wider: Family, survey: Survey, read_locks: ReadLocks
-) -> Family | None:
-    """List the keys that a pattern matches, now or in the history. Return it only after a yes."""
-    pattern, declares_locks = brief_name(wider.subject), wider.table.get("kind") is Kind.LOCK
-    policy = replace(survey.policy, tables=(*survey.policy.tables, wider.new_table))
-    # This run may have read only one lock, and the history lacks a registration that is new.
-    try:
-        locks = read_locks(find_table_start(wider.new_table), policy)
-    except ClusterError as error:
-        dialog.say("", f"Cannot list the keys that {pattern} matches now. {safe(str(error))}")
-        if declares_locks:
-            return None
-        locks = []
-    names = (lock.name for lock in locks if not is_plain(lock))
-    held = set(select_matches(wider.subject, names, survey.policy)) - wider.names
-    wider = replace(wider, also_matches=tuple(held.union(wider.also_matches)))
-    if lines := list(_list_matches(wider, held, survey)):
-        dialog.say("", f"The pattern {pattern} also matches these, and any later ones:", *lines)
-    else:
-        dialog.say("", f"The pattern {pattern} matches no other lock that a run has seen.")
-    if declares_locks:
-        dialog.say(
-            "Checks skip such keys now. With the pattern, each counts as a lock: a registration or"
-            " a leader there is reported as leaked, and `revoke --yes` can delete it."
-        )
-    if any(lock.name in held and lock.kind is Kind.LOCK and not lock.has_queue for lock in locks):
-        dialog.say("To exempt a key afterward, run `init KEY --kind registration --write`.")
-    return wider if dialog.confirm(f"Apply this to {pattern}?") else None
-
-
-def _list_matches(wider: Family, held: set[bytes], survey: Survey) -> Iterator[str]:
+def _list_matches(wider: Family, longest_s: dict[bytes, float], held: set[bytes]) -> Iterator[str]:
     """Yield a line for each key that a pattern would affect, those that are held now first."""
-    longest_s = {
-        name: survey.seen[name].longest_s if name in survey.seen else 0.0
-        for name in set(wider.also_matches) - wider.names
-    }
     names = sorted(longest_s, key=lambda name: (name not in held, -longest_s[name], name))
     # A key that is held now may be a leader or a registration, so it is never just counted. The
     # exception is the lock's own family, of which a busy service holds hundreds.
@@ -250,12 +305,3 @@ def ask_about_login(dialog: Dialog, logins: Logins) -> bool:
         return False
     dialog.say("Say yes for a team's own login, and no for one that you use only to revoke.")
     return dialog.confirm(f"Should cron log in as {safe(user or 'this run did')}?")
-
-
-def _find_error(family: Family, file: ConfigFile) -> str | None:
-    """Return why the file cannot take a family's table, if it cannot."""
-    try:
-        file.compose([family])
-    except FileRefusedError as error:
-        return safe(str(error))
-    return None

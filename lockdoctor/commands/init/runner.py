@@ -25,8 +25,8 @@ from lockdoctor.commands.init.plan import (
     list_prefixes_to_test,
     plan_setup,
 )
-from lockdoctor.commands.init.questions import ask_about_login, ask_for_tables
-from lockdoctor.commands.init.scope import Prefixes, covers
+from lockdoctor.commands.init.questions import Interview, ask_about_login
+from lockdoctor.commands.init.scope import covers
 from lockdoctor.commands.init.screen import Dialog, render_families, show, show_steps
 from lockdoctor.commands.init.survey import Survey, build_survey, read_locks
 from lockdoctor.commands.init.toml_text import format_beginning
@@ -36,13 +36,12 @@ from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.config.user_flags import format_limit_flags
 from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.formatting import count, safe
-from lockdoctor.core.locks.locks import outermost_prefixes
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import count_leased_keys
 from lockdoctor.errors import AccessDeniedError, ClusterError, FileRefusedError
 from lockdoctor.files.inputs import CONFIG, read_bytes
-from lockdoctor.options.cluster import LimitFlags, list_configured_prefixes
+from lockdoctor.options.cluster import LimitFlags
 from lockdoctor.output.messages.run_notes import similar_prefix_text
 from lockdoctor.output.messages.undetermined import describe_unclassified
 from lockdoctor.processes.server_metrics.expiry_probe import probe_expiry_count
@@ -67,7 +66,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
     may_write = flags.write or is_interactive
     out = sys.stdout if may_write else sys.stderr  # otherwise, standard output is the TOML
     file, config = _open_config(flags, may_write=may_write)
-    if flags.selects_keys or _list_prefixes(config):
+    if flags.selects_keys or cron_line.list_file_prefixes(config):
         run = prepare_run(flags, ScanMode.INIT, config)
         report = _scan(run, build_scan_request(run))
     else:
@@ -79,7 +78,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
         is_terminal=is_interactive,
         writes=flags.write,
         is_new_file=file.is_new,
-        configured=_list_prefixes(config),
+        configured=cron_line.list_file_prefixes(config),
     )
     is_other = clusters.is_other_cluster(config, flags, os.environ)
     survey = build_survey(run, report, setup, is_other=is_other)
@@ -101,7 +100,7 @@ def run_init(flags: InitFlags) -> ExitStatus:
     dialog = Dialog(sys.stdin, sys.stderr) if is_interactive else None
     tables = [family for family in families if family.table]
     if dialog:
-        tables = ask_for_tables(dialog, survey, file, partial(read_locks, run.settings))
+        tables = Interview(dialog, survey, file, partial(read_locks, run.settings)).ask_for_tables()
     if is_doubted:  # with --config, its limits would let `revoke --yes` act on this cluster
         show(out, "", _update(file, families, tables, survey.policy, dialog, writes=flags.write))
         show(out, f"\n{file.name} may be for another cluster. {OWN_FILE}")
@@ -156,17 +155,13 @@ def _set_up(
     config = read_config(file.path) if may_have_changed else run.whole_config
     config = replace(config, file=file.path if file.path.is_file() or file.path.is_fifo() else None)
     # The user may have declined a prefix or the whole change, so the line is planned again.
-    setup = replace(setup, saved=_list_prefixes(config))
+    setup = replace(setup, saved=cron_line.list_file_prefixes(config))
     flags = _choose_line_limits(run.flags, setup, out, is_answer=survey.answered is not None)
     policy = clusters.select_cluster(config, flags, os.environ).build_policy(flags.limits())
     if warnings := list(coverage.list_silent_leaks(survey.families, policy)):
         show(out, "", *warnings)
     run = dataclasses.replace(run, flags=flags, whole_config=config)
     show_steps(out, list(_list_cron_steps(run, setup, access, connection, secret_steps)))
-
-
-def _list_prefixes(config: Config) -> Prefixes:
-    return outermost_prefixes(list_configured_prefixes(config.tables))
 
 
 def _open_config(flags: InitFlags, *, may_write: bool) -> tuple[ConfigFile, Config]:

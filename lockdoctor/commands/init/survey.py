@@ -8,16 +8,13 @@ from typing import NamedTuple
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.answers import apply_flags, find_answered_lock
-from lockdoctor.commands.init.family import Family, SeenLock
-from lockdoctor.commands.init.grouping import (
-    find_families,
-    find_seen_locks,
-    measure_history_s,
-)
+from lockdoctor.commands.init.family import Family
+from lockdoctor.commands.init.grouping import find_families, find_seen_locks, measure_history_s
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.commands.init.plan import Selection, Setup
 from lockdoctor.commands.init.proposals import propose_all
 from lockdoctor.commands.init.scope import find_wider_prefixes, names_locks
+from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.locks import Lock, LockId, outermost_prefixes
 from lockdoctor.core.locks.policy import Limits, Policy
@@ -43,7 +40,10 @@ class Survey(NamedTuple):
     families: list[Family]
     policy: Policy
     """That of the config file, without the flags: it is the file that changes."""
-    seen: Mapping[bytes, SeenLock]
+    seen: Mapping[bytes, float]
+    """The longest known hold of each lock or leased key, in seconds."""
+    used_as_locks: set[LockId]
+    """The keys that had a short hold or were force-released, unlike a registration."""
     answered: Family | None
     """The lock that --max-hold or --kind is about, with its new table."""
     setup: Setup
@@ -89,11 +89,14 @@ def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other:
         has_freed_locks=bool(freed),
         had_all_keys=(EVERY_KEY,) in init_scopes or check_scopes == {(EVERY_KEY,)},
     )
+    holds = (hold for record in records.values() for hold in record.holds)
+    used = {h.lock for h in holds if h.is_short_hold or h.ending is Ending.FORCE_RELEASED}
     return Survey(
         report=report,
         families=answered + propose_all(others, policy, is_other_cluster=is_other),
         policy=policy,
         seen=seen,
+        used_as_locks=used,
         answered=next(iter(answered), None),
         setup=setup,
         checks=checks,

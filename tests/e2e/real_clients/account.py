@@ -24,7 +24,7 @@ OWNER = pwd.getpwnam("nobody") if os.geteuid() == 0 else pwd.getpwuid(os.geteuid
 _AS_OWNER = ("setpriv", f"--reuid={OWNER.pw_uid}", f"--regid={OWNER.pw_gid}", "--clear-groups")
 AS_OWNER = _AS_OWNER if os.geteuid() == 0 else ()
 
-_PROMPT = re.compile(r"(?:\] |(?:skip|confirm|[Pp]assword)[^\n]*: ?)\Z")
+_PROMPT = re.compile(r"(?:\]:? |(?:skip|confirm|[Pp]assword)[^\n]*: ?)\Z")
 
 
 def install_lockdoctor(directory: Path) -> Path:

@@ -153,6 +153,8 @@ class Story:
             return PASSWORD
         if "how long" in prompt:
             return f"{LIMIT_S}s"
+        if "own pattern" in prompt:
+            return f"{self.client.prefix}*"
         if prompt.endswith("[y/N] "):
             return "y"
         return self.name_lock(SIBLING if f"Revoke {self.name_lock(SIBLING)}" in screen else FIRST)

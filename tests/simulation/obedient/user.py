@@ -56,8 +56,11 @@ class InitAnswers:
             self.limits[words[1].rstrip("/")] = int(parse_duration(limit))
 
     def __call__(self, screen: str) -> str:
-        """Answer by the choices in brackets at the end of the prompt."""
+        """Answer by the numbered choices, or by those in brackets at the end of the prompt."""
         prompt = screen.splitlines()[-1]
+        if patterns := re.findall(r"^  (\d)  (\S*\*\S*)", screen, re.MULTILINE):
+            fitting = (number for number, pattern in patterns if not self._reaches_others(pattern))
+            return next(fitting, "1")
         brackets = re.search(r"\[([^\[]+)\] $", prompt)
         assert brackets, f"The prompt has no choices:\n{screen}"
         choices = brackets[1].lower().split("/")
@@ -67,8 +70,7 @@ class InitAnswers:
         if "j" in choices:
             return self._kind if self._kind in choices else ""
         if "y" in choices:
-            pattern = re.search(r"/\S*\*[^\s?]*", prompt)
-            return "n" if pattern and self._reaches_others(pattern[0]) else "y"
+            return "y"
         if self._subject is None or self._subject.is_leader:
             return ""  # no limit for a freed key that guards no job
         limit_s = max(MIN_LIMIT_S, int(self._subject.job_s * 1.2))

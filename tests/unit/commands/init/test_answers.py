@@ -170,8 +170,8 @@ def deadlock(incident):
 @pytest.mark.parametrize(
     ("typed", "written"),
     [
-        ("l\nn\nl\ny\n", {"/locks/a": LEADER, "/locks/b": LEADER}),
-        ("j\n90m\ny\ny\n", {"/locks/*": JOB}),
+        ("l\nl\ny\n", {"/locks/a": LEADER, "/locks/b": LEADER}),
+        ("j\n90m\n2\n\ny\n", {"/locks/*": JOB}),
         ("k\nk\n90m\ny\n", {}),
         ("j\n\n\ny\n", {}),
     ],
@@ -208,7 +208,7 @@ def test_lock_within_its_own_limit_is_not_asked_about_again(incident, limit, que
 
 @pytest.mark.parametrize("key", ["/lock/leader", "/supervisor/leader_lock"])
 @pytest.mark.parametrize(
-    ("typed", "limits"), [("l\ny\n", LEADER), ("j\n90m\ny\n", {"kind": Kind.LOCK, **JOB})]
+    ("typed", "limits"), [("l\ny\n", LEADER), ("j\n90m\n\ny\n", {"kind": Kind.LOCK, **JOB})]
 )
 def test_person_can_declare_a_key_that_is_named_like_a_leader(incident, key, typed, limits):
     put(incident, key)

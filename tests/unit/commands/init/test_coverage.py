@@ -106,7 +106,7 @@ def test_every_kind_of_freed_lock_is_asked_about_and_its_next_leak_is_mailed(inc
     for name in names:
         free(incident, name, "--kind lock")
 
-    screen = incident.run("init", "5m\n" * len(names) + "y\n")
+    screen = incident.run("init", "5m\n\n" * 3 + "5m\ny\n")
     leak_all()
 
     assert (screen.count(QUESTION), "[j]" in screen, "not warn" in screen) == (4, False, False)
@@ -153,18 +153,21 @@ def test_reported_hold_that_was_freed_needs_only_the_question_about_its_limit(in
         incident.run("check /jobs/")
     free(incident, "/jobs/a")
 
-    assert "[j]" not in incident.run("init /jobs/", "5m\ny\n")
+    assert "[j]" not in incident.run("init /jobs/", "5m\n\ny\n")
     assert tables() == {"/jobs/a": LIMIT}
 
 
 def test_family_gets_one_question(incident):
     leak_and_free(incident, "/orders/17", "/orders/18")
 
-    assert incident.run("init", "5m\ny\n").count(QUESTION) == 1
+    assert incident.run("init", "5m\n\ny\n").count(QUESTION) == 1
     assert tables() == {"/orders/*": LIMIT}
 
 
-@pytest.mark.parametrize(("answer", "subjects"), [("", ["jobs/17", "jobs/18"]), ("y", ["jobs/*"])])
+@pytest.mark.parametrize(
+    ("answer", "subjects"),
+    [("", ["jobs/17", "jobs/18"]), ("2\n\n", ["jobs/17", "jobs/18"]), ("2\ny", ["jobs/*"])],
+)
 def test_unrecognized_keys_of_one_family_get_a_pattern_only_after_a_yes(incident, answer, subjects):
     for name in ("jobs/17", "jobs/18"):
         put(incident, name)
@@ -173,13 +176,13 @@ def test_unrecognized_keys_of_one_family_get_a_pattern_only_after_a_yes(incident
     screen = incident.run("init", f"5m\n{answer}\ny\n")
 
     assert (screen.count(QUESTION), tables()) == (1, dict.fromkeys(subjects, DECLARED))
-    assert "Checks skip such keys" in unwrapped(screen)
+    assert ("Checks skip such keys" in unwrapped(screen)) is bool(answer)
 
 
 def test_one_numbered_lock_is_offered_its_family_and_a_line_for_it(incident):
     leak_and_free(incident, "/orders/17")
 
-    screen = incident.run("init /orders/17/", "5m\ny\ny\n")
+    screen = incident.run("init /orders/17/", "5m\n2\ny\n")
     incident.lock("/orders/18")
 
     assert "/orders/18 is leaked" in run_cron(incident, check_of(screen))
@@ -216,7 +219,7 @@ def test_first_init_after_an_incident_prints_a_line_for_all_that_was_scanned(inc
     incident.run("scan /jobs/ --window 0")
     free(incident, "/jobs/a")
 
-    screen = incident.run("init /jobs/a/", "5m\ny\n")
+    screen = incident.run("init /jobs/a/", "5m\n\ny\n")
 
     assert (prefixes(), check_of(screen).split()[:2]) == ([], ["check", "/jobs/"])
 
@@ -313,7 +316,7 @@ def test_prefix_that_the_role_cannot_read_is_not_added(incident):
     leak_and_free(incident, "/orders/17")
     incident.cluster.denied_prefixes.add(b"/orders/")
 
-    screen = incident.run("init /orders/17/", "5m\ny\ny\n")
+    screen = incident.run("init /orders/17/", "5m\n2\ny\n")
 
     assert (prefixes(), tables()) == (["/other/"], {"/orders/*": LIMIT})
     assert "Cron will not check /orders/:" in unwrapped(screen)
@@ -352,7 +355,7 @@ def test_lock_that_no_check_reads_gets_a_line_of_its_own(incident, config):
     incident.run("scan --all-keys --window 0")
     leak_and_free(incident, "/jobs/a")
 
-    screen = incident.run("init /jobs/a/", "5m\ny\ny\n")
+    screen = incident.run("init /jobs/a/", "5m\n\ny\ny\n")
     incident.lock("/jobs/a")
 
     assert "No check in the history has read /jobs/a." in screen
@@ -365,7 +368,7 @@ def test_lock_that_no_check_reads_gets_a_line_of_its_own(incident, config):
 
 def test_bare_scan_still_finds_other_locks_after_the_init_for_a_freed_one(incident):
     leak_and_free(incident, "/jobs/export")
-    incident.run("init /jobs/export/", "5m\ny\n")
+    incident.run("init /jobs/export/", "5m\n\ny\n")
     incident.lock("/pay/settle")
 
     assert "/pay/settle" in incident.run("scan")
@@ -381,7 +384,7 @@ def test_freed_lock_is_offered_a_pattern_however_long_its_leak_lasted(incident):
     incident.cluster.clock.advance(CRON_S)
     free(incident, "/locks/roster/north")
 
-    incident.run("init /locks/roster/north", "5m\ny\ny\n")
+    incident.run("init /locks/roster/north", "5m\n2\ny\n")
 
     assert tables() == {"/locks/roster/*": LIMIT}
 

@@ -1,4 +1,4 @@
-"""A new pattern is known to override a table exactly if it changes one of that table's locks."""
+"""The patterns for a lock match it, and none overrides another table unnoticed."""
 
 from itertools import product
 
@@ -7,8 +7,9 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.commands.init.family import Family
-from lockdoctor.commands.init.patterns import find_overridden_table
+from lockdoctor.commands.init.patterns import find_overridden_table, list_patterns
 from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.locks.name_pattern import compile_name_pattern
 from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
 
 LONG = {"max_hold_s": 21600.0}
@@ -64,3 +65,28 @@ def test_no_change_to_a_lock_of_another_table_goes_unnoticed(ours, theirs, scope
 
     if is_changed and not before.settings_for(member).tables:
         assert find_overridden_table(a_family(new, member), before) == table
+
+
+@pytest.mark.parametrize(
+    ("name", "patterns"),
+    [
+        (b"dock/busy:north:gate2", b"dock/busy:north:gate* dock/busy:north:* dock/busy:* dock/*"),
+        (b"/bins/north/b09", b"/bins/north/b* /bins/north/* /bins/*/*"),
+        (b"/funds/fy27/audio", b"/funds/fy*/audio /funds/fy27/* /funds/*/*"),
+        (b"/locks/export-acme", b"/locks/export-* /locks/*"),
+        (b"/orders/9b1deb4d-3b7d-4bad-9bdd-2b0d7b3dcb6d", b"/orders/*"),
+        (b"/tracks/east-*", b"/tracks/*"),
+        (b"my-app:lock:a", b"my-app:lock:* my-app:*"),
+        (b"/jobs/a/", b"/jobs/*/"),
+        (b"/my-lock/", b""),
+    ],
+)
+def test_patterns_replace_one_more_part_from_the_right(name, patterns):
+    assert list_patterns(name) == patterns.split()
+
+
+@given(st.sampled_from([b"/my-app/", b"app/"]), st.text("a1/:-.", max_size=12).map(str.encode))
+def test_every_pattern_matches_its_lock_and_keeps_the_first_segment(first, rest):
+    for text in list_patterns(first + rest):
+        assert text.startswith(first)
+        assert compile_name_pattern(text).fullmatch(first + rest)

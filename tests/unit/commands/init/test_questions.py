@@ -10,10 +10,9 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.config_file import ConfigFile
-from lockdoctor.commands.init.family import LEADER, Family, ReasonToAsk, SeenLock
-from lockdoctor.commands.init.questions import ask_for_tables
+from lockdoctor.commands.init.family import LEADER, Family, ReasonToAsk
+from lockdoctor.commands.init.questions import Interview
 from lockdoctor.commands.init.screen import Dialog
-from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
 
 QUESTION = Family(
@@ -21,13 +20,16 @@ QUESTION = Family(
 )
 
 
-def ask(typed, families, longest_s=None):
+def ask(typed, families):
     file = ConfigFile(path=Path("/etc/lockdoctor.toml"), content=b"")
     dialog = Dialog(io.StringIO(typed), io.StringIO())
-    holds = (longest_s or {b"/a": 0.0}).items()
-    seen = {name: SeenLock(Recipe.GO_MUTEX, held_s) for name, held_s in holds}
+    seen = {name: 0.0 for family in families for name in family.names}
     survey = SimpleNamespace(families=families, policy=Policy(), seen=seen)
-    return ask_for_tables(dialog, survey, file, read_locks=lambda *_: [])
+    return Interview(dialog, survey, file, read_locks=lambda *_: []).ask_for_tables()
+
+
+def a_question(name):
+    return replace(QUESTION, subject=name, names=frozenset({name}))
 
 
 @pytest.mark.parametrize(
@@ -61,14 +63,14 @@ def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Lim
 
 
 @pytest.mark.parametrize("first", ["k\n\n", "s\n"], ids=["a leak", "not sure"])
-@pytest.mark.parametrize(("neighbor", "subject"), [(b"/app/a", b"/app/b"), (b"/app/c", b"/app/*")])
-def test_pattern_is_not_offered_if_it_would_silence_a_lock_that_was_left_to_warn(
-    first: str, neighbor: bytes, subject: bytes
+@pytest.mark.parametrize("choice", ["3", "/app/*/*"])
+@pytest.mark.parametrize(
+    ("skipped", "subject"), [(b"/app/a/x", b"/app/b/x"), (b"/api/a/x", b"/app/*/*")]
+)
+def test_pattern_is_refused_if_it_would_silence_a_lock_that_was_left_to_warn(
+    first: str, choice: str, skipped: bytes, subject: bytes
 ) -> None:
-    questions = [
-        replace(QUESTION, subject=name, names=frozenset({name})) for name in (b"/app/a", b"/app/b")
-    ]
-    tables = ask(f"{first}l\ny\n", questions, {b"/app/b": 900.0, neighbor: 900.0})
+    tables = ask(f"{first}j\n9h\n{choice}\n\n", [a_question(skipped), a_question(b"/app/b/x")])
 
     assert [family.subject for family in tables] == [subject]
 
@@ -83,9 +85,31 @@ def test_only_yes_confirms(typed: str, *, is_yes: bool) -> None:
 def test_pattern_that_has_an_answer_is_not_offered_for_a_second_one() -> None:
     names = frozenset({b"/app/1", b"/app/2"})
     numbered = replace(QUESTION, subject=b"/app/*", scope=Scope.PATTERN, names=names)
-    export = replace(QUESTION, subject=b"/app/export", names=frozenset({b"/app/export"}))
-    longest_s = dict.fromkeys((*names, export.subject), 900.0)
 
-    tables = ask("j\n90m\nj\n5m\ny\n", [numbered, export], longest_s)
+    tables = ask("j\n90m\nj\n5m\n2\n", [numbered, a_question(b"/app/export")])
 
     assert [family.subject for family in tables] == [b"/app/*", b"/app/export"]
+
+
+@pytest.mark.parametrize(
+    "mistake", ["0", "9", "y", "/app/*", "/api/*/*", "/*/*/*", "*", "/app/b/\x1b*", "\udcff*"]
+)
+def test_choice_that_misses_the_lock_or_reaches_every_team_is_asked_again(mistake: str) -> None:
+    tables = ask(f"j\n9h\n{mistake}\n/app/*/x\n", [a_question(b"/app/b/x")])
+
+    assert [family.subject for family in tables] == [b"/app/*/x"]
+
+
+@pytest.mark.parametrize(("choice", "subjects"), [("", [b"/app/a", b"/app/b"]), ("2", [b"/app/*"])])
+def test_chosen_pattern_replaces_the_proposals_that_it_covers(choice, subjects) -> None:
+    proposal = replace(a_question(b"/app/a"), doubt=None, table=Limits(max_hold_s=600.0))
+
+    tables = ask(f"j\n9h\n{choice}\n", [a_question(b"/app/b"), proposal])
+
+    assert [family.subject for family in tables] == subjects
+
+
+def test_leader_is_declared_without_its_neighbors() -> None:
+    tables = ask("l\n2\n", [a_question(b"/app/a"), a_question(b"/app/b")])
+
+    assert [family.subject for family in tables] == [b"/app/a"]

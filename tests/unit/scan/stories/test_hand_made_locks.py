@@ -201,7 +201,7 @@ def test_answer_to_init_decides_whether_a_key_is_a_lock(incident, key, typed, st
 
 
 @pytest.mark.parametrize(
-    ("keys", "widens"), [(QUEUE, "y"), (QUEUE, "n"), (["/lock/stock/a", "/lock/stock/b"], "y")]
+    ("keys", "widens"), [(QUEUE, "2"), (QUEUE, "1"), (["/lock/stock/a", "/lock/stock/b"], "2")]
 )
 def test_limit_from_init_lets_no_script_delete_a_possible_waiter(incident, keys, widens):
     put(incident, *keys)

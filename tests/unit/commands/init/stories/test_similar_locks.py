@@ -1,4 +1,4 @@
-"""After a leak, `init` offers its limit for similar locks, and lists the keys that would get it."""
+"""`init` asks which locks get a limit, and lists the keys that the chosen pattern covers."""
 
 import re
 from functools import partial
@@ -24,7 +24,7 @@ def subjects():
 
 
 def offers(screen):
-    return re.findall(r"Apply this to (\S+)\?", screen)
+    return re.findall(r"^  \d  (\S+) +\d+ keys? seen", screen, re.MULTILINE)
 
 
 def listed(screen):
@@ -72,11 +72,11 @@ def free_plain_key(incident, busy=(DAILY, HOURLY)):
 @pytest.mark.parametrize(
     ("answers", "written", "mailed"),
     [
-        ("\ny\n", ["/funds/fy27/*"], {FUNDS[0]}),
-        ("y\ny\n", ["/funds/fy*/audio", "/funds/fy27/*"], {FUNDS[0], "/funds/fy28/audio"}),
-        ("\n\n", [AUDIO], set()),
+        ("3\n", ["/funds/fy27/*"], {FUNDS[0]}),
+        ("4\n", ["/funds/*/*"], {FUNDS[0], "/funds/fy28/audio"}),
+        ("\n", [AUDIO], set()),
     ],
-    ids=["the directory", "the family too", "Enter"],
+    ids=["the directory", "all directories", "Enter"],
 )
 def test_lock_with_a_number_in_its_directory_is_offered_its_neighbors(
     incident, answers, written, mailed
@@ -88,56 +88,71 @@ def test_lock_with_a_number_in_its_directory_is_offered_its_neighbors(
     incident.lock("/funds/fy28/audio")
     put(incident, "/funds/fy27/ledger-service")
 
-    assert (listed(screen), subjects()) == (FUNDS, written)
+    assert (listed(screen), subjects()) == (FUNDS if mailed else [], written)
     assert mailed_leaks(incident, screen) == mailed
 
 
 @pytest.mark.parametrize(
-    ("name", "beside", "patterns"),
-    [
-        ("/locks/job-1", ["/locks/job-2"], ["/locks/job-*"]),
-        ("/locks/job-1", ["/locks/backup"], ["/locks/job-*", "/locks/*"]),
-        ("/locks/a", ["/locks/b/c", "/other/b"], []),
-        ("app:lock:a", ["app:lock:b"], ["app:lock:*"]),
-        ("/a", ["/b"], []),
-    ],
-    ids=["family", "both", "other directories", "colons", "top level"],
+    ("name", "pattern"),
+    [("dock/busy:north:gate2", "dock/busy:*"), ("/bins/north/b09", "/bins/*/*")],
 )
-def test_pattern_is_offered_for_the_family_and_for_the_directory(incident, name, beside, patterns):
-    free_mutex(incident, name, beside)
+def test_chosen_pattern_gets_a_leak_in_a_neighboring_directory_mailed(incident, name, pattern):
+    incident.lock(name)
+    incident.run(f"revoke {name} --force --yes")
 
-    assert offers(incident.run(f"init {name}/", "5m\n\n\n\n")) == patterns
+    screen = incident.run(f"init {name}/", "5m\n4\ny\n")
+    incident.lock(neighbor := name.replace("north", "south"))
 
-
-def test_key_of_another_recipe_is_no_reason_for_a_pattern(incident):
-    put(incident, "/jobs/scheduler")
-    free_mutex(incident, "/jobs/a", beside=[])
-
-    assert offers(incident.run("init /jobs/a/", "5m\n\n")) == []
+    assert (subjects(), mailed_leaks(incident, screen)) == ([pattern], {neighbor})
 
 
-def test_wider_pattern_replaces_the_one_that_it_covers(incident):
-    free_mutex(incident, "/locks/job-1", beside=["/locks/backup"])
+@pytest.mark.parametrize(("name", "choices"), [("/a", 0), ("/a/b", 2), ("/a/b/c/d/e/f/g", 5)])
+def test_question_has_two_to_five_choices(incident, name, choices):
+    free_mutex(incident, name, beside=[])
 
-    incident.run("init /locks/job-1/", "5m\ny\ny\ny\n")
+    screen = incident.run(f"init {name}/", "5m\n")
 
-    assert subjects() == ["/locks/*"]
+    assert len(re.findall(r"^  \d  /", screen, re.MULTILINE)) == choices
 
 
-@pytest.mark.parametrize(("answer", "patterns"), [("k", ["/jobs/*"]), ("j", [])])
-def test_held_lock_is_offered_its_brief_neighbors_only_as_a_leak(incident, answer, patterns):
-    incident.lock("/jobs/a")
-    lease = incident.lock("/jobs/b")
-    incident.run("check /jobs/")
-    incident.unlock("/jobs/b", lease)
-    incident.cluster.clock.advance(CRON_S)
+@pytest.mark.parametrize(
+    ("choice", "subject"),
+    [("1", "/tracks/east-1"), ("/tracks/east-1", "/tracks/east-1"), ("", "/tracks/east-*")],
+)
+def test_job_among_brief_siblings_can_get_a_limit_of_its_own(incident, choice, subject):
+    incident.lock("/tracks/east-1")
+    lease = incident.lock("/tracks/east-2")
+    incident.run("check /tracks/")
+    incident.unlock("/tracks/east-2", lease)
 
-    assert offers(incident.run("init /jobs/a/", f"{answer}\n1h\n\n\n")) == patterns
+    incident.run("init /tracks/", f"j\n10h\n{choice}\ny\n")
+
+    assert subjects() == [subject]
+
+
+@pytest.mark.parametrize(
+    ("job", "leak", "typed"),
+    [
+        ("/tracks/a", "/tracks/b", "j\n10h\n1\n5m\n2\n"),
+        ("/tracks/b", "/tracks/a", "5m\n2\nj\n10h\n"),
+        ("/tracks/1", "/tracks/2", "j\n10h\n1\n5m\n2\n"),
+    ],
+    ids=["job first", "leak first", "one family"],
+)
+def test_running_job_keeps_its_own_limit_under_the_pattern_of_a_leak(incident, job, leak, typed):
+    incident.lock(job)
+    free_mutex(incident, leak, beside=[])
+
+    screen = incident.run("init /tracks/", f"{typed}y\n")
+    incident.lock("/tracks/next")
+
+    assert set(subjects()) == {job, "/tracks/*"}
+    assert mailed_leaks(incident, screen) == {"/tracks/next"}
 
 
 @pytest.mark.parametrize(
     ("answer", "written", "reported"),
-    [("y", "/mail/send/*", {DAILY, REGISTRATION}), ("", WEEKLY, set())],
+    [("y", "/mail/send/*", {DAILY, REGISTRATION}), ("\n", WEEKLY, set())],
 )
 def test_unrecognized_keys_become_locks_only_after_a_yes_to_their_list(
     incident, answer, written, reported
@@ -146,11 +161,10 @@ def test_unrecognized_keys_become_locks_only_after_a_yes_to_their_list(
     put(incident, REGISTRATION)  # no scan has seen it
     incident.cluster.put(b"/mail/send/template", b"data")
 
-    screen = incident.run(f"init {WEEKLY} --kind lock", f"5m\n{answer}\ny\n")
+    screen = incident.run(f"init {WEEKLY} --kind lock", f"5m\n2\n{answer}\ny\n")
     put(incident, DAILY, value="")
 
     assert (listed(screen), subjects()) == ([REGISTRATION, DAILY, HOURLY], [written])
-    assert screen.count(REGISTRATION) == (2 if answer else 1)  # again before the file is written
     assert mailed_leaks(incident, screen) == reported
     incident.run("revoke --prefix /mail/ --yes")
     assert keys_of(incident) == {DAILY, REGISTRATION, "/mail/send/template"} - reported
@@ -162,7 +176,7 @@ def test_declared_neighbor_keeps_its_kind_under_the_pattern(incident, kind):
     put(incident, REGISTRATION)
     free_plain_key(incident)
 
-    screen = incident.run(f"init {WEEKLY}", "5m\ny\ny\n")
+    screen = incident.run(f"init {WEEKLY}", "5m\n2\ny\ny\n")
     put(incident, DAILY, value="")
 
     assert (REGISTRATION in screen, mailed_leaks(incident, screen)) == (False, {DAILY})
@@ -179,13 +193,13 @@ def test_unrecognized_key_beside_only_a_registration_is_offered_no_pattern(incid
     assert (offers(screen), subjects()) == ([], [WEEKLY])
 
 
-def test_unrecognized_key_is_offered_no_pattern_whose_matches_cannot_be_read(incident):
+def test_unrecognized_key_gets_no_pattern_whose_matches_cannot_be_read(incident):
     free_plain_key(incident)
     incident.cluster.denied_prefixes.add(b"/mail/send/")
 
-    screen = incident.run(f"init {WEEKLY}", "5m\ny\ny\n")
+    incident.run(f"init {WEEKLY}", "5m\n2\ny\n\ny\n")
 
-    assert (offers(screen), subjects()) == ([], [WEEKLY])
+    assert subjects() == [WEEKLY]
 
 
 @pytest.mark.parametrize("typed", [None, "y\ny\n"], ids=["script", "terminal"])
@@ -203,7 +217,7 @@ def test_every_held_lock_is_listed_except_those_of_the_same_family(incident):
     for name in (*leaders, *(f"/orders/{number}" for number in range(100, 130))):
         incident.lock(name)
 
-    screen = incident.run("init /orders/17/", "5m\n\n\n")
+    screen = incident.run("init /orders/17/", "5m\n2\n\n")
 
     assert (listed(screen)[10:], "and 20 more" in screen) == (leaders, True)
 
@@ -215,4 +229,4 @@ def test_question_about_a_family_lists_the_other_locks_that_its_pattern_matches(
     for name in others:
         incident.lock(name)
 
-    assert listed(incident.run("init /orders/ --window 0", "\n\n\n\n")) == others
+    assert listed(incident.run("init /orders/ --window 0", "5m\n\n\n\n\n")) == others
