@@ -44,6 +44,7 @@ from lockdoctor.output.messages.holder import (
     keepalive_process_lines,
 )
 from lockdoctor.output.messages.steps import (
+    PROOFS,
     RELEASABLE,
     LeakSign,
     Situation,
@@ -101,10 +102,16 @@ class Block(Struct, frozen=True, dict=True):
 
     @cached_property
     def leak_sign(self) -> LeakSign | None:
-        """The evidence that justifies freeing the lock; None if it has none, or has an excuse."""
+        """The evidence that the hold has leaked; None if it has none, or has an excuse."""
         if self.situation not in RELEASABLE or self.is_finishing:
             return None
         return find_leak_sign(self.finding)
+
+    @property
+    def is_unproven(self) -> bool:
+        """Whether the hold has neither a proof of a leak nor an excuse, so the user must check."""
+        has_excuse = self.situation not in RELEASABLE or self.is_finishing
+        return not has_excuse and self.leak_sign not in PROOFS
 
     @cached_property
     def is_long_hold(self) -> bool:

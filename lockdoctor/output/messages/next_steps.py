@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import enum
-import math
-from collections import Counter
 from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 
@@ -21,31 +18,31 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.block import Block, list_blocks, unflagged_lines
-from lockdoctor.output.messages.code_lines import locate_leak
 from lockdoctor.output.messages.findings import (
     brief_title,
-    finding_status,
     underlying_leak,
 )
 from lockdoctor.output.messages.holder import is_holder_known, keepalive_process_lines
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.resolved import list_unused_locks
 from lockdoctor.output.messages.steps import (
+    ASKS_EACH,
     DEFAULT_WINDOW_S,
+    PROOFS,
     RELEASABLE,
-    LeakSign,
     Situation,
     Step,
     find_holder,
     find_limit_time,
     find_process,
     inspect_step,
+    inspect_waiting_holder,
     is_only_suspect,
     is_short,
     line_steps,
-    list_session_leaks,
     release_several,
     release_step,
+    release_unproven,
     rescan_command,
     scan_at_limit,
     stop_rewriter,
@@ -53,7 +50,6 @@ from lockdoctor.output.messages.steps import (
     unknown_key_step,
 )
 from lockdoctor.output.messages.suggested_commands import Flags
-from lockdoctor.output.status import BLOCKING, lock_status
 
 MAX_STEPS = 3
 MAX_STEPS_FOR_SEVERAL = 4
@@ -65,35 +61,7 @@ The suggested --window for a lock that is rarely used. The user can press Enter 
 """
 
 _COVERED_BY_RELEASES = frozenset({Situation.BEFORE_LIMIT, Situation.HOLDER_EXITED})
-"""The situations that need no steps of their own if there is evidence to free a lock."""
-
-_OWN_SIGNS = {
-    LeakSign.OVER_LIMIT: "over the limit",
-    LeakSign.RETURNED: "with a leak in the code",
-    LeakSign.FAR_LONGER: "held far longer than usual",
-    LeakSign.OPEN_SESSIONS: "whose waiters leak sessions",
-}
-"""The evidence about the hold itself, not about its neighbors. Each text completes "Free those"."""
-
-
-class _Case(enum.Enum):
-    """The evidence against one hold among several findings, and the step that it gets."""
-
-    OWN_SIGN = enum.auto()
-    """One of `_OWN_SIGNS`: `revoke`."""
-    OWN_LINE = enum.auto()
-    """It can leak at a line that fits no other finding: `revoke`, if it is not a long job."""
-    BLOCKS_WITH_SIGN = enum.auto()
-    """It blocks others, and has weak evidence: `revoke`, if it is not a long job."""
-    BLOCKS_MOST = enum.auto()
-    """The worst that only blocks, if no hold has evidence of its own: the same `revoke`."""
-    ONLY_BLOCKS = enum.auto()
-    """`show`."""
-    OTHER = enum.auto()
-    """`show`, for the one with the most evidence."""
-
-
-_BLOCKING = (_Case.BLOCKS_MOST, _Case.ONLY_BLOCKS)
+"""The situations that need no steps of their own if a lock is offered for `revoke`."""
 
 
 def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[Step]:
@@ -148,27 +116,36 @@ def _select(blocks: Sequence[Block], situation: Situation) -> list[Block]:
 def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps for several findings. The last ones are the least important."""
     causes = _drop_bystanders(blocks, report) or blocks
-    holds = _sort_into_cases(causes, blocks)
-    releases = list(filter(None, _release_by_case(causes, holds, report)))
-    worst = causes[0]
+    holds = [block.finding for block in causes if block.situation in RELEASABLE]
+    releases = list(filter(None, _release_proven(causes, report)))
+    unproven = release_unproven([block.finding for block in causes if block.is_unproven], report)
+    worst, has_revoke = causes[0], bool(releases or unproven)
     steps: list[Step | None]
-    if worst.situation in RELEASABLE or (releases and worst.situation in _COVERED_BY_RELEASES):
-        steps = list(_steps_for_holds(holds, releases, report))
+    if worst.situation in RELEASABLE or (has_revoke and worst.situation in _COVERED_BY_RELEASES):
+        # If an earlier run identified one holder, still suggest how to find the others.
+        unknown = (hold for hold in holds if not is_holder_known(hold, report))
+        first = islice(chain(unknown, holds), 1)
+        steps = [find_holder(underlying_leak(hold), report, for_all=True) for hold in first]
+        if not has_revoke:
+            steps.append(
+                stop_rewriter(worst.finding, report) or inspect_step(worst.finding, report)
+            )
     else:  # such as a deadlock, which has steps of its own
-        steps = [*worst.steps, *releases]
+        steps = list(worst.steps)
+    steps += releases
     for deadlock in _select(blocks, Situation.DEADLOCK)[:1]:
         steps.append(release_step(deadlock.finding, report))
+    steps.append(unproven)
+    for waiting in _select(blocks, Situation.HOLDER_WAITS)[:1]:
+        steps.append(inspect_waiting_holder(waiting.finding, report))
+    if has_init := bool(_select(blocks, Situation.POSSIBLE_LEAK)):
+        command = commands.scan_command(report.prefixes, report.user_flags, name="init")
+        steps.append(Step("If one is healthy", command, ASKS_EACH))
     for key in report.unknown_rows[:1]:
         steps.append(unknown_key_step(key.lock, report, brief_title(key)))
-    for leader in _select(blocks, Situation.PRESUMED_LEADER)[:MAX_STEPS]:
-        steps += leader.steps[:1]
-    # That `revoke` may be for a healthy job, so a hold with some evidence gets a step too.
-    if any(case is _Case.BLOCKS_MOST for _, case in holds):
-        steps += (_inspect(hold, report) for hold in _rank_others(holds)[:1] if hold.leak_sign)
-    doubtful = _select(blocks, Situation.POSSIBLE_LEAK)
-    if any(block.leak_sign is not LeakSign.FAR_LONGER for block in doubtful):
-        command = commands.scan_command(report.prefixes, report.user_flags, name="init")
-        steps.append(Step("If one is healthy", command, "asks about each"))
+    if not has_init:  # which asks about the leaders too
+        for leader in _select(blocks, Situation.PRESUMED_LEADER)[:MAX_STEPS]:
+            steps += leader.steps[:1]
     return [step for step in dict.fromkeys(steps) if step and is_short(step)]
 
 
@@ -190,89 +167,15 @@ def _drop_bystanders(blocks: Sequence[Block], report: Report) -> list[Block]:
     return kept
 
 
-def _sort_into_cases(causes: Sequence[Block], blocks: Sequence[Block]) -> list[tuple[Block, _Case]]:
-    """
-    Return each hold that has no excuse, worst first, with the first case that applies to it.
-
-    Neighbors in one directory can be quite different jobs, and a line that can leak does not show
-    which hold has leaked. `python -m tests.simulation.offers` counts the mistakes of this table.
-    """
-    holds = [block for block in causes if block.situation in RELEASABLE]
-    has_lines = any(hold.leak_sign is LeakSign.CODE for hold in holds)
-    findings_by_line = Counter(locate_leak(block.finding) for block in blocks if has_lines)
-    # If the worst finding is the only such hold, there is no choice to make. It then needs no
-    # waiters, just as in a report of its own.
-    is_alone = len(holds) == 1 and holds[0] is causes[0]
-
-    def find_case(hold: Block) -> _Case:
-        sign, is_blocking = hold.leak_sign, finding_status(hold.finding) == BLOCKING
-        if sign in _OWN_SIGNS:
-            return _Case.OWN_SIGN
-        if sign is LeakSign.CODE and findings_by_line[locate_leak(hold.finding)] == 1:
-            return _Case.OWN_LINE
-        if is_blocking and sign is not None:
-            return _Case.BLOCKS_WITH_SIGN
-        return _Case.ONLY_BLOCKS if is_blocking or is_alone else _Case.OTHER
-
-    cases = list(map(find_case, holds))
-    exited = _select(causes, Situation.HOLDER_EXITED)
-    has_own_evidence = exited or _Case.OWN_SIGN in cases or _Case.OWN_LINE in cases
-    if _Case.ONLY_BLOCKS in cases and not has_own_evidence:
-        cases[cases.index(_Case.ONLY_BLOCKS)] = _Case.BLOCKS_MOST
-    return list(zip(holds, cases, strict=True))
-
-
-def _release_by_case(
-    causes: Sequence[Block], holds: Sequence[tuple[Block, _Case]], report: Report
-) -> Iterator[Step | None]:
-    """Yield a `revoke` for each kind of evidence, strongest first, then one with a condition."""
-
-    def select(*cases: _Case) -> list[Finding]:
-        return [hold.finding for hold, case in holds if case in cases]
-
-    exited = _select(causes, Situation.HOLDER_EXITED)
-    for step in exited[0].steps if exited else ():
-        yield step._replace(label="Free what an exited process held")
-    for sign, evidence in _OWN_SIGNS.items():
-        findings = [hold.finding for hold, _ in holds if hold.leak_sign is sign]
-        yield release_several(findings, report, evidence)
-    doubtful = select(_Case.OWN_LINE, _Case.BLOCKS_WITH_SIGN)
-    for blocking in select(_Case.BLOCKS_MOST):
-        doubtful += list_session_leaks(blocking, report)
-    # Restore the report's order, because a command names only the first few locks.
-    names = {finding.verdict.lock for finding in doubtful}
-    ordered = [hold.finding for hold, _ in holds if hold.finding.verdict.lock in names]
-    yield release_several(ordered, report)
-
-
-def _steps_for_holds(
-    holds: Sequence[tuple[Block, _Case]], releases: Sequence[Step], report: Report
-) -> Iterator[Step | None]:
-    """Yield how to find the holders, inspect the worst doubtful hold, and free the leaks."""
-    findings = [hold.finding for hold, _ in holds]
-    # If an earlier run identified one holder, still suggest how to find the others.
-    unknown = (finding for finding in findings if not is_holder_known(finding, report))
-    for finding in islice(chain(unknown, findings), 1):
-        yield find_holder(underlying_leak(finding), report, for_all=True)
-    blocking = [hold for hold, case in holds if case in _BLOCKING]
-    for doubtful in islice(chain(blocking, _rank_others(holds)), 1):
-        yield _inspect(doubtful, report)
-    yield from releases
-    if not releases and holds[0][1] is not _Case.OTHER:
-        yield stop_rewriter(underlying_leak(findings[0]), report)
-
-
-def _inspect(hold: Block, report: Report) -> Step:
-    word = finding_status(hold.finding)
-    is_only = sum(lock_status(lock) == word for lock in report.flagged_locks) == 1
-    label = f"Inspect {'the' if is_only else 'a'} {word} lock"
-    return inspect_step(hold.finding, report)._replace(label=label)
-
-
-def _rank_others(holds: Sequence[tuple[Block, _Case]]) -> list[Block]:
-    """Return the holds of the last case, those with the most evidence first."""
-    others = (hold for hold, case in holds if case is _Case.OTHER)
-    return sorted(others, key=lambda hold: hold.leak_sign.value if hold.leak_sign else math.inf)
+def _release_proven(blocks: Sequence[Block], report: Report) -> Iterator[Step | None]:
+    """Yield a `revoke` for each kind of proof, strongest first."""
+    for exited in _select(blocks, Situation.HOLDER_EXITED)[:1]:
+        yield from (
+            step._replace(label="Free what an exited process held") for step in exited.steps
+        )
+    for sign, proof in PROOFS.items():
+        findings = [block.finding for block in blocks if block.leak_sign is sign]
+        yield release_several(findings, report, proof)
 
 
 def _steps_without_findings(report: Report) -> Iterator[Step]:

@@ -1,4 +1,4 @@
-"""Build a single `revoke` command that frees a group of locks, and no other locks."""
+"""Build a single `revoke` command that frees a group of locks, or asks about each."""
 
 from __future__ import annotations
 
@@ -10,7 +10,7 @@ from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
 from lockdoctor.core.locks.locks import CONTENDED_KINDS
 from lockdoctor.core.model.hold_lengths import family_pattern
-from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.findings import Finding, LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.findings import underlying_leak
 from lockdoctor.output.messages.suggested_commands import (
@@ -60,6 +60,33 @@ def release_group(findings: Sequence[Finding], report: Report) -> GroupRelease |
     flags = {"--how": "release" if keeps_session else None}
     command = revoke_command(report.user_flags, (), flags, prefixes=[prefix], count=len(leaks))
     return GroupRelease(command, len(leaks), keeps_session)
+
+
+def ask_about_each(findings: Sequence[Finding], report: Report) -> str | None:
+    """Return `revoke` with the scan's prefixes; None if it would ask about none of these holds."""
+    user_flags = report.user_flags.for_several_locks()
+    holds = [(lock, verdict) for verdict, lock in map(underlying_leak, findings) if lock]
+    # A prefix never selects a lock whose holder has queued for another.
+    askable = (hold for hold in holds if not hold[0].waits_for)
+    if not any(prepare_release(lock, user_flags, leak, report.notes) for lock, leak in askable):
+        return None
+    # The prompt keeps a shared session by itself, if it can list the lease's keys and has the
+    # history of this scan.
+    keeps_sessions = any(
+        (lock.holder_trace is not None and not lock.holder_trace.attached_keys)
+        or (not lock.is_stored and is_session_shared(lock))
+        for lock, _ in holds
+    )
+    flags = {"--how": "release" if keeps_sessions else None}
+    count = count_covered_locks(filter(_may_be_revoked, report.recognized_groups))
+    return revoke_command(
+        user_flags, (), flags, prefixes=list_repeated_prefixes(report), count=count
+    )
+
+
+def list_repeated_prefixes(report: Report) -> Sequence[bytes]:
+    """Return the prefixes for repeating a scan; none if the config file lists several."""
+    return () if report.prefixes[1:] and not report.user_flags.prefixes else report.prefixes
 
 
 def release_stopped_session(lock: LockReport, report: Report) -> GroupRelease | None:

@@ -1,8 +1,8 @@
 """
 The messages of a report in which several locks have a finding.
 
-A lock's numbers are in its table row, or in its block if --local or --source found something. The
-messages add only what the numbers mean, and locks with the same explanation share one.
+A lock's numbers are in its table row. The messages add only what the numbers mean, and locks with
+the same explanation share one. What --local or --source found is listed before the table.
 """
 
 from __future__ import annotations
@@ -13,10 +13,17 @@ from collections.abc import Iterator, Sequence
 from lockdoctor.core.evidence.holds import UsualLength
 from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
-from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more, at_most, brief_name, count
+from lockdoctor.core.formatting import (
+    ALL_FLAG_HINT,
+    and_more,
+    at_most,
+    brief_name,
+    count,
+    lock_title,
+)
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.verdict import VerdictKind, first_evidence
-from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages import findings as wording
@@ -29,7 +36,7 @@ from lockdoctor.output.messages.reasons import describe_limit
 from lockdoctor.output.messages.run_notes import is_keepalive_remembered
 from lockdoctor.output.messages.steps import LeakSign, Situation
 from lockdoctor.output.messages.summary import Message, block_messages, list_code_once
-from lockdoctor.output.rows import MAX_ROWS, describe_usual_length, lock_row
+from lockdoctor.output.rows import MAX_ROWS
 
 MAX_PARAGRAPHS = 2
 """If more locks have the same verdict, such as a long TTL, only the first is described."""
@@ -37,9 +44,8 @@ MAX_PARAGRAPHS = 2
 _SIGN_TEXTS = {
     LeakSign.RETURNED: "A leak in the code",
     LeakSign.CODE: "A leak in the code",
-    LeakSign.FAR_LONGER: "Held far longer than usual",
+    LeakSign.FAR_LONGER: "Far longer than similar holds",
     LeakSign.OPEN_SESSIONS: "Its waiters leak sessions",
-    LeakSign.LONGER_THAN_SIMILAR: "Held far longer than similar locks",
 }
 
 
@@ -64,23 +70,27 @@ def explain_findings(
     Yield what is wrong with the locks, worst first, and then the findings that have no lock.
 
     Args:
-        is_traced: Whether `traced_messages` already gives the details of each lock.
+        is_traced: Whether `list_traced_locks` already gives the holder and code of each lock.
     """
     groups = _group_by_verdict(blocks)
 
-    def list_details(group: Sequence[Block]) -> list[HolderLine]:
-        details = ((block, [*block.holder, *block.code, *_list_remarks(block)]) for block in group)
-        return [] if is_traced else merge_lines(details, len(group), shows_all=shows_all)
+    def list_lines(block: Block) -> list[HolderLine]:
+        return ([] if is_traced else block.holder + block.code) + _list_remarks(block)
 
+    def list_details(group: Sequence[Block]) -> list[HolderLine]:
+        details = ((block, list_lines(block)) for block in group)
+        return merge_lines(details, len(group), shows_all=shows_all)
+
+    unproven = next((group for group in groups if any(block.is_unproven for block in group)), None)
     for group in groups:
         first = group[0]
         if first.is_long_hold:
-            message = _build_message(first, _summarize_long_holds(group), list_details(group))
-            if not is_traced:
-                message = message._replace(groups=_list_by_explanation(group, shows_all=shows_all))
-            elif len(groups) > 1:
-                message = message._replace(groups=[HolderLine("Locks", name_locks(group))])
-            yield message
+            text = _summarize_long_holds(group)
+            if group is unproven:
+                whose = "each" if group[1:] else "the"
+                text += f" A long job looks the same, so check {whose} holder's log for progress."
+            message = _build_message(first, text, list_details(group))
+            yield message._replace(groups=_list_by_explanation(group, shows_all=shows_all))
         elif shows_all or len(group) <= MAX_PARAGRAPHS:
             for block in group:
                 text = block.describe(with_hedge=block is first)
@@ -98,10 +108,16 @@ def _group_by_verdict(blocks: Sequence[Block]) -> list[list[Block]]:
     for block in blocks:
         verdict, lock = underlying_leak(block.finding)
         if lock and block.is_long_hold:
-            groups[verdict.kind, "unrenewed" if lock.slow_expiry else "kept alive"].append(block)
+            groups[verdict.kind, _is_within_limit(block), not lock.slow_expiry].append(block)
         elif lock:
             groups[verdict.kind, block.finding.verdict.severity].append(block)
     return list(groups.values())
+
+
+def _is_within_limit(block: Block) -> bool:
+    verdict, lock = underlying_leak(block.finding)
+    is_suspected = verdict.kind is VerdictKind.SUSPECTED_LEAK
+    return is_suspected and lock is not None and lock.held_s < (lock.max_hold_s or 0.0)
 
 
 def _build_message(worst: Block, text: str, lines: Sequence[HolderLine]) -> Message:
@@ -128,6 +144,9 @@ def _summarize_long_holds(blocks: Sequence[Block]) -> str:
     """Say what is wrong with holds that have the same verdict, and whether they will expire."""
     locks = [block.finding.lock for block in blocks if block.finding.lock]
     their, they, are = ("their", "they", "are") if locks[1:] else ("its", "it", "is")
+    if _is_within_limit(blocks[0]):
+        subject = f"{count(len(locks), 'lock')} {are}"
+        return f"{subject} within {their} limit so far, but may be older than HELD shows."
     is_leaked = blocks[0].finding.verdict.kind is VerdictKind.LEAKED_LOCK
     subject = f"{count(len(locks), 'lock')} {are if is_leaked else 'may be'} leaked"
     if left_s := [lock.slow_expiry.remaining_s for lock in locks if lock.slow_expiry]:
@@ -190,8 +209,8 @@ def _list_remarks(block: Block) -> list[HolderLine]:
     return [*(HolderLine("Note", text) for text in caveats if text not in omitted), *block.also]
 
 
-def traced_messages(report: Report, *, shows_all: bool) -> Iterator[Message]:
-    """Yield a block for each lock: the facts of its row, then its holder, code and fix."""
+def list_traced_locks(report: Report, *, shows_all: bool) -> Iterator[tuple[str, list[HolderLine]]]:
+    """Yield each lock's name with its holder, code and fix, and then a count of the rest."""
     blocks = _list_lock_blocks(report)
     flagged_count = len(report.flagged_locks)
     groups = [[block] for block in blocks]
@@ -199,14 +218,11 @@ def traced_messages(report: Report, *, shows_all: bool) -> Iterator[Message]:
         groups[:flagged_count] = _select_groups(blocks[:flagged_count])
     codes = list_code_once([group[0] for group in groups])
     for (block, *others), code in zip(groups, codes, strict=True):
-        lines = [*block.holder, *code, *_list_remarks(block)]
-        if others:
-            lines.append(HolderLine(ALSO, f"{name_locks(others)}."))
-        if lock := block.finding.lock:
-            text = _describe_row(block, lock)
-            yield Message(status.lock_status(lock), status.lock_tone(lock), text, lines)
+        also = [HolderLine(ALSO, f"{name_locks(others)}.")] if others else []
+        if block.finding.lock and (block.holder or code):
+            yield lock_title(block.finding.lock.lock), [*block.holder, *code, *also]
     if more := len(blocks) - sum(map(len, groups)):
-        yield Message("", status.Tone.NEUTRAL, and_more(more, "more lock", ALL_FLAG_HINT))
+        yield and_more(more, "more lock", ALL_FLAG_HINT), []
 
 
 def _select_groups(blocks: Sequence[Block]) -> list[list[Block]]:
@@ -215,8 +231,7 @@ def _select_groups(blocks: Sequence[Block]) -> list[list[Block]]:
     for block in blocks:
         finding = block.finding
         family = family_pattern(finding.lock.lock.name) if finding.lock else b""
-        state = wording.finding_status(finding), _explain_hold(block)
-        by_cause[family, state, tuple(block.holder + block.code)].append(block)
+        by_cause[family, tuple(block.holder + block.code)].append(block)
     groups = list(by_cause.values())
     findings = [group[0].finding for group in groups]
     first_by_line: dict[str, int] = {}
@@ -235,23 +250,3 @@ def _select_groups(blocks: Sequence[Block]) -> list[list[Block]]:
     ]
     chosen = list(dict.fromkeys(by_priority))[:MAX_ROWS]
     return [groups[index] for index in sorted(chosen)]
-
-
-def _describe_row(block: Block, lock: LockReport) -> str:
-    """Return the first line of a block: "/a: held 40s+, usually 1s, 2 waiters"."""
-    row, facts = lock_row(lock), []
-    if row.is_held_bound or row.is_held_exact:
-        facts.append(f"held {row.held_text}")
-    if usual := describe_usual_length(lock):
-        facts.append(usual)
-    if lock.lock.waiters:
-        facts.append(count(len(lock.lock.waiters), "waiter"))
-    if lock.gave_up_count:
-        facts.append(f"{lock.gave_up_count:,}+ gave up")
-    explanation = _explain_hold(block)
-    if not lock.has_finding:
-        explanation = "it may be a lock or a registration"
-    elif block.leak_sign not in {None, LeakSign.OVER_LIMIT, LeakSign.OPEN_SESSIONS}:
-        explanation = ""  # the Code line or the usual length says so
-    text = "; ".join(filter(None, [", ".join(facts), explanation[:1].lower() + explanation[1:]]))
-    return f"{row.name}: {text}" if text else row.name

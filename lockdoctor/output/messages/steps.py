@@ -46,6 +46,8 @@ from lockdoctor.output.messages.findings import (
 from lockdoctor.output.messages.holder import is_holder_known, list_unproven, name_lease_holder
 from lockdoctor.output.messages.release_steps import (
     GroupRelease,
+    ask_about_each,
+    list_repeated_prefixes,
     release_group,
     release_stopped_session,
 )
@@ -58,7 +60,9 @@ MAX_STEP_CHARS = 1000
 
 DEFAULT_WINDOW_S = 60
 
-INSPECT = "Inspect it"
+INSPECT, INSPECT_THIS = "Inspect it", "Inspect this lock"
+IF_LEAKED = "If it has leaked"
+ASKS_EACH = "asks about each"
 ON_EACH_HOST = "as root, on each host"
 
 _TLS_FLAG = re.compile(r"--(cacert|cert|insecure-)")
@@ -90,7 +94,7 @@ class Situation(enum.Enum):
     PRESUMED_LEADER = enum.auto()
     """The lock is named like a leader election. It is freed only after it exceeds a limit."""
     HOLDER_WAITS = enum.auto()
-    """The holder is itself waiting for another lock, which is the real cause."""
+    """The holder's session waits for another lock: a blocked worker, or a standby with a leak."""
     MAY_BE_WAITING = enum.auto()
     """
     The key may be a waiter. The steps are for an older key in its directory, the possible holder.
@@ -98,7 +102,7 @@ class Situation(enum.Enum):
     BEFORE_LIMIT = enum.auto()
     """The lock blocks others, but is not proven to be over its limit."""
     KNOWN_LEAK = enum.auto()
-    """The leaking code is known, or the hold is too long to be a job."""
+    """The hold has one of the `PROOFS`, and its holder is not a leader."""
     POSSIBLE_LEAK = enum.auto()
     """The holder may be a leader, or a long job."""
     SLOW_HOLDER = enum.auto()
@@ -142,10 +146,11 @@ def _classify_leak(verdict: Verdict, lock: LockReport) -> Situation:
         return Situation.MAY_BE_WAITING
     if verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None:
         return Situation.BEFORE_LIMIT
+    finding = Finding(verdict, lock)
     is_doubtful = verdict.confidence is Confidence.POSSIBLE or lock.may_be_leader
-    if is_doubtful and not (lock.has_own_proof or names_leaking_line(Finding(verdict, lock))):
+    if is_doubtful and not (lock.has_own_proof or names_leaking_line(finding)):
         return Situation.POSSIBLE_LEAK
-    return Situation.KNOWN_LEAK
+    return Situation.POSSIBLE_LEAK if is_unproven(finding) else Situation.KNOWN_LEAK
 
 
 class LeakSign(enum.Enum):
@@ -158,12 +163,19 @@ class LeakSign(enum.Enum):
     OVER_LIMIT = enum.auto()
     RETURNED = enum.auto()
     """A stack shows that the function that acquired the lock has returned without releasing it."""
-    FAR_LONGER = enum.auto()
     OPEN_SESSIONS = enum.auto()
+    FAR_LONGER = enum.auto()
+    """Weak evidence: a healthy /jobs/backup is also held far longer than /jobs/poll."""
     CODE = enum.auto()
     """Weak evidence: a function that leaks on one path also acquires the locks of healthy jobs."""
-    LONGER_THAN_SIMILAR = enum.auto()
-    """Weak evidence: a healthy /jobs/backup is also held far longer than /jobs/poll."""
+
+
+PROOFS = {
+    LeakSign.OVER_LIMIT: "over the limit",
+    LeakSign.RETURNED: "with a leak in the code",
+    LeakSign.OPEN_SESSIONS: "whose waiters leak sessions",
+}
+"""The evidence that justifies `revoke` without a condition. Each text completes "Free those"."""
 
 
 def find_leak_sign(finding: Finding) -> LeakSign | None:
@@ -173,18 +185,21 @@ def find_leak_sign(finding: Finding) -> LeakSign | None:
         return None
     code, running = find_code_answer(finding), first_evidence([verdict], StillRunning)
     is_busy = running is not None and not running.parked_in  # so it may just be slow
-    has_own_holds = lock.short_holds is not None and lock.short_holds.is_own
-    is_beyond_past = isinstance(verdict.reason, FarBeyondPast)
-    is_unusual = is_beyond_past or (lock.is_much_longer and has_own_holds)
+    is_unusual = lock.is_much_longer or isinstance(verdict.reason, FarBeyondPast)
     signs = {
         LeakSign.OVER_LIMIT: verdict.kind is VerdictKind.LEAKED_LOCK,
         LeakSign.RETURNED: isinstance(code, LeakingCode) and code.rules_out_normal_use,
-        LeakSign.FAR_LONGER: is_unusual and not is_busy,
         LeakSign.OPEN_SESSIONS: lock.leaks_sessions and not is_busy,
+        LeakSign.FAR_LONGER: is_unusual and not is_busy,
         LeakSign.CODE: names_leaking_line(finding),
-        LeakSign.LONGER_THAN_SIMILAR: lock.is_much_longer and not is_busy,
     }
     return next((sign for sign, applies in signs.items() if applies), None)
+
+
+def is_unproven(finding: Finding) -> bool:
+    """Return whether a hold is suspect or blocking, and only the user can tell if it has leaked."""
+    is_suspected = underlying_leak(finding).verdict.kind is VerdictKind.SUSPECTED_LEAK
+    return is_suspected and find_leak_sign(finding) not in PROOFS
 
 
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
@@ -305,11 +320,6 @@ def is_only_suspect(finding: Finding) -> bool:
     return headline_status(finding.verdict) == SUSPECT
 
 
-def list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
-    """Return a finding, followed by the other leaks of its session that may be freed with it."""
-    return _keep_releasable(*_list_session_findings(finding, report))
-
-
 def _keep_releasable(finding: Finding, *same_session: Finding) -> list[Finding]:
     others = [
         other
@@ -331,21 +341,15 @@ def _release_session(first: Finding, report: Report) -> Step | None:
     if release is None or len(release.command) > MAX_STEP_CHARS:
         return None
     label = "Free the locks" if others else "Free the lock"
-    if release.lock_count < len(findings):
+    if is_unproven(first):
+        label = "If they have leaked" if release.lock_count > 1 else IF_LEAKED
+    elif release.lock_count < len(findings):
         label = f"Free {release.lock_count:,} of them"
-    lock = first.lock
-    if others and release.lock_count == 1 and lock and lock.lock.seniority is Seniority.OLDEST:
-        label = "Free the oldest"
     return _build_release_step(label, release, releasable)
 
 
-def release_several(findings: Sequence[Finding], report: Report, evidence: str = "") -> Step | None:
-    """
-    Return the step that frees these locks, starting with the worst.
-
-    Args:
-        evidence: Completes "Free those". Without it, the label warns that they may be healthy.
-    """
+def release_several(findings: Sequence[Finding], report: Report, proof: str) -> Step | None:
+    """Return the step that frees these leaks, worst first. `proof` completes "Free those"."""
     releasable = list(dropwhile(lambda found: not release_group([found], report), findings))
     release = release_group(releasable, report)
     while release and len(release.command) > MAX_STEP_CHARS and releasable[1:]:
@@ -353,16 +357,24 @@ def release_several(findings: Sequence[Finding], report: Report, evidence: str =
         release = release_group(releasable, report)
     if release is None:
         return None
-    may_lead = any(found.lock and found.lock.may_be_leader for found in releasable)
-    if evidence and release.lock_count < len(findings):
-        label = f"Free {release.lock_count:,} of those {evidence}"
-    elif evidence:
-        label = f"Free {'those' if findings[1:] else 'the lock'} {evidence}"
-    elif release.lock_count > 1:
-        label = f"If they are not long jobs{' or leaders' if may_lead else ''}, free them"
-    else:
-        label = f"If it is not a long job{' or a leader' if may_lead else ''}, free it"
-    return _build_release_step(label, release, releasable)
+    which = "those" if findings[1:] else "the lock"
+    if release.lock_count < len(findings):
+        which = f"{release.lock_count:,} of those"
+    return _build_release_step(f"Free {which} {proof}", release, releasable)
+
+
+def release_unproven(findings: Sequence[Finding], report: Report) -> Step | None:
+    """
+    Return one step for all unproven holds. It names a lock only if there is no choice to make.
+
+    Waiters, usual lengths and lines that can leak all fit a healthy job too. So `revoke` goes
+    through the holds, and the user decides.
+    """
+    if len(findings) == 1:
+        release = release_group(findings, report)
+        return _build_release_step(IF_LEAKED, release, findings) if release else None
+    command = ask_about_each(findings, report)
+    return Step("If one has leaked", command, ASKS_EACH, is_revoke=True) if command else None
 
 
 def _build_release_step(label: str, release: GroupRelease, findings: Sequence[Finding]) -> Step:
@@ -493,6 +505,23 @@ def _inspect_cause(finding: Finding, report: Report) -> Step | None:
     return Step("Inspect that lock", commands.show_name_command(waits.lock, report.user_flags))
 
 
+def inspect_waiting_holder(finding: Finding, report: Report) -> Step | None:
+    """Suggest `show` for a lock whose holder waits. Only `show` offers to free such a lock."""
+    if not release_waiting_holder(finding, report):
+        return None
+    return inspect_step(finding, report)._replace(label=INSPECT_THIS, note="it may have leaked")
+
+
+def release_waiting_holder(finding: Finding, report: Report) -> Step | None:
+    """Return the `revoke` step of `show` for a lock that a standby may have leaked."""
+    (verdict, lock), user_flags = underlying_leak(finding), report.user_flags
+    if lock is None or classify_finding(finding) is not Situation.HOLDER_WAITS:
+        return None
+    release = commands.prepare_release(lock, user_flags, verdict, report.notes, may_wait=True)
+    command = commands.release_command([release], user_flags) if release else None
+    return Step(IF_LEAKED, command, "asks first", is_revoke=True) if command else None
+
+
 def advice_step(finding: Finding, _: Report) -> Step:
     """Return the "What to do" step, which contains the advice for a finding's verdict."""
     return Step("What to do", text=remedy_text(finding.verdict.remedy, finding.verdict.lock))
@@ -506,7 +535,7 @@ def _declare_cycle(finding: Finding, report: Report) -> Step | None:
     # Only a scan of all these locks sees the cycle. Their queues are under `name/`.
     prefixes = sorted({edge.waits_for + b"/" for edge in cycle.ring})
     command = commands.init_command(prefixes, report.user_flags.for_several_locks())
-    return Step("If they are healthy", command, "asks about each")
+    return Step("If they are healthy", command, ASKS_EACH)
 
 
 def _fix_lock_order(finding: Finding, _: Report) -> Step:
@@ -530,7 +559,7 @@ _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] =
     Situation.HOLDER_EXITED: (_free_now,),
     Situation.NOT_KEPT_ALIVE: (find_holder, _free_unrenewed, advice_step),
     Situation.PRESUMED_LEADER: (_declare, _inspect_cause, find_holder),
-    Situation.HOLDER_WAITS: (_inspect_cause, find_holder),
+    Situation.HOLDER_WAITS: (_inspect_cause, inspect_waiting_holder, find_holder),
     Situation.MAY_BE_WAITING: (),
     Situation.BEFORE_LIMIT: (find_holder, scan_at_limit),
     Situation.KNOWN_LEAK: (find_holder, stop_rewriter, release_step),
@@ -547,7 +576,5 @@ def rescan_command(
     report: Report, flags: Flags | None = None, prefixes: Sequence[bytes] | None = None
 ) -> str:
     """Return the command that repeats a report's scan, optionally with other flags or prefixes."""
-    if prefixes is None:
-        are_from_config = report.prefixes[1:] and not report.user_flags.prefixes
-        prefixes = () if are_from_config else report.prefixes
+    prefixes = list_repeated_prefixes(report) if prefixes is None else prefixes
     return commands.scan_command(prefixes, report.user_flags.for_several_locks(), flags)

@@ -60,30 +60,25 @@ class _Groups(Struct, frozen=True):
                 yield LabeledText(INDENT * 2, group.text)
 
 
-def message_parts(
-    messages: Iterable[Message], *, is_spaced: bool = True
-) -> Iterator[RenderableType]:
-    """
-    Yield the messages with their colored labels aligned.
-
-    Args:
-        is_spaced: Whether to begin with a blank line, and put one after a message with details.
-    """
+def message_parts(messages: Iterable[Message]) -> Iterator[RenderableType]:
+    """Yield the messages with their colored labels aligned."""
     messages = list(messages)
-    if messages and is_spaced:
+    if messages:
         yield Text("")
     width = max((len(message.label) for message in messages), default=0) + GUTTER
     for message in messages:
         yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
         if message.groups:
             yield _Groups(message.groups)
-        for line in message.lines:
-            label = f"{INDENT}{line.label}: ".ljust(LINE_LABEL_WIDTH)
-            yield (
-                NoWrapText(label + line.text) if line.is_command else LabeledText(label, line.text)
-            )
-        if message.lines and message is not messages[-1] and is_spaced:
+        yield from map(render_line, message.lines)
+        if message.lines and message is not messages[-1]:
             yield Text("")
+
+
+def render_line(line: HolderLine) -> RenderableType:
+    """Render an indented Holder, Code or Fix line."""
+    label = f"{INDENT}{line.label}: ".ljust(LINE_LABEL_WIDTH)
+    return NoWrapText(label + line.text) if line.is_command else LabeledText(label, line.text)
 
 
 class StepList(Struct, frozen=True):

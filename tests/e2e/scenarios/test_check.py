@@ -86,7 +86,7 @@ def test_suspect_warns_after_threshold_and_its_printed_commands_paste(checker, g
         )
         steady = [check("1h") for _ in range(2)]
         warning = eventually(lambda: unless_ok(check("1s")), within_s=30)
-        (command,) = re.findall(r"Free the lock.*: lockdoctor (.*)", warning.stdout)
+        (command,) = re.findall(r"If it has leaked.*: lockdoctor (.*)", warning.stdout)
         args = subprocess.check_output(["bash", "-c", f"printf '%s\\0' {command}"], text=True)
         check("1s")
         plan = run_in_process([*args.split("\0")[:-1], "--dry-run"])

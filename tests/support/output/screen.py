@@ -7,7 +7,7 @@ from lockdoctor.output.messages.block import (
 from lockdoctor.output.messages.several_findings import (
     explain_findings,
     has_traced_locks,
-    traced_messages,
+    list_traced_locks,
 )
 from lockdoctor.output.messages.summary import (
     alarm_messages,
@@ -20,8 +20,6 @@ def report_messages(report):
     yield from alarm_messages(report)
     if report.flagged_locks[1:]:
         is_traced = has_traced_locks(report)
-        if is_traced:
-            yield from traced_messages(report, shows_all=False)
         yield from explain_findings(list_blocks(report), is_traced=is_traced, shows_all=False)
     else:
         yield from block_messages(list_blocks(report))
@@ -29,7 +27,10 @@ def report_messages(report):
 
 
 def holder_lines(report):
-    lines = [line for message in report_messages(report) for line in message.lines]
+    is_traced = report.flagged_locks[1:] and has_traced_locks(report)
+    traced = list_traced_locks(report, shows_all=False) if is_traced else ()
+    lines = [line for _, details in traced for line in details]
+    lines += [line for message in report_messages(report) for line in message.lines]
     return [line for line in (*lines, *unflagged_lines(report)) if line.label != "Also"]
 
 

@@ -119,7 +119,8 @@ def _offer_restart(step: Step, block: Block) -> Step:
     """
     is_leak = step.is_revoke and classify_finding(block.finding) in RELEASABLE
     if is_leak and is_holder_known(block.finding, block.report):
-        return step._replace(label=f"If the holder is stuck, restart it, or {step.label.lower()}")
+        action = "free the lock" if block.is_unproven else step.label.lower()
+        return step._replace(label=f"If the holder is stuck, restart it, or {action}")
     return step
 
 
