@@ -90,9 +90,14 @@ class Cluster(Protocol):
             prefix: Any prefix that this user may read.
         """
 
-    async def oldest_keys(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
+    async def oldest_keys(
+        self, prefix: bytes, revision: int, limit: int = 1, *, keys_only: bool = False
+    ) -> KeySnapshot | None:
         """
-        Read the oldest keys with this prefix, as they were at an old revision.
+        Read the oldest keys with this prefix, as they were at an old revision, or now if it is 0.
+
+        Args:
+            keys_only: Leave out the values. etcd 3.7 then leaves out the leases too.
 
         Returns:
             At most `limit` keys, the oldest first; None if that revision has been compacted.

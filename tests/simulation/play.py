@@ -219,9 +219,11 @@ class ShiftedCluster:
         """Read the revision."""
         return self._shifted(await self._cluster.read_revision(prefix))
 
-    async def oldest_keys(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
+    async def oldest_keys(
+        self, prefix: bytes, revision: int, limit: int = 1, *, keys_only: bool = False
+    ) -> KeySnapshot | None:
         """Read the oldest keys at a revision."""
-        snapshot = await self._cluster.oldest_keys(prefix, revision, limit)
+        snapshot = await self._cluster.oldest_keys(prefix, revision, limit, keys_only=keys_only)
         return snapshot and self._shifted(snapshot)
 
     async def leases(self) -> LeaseList:

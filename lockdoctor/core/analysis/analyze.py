@@ -51,7 +51,7 @@ from lockdoctor.core.report.notes import CycleNote, find_shared_names, find_unap
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.deadlock_rules import (
     analyze_waits,
-    note_outside_waits,
+    note_awaited_readers,
     unify_foreign_holder_verdicts,
 )
 from lockdoctor.core.rules.program_facts import add_program_facts, find_locks_that_leak_sessions
@@ -100,9 +100,15 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
     compared_s = min(spans_s, default=0.0)
     queued = find_queued_sessions(per_lock, data)
     waits = analyze_waits(
-        per_lock, queued, data.policy, window_s=data.window_s, compared_s=compared_s
+        per_lock,
+        queued,
+        data.policy,
+        window_s=data.window_s,
+        compared_s=compared_s,
+        outside=data.outside_queues,
     )
-    reports = unify_foreign_holder_verdicts(note_outside_waits(waits.reports, data.outside_waits))
+    reports = note_awaited_readers(waits.reports, data.awaited_readers)
+    reports = unify_foreign_holder_verdicts(reports)
     blocked_holds = track_blocked_holds(reports, waits.blockers, data)
     reports = list(mark_grace_periods(reports, blocked_holds, data))
     losses = list_recent_losses(reports, data) if data.policy.is_alerting else []

@@ -144,7 +144,7 @@ class LockContextBuilder:
             queue=self._build_queue_context(lock, hold),
             history=self._build_history_context(lock, hold),
             progress=self._build_progress_context(thresholds),
-            limit_source=find_limit_source(self.data.policy, self._name_for_hold_limits(lock)),
+            limit_source=find_limit_source(self.data.policy, self.data.policy.name_for_hold(lock)),
             has_own_limit=self.data.policy.has_own_limit(lock.name),
             short_holds=short_holds,
         )
@@ -346,16 +346,12 @@ class LockContextBuilder:
             limits = replace(limits, max_ttl_s=math.inf)
         if not lock.foreign_holder or lock.holder is None:
             return limits
-        holder_limits = self.data.policy.thresholds_for(self._name_for_hold_limits(lock))
+        holder_limits = self.data.policy.thresholds_for(self.data.policy.name_for_hold(lock))
         return replace(
             limits,
             max_hold_s=holder_limits.max_hold_s,
             critical_hold_s=holder_limits.critical_hold_s,
         )
-
-    def _name_for_hold_limits(self, lock: Lock) -> bytes:
-        holder = lock.holder if lock.foreign_holder else None
-        return self.data.policy.name_for_key(holder) if holder else lock.name
 
     def _get_read_failure(self, lease_id: LeaseId) -> NoSampleReason | str | None:
         """

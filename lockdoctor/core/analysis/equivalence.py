@@ -126,12 +126,13 @@ class _SpecialCases:
         # Also locks that were lost recently, and those whose waiters gave up before the run.
         followed = (*prior_runs.losses, *prior_runs.pending)
         self._names.update(finding.lock.name for finding in followed if finding.lock)
-        with_waits = (*data.earlier_waiters, *prior_runs.queued_since, *data.outside_waits)
+        with_waits = (*data.earlier_waiters, *prior_runs.queued_since, *data.awaited_readers)
         self._names.update(hold.key.rpartition(b"/")[0] for hold in with_waits)
         # A session that queued for one of those locks may hold another lock while it waits. That
         # other lock needs its own analysis too.
         self._leases.update(key.lease_id for keys in data.earlier_waiters.values() for key in keys)
         self._leases.update(*prior_runs.queued_since.values())
+        self._leases.update(*(queue.sessions for queue in data.outside_queues))
         # So does a lock whose holder waited in an earlier run, since it may be in its grace period.
         with_past = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
         with_past.update(prior_runs.blocked_holds)

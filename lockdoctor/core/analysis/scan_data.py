@@ -32,7 +32,7 @@ from lockdoctor.core.model.cached_verdicts import CacheUpdate
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeylessCount, PriorRuns
 from lockdoctor.core.model.recent_runs import REUSED_FOR_S, HoldFacts, SeenHolder
 from lockdoctor.core.report.report import ClusterInfo
-from lockdoctor.core.rules.deadlock_rules import OutsideWait
+from lockdoctor.core.rules.holder_waits import TimedQueue
 
 
 class PrefixData(Struct, frozen=True, kw_only=True):
@@ -130,8 +130,10 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     """The waiters that gave up behind each hold before the run, as far as old revisions show."""
     confirmed_waits: frozenset[tuple[Hold, LeaseId]] = frozenset()
     """The (hold, session) pairs in `PriorRuns.queued_since` that this run saw still waiting."""
-    outside_waits: Mapping[Hold, OutsideWait] = {}
-    """The holders that are waiting for a key that is in no scanned queue."""
+    awaited_readers: Mapping[Hold, bytes] = {}
+    """For each writer of go-etcd-lock that waits for readers, the oldest reader's key."""
+    outside_queues: Sequence[TimedQueue] = ()
+    """The locks outside the prefixes for which the sessions of scanned holders are queued."""
     previous_leaders: Mapping[LockId, LockKey] = {}
     """For some elections, the key of a previous leader in etcd's old revisions."""
 

@@ -29,6 +29,7 @@ class Part(enum.Enum):
     EARLIER_WAITERS = enum.auto()
     EARLIER_KEYS = enum.auto()
     """The old revisions that a plan searches for other keys of a holder's lease."""
+    HOLDER_WAITS = enum.auto()
     HISTORY = enum.auto()
     """What earlier runs stored."""
     OTHER_SOURCES = enum.auto()
@@ -74,6 +75,7 @@ class CoverageGapReason(enum.Enum):
     TOO_SLOW = enum.auto()
     TOO_MANY_LOCKS = enum.auto()
     LATER_TURN = enum.auto()
+    WAITS_HIDDEN = enum.auto()
 
 
 class CoverageGap(Struct, frozen=True, kw_only=True):
@@ -123,6 +125,7 @@ PART_NAMES = {
     Part.QUEUE_CHANGES: "queue changes",
     Part.EARLIER_KEYS: "old revisions that may show a shared session",
     Part.EARLIER_WAITERS: "queues for waiters that gave up since the last check",
+    Part.HOLDER_WAITS: "leases that may be waiting for another lock",
     Part.HISTORY: "history of earlier runs",
     Part.OTHER_SOURCES: "other sources",
     Part.OWN_RUN: "this run in the history",
@@ -149,6 +152,7 @@ REASON_TEXTS: Mapping[CoverageGapReason | NoSampleReason, str] = {
     CoverageGapReason.TOO_SLOW: "etcd answered too slowly",
     CoverageGapReason.TOO_MANY_LOCKS: "only the worst findings were searched",
     CoverageGapReason.LATER_TURN: "later checks search them in turn",
+    CoverageGapReason.WAITS_HIDDEN: "this etcd user may not read the keys that would show it",
 }
 
 STAGE_NAMES = {

@@ -17,6 +17,7 @@ from lockdoctor.core.formatting import (
     times,
 )
 from lockdoctor.core.locks.leases import LeaseId, hex_id
+from lockdoctor.core.locks.recipes.go_etcd_lock import READERS_PREFIX
 
 
 class NoHandOver(Evidence, frozen=True, tag="no-hand-over"):
@@ -354,6 +355,11 @@ class HolderWaits(Evidence, frozen=True, tag="holder-waits"):
     """
     limit_s: float | None = None
     """The hold limit of the awaited lock; None if it has no limit, or is known to be over it."""
+
+    @property
+    def is_for_reader(self) -> bool:
+        """Whether the wait is part of the hold itself: a go-etcd-lock writer's, for a reader."""
+        return self.lock.startswith(READERS_PREFIX)
 
     @property
     def is_likely_cause(self) -> bool:

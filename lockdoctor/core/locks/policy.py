@@ -11,7 +11,7 @@ from msgspec import Struct, field
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.actions import Action
-from lockdoctor.core.locks.locks import Kind, LockKey
+from lockdoctor.core.locks.locks import Kind, Lock, LockKey
 from lockdoctor.core.locks.name_pattern import WILDCARD, PatternSet
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry, load_built_in_recipes
 
@@ -304,6 +304,10 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
     def thresholds_for(self, name: bytes) -> Thresholds:
         """Return the effective limits for a key or lock name."""
         return self.settings_for(name).thresholds
+
+    def name_for_hold(self, lock: Lock) -> bytes:
+        """Return the name whose hold limits apply: the lock's, or that of a key that blocks it."""
+        return self.name_for_key(lock.keys[0]) if lock.foreign_holder else lock.name
 
     def name_for_key(self, key: LockKey) -> bytes:
         """

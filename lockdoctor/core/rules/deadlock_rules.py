@@ -21,7 +21,7 @@ from lockdoctor.core.evidence.queue import (
 )
 from lockdoctor.core.inference.sample_schedule import is_overdue
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Hold, Lock, LockId, LockKey
+from lockdoctor.core.locks.locks import Hold, Kind, Lock, LockId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.model.verdict import (
@@ -38,6 +38,7 @@ from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
 from lockdoctor.core.report.duplicate_candidates import mark_repeated_value
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
+from lockdoctor.core.rules.holder_waits import TimedQueue, Waits
 from lockdoctor.core.rules.wait_graph import (
     Cycle,
     WaitEdge,
@@ -59,19 +60,6 @@ QueuedSessions: TypeAlias = Mapping[LockId, Mapping[LeaseId, float]]
 For each lock, the sessions that were seen queued behind its current hold. Each session maps to the
 number of seconds for which it has been retrying, or to 0.
 """
-
-
-class OutsideWait(NamedTuple):
-    """
-    A holder's wait for a lock that was not scanned, or a writer's wait for a reader.
-
-    The writer of a read-write lock already holds the lock's mutex, so it looks like a holder. If it
-    were force-released, it would enter the critical section together with the next writer.
-    """
-
-    wait: HolderWaits
-    blockers: tuple[int, ...] = (0,)
-    """The create revisions of the stuck holds. 0 is for readers, which block a writer only once."""
 
 
 class WaitAnalysis(NamedTuple):
@@ -99,6 +87,7 @@ def analyze_waits(
     *,
     window_s: float,
     compared_s: float,
+    outside: Iterable[TimedQueue] = (),
 ) -> WaitAnalysis:
     """
     Find deadlocks, and locks that are stuck because their holders wait for other locks.
@@ -112,11 +101,16 @@ def analyze_waits(
 
     Args:
         compared_s: The time between the first and the last read of the keys.
+        outside: The unscanned queues in which holders wait. Their leases were not sampled, so they
+            prove no deadlock.
     """
     # Only a lock that has a holder has an age.
     held = [report for report in reports if report.age is not None]
     min_wait_age_s = compute_min_wait_age_s(window_s, policy)
-    analyzer = _WaitAnalyzer(held, queued, policy, min_wait_age_s)
+    blocking = (report for report in held if report.is_blocking and report.lock.kind is Kind.LOCK)
+    scanned = (TimedQueue.of(report, queued.get(report.lock.id, ())) for report in blocking)
+    queues = [*outside, *scanned]
+    analyzer = _WaitAnalyzer(held, queued, policy, Waits(queues, min_wait_age_s))
     deadlocks, notes = analyzer.find_deadlocks(analyzer.contended, {})
     retried, excused = analyzer.find_retried_deadlocks(deadlocks)
     notes = excused or notes  # the second search also finds the first search's notes
@@ -126,17 +120,12 @@ def analyze_waits(
     # last. It reports no deadlock, but it still notes each wait that lasted for the whole run.
     # `check` does not need this fallback, because it knows the age of a wait from earlier checks.
     recent = analyzer
-    if compared_s < min_wait_age_s and analyzer.reports and (window_s or not policy.is_alerting):
-        recent = _WaitAnalyzer(held, queued, policy, compared_s)
+    if compared_s < min_wait_age_s and queues and (window_s or not policy.is_alerting):
+        recent = _WaitAnalyzer(held, queued, policy, Waits(queues, compared_s))
     tree = (recent if window_s else analyzer).tree
     rows = list(tree.list_rows())
     roots = {row.lock for row in rows if not row.level}  # the locks at the top of the tree
-    # The tree omits waits in queues that keep moving, because no single hold blocks them. But such
-    # a wait can still explain why the waiting session has held another lock for so long.
-    queued_for = map_awaited_locks(recent.contended, recent.has_lasted)
-    # Waiters that time out come and go. A wait behind a stuck hold counts in their absence too.
-    stuck = [lock for lock in recent.locks if recent.has_lasted(lock, lock.keys[0])]
-    queued_for = map_awaited_locks(stuck, recent.has_lasted) | queued_for
+    queued_for = recent.waits.map_lasting_waits()
 
     def adjust(report: LockReport) -> LockReport:
         """Adjust a report to its lock's position: in a deadlock, behind another lock, or a root."""
@@ -149,17 +138,17 @@ def analyze_waits(
             return report  # the verdict is about a previous holder
         report = mark_repeated_value(report)
         if lock_id in tree.waits:
-            return _adjust_blocked(report, analyzer.describe_wait(tree.waits[lock_id][0]))
+            return _adjust_blocked(report, analyzer.waits.describe(tree.waits[lock_id][0]))
         if lock_id in roots:
             report = _adjust_root(report, _describe_blocked(tree, [lock_id]))
         if lock_id in queued_for:
-            return _note_wait(report, analyzer.describe_wait(queued_for[lock_id][0]))
+            return _note_wait(report, queued_for[lock_id])
         return report
 
-    tried = recent.map_tried_locks()
+    tried = recent.waits.map_tried_locks()
     adjusted = [_add_attempts(adjust(report), tried, retried, policy) for report in reports]
     # Not `recent`: to a follow-up run of a tenth of a second, every busy lock looks stuck.
-    return WaitAnalysis(adjusted, rows, notes, analyzer.map_blockers())
+    return WaitAnalysis(adjusted, rows, notes, analyzer.waits.map_blockers())
 
 
 def _add_attempts(
@@ -216,10 +205,10 @@ class _WaitAnalyzer:
         held: Sequence[LockReport],
         queued: QueuedSessions,
         policy: Policy,
-        min_wait_age_s: float,
+        waits: Waits,
     ) -> None:
         self.held = held
-        self.min_wait_age_s = min_wait_age_s
+        self.waits = waits
         self.queued = queued
         self.policy = policy
         self.reports = {report.lock.id: report for report in held if report.is_blocking}
@@ -227,71 +216,25 @@ class _WaitAnalyzer:
         self.locks = sorted(locks, key=lambda lock: lock.name)
         self.contended = [lock for lock in self.locks if lock.waiters]
         self.traces = held[0].traces if held else {}  # all reports share one mapping
-        self.waited_s = {
-            waiter.key: waited_s
-            for report in self.reports.values()
-            for waiter, waited_s in zip(report.lock.waiters, report.waited_s, strict=True)
-        }
-
-    def has_lasted(self, lock: Lock, key: LockKey) -> bool:
-        """Return whether a key has held a lock, or waited for it, for at least `min_wait_age_s`."""
-        stood_s = self.reports[lock.id].held_s if key is lock.holder else self.waited_s[key.key]
-        return stood_s >= self.min_wait_age_s
 
     @cached_property
     def tree(self) -> BlockingTree:
         """The tree of locks that block other locks, counting only long enough holds and waits."""
-        stuck = [lock for lock in self.contended if self.has_lasted(lock, lock.keys[0])]
-        return BlockingTree(self.locks, map_awaited_locks(stuck, self.has_lasted))
+        stuck = [lock for lock in self.contended if self.waits.has_lasted(lock, lock.keys[0])]
+        return BlockingTree(self.locks, map_awaited_locks(stuck, self.waits.has_lasted))
 
     def find_retried_deadlocks(self, known: Collection[LockId]) -> _Cycles:
         """Return the additional deadlocks that appear if a session's retries count as one wait."""
         locks = [lock for lock in self.locks if lock.id not in known]
         retrying = {}
         for lock in locks:
-            steady = {key.lease_id for key in lock.keys if self.has_lasted(lock, key)}
+            steady = {key.lease_id for key in lock.keys if self.waits.has_lasted(lock, key)}
             retrying[lock.id] = [
                 session
                 for session, retrying_s in self.queued.get(lock.id, {}).items()
-                if retrying_s >= self.min_wait_age_s and session not in steady
+                if retrying_s >= self.waits.min_age_s and session not in steady
             ]
         return self.find_deadlocks(locks, retrying) if any(retrying.values()) else ({}, [])
-
-    def describe_wait(self, lock_id: LockId, *, is_attempt: bool = False) -> HolderWaits:
-        """Return the evidence that a session waits for this lock, or has tried to acquire it."""
-        report = self.reports[lock_id]
-        is_leaked = report.leak is not None and report.leak.kind is VerdictKind.LEAKED_LOCK
-        return HolderWaits(lock_id.name, is_attempt, None if is_leaked else report.max_hold_s)
-
-    def _list_stuck_locks(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
-        """
-        Yield each lock whose hold is stuck, with the other sessions that have queued behind it.
-
-        A single attempt is enough. A hold counts as stuck if it is leaked or suspect, or if it has
-        lasted at least `min_wait_age_s`.
-        """
-        for lock_id, sessions in self.queued.items():
-            report = self.reports[lock_id]
-            if report.leak or report.held_s >= self.min_wait_age_s:
-                yield report.lock, sessions.keys() - {key.lease_id for key in report.lock.owners}
-
-    def map_blockers(self) -> dict[LeaseId, list[int]]:
-        """Map each session that has queued behind stuck holds to their create revisions."""
-        blockers: dict[LeaseId, list[int]] = {}
-        for lock, sessions in self._list_stuck_locks():
-            for session in sessions:
-                blockers.setdefault(session, []).append(lock.keys[0].create_revision)
-        return blockers
-
-    def map_tried_locks(self) -> dict[LeaseId, HolderWaits]:
-        """Map each session that has queued behind a stuck hold to evidence of that."""
-        tried: dict[LeaseId, HolderWaits] = {}
-        for lock, sessions in self._list_stuck_locks():
-            attempt = self.describe_wait(lock.id, is_attempt=True)
-            for session in sessions:
-                if session not in tried or not tried[session].is_likely_cause:
-                    tried[session] = attempt
-        return tried
 
     def find_deadlocks(self, among: list[Lock], retrying: dict[LockId, list[LeaseId]]) -> _Cycles:
         """
@@ -301,7 +244,7 @@ class _WaitAnalyzer:
         a note instead of a verdict, because those jobs may still finish.
         """
         # The graph uses key counts to choose the session that is cheapest to revoke.
-        graph = WaitGraph(among, self.count_keys, self.has_lasted, retrying)
+        graph = WaitGraph(among, self.count_keys, self.waits.has_lasted, retrying)
         deadlocks, excused = {}, []
         for cycle in self._find_lasting_cycles(graph):
             locks = graph.find_involved_locks(cycle)
@@ -329,7 +272,7 @@ class _WaitAnalyzer:
             if not (released_families and family_of(report.lock.id) in released_families)
         )
         for cycle in self._find_lasting_cycles(WaitGraph(locks)):
-            if self._measure_cycle_age_s(cycle) < self.min_wait_age_s:
+            if self._measure_cycle_age_s(cycle) < self.waits.min_age_s:
                 return [CycleNote(_name_locks(cycle), is_excused=False)]
         return []
 
@@ -417,7 +360,8 @@ class _WaitAnalyzer:
         """Return a lower bound on a cycle's age: the age of its youngest hold or wait."""
         ages_s = []
         for waiter, lock, _ in cycle.edges:
-            waits_s = [self.waited_s[key.key] for key in lock.waiters if key.lease_id == waiter]
+            waited_s = self.waits.queues[lock.id].waited_s
+            waits_s = [waited_s[key.key] for key in lock.waiters if key.lease_id == waiter]
             if has_retries:
                 waits_s.append(self.queued[lock.id][waiter])
             ages_s += [self.reports[lock.id].held_s, max(waits_s)]
@@ -487,16 +431,23 @@ def _note_wait(report: LockReport, wait: HolderWaits) -> LockReport:
     return replace(report, waits_for=wait, verdicts=verdicts)
 
 
-def note_outside_waits(
-    reports: list[LockReport], waits: Mapping[Hold, OutsideWait]
+def note_awaited_readers(
+    reports: list[LockReport], readers: Mapping[Hold, bytes]
 ) -> list[LockReport]:
-    """Record which holders are waiting for a key that is in no scanned queue."""
+    """
+    Record which writers are waiting for a reader, instead of any other wait of their sessions.
+
+    The writer of a read-write lock already holds the lock's mutex, so it looks like a holder. If it
+    were force-released, it would enter the critical section together with the next writer.
+    """
 
     def note(report: LockReport) -> LockReport:
-        outside = waits.get(report.lock.holder.hold) if report.lock.holder else None
-        return _note_wait(report, outside.wait) if outside else report
+        reader = readers.get(report.lock.holder.hold) if report.lock.holder else None
+        return (
+            _note_wait(replace(report, waits_for=None), HolderWaits(reader)) if reader else report
+        )
 
-    return list(map(note, reports)) if waits else reports
+    return list(map(note, reports)) if readers else reports
 
 
 KEY_VERDICTS = frozenset(

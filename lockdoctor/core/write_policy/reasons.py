@@ -245,13 +245,15 @@ class HolderIsWaiting(RefusalReason, frozen=True, tag="holder-is-stuck"):
         return f"{text}, which is not known to be over its limit of {duration(self.limit_s)}."
 
     def find_way_out(self) -> WayOut:
-        if self.limit_s is None:
-            # It may be a healthy leader's, or may not have been scanned.
+        if HolderWaits(self.behind).is_for_reader:
             return WayOut("Inspect that one first, or use --force.")
         # naming the target overrides this, and every suggested command names its target
-        if self.is_attempt:
+        if self.is_attempt and self.limit_s is not None:
             return WayOut("If it is not waiting for that job, name it.", {})
-        return WayOut(USE_FORCE.advice)
+        # The awaited lock may be a healthy leader's, or may not have been scanned.
+        return WayOut(
+            "Inspect that one first. If the wait is unrelated, name this one at a prompt."
+        )
 
 
 class InGracePeriod(RefusalReason, frozen=True, tag="grace-period"):

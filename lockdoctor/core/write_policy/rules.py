@@ -297,8 +297,14 @@ def limit_from_another_config(facts: Facts, _: Request) -> Risk:
     return facts.foreign_limit
 
 
+def writer_behind_reader(facts: Facts, _: Request) -> Risk:
+    """The holder is a writer of go-etcd-lock, and is still waiting for a reader."""
+    wait = facts.waits_for
+    return reasons.HolderIsWaiting.of(wait) if wait and wait.is_for_reader else None
+
+
 def holder_is_waiting(facts: Facts, _: Request) -> Risk:
-    """The holder is itself blocked: it waits for another lock, or (as a writer) for a reader."""
+    """The holder's session waits for another lock. It may be a blocked worker, or a standby."""
     wait = facts.waits_for
     return reasons.HolderIsWaiting.of(wait) if wait and not wait.is_attempt else None
 
@@ -478,7 +484,8 @@ KEY_RULES = (
     Rule(prefix_of_another_lock,    OK,      OFFER,     OK),
     Rule(allowed_elsewhere,         REFUSE,  REFUSE,    OK,      FORCEABLE),
     Rule(limit_from_another_config, ASK,     ASK,       OK,      FORCEABLE),
-    Rule(holder_is_waiting,         REFUSE,  REFUSE,    OK,      FORCEABLE),
+    Rule(writer_behind_reader,      REFUSE,  REFUSE,    OK,      FORCEABLE),
+    Rule(holder_is_waiting,         ASK,     REFUSE,    OK,      FORCEABLE),
     Rule(holder_has_queued,         OK,      REFUSE,    OK,      FORCEABLE),
     Rule(grace_period,              OK,      OFFER,     OK),
     Rule(accepted,                  REFUSE,  SKIP,      OK,      FORCEABLE),

@@ -5,7 +5,6 @@ from __future__ import annotations
 import contextlib
 from collections.abc import Iterable, Iterator, Mapping
 
-from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.configured_kinds import Neighbor
 from lockdoctor.core.locks.grouping import group_into_locks
@@ -14,7 +13,6 @@ from lockdoctor.core.locks.locks import Hold, Lock, LockKey, Seniority
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.go_etcd_lock import READERS_PREFIX, WRITERS_PREFIX, match_readers
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
-from lockdoctor.core.rules.deadlock_rules import OutsideWait
 from lockdoctor.errors import AccessDeniedError
 
 
@@ -58,12 +56,11 @@ async def _neighbor_exists(cluster: Cluster, neighbor: Neighbor, registry: Recip
     return False
 
 
-async def read_awaited_readers(cluster: Cluster, locks: Iterable[Lock]) -> dict[Hold, OutsideWait]:
+async def read_awaited_readers(cluster: Cluster, locks: Iterable[Lock]) -> dict[Hold, bytes]:
     """Return the reader that each go-etcd-lock writer waits for; empty if access is denied."""
     if writers := [lock.keys[0] for lock in locks if lock.name.startswith(WRITERS_PREFIX)]:
         with contextlib.suppress(AccessDeniedError):
-            readers = match_readers(writers, (await cluster.keys(READERS_PREFIX)).keys)
-            return {hold: OutsideWait(HolderWaits(key)) for hold, key in readers.items()}
+            return match_readers(writers, (await cluster.keys(READERS_PREFIX)).keys)
     return {}
 
 

@@ -10,7 +10,7 @@ import signal
 import tempfile
 from collections.abc import AsyncIterator, Iterator
 from contextlib import contextmanager
-from dataclasses import dataclass
+from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any, NamedTuple
 
@@ -26,9 +26,11 @@ from lockdoctor.scan import collector, stream
 from tests.golden.record.machine import machine
 from tests.simulation.answers.scene import (
     ORDERS,
+    OTHER_LEAK,
     SERVICES,
     SETTLED_S,
     STOCK,
+    Awaited,
     Scene,
     Traffic,
 )
@@ -58,12 +60,16 @@ class Command(enum.Enum):
     SERVE = "serve --listen 127.0.0.1:0"
     PROMPT = "revoke --dry-run"
     SCRIPT = "revoke --dry-run --yes --how release"
+    PLAIN_SCRIPT = "revoke --dry-run --yes"
     TREAT = "check --treat"
 
     @property
     def writes(self) -> bool:
         """Return whether the answer is a decision of the write policy, not a finding."""
-        return self in {Command.PROMPT, Command.SCRIPT, Command.TREAT}
+        return self in {*REVOKES, Command.TREAT}
+
+
+REVOKES = (Command.PROMPT, Command.SCRIPT, Command.PLAIN_SCRIPT)
 
 
 class Selection(enum.Enum):
@@ -106,7 +112,8 @@ class Occasion:
     """The time since that command ended."""
 
 
-class Answer(NamedTuple):
+@dataclass(frozen=True)
+class Answer:
     """What a command says about the stuck lock."""
 
     outcome: str
@@ -114,6 +121,14 @@ class Answer(NamedTuple):
     is_finding: bool = False
     waits_for: str | None = None
     """The lock for which the holder is said to wait."""
+    awaited_limit_s: float | None = None
+    """That lock's limit, if it is said to be within it."""
+    action: str | None = None
+    """What a plan would do to free the lock."""
+    is_shared: bool = field(default=False, compare=False)
+    """Whether the plan says that the holder's session is shared."""
+    other_keys: tuple[bytes, ...] = field(default=(), compare=False)
+    """The keys that the session really had beside the lock's when the plan was made."""
 
 
 def ask(scene: Scene, occasion: Occasion, question: Question) -> Answer:
@@ -154,6 +169,9 @@ def _build_config(scene: Scene) -> str:
         config += f'max_hold = "{scene.limit_s}s"\ntreat = "release"\ntreat_min_held = "1m"\n'
         # `--treat` leaves a lock alone that may be a leader.
         config += f'[[lock]]\nname = "{scene.lock}"\nkind = "lock"\n'
+    if scene.has_wait and scene.awaited_limit_s:
+        name = f"{OTHER_LEAK}/north" if scene.awaited is Awaited.NESTED else OTHER_LEAK
+        config += f'[[lock]]\nname = "{name}"\nmax_hold = "{scene.awaited_limit_s}s"\n'
     return config
 
 
@@ -163,8 +181,8 @@ def _run(scene: Scene, cluster: LiveCluster, question: Question) -> Answer:
         *command.value.split(),
         *(word.replace("NAME", scene.lock) for word in selection.value.split()),
     ]
-    if command in {Command.PROMPT, Command.SCRIPT}:
-        return _read_plan(scene, _plan(words))
+    if command in REVOKES:
+        return _read_plan(scene, _plan(words), cluster.truth)
     if command in {Command.WATCH, Command.SERVE}:
         seconds = WATCHED_S if command is Command.WATCH else SERVED_S
         return _read_report(scene, _stream(words, cluster.clock.now(), seconds))
@@ -216,18 +234,24 @@ def _read_report(scene: Scene, document: dict[str, Any]) -> Answer:
     if lock is None:
         return Answer("not listed")
     facts = (fact for verdict in lock["verdicts"] for fact in verdict["evidence"])
-    waits_for = next((fact["lock"] for fact in facts if fact["kind"] == "holder-waits"), None)
+    wait = next((fact for fact in facts if fact["kind"] == "holder-waits"), {})
     is_finding = any(finding["lock"] == scene.lock for finding in document["findings"])
-    return Answer(lock["status"], is_finding, waits_for)
+    return Answer(lock["status"], is_finding, wait.get("lock"), wait.get("limit_s"))
 
 
-def _read_plan(scene: Scene, plan: RevokePlan) -> Answer:
+def _read_plan(scene: Scene, plan: RevokePlan, truth: Truth) -> Answer:
     name = scene.lock.encode()
+    holder = truth.queue_at(name, truth.now)[0]
+    other_keys = tuple(sorted(truth.leases[holder.lease_at(truth.now)].keys - {holder.key}))
+    answer = functools.partial(Answer, other_keys=other_keys)
     for outcome, targets in (("freed", plan.targets), ("offered", plan.offered)):
-        if any(hold.lock.name == name for target in targets for hold in target.approved_holds):
-            return Answer(outcome)
-    document = plan_to_json(plan)
-    for refusal in document["refused"]:
-        if refusal["lock"] == scene.lock:
-            return Answer(f"refused ({refusal['reasons'][0]['kind']})")
+        for target in targets:
+            if any(hold.lock.name == name for hold in target.approved_holds):
+                return answer(
+                    outcome, action=target.action.value, is_shared=target.is_session_shared
+                )
+    for refusal, document in zip(plan.refused, plan_to_json(plan)["refused"], strict=True):
+        if holder.key in {refusal.key, *refusal.more_keys}:
+            outcome = f"refused ({document['reasons'][0]['kind']})"
+            return answer(outcome, is_shared=refusal.is_session_shared)
     return Answer("kept")

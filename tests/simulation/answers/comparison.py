@@ -5,17 +5,40 @@ from __future__ import annotations
 import functools
 from collections import Counter
 from collections.abc import Callable, Iterator
+from dataclasses import replace
 from random import Random
 from typing import NamedTuple
 
-from tests.simulation.answers.asking import Answer, Command, Occasion, Question, Selection, ask
-from tests.simulation.answers.scene import Holder, Scene, Traffic, Waiters, draw_scene, draw_traffic
+from tests.simulation.answers.asking import (
+    REVOKES,
+    Answer,
+    Command,
+    Occasion,
+    Question,
+    Selection,
+    ask,
+)
+from tests.simulation.answers.scene import (
+    Awaited,
+    Holder,
+    Scene,
+    Traffic,
+    Waiters,
+    draw_scene,
+    draw_traffic,
+)
 
 QUIET = Occasion(Traffic())
 """No traffic and no history."""
 
 SHORT_TTL_S = 10
 """With this TTL, a scan sees two keepalives in seven seconds."""
+
+STUCK = "refused (holder-is-stuck)"
+FOR_OTHER_KEYS = {"refused (outside-keys)", "refused (other-keys)"}
+SKIPS_BY_NAME = {"refused (not-judged)", "refused (kind-unknown)"}
+"""The answers for a named lock that a prefix passes over."""
+READ_WRITE = {Awaited.READ, Awaited.WRITE}
 
 PREFIXES = [selection for selection in Selection if not selection.is_named]
 NAMES = [selection for selection in Selection if selection.is_named]
@@ -40,6 +63,10 @@ class Difference(NamedTuple):
         return "\n  ".join(map(repr, (self.scene, *self.asked, "but:", *self.reference)))
 
 
+def _without_wait(answer: Answer) -> Answer:
+    return replace(answer, waits_for=None, awaited_limit_s=None)
+
+
 def _alerts_later(difference: Difference) -> bool:
     asked, reference = difference.asked, difference.reference.answer
     is_alerting = asked.question.command in {Command.CHECK, Command.SERVE}
@@ -50,17 +77,26 @@ def _streams_only_its_prefixes(difference: Difference) -> bool:
     question, answer = difference.asked.question, difference.asked.answer
     is_streaming = question.command in {Command.WATCH, Command.SERVE}
     is_narrow = is_streaming and question.selection is Selection.PREFIX
-    return is_narrow and answer == difference.reference.answer._replace(waits_for=None)
+    return is_narrow and answer == _without_wait(difference.reference.answer)
 
 
 def _allows_more_by_name(difference: Difference) -> bool:
-    if difference.asked.question.selection is not Selection.NAME_UNDER_ROOT:
+    scene, (command, selection) = difference.scene, difference.asked.question
+    if selection is not Selection.NAME_UNDER_ROOT:
         return False
-    by_name, by_prefix = difference.asked.answer.outcome, difference.reference.answer.outcome
-    scene = difference.scene
-    if scene.holder is Holder.WAITING and by_prefix.startswith("refused"):
-        return scene.waiters is Waiters.NONE  # a wait protects even a named lock that blocks others
-    return by_prefix == "kept" or (by_name, by_prefix) == ("freed", "offered")
+    by_name, by_prefix = difference.asked.answer, difference.reference.answer
+    if by_prefix.outcome == "kept":
+        is_asked = command is Command.PROMPT and scene.holder is Holder.CRASHED
+        return by_name.outcome in SKIPS_BY_NAME or (is_asked and by_name.outcome == "offered")
+    if by_prefix.outcome != STUCK or not scene.has_wait:
+        return False
+    if command is Command.PROMPT and by_name == Answer("offered", action="release"):
+        return True
+    # A wait for a mutex protects even a named lock, if that blocks others.
+    is_protected = scene.waiters is not Waiters.NONE and scene.awaited not in READ_WRITE
+    if command is Command.PLAIN_SCRIPT:
+        return not is_protected and by_name.outcome in FOR_OTHER_KEYS
+    return not is_protected and by_name == Answer("freed", action="release")
 
 
 def _asks_about_whole_lease(difference: Difference) -> bool:
@@ -74,14 +110,26 @@ def _compares_similar_locks(difference: Difference) -> bool:
     return is_crashed and outcomes in ({"long-ttl", "suspect"}, {"kept", "offered"})
 
 
-def _misses_a_shared_session(difference: Difference) -> bool:
-    question, answer = difference.asked.question, difference.asked.answer
-    is_narrow = question.selection in {
-        Selection.NAME,
-        Selection.NAME_UNDER_PREFIX,
-        Selection.PREFIX,
-    }
-    return is_narrow and answer.outcome == "refused (outside-keys)"
+def _refuses_for_other_keys(difference: Difference) -> bool:
+    def is_explained(asked: Asked) -> bool:
+        answer = asked.answer
+        if answer.outcome not in FOR_OTHER_KEYS:
+            return answer.action is not None
+        # A prompt deletes only the key of a session that it knows to be shared.
+        is_surprised = asked.question.command is Command.PROMPT and not answer.is_shared
+        is_plain = asked.question.command is Command.PLAIN_SCRIPT
+        return bool(answer.other_keys) and (is_plain or is_surprised)
+
+    both = difference.asked, difference.reference
+    is_refused = any(asked.answer.outcome in FOR_OTHER_KEYS for asked in both)
+    return is_refused and all(map(is_explained, both))
+
+
+def _ends_a_session_with_one_key(difference: Difference) -> bool:
+    first, second = difference.asked, difference.reference
+    if first.answer.outcome != second.answer.outcome:
+        return False
+    return any(a.answer.action == "revoke" and not a.answer.other_keys for a in (first, second))
 
 
 def _waits_for_the_whole_run(difference: Difference) -> bool:
@@ -93,9 +141,10 @@ def _waits_for_the_whole_run(difference: Difference) -> bool:
     first, second = (asked.answer for asked in both)
     if not (is_short and busy):
         return False
-    if "refused (holder-is-stuck)" in {first.outcome, second.outcome}:
-        return scene.holder is not Holder.WAITING
-    return first[:2] == second[:2] and not busy.isdisjoint([first.waits_for, second.waits_for])
+    if STUCK in {first.outcome, second.outcome}:
+        return not scene.has_wait
+    is_same = _without_wait(first) == _without_wait(second)
+    return is_same and not busy.isdisjoint([first.waits_for, second.waits_for])
 
 
 INTENDED: dict[str, Callable[[Difference], bool]] = {
@@ -104,7 +153,8 @@ INTENDED: dict[str, Callable[[Difference], bool]] = {
     "naming a lock allows more writes, and is refused where a prefix skips": _allows_more_by_name,
     "a wider plan also has the lease's other lock, which needs an answer": _asks_about_whole_lease,
     "a hold without keepalives is suspect only beside busy similar locks": _compares_similar_locks,
-    "a lease that gains an unscanned key just before the plan is refused": _misses_a_shared_session,
+    "a revoke is refused at the moments when the lease has another key": _refuses_for_other_keys,
+    "a session is ended unless a run has seen that it is shared": _ends_a_session_with_one_key,
     "in a run of a few seconds, a wait for a busy lock can last it all": _waits_for_the_whole_run,
 }
 """Every difference that is allowed, by its reason."""
@@ -143,7 +193,9 @@ def compare(
         compared.add(way)
         pending.append(reference)
         difference = Difference(scene, get(*way), get(*reference))
-        if difference.asked.answer != difference.reference.answer:
+        if difference.asked.answer.action == "revoke" and difference.asked.answer.is_shared:
+            yield difference  # no question asks to end a shared session
+        elif difference.asked.answer != difference.reference.answer:
             reason = next((why for why, applies in INTENDED.items() if applies(difference)), None)
             if reason is None:
                 yield difference
@@ -177,7 +229,7 @@ def _draw_questions(random: Random) -> Iterator[Question]:
     yield Question(Command.SHOW, Selection.NAME)
     for selection in random.sample(PREFIXES[1:], 3):
         yield Question(Command.SCAN, selection)
-    command = random.choice([Command.PROMPT, Command.SCRIPT])
+    command = random.choice(REVOKES)
     yield Question(command, random.choice(NAMES))
     yield Question(command, _narrow(random))
 

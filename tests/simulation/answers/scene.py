@@ -25,8 +25,24 @@ class Holder(enum.Enum):
     """Its session has leaked a lock under the other prefix too."""
     WAITING = enum.auto()
     """It is healthy, but waits for a lock under the other prefix, which has leaked."""
+    STANDBY = enum.auto()
+    """It has leaked the lock, on a session that has always stood by for a healthy leader."""
     CRASHED = enum.auto()
     """Its lease has a TTL of hours."""
+
+
+class Awaited(enum.Enum):
+    """The lock under the other prefix, for which a worker or a standby waits."""
+
+    MUTEX = enum.auto()
+    NESTED = enum.auto()
+    """A mutex that is blocked by the holder of another one under its name."""
+    WRITE = enum.auto()
+    """A read-write lock, behind a reader."""
+    READ = enum.auto()
+    """A read-write lock, behind a writer that itself waits for a reader."""
+    VITESS = enum.auto()
+    ELECTION = enum.auto()
 
 
 class Waiters(enum.Enum):
@@ -85,6 +101,14 @@ class Scene:
     waiters: Waiters
     ttl_s: int
     limit_s: int | None
+    awaited: Awaited = Awaited.MUTEX
+    awaited_limit_s: int | None = None
+
+    @property
+    def has_wait(self) -> bool:
+        """Return whether the holder's session waits for a lock. Candidates wait by design."""
+        is_queued = self.holder in {Holder.WAITING, Holder.STANDBY}
+        return is_queued and self.awaited is not Awaited.ELECTION
 
     @property
     def lock(self) -> str:
@@ -93,14 +117,14 @@ class Scene:
 
     def start(self, truth: Truth, traffic: Traffic) -> None:
         """Start the clients."""
-        if self.holder is Holder.CRASHED:
-            session = truth.grant(self.ttl_s)
-        else:
-            session = open_session(truth, self.ttl_s)
-        if self.holder is Holder.WAITING:
-            _lock(truth, OTHER_LEAK, open_session(truth))
+        has_crashed = self.holder is Holder.CRASHED
+        session = truth.grant(self.ttl_s) if has_crashed else open_session(truth, self.ttl_s)
+        if self.holder is Holder.STANDBY:
+            self._wait(truth, session)
         acquire(truth, self.layout, self.lock.encode(), session, lambda _: None)
-        if self.holder in {Holder.WAITING, Holder.LEAKED_TWICE}:
+        if self.holder is Holder.WAITING:
+            self._wait(truth, session)
+        if self.holder is Holder.LEAKED_TWICE:
             _lock(truth, OTHER_LEAK, session)
         if traffic.is_registered:
             truth.put(f"{SERVICES}api/a".encode(), b"192.0.2.1:80", session, Purpose.REGISTRATION)
@@ -109,12 +133,32 @@ class Scene:
             _lock(truth, self.lock, waiter)
         elif self.waiters is Waiters.TIMING_OUT:
             self._time_out(truth)
-        for use in traffic.on_session if self.holder is not Holder.CRASHED else ():
+        for use in () if has_crashed else traffic.on_session:
             use.start(truth, session)
         for use in traffic.on_waiters if waiter else ():
             use.start(truth, waiter)
         for use in traffic.beside:
             use.start(truth, open_session(truth))
+
+    def _wait(self, truth: Truth, session: LeaseLife) -> None:
+        """Queue a session behind a hold that never ends."""
+        blocker = open_session(truth)
+        now_ns = int(truth.now * 1e9)
+        reader, writer = f"read/{now_ns}", f"write/{now_ns + 1}"
+        match self.awaited:
+            case Awaited.NESTED:
+                keys = {f"north/{blocker.id:x}": blocker, f"{session.id:x}": session}
+            case Awaited.WRITE:
+                keys = {reader: blocker, writer: session}
+            case Awaited.READ:
+                keys = {reader: blocker, writer: open_session(truth), f"read/{now_ns + 2}": session}
+            case Awaited.VITESS:
+                keys = {f"locks/{lease.id}": lease for lease in (blocker, session)}
+            case _:
+                keys = {f"{lease.id:x}": lease for lease in (blocker, session)}
+        value = b"host" if self.awaited is Awaited.ELECTION else b""
+        for key, lease in keys.items():
+            truth.put(f"{OTHER_LEAK}/{key}".encode(), value, lease, Purpose.LOCK)
 
     def _time_out(self, truth: Truth) -> None:
         """Handle requests that each open a session, give up on the lock, and close the session."""
@@ -140,7 +184,7 @@ def _lock(truth: Truth, name: str, session: LeaseLife) -> None:
 def draw_scene(random: Random) -> Scene:
     """Return a random scene. Most are a Go service with a leak."""
     layout = random.choices([Layout.GO, Layout.SINGLE, Layout.PYTHON], [6, 1, 1])[0]
-    holder = random.choices(list(Holder), [5, 2, 2, 1])[0]
+    holder = random.choices(list(Holder), [4, 2, 4, 2, 1])[0]
     return Scene(
         layout=layout,
         holder=holder,
@@ -148,6 +192,8 @@ def draw_scene(random: Random) -> Scene:
         waiters=random.choice(list(Waiters)) if layout is Layout.GO else Waiters.NONE,
         ttl_s=4 * 3600 if holder is Holder.CRASHED else random.choice([10, 30, 60]),
         limit_s=random.choice([None, None, 20, 45]),
+        awaited=random.choice([Awaited.MUTEX, *Awaited]),
+        awaited_limit_s=random.choice([None, None, 5, 86_400]),
     )
 
 

@@ -13,6 +13,8 @@ from collections.abc import AsyncIterator, Callable, Iterable, Iterator
 from dataclasses import dataclass, field
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from lockdoctor.core.inference.watch_events import (
     KeyDeleted,
     KeyPut,
@@ -250,20 +252,22 @@ class FakeCluster:
             keys=(),
         )
 
-    async def oldest_keys(self, prefix: bytes, revision: int, limit: int = 1) -> KeySnapshot | None:
+    async def oldest_keys(
+        self, prefix: bytes, revision: int, limit: int = 1, *, keys_only: bool = False
+    ) -> KeySnapshot | None:
         """Return the oldest keys at a past revision, or None if it was compacted."""
         asked_at, answered_at = await self._answer()
         self._refuse_denied(prefix)
-        self.old_reads += 1
-        if revision < self._compacted:
-            return None
-        then = {
-            name: key
-            for written_at, name, key in self._log
-            if written_at <= revision and name.startswith(prefix)
-        }
-        existing = [key for key in then.values() if key]
+        then = self._keys
+        if revision:
+            self.old_reads += 1
+            if revision < self._compacted:
+                return None
+            then = {name: key for written_at, name, key in self._log if written_at <= revision}
+        existing = [key for name, key in then.items() if key and name.startswith(prefix)]
         oldest = sorted(existing, key=lambda key: key.create_revision)[:limit]
+        if keys_only:  # as in etcd 3.7, which leaves out the most
+            oldest = [replace(key, value=b"", value_size=0, lease_id=NO_LEASE) for key in oldest]
         return KeySnapshot(
             asked_at=asked_at,
             answered_at=answered_at,

@@ -32,7 +32,7 @@ def track_blocked_holds(
         blockers: For each session, the create revisions of the stuck holds that it queued behind.
     """
     known = data.prior_runs.blocked_holds
-    if not (known or blockers or data.outside_waits):
+    if not (known or blockers or data.awaited_readers):
         return {}
     holders = [report.lock.holder for report in reports if not report.is_released]
     # A cached lock has no report, but its wait begins and ends like any other.
@@ -42,8 +42,8 @@ def track_blocked_holds(
     blocked: dict[Hold, BlockedHold] = {}
     for holder in filter(None, holders):
         hold, revisions = holder.hold, blockers.get(holder.lease_id, ())
-        if hold in data.outside_waits:
-            revisions = [*revisions, *data.outside_waits[hold].blockers]
+        if hold in data.awaited_readers:
+            revisions = [*revisions, 0]  # readers block a writer only once, so any number will do
         state = _record_wait(known.get(hold), revisions)
         if state is None:
             continue

@@ -79,7 +79,7 @@ def test_each_risk_in_a_report_protects_a_leaked_holder():
         "guessed election": (queued(lock=replace(guessed, kind=Kind.ELECTION)), ONLY_BY_NAME),
         "product": (queued(lock=replace(LOCK, has_fixed_kind=True)), "allow allow refuse refuse"),
         "new holder": (replace(queued(), is_successor=True), "refuse refuse allow allow"),
-        "waiting": (queued(waits_for=WAIT), REFUSED),
+        "waiting": (queued(waits_for=WAIT), "ask refuse refuse refuse"),
         "grace period": (queued(is_in_grace_period=True), "allow allow ask skip"),
         "few keepalives": (queued(replace(LEAKED, has_few_keepalives=True)), OFFERED),
         "no limit": (queued(SUSPECT), OFFERED),
@@ -104,8 +104,9 @@ def test_waiter_with_a_finding_is_deleted_only_by_name():
 )
 def test_queued_key_protects_a_stopped_holder_unless_its_process_exited(has_exited, expected):
     trace = replace(a_trace(), has_client_exited=has_exited)
+    wait = HolderWaits(b"/go-etcd-lock-rw/readers/am9i/1000")
 
-    assert outcomes(queued(STOPPED, trace=trace, waits_for=WAIT)) == expected
+    assert outcomes(queued(STOPPED, trace=trace, waits_for=wait)) == expected
 
 
 def test_min_held_counts_only_the_observed_age_of_the_first_holder():

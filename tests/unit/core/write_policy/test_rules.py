@@ -71,6 +71,7 @@ def outcomes(facts, **flags):
 
 ALLOWED, REFUSED = "allow allow allow allow", "refuse refuse refuse refuse"
 ASKED, OFFERED = "ask refuse ask refuse", "ask refuse ask skip"
+FOR_READER = HolderWaits(b"/go-etcd-lock-rw/readers/am9i/1000")
 ONLY_BY_FORCE, ONLY_BY_NAME = "refuse refuse skip skip", "allow allow skip skip"
 ASKED_BY_NAME, REFUSED_BY_PREFIX = "ask refuse skip skip", "allow allow refuse refuse"
 OFFERED_BY_PREFIX = "allow allow ask skip"
@@ -96,7 +97,8 @@ KEY_CASES = {
     "unselected_finding": ({"verdict": VerdictKind.ETERNAL_LOCK}, {}, ASKED_BY_NAME, {}),
     "allowed_elsewhere": ({"allowed_by_cluster": "prod"}, {}, REFUSED, {}),
     "limit_from_another_config": ({"foreign_limit": FOREIGN}, {}, ASKED, {}),
-    "holder_is_waiting": ({"waits_for": HolderWaits(b"/l/b")}, {}, REFUSED, {}),
+    "writer_behind_reader": ({"waits_for": FOR_READER}, {}, REFUSED, {}),
+    "holder_is_waiting": ({"waits_for": HolderWaits(b"/l/b")}, {}, "ask refuse refuse refuse", {}),
     "holder_has_queued": (
         {"waits_for": HolderWaits(b"/l/b", is_attempt=True)},
         {},
@@ -171,7 +173,7 @@ def test_rule_for_keyless_leases_objects_to_its_risk_and_not_to_a_leaked_session
         ({**UNKNOWN, "has_stopped": True, "nearly_declared_by": b"/l/Job"}, {}, ASKED_BY_NAME),
         ({"has_stopped": True}, {}, ALLOWED),
         ({"lease": LeaseFacts(key_count=11)}, {}, ALLOWED),
-        ({**UNKNOWN, "has_stopped": True, "waits_for": HolderWaits(b"/r")}, {}, ONLY_BY_FORCE),
+        ({**UNKNOWN, "has_stopped": True, "waits_for": FOR_READER}, {}, ONLY_BY_FORCE),
         (revoked(COMPANION), {}, "allow refuse allow refuse"),
         (revoked(OUTSIDE), {"outside_keys": True}, ALLOWED),
         ({"is_quarantine_futile": True}, {"action": Action.QUARANTINE}, REFUSED),

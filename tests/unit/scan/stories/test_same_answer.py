@@ -6,8 +6,8 @@ from pathlib import Path
 import pytest
 
 from tests.simulation.answers.asking import Answer, Command, Occasion, Question, Selection, ask
-from tests.simulation.answers.comparison import compare, compare_seed
-from tests.simulation.answers.scene import STOCK, Holder, Scene, Traffic, Use, Waiters
+from tests.simulation.answers.comparison import QUIET, compare, compare_seed
+from tests.simulation.answers.scene import STOCK, Awaited, Holder, Scene, Traffic, Use, Waiters
 from tests.simulation.clients.layouts import Layout
 
 REPLAY = "python -m tests.simulation.answers --first {}"
@@ -20,7 +20,7 @@ BUSY_SESSION = Occasion(Traffic(on_session=(Use(f"{STOCK}9", hold_s=2.9, rest_s=
     [
         (Question(Command.SCAN, Selection.REVERSED), Answer("blocking", is_finding=True)),
         (Question(Command.SHOW, Selection.NAME), Answer("blocking", is_finding=True)),
-        (Question(Command.PROMPT, Selection.NAME), Answer("offered")),
+        (Question(Command.PROMPT, Selection.NAME), Answer("offered", action="release")),
     ],
 )
 def test_leak_is_found_while_its_session_uses_a_lock_under_another_prefix(question, answer):
@@ -38,6 +38,32 @@ def test_treat_spares_a_holder_only_if_it_waits_outside_the_prefix(holder, outco
     answer = ask(scene, Occasion(Traffic()), Question(Command.TREAT, Selection.PREFIX))
 
     assert answer.outcome == outcome
+
+
+@pytest.mark.parametrize("awaited", Awaited)
+def test_script_spares_the_same_workers_under_one_prefix_as_under_all(awaited):
+    scene = Scene(Layout.GO, Holder.WAITING, Waiters.NONE, ttl_s=10, limit_s=20, awaited=awaited)
+    questions = [(QUIET, Question(Command.SCRIPT, Selection.PREFIX))]
+
+    assert list(compare(scene, questions, Counter())) == []
+
+
+@pytest.mark.parametrize("awaited", [Awaited.MUTEX, Awaited.NESTED])
+@pytest.mark.parametrize("awaited_limit_s", [5, 3600])
+def test_limit_of_the_awaited_lock_counts_under_any_prefix(awaited, awaited_limit_s):
+    scene = Scene(Layout.GO, Holder.STANDBY, Waiters.NONE, 10, 20, awaited, awaited_limit_s)
+    questions = [(QUIET, Question(Command.SCAN, Selection.PREFIX))]
+
+    assert list(compare(scene, questions, Counter())) == []
+
+
+def test_plain_script_keeps_a_session_that_is_between_two_holds():
+    scene = Scene(Layout.GO, Holder.LEAKED, Waiters.NONE, ttl_s=10, limit_s=20)
+    resting = Occasion(Traffic(on_session=(Use(f"{STOCK}9", hold_s=2, rest_s=12, rivals=0),)))
+    question = Question(Command.PLAIN_SCRIPT, Selection.PREFIX)
+
+    assert list(compare(scene, [(resting, question)], Counter())) == []
+    assert ask(scene, resting, question) == Answer("freed", action="release")
 
 
 def test_wait_in_a_moving_queue_outside_the_prefix_protects_no_leak():
@@ -65,14 +91,14 @@ def test_waiters_that_time_out_do_not_make_a_protection_come_and_go():
 
 
 @pytest.mark.parametrize("selection", [Selection.NAME_UNDER_ROOT, Selection.NAME_UNDER_PREFIX])
-def test_revoke_right_after_a_short_scan_spares_a_waiting_holder(selection):
-    scene = Scene(Layout.GO, Holder.WAITING, Waiters.TIMING_OUT, ttl_s=30, limit_s=None)
+def test_revoke_right_after_a_short_scan_asks_about_a_waiting_holder(selection):
+    scene = Scene(Layout.GO, Holder.WAITING, Waiters.TIMING_OUT, ttl_s=30, limit_s=20)
     # At this moment the scan lasts under 30s, and `revoke` finds no waiter in the queue.
     after_scan = Occasion(Traffic(), 2.5, Question(Command.SCAN, Selection.ROOT), pause_s=2.0)
 
     answer = ask(scene, after_scan, Question(Command.PROMPT, selection))
 
-    assert answer.outcome == "refused (holder-is-stuck)"
+    assert answer == Answer("offered", action="release")
 
 
 def test_worker_gets_its_grace_period_after_a_wait_outside_the_prefix(incident):

@@ -18,7 +18,6 @@ from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.cached_verdicts import CachedVerdict, CacheUpdate
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS
 from lockdoctor.core.model.verdict import Advice, VerdictKind
-from lockdoctor.core.rules.deadlock_rules import OutsideWait
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_trace, a_verdict
 from tests.support.factories.scans import scan_data_of
 
@@ -94,20 +93,12 @@ def test_period_begins_only_when_the_waiters_ahead_of_the_worker_are_done(blocke
     assert blocked.has_whole_period_left()
 
 
-@pytest.mark.parametrize("outside", [OutsideWait(WAIT), OutsideWait(WAIT, (LEAK,))])
-def test_wait_for_a_reader_or_an_unscanned_leak_gives_a_period(outside):
+def test_wait_for_a_reader_gives_a_period():
     runs = Runs()
-    runs.run(outside_waits={WORKER.hold: outside})
+    runs.run(awaited_readers={WORKER.hold: b"reader"})
     runs.now += LIMIT_S
 
     assert runs.has_whole_period_left()
-
-
-def test_wait_for_an_unscanned_lock_that_is_only_busy_gives_no_period():
-    runs = Runs()
-    runs.run(outside_waits={WORKER.hold: OutsideWait(WAIT, ())})
-
-    assert not runs.run(60)
 
 
 def test_check_that_caches_the_verdict_keeps_the_wait_and_begins_the_period(blocked):
