@@ -65,7 +65,8 @@ def list_doubts(targets: Sequence[Target]) -> Iterator[str]:
 def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     """Yield each doubt about a hold, as the predicate of a sentence."""
     if others := [text for doubt, text in _DOUBT_TEXTS.items() if doubt in hold.doubts]:
-        yield f"may be {' or '.join(others)}"
+        named = "is named like a leader, and " if hold.is_presumed_leader else ""
+        yield f"{named}may be {' or '.join(others)}"
     if target.is_session_shared and target.action is Action.RELEASE:
         yield f"is on a shared {name_session([target])}, so only its key is deleted"
     if Doubt.NAME_ONLY in hold.doubts:

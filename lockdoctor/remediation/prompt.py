@@ -19,13 +19,14 @@ from lockdoctor.output.terminal.table import list_shared_directories
 from lockdoctor.remediation.cautions import list_doubts, list_holders, list_warnings
 from lockdoctor.remediation.messages import target_status
 from lockdoctor.remediation.plan.messages import format_target_name
-from lockdoctor.remediation.plan.model import RevokePlan, Target
+from lockdoctor.remediation.plan.model import Doubt, RevokePlan, Target
 from lockdoctor.runtime.terminal import drop_typed_input, terminal_width, wait_for_input
 
 MAX_ANSWER_LENGTH = 60
 """The longest name that the user is asked to type. Beyond it, a lease ID or a number is used."""
 
 NOTHING_CHANGED = "Nothing was changed."
+HOW_TO_TELL = "To tell a job from a leak, check the holder's log for progress."
 
 
 class Answer(enum.Enum):
@@ -151,6 +152,7 @@ def _build_question(targets: Sequence[Target], position: str, plan: RevokePlan) 
         position + _build_heading(targets),
         *list_holders(targets),
         *list_doubts(targets),
+        *([HOW_TO_TELL] if _find_first_possible_job(plan) in targets else []),
         *list_warnings(targets, plan),
     ]
     wrapper = textwrap.TextWrapper(terminal_width(), break_long_words=False, break_on_hyphens=False)
@@ -164,6 +166,14 @@ def _build_question(targets: Sequence[Target], position: str, plan: RevokePlan) 
     if not lock:
         return Question(f"{opening} the lease ID to confirm: ", hex_id(first.lease_id), short)
     return Question(f"{opening} the lock name to confirm: ", lock, short)
+
+
+def _find_first_possible_job(plan: RevokePlan) -> Target | None:
+    """Return the first target that may be a long job. Only its question says how to tell."""
+    for target in (*plan.targets, *plan.offered):
+        if any(Doubt.LONG_JOB in hold.doubts for hold in target.approved_holds):
+            return target
+    return None
 
 
 def _list_short_names(target: Target, plan: RevokePlan) -> list[str]:

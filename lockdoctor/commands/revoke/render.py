@@ -122,7 +122,7 @@ def render_revoke_plan(
         [
             *map(Text, list_holders(unasked)),
             *(part for target in targets for part in _render_other_keys(target)),
-            *(part for target in targets if target.kept for part in _render_kept_keys(target)),
+            *_render_kept_keys(targets),
         ],
         [Text(doubt, style="yellow") for doubt in list_doubts(unasked)],
         *(list(_render_refusal(refusal, commands)) for refusal in plan.refused[:MAX_REFUSALS]),
@@ -310,12 +310,17 @@ def _render_other_keys(target: Target) -> Parts:
         yield indented(and_more(len(keys) - MAX_KEYS, "more key", f"{where}{JSON_HINT}"))
 
 
-def _render_kept_keys(target: Target) -> Parts:
+def _render_kept_keys(targets: Sequence[Target]) -> Parts:
     """Render the keys that stay on the lease after a release. They may still block clients."""
-    yield Text(f"For {format_target_name(target)}, it leaves on the lease:")
-    yield from (indented(display_name(key)) for key in target.kept[:MAX_KEYS])
-    if more := target.kept[MAX_KEYS:]:
-        yield indented(f"and {count(len(more), 'more key')}")
+    # The locks of one lease can be separate targets. Those have their own rows in the table.
+    shown = {key.key for target in targets for key in target.holds}
+    for target in targets:
+        if kept := [key for key in target.kept if key not in shown]:
+            yield Text(f"For {format_target_name(target)}, it leaves on the lease:")
+            yield from (indented(display_name(key)) for key in kept[:MAX_KEYS])
+            shown.update(kept)
+        if more := kept[MAX_KEYS:]:
+            yield indented(f"and {count(len(more), 'more key')}")
 
 
 def _has_unexpected_key(hold: ApprovedHold) -> bool:

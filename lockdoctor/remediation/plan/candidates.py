@@ -46,6 +46,8 @@ class Candidate(Struct, frozen=True, kw_only=True):
     session_facts: Facts = Facts()
     needs_answer: bool = False
     """Whether the user must confirm this candidate at its own prompt."""
+    has_siblings: bool = False
+    """Whether other locks on the lease are candidates of their own."""
 
     @property
     def was_seen(self) -> bool:
@@ -55,7 +57,7 @@ class Candidate(Struct, frozen=True, kw_only=True):
     @property
     def is_session_shared(self) -> bool:
         """Return whether the lease is known to serve more than one hold."""
-        return any(contender.queued.is_session_shared for contender in self.contenders)
+        return self.has_siblings or any(key.queued.is_session_shared for key in self.contenders)
 
     def build_refusal(self, *reasons: RefusalReason) -> Refusal:
         if not self.contenders:

@@ -1,0 +1,81 @@
+"""Which questions `revoke` asks under a prefix, and in what order."""
+
+from __future__ import annotations
+
+import re
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.remediation.prompt import HOW_TO_TELL
+from tests.support.commands.incident import keys_of, unwrapped
+
+SKIP_ALL = "\n" * 5
+
+
+def list_questions(screen):
+    return re.findall(r"(?:Free|Revoke|Quarantine) (/.*?) \(", screen)
+
+
+def test_leak_is_freed_and_the_job_on_its_session_is_skipped(incident):
+    session = incident.lock("/l/leak", incident.lock("/l/job"))
+
+    screen = incident.run("revoke -p /l/", "\n/l/leak\n")
+
+    assert list_questions(screen) == ["/l/job", "/l/leak"]
+    assert (incident.status, keys_of(incident)) == (0, {f"/l/job/{session:x}"})
+    assert "leaves on the lease" not in screen
+
+
+def test_confirmed_leak_does_not_take_the_suspect_on_its_session_along(incident):
+    Path("lockdoctor.toml").write_text('[[lock]]\nname = "/l/leak"\nmax_hold = "1s"\n')
+    session = incident.lock("/l/leak", incident.lock("/l/job"))
+
+    incident.run("revoke -p /l/", "/l/leak\n\n")
+
+    assert keys_of(incident) == {f"/l/job/{session:x}"}
+
+
+@pytest.mark.parametrize("flags", ["-p /l/ --how revoke", "-p /l/ --max-hold 1s", "/l/a /l/b"])
+def test_locks_that_are_revoked_confirmed_or_named_together_share_a_question(incident, flags):
+    incident.lock("/l/b", incident.lock("/l/a"))
+
+    assert list_questions(incident.run(f"revoke {flags}", SKIP_ALL)) == ["/l/a and 1 more lock"]
+
+
+def test_refusal_of_one_lock_covers_the_others_on_its_session(incident):
+    Path("lockdoctor.toml").write_text('[[lock]]\nname = "/l/ordres"\nmax_hold = "9h"\n')
+    incident.lock("/l/b", incident.lock("/l/orders"))
+
+    screen = incident.run("revoke -p /l/", SKIP_ALL)
+
+    assert (list_questions(screen), "Refused" in screen) == ([], True)
+
+
+def test_companion_that_is_listed_as_a_lock_goes_with_its_holder(incident):
+    session = incident.cluster.session(15)
+    incident.cluster.put(b"/l/a", b"web-1:proc:12", session)
+    incident.cluster.put(b"/l/a/holders", b"1", session)
+
+    incident.run("revoke -p /l/ --kind lock", "/l/a\n\n")
+
+    assert keys_of(incident) == set()
+
+
+def test_presumed_leader_comes_last_even_with_standbys(incident):
+    for name in ("/l/leader", "/l/leader", "/l/leader", "/l/orders"):
+        incident.lock(name)
+
+    screen = unwrapped(incident.run("revoke -p /l/", SKIP_ALL))
+
+    assert list_questions(screen) == ["/l/orders", "/l/leader"]
+    assert ["named like a leader" in part for part in screen.split("[2/2]")] == [False, True]
+
+
+@pytest.mark.parametrize(("limit", "times"), [("", 1), ("--max-hold 1s", 0)])
+def test_prompt_says_once_how_to_tell_an_unproven_leak(incident, limit, times):
+    incident.lock("/l/a"), incident.lock("/l/b")
+
+    screen = unwrapped(incident.run(f"revoke -p /l/ {limit}", SKIP_ALL))
+
+    assert screen.count(HOW_TO_TELL) == times
