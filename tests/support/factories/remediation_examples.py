@@ -51,6 +51,7 @@ from lockdoctor.remediation.plan.model import (
     SkippedKey,
 )
 from lockdoctor.remediation.plan.refusals import (
+    DanglingKey,
     Failure,
     FailureKind,
     HoldOver,
@@ -130,6 +131,7 @@ REASONS: tuple[RefusalReason, ...] = (
     TtlChanged(None, 30),
     KeyAdded(KEY),
     KeptAliveAgain(),
+    DanglingKey(KEY),
     KeyGone(KEY),
     KeyRecreated(KEY),
     KeyRewritten(KEY),

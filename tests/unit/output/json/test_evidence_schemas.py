@@ -103,6 +103,7 @@ EVIDENCE = {
 REASONS = {
     "accepted-as-is",
     "kept-alive-again",
+    "dangling-key",
     "guarded-by-queue",
     "alarm-forbids",
     "holder-changed",

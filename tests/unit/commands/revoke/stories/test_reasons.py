@@ -71,3 +71,13 @@ def test_key_that_looks_like_a_registration_or_data_gets_no_step(incident, key, 
     incident.cluster.put(key.encode(), b"x", incident.cluster.session(15) if has_lease else 0)
 
     assert "--kind" not in incident.run(f"revoke {key}", typed="")
+
+
+@pytest.mark.parametrize("flags", ["/l/job", "/l/job --force --yes", "-p /l/ --whole-prefix --yes"])
+def test_key_that_outlived_its_lease_is_refused_with_the_fix(incident, flags):
+    incident.cluster.lose(incident.lock("/l/job"))
+
+    screen = unwrapped(incident.run(f"revoke {flags}", ""))
+
+    assert (incident.status, len(keys_of(incident))) == (1, 1)
+    assert ("etcdctl del" in screen, "Gone" in screen) == (True, False)
