@@ -199,7 +199,6 @@ def test_signal_while_planning_reports_etcd_unchanged(
     assert (held(etcd, prefix), operator.lines) == (1, [])
 
 
-@pytest.mark.slow
 def test_ctrl_c_after_first_target_leaves_the_rest_untouched(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:

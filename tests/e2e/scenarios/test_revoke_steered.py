@@ -164,7 +164,6 @@ KILLS = [
 ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("action", "step", "moment", "is_deleted"), KILLS)
 def test_sigkill_at_any_step_journals_unknown(
     action: Action,

@@ -255,7 +255,6 @@ WRITES = [
 ]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("how", "marker"), [("revoke", b"Lease/LeaseTimeToLive"), *WRITES])
 def test_signal_during_a_write_finishes_only_the_current_target(
     etcd: EtcdServer,
@@ -276,7 +275,6 @@ def test_signal_during_a_write_finishes_only_the_current_target(
     assert [line.get("result") for line in operator.lines] == [None, "done"]
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(("how", "marker"), WRITES)
 def test_second_signal_during_a_write_journals_unknown_outcome(
     etcd: EtcdServer,
@@ -296,7 +294,6 @@ def test_second_signal_during_a_write_journals_unknown_outcome(
     assert [line.get("result") for line in operator.lines] == [None, "unknown"]
 
 
-@pytest.mark.slow
 def test_second_signal_before_a_write_exits_and_points_to_the_journal(
     etcd: EtcdServer, relay: Relay, operator: Operator, prefix: bytes, tmp_path: Path
 ) -> None:
@@ -312,7 +309,6 @@ def test_second_signal_before_a_write_exits_and_points_to_the_journal(
     assert (operator.lines, held(etcd, prefix)) == ([], 2)
 
 
-@pytest.mark.slow
 def test_signal_between_targets_skips_the_pause_and_the_rest(
     etcd: EtcdServer, operator: Operator, prefix: bytes
 ) -> None:
@@ -353,7 +349,6 @@ def quarantined(operator: Operator, prefix: bytes) -> str:
     return str(done.targets[0]["entry"])
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("times", [1, 2])
 def test_signal_during_undo_journals_its_outcome(
     etcd: EtcdServer,
@@ -373,7 +368,6 @@ def test_signal_during_undo_journals_its_outcome(
     assert [line.get("result") for line in operator.lines][2:] == [None, result]
 
 
-@pytest.mark.slow
 def test_signal_before_undo_writes_fails_without_a_journal_entry(
     etcd: EtcdServer, relay: Relay, operator: Operator, prefix: bytes
 ) -> None:
@@ -388,7 +382,6 @@ def test_signal_before_undo_writes_fails_without_a_journal_entry(
     assert len(operator.lines) == 2
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("times", [1, 2])
 def test_signal_during_restore_skips_the_remaining_key(
     etcd: EtcdServer,
@@ -529,7 +522,6 @@ def test_hangup_during_scan_still_writes_the_redirected_report(
     assert b'"interrupted": "SIGHUP"' in report.read_bytes()
 
 
-@pytest.mark.slow
 def test_hangup_during_revoke_journals_the_outcome(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:

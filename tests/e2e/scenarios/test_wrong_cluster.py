@@ -197,7 +197,6 @@ def test_swap_during_show_or_selfcheck_prints_no_report(
     pair.assert_mismatch_error(completed.stderr)
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("how", ["revoke", "release", "quarantine"])
 def test_swap_while_planning_writes_nothing(pair: Pair, how: str) -> None:
     before = contents(pair.ours), contents(pair.theirs)
@@ -210,7 +209,6 @@ def test_swap_while_planning_writes_nothing(pair: Pair, how: str) -> None:
     assert (contents(pair.ours), contents(pair.theirs)) == before
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize(
     ("how", "marker", "result"),
     [
@@ -249,7 +247,6 @@ def test_swap_before_a_write_journals_failed_and_writes_nothing(pair: Pair, how:
     assert (contents(pair.ours), contents(pair.theirs)) == before
 
 
-@pytest.mark.slow
 def test_swap_before_quarantine_grants_no_lease(pair: Pair) -> None:
     before = contents(pair.ours), contents(pair.theirs)
     pair.swap_at(b"Lease/LeaseTimeToLive")
@@ -261,7 +258,6 @@ def test_swap_before_quarantine_grants_no_lease(pair: Pair) -> None:
     assert (contents(pair.ours), contents(pair.theirs)) == before
 
 
-@pytest.mark.slow
 def test_swap_between_targets_reports_the_first_and_stops(pair: Pair) -> None:
     before = contents(pair.theirs)
     running = pair.operator.start("--format=json", *ALL, "--pause=3s")
@@ -294,7 +290,6 @@ def test_swap_during_verify_reports_targets_but_no_relapse(pair: Pair) -> None:
     assert completed.document["treatment"]["relapses"] == []
 
 
-@pytest.mark.slow
 def test_saved_plan_for_another_cluster_is_refused(pair: Pair) -> None:
     plan = pair.directory / "plan.json"
     words = (*WHERE, "--whole-prefix", "--window=0", "--no-history")
@@ -332,7 +327,6 @@ def test_swap_during_undo_journals_unknown_and_undo_can_be_retried(pair: Pair) -
     assert pair.operator.revoke("--undo", entry).status == 0
 
 
-@pytest.mark.slow
 def test_undo_in_another_cluster_is_refused(pair: Pair) -> None:
     entry = quarantined(pair)
     before, lines = contents(pair.theirs), pair.operator.lines
@@ -366,7 +360,6 @@ def test_swap_during_restore_writes_nothing_to_the_other_cluster(pair: Pair, mar
     assert contents(pair.theirs) == before
 
 
-@pytest.mark.slow
 def test_swap_at_restore_prompt_writes_nothing(pair: Pair) -> None:
     entry = revoked(pair)
     before, lines = contents(pair.theirs), pair.operator.lines
@@ -394,7 +387,6 @@ def test_swap_at_restore_prompt_writes_nothing(pair: Pair) -> None:
     assert (pair.operator.lines, contents(pair.theirs)) == (lines, before)
 
 
-@pytest.mark.slow
 def test_restore_of_an_entry_from_another_cluster_is_refused(pair: Pair) -> None:
     journal = FileJournal(pair.operator.journal)
     journal.write(an_intent("e1", cluster_id=pair.our_id))
@@ -406,7 +398,6 @@ def test_restore_of_an_entry_from_another_cluster_is_refused(pair: Pair) -> None
     pair.assert_mismatch_error(completed.stderr)
 
 
-@pytest.mark.slow
 def test_failover_to_an_endpoint_of_another_cluster_exits_3(pair: Pair) -> None:
     """The second endpoint is down at first, and comes up before the first one dies."""
     both = f"{pair.ours.address},{pair.relay.address}"
@@ -424,7 +415,6 @@ def test_failover_to_an_endpoint_of_another_cluster_exits_3(pair: Pair) -> None:
     assert contents(pair.theirs) == before[1]
 
 
-@pytest.mark.slow
 def test_new_cluster_on_the_same_port_exits_3(etcd_binary: Path, tmp_path: Path) -> None:
     ours = EtcdServer(tmp_path / "ours", binary=etcd_binary)
     theirs = EtcdServer(

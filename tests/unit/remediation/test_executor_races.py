@@ -245,3 +245,24 @@ def test_lease_is_not_revoked_if_the_last_read_of_its_keys_fails(unreadable):
         assert (treated.result, fixture.keys) == (Result.PARTLY, {b"/data"})
 
     run_remediation_scenario(scenario)
+
+
+def test_key_attached_while_the_other_keys_are_reread_stops_the_revoke() -> None:
+    """The lease's key list must be the last read, because only it shows a new key."""
+
+    async def scenario(fixture: RemediationFixture) -> None:
+        leaked = fixture.leak()
+        fixture.cluster.put(b"/planned", lease_id=leaked)
+        plan = await fixture.plan(outside_keys=True)
+
+        def attach(step: str) -> None:
+            if step == "key" and "delete" in fixture.key_writer.steps:
+                fixture.cluster.put(b"/new", lease_id=leaked)
+
+        fixture.key_writer.before = attach
+        treated = only_result(await fixture.treat(plan))
+
+        assert treated.changed == (KeyAdded(b"/new"),)
+        assert fixture.keys == {b"/planned", b"/new"}
+
+    run_remediation_scenario(scenario)
