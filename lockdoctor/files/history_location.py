@@ -12,7 +12,7 @@ from lockdoctor.errors import ConfigError
 from lockdoctor.files.safe_writes import expand_home
 
 _POSTGRES_URL = re.compile(
-    r"postgres(?:ql)?://(?:(?P<user>[^:/?#@]*)(?::[^/?#@]*)?@)?(?P<where>[^?#@]*)"
+    r"postgres(?:ql)?://(?:(?P<user>[^:/?#@]*)(?::(?P<password>[^/?#@]*))?@)?(?P<where>[^?#@]*)"
     r"(?:\?(?P<settings>[^#@]*))?"
 )
 
@@ -62,6 +62,7 @@ class DatabaseAddress:
         if not match or _BAD_PORT.search(match["where"].partition("/")[0]):
             raise ConfigError(_INVALID)
         self.full_url = url
+        self.has_password = bool(match["password"] or PASSWORD_SETTING.search(url))
         user = f"{match['user']}@" if match["user"] else ""
         settings = (match["settings"] or "").split("&")
         public = [
@@ -124,12 +125,6 @@ def parse_history_location(text: str) -> HistoryLocation:
         return expand_home(text)
     pairs = [(name, _unquote(value)) for name, value in settings]
     return DatabaseAddress(f"postgresql://?{urlencode(pairs, quote_via=quote, safe='/:,')}")
-
-
-def has_password(history: HistoryLocation | None) -> bool:
-    """Return whether a history is a database whose URL contains a password."""
-    url = history.full_url if isinstance(history, DatabaseAddress) else ""
-    return re.search(r"//[^/]*:[^/]+@|password=", url) is not None
 
 
 def _unquote(value: str) -> str:

@@ -32,7 +32,7 @@ from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.errors import ConfigError, FileRefusedError, ProcessReadError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation, has_password
+from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.history.location import find_unusual_history, resolve_scan_history
 from lockdoctor.options.cluster import (
     ConnectionFlags,
@@ -107,7 +107,7 @@ class Run(Generic[_Flags_co]):
         repeated = with_config_flags(repeated, flags, self.config, os.environ)
         # People paste a check's commands into a shell without its variables. But a URL is printed
         # without its password, and would override a LOCKDOCTOR_HISTORY that can log in.
-        if self.mode.is_alerting and not has_password(self.history):
+        if self.mode.is_alerting and not getattr(self.history, "has_password", False):
             configured = self.config.history if repeated.config else None
             repeated = repeated.with_history(find_unusual_history(self.history, configured))
         # Suggested commands repeat the prefixes from the command line, but not those from the

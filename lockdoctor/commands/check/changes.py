@@ -36,7 +36,7 @@ from lockdoctor.commands.check.options import CheckFlags, CheckFormat
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.model.notifications import AlertRecord
 from lockdoctor.errors import ConfigError, HistoryError
-from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation, has_password
+from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
 from lockdoctor.history.location import is_in_home
 from lockdoctor.runtime.program import PROGRAM, find_program
 from lockdoctor.runtime.terminal import write_output
@@ -172,9 +172,9 @@ def build_change_printer(flags: CheckFlags) -> ChangePrinter:
 
 def _describe_access(history: HistoryLocation | None) -> str:
     """Say who can use the history; "" if it is in the home of the user who set up the check."""
-    if has_password(history) and os.environ.get("LOCKDOCTOR_HISTORY"):
-        return "Run these commands with the same LOCKDOCTOR_HISTORY as the check."
     if isinstance(history, DatabaseAddress):
+        if history.has_password and os.environ.get("LOCKDOCTOR_HISTORY"):
+            return "Run these commands with the same LOCKDOCTOR_HISTORY as the check."
         return "Run these commands from an account that can log in to the history's database."
     if history is None or is_in_home(history):
         return ""
