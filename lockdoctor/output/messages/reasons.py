@@ -127,6 +127,8 @@ def explain_countdown(countdown: NotRenewed, lock: LockReport) -> str:
     """Say when a holder without keepalives will expire, or that its process has exited."""
     if lock.holder_trace and lock.holder_trace.has_client_exited:
         return "its process has exited"  # the Holder line says when the lease expires
+    if lock.holder_trace and lock.holder_trace.term_changed:
+        return f"{explain_reason(countdown)}, unless another etcd leader election resets it"
     return explain_reason(countdown)
 
 
