@@ -71,8 +71,6 @@ def _write_spans(writer: RunWriter, samples: Mapping[LeaseId, Sequence[Sample]])
             span = spans.pop(0)
             if span is not open_span:
                 extended.append(_extended_row(writer, tail.row, open_span, span))
-        elif tail is None and spans and isinstance(spans[0].first, LeaseNotFound):
-            del spans[0]  # "not found" is only worth storing if the lease was seen before
         for number, span in enumerate(spans, start=tail.row["number"] + 1 if tail else 1):
             added.append(_span_row(writer, lease_id, number, span))
     writer.put("extend_stretch", extended)
@@ -112,23 +110,21 @@ def _decode_span_end(writer: RunWriter, row: Row, end: str) -> Sample:
     clock_id = row[f"{end}_clock_id"]
     asked_at = writer.timeline.earliest(clock_id, row[f"{end}_asked_at"])
     answered_at = writer.timeline.latest(clock_id, row[f"{end}_answered_at"])
-    return _build_sample(row, asked_at, answered_at, row[f"{end}_remaining_ttl_s"])
+    return build_sample(row["lease_id"], row, asked_at, answered_at, row[f"{end}_remaining_ttl_s"])
 
 
 def _renewed_after_s(row: Row) -> float:
     """Return how long the lease provably went without a renewal in the span before `row`."""
-    return max(
-        unrenewed_s(
-            _build_sample(
-                row, 0.0, row[f"before_{end}_took_s"], row[f"before_{end}_remaining_ttl_s"]
-            )
-        )
-        for end in ("first", "last")
-    )
+    ends = ("before_first", "before_last")
+    samples = ((row[f"{end}_took_s"], row[f"{end}_remaining_ttl_s"]) for end in ends)
+    return max(unrenewed_s(build_sample(row["lease_id"], row, 0.0, *sample)) for sample in samples)
 
 
-def _build_sample(row: Row, asked_at: float, answered_at: float, remaining_ttl_s: int) -> Sample:
-    lease_id, raft_term = LeaseId(row["lease_id"]), row["raft_term"]
+def build_sample(
+    lease_id: LeaseId, row: Row, asked_at: float, answered_at: float, remaining_ttl_s: int
+) -> Sample:
+    """Build one of the samples of a stored span."""
+    raft_term = row["raft_term"]
     if row["granted_ttl_s"] == GONE_TTL_S:
         return LeaseNotFound(
             lease_id=lease_id, asked_at=asked_at, answered_at=answered_at, raft_term=raft_term

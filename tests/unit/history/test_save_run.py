@@ -199,10 +199,14 @@ def test_samples_of_earlier_lease_with_same_id_are_dropped(
     assert load_prior_runs_at(path, NOON + 600).samples == {HOLDER: (later,)}
 
 
-def test_ended_lease_has_no_samples(path: HistoryLocation) -> None:
+def test_ended_lease_has_no_samples_unless_its_key_outlived_it(path: HistoryLocation) -> None:
     stored(path, a_run(ended_at=NOON + 11, samples=by_lease(a_lease_sample(), gone(NOON + 10))))
+    new_hold = Hold(HOLD.key, 200)
 
-    assert load_prior_runs_at(path, NOON + 300).samples == {}
+    assert load_prior_runs_at(path, NOON + 300, holds=[new_hold], revision=200).samples == {}
+    assert load_prior_runs_at(path, NOON + 300, revision=200).samples == {
+        HOLDER: (gone(NOON + 10),)
+    }
 
 
 def test_keyless_since_is_start_of_latest_keyless_streak(path: HistoryLocation) -> None:
@@ -434,3 +438,19 @@ def test_failed_store_is_rolled_back(path: HistoryLocation) -> None:
         prior = query_prior_runs(history)
 
     assert (prior.runs, prior.holds[HOLD].last_asked_at) == (1, NOON)
+
+
+@pytest.mark.parametrize(("runs", "is_kept"), [(1, False), (2, True)])
+def test_missing_lease_of_a_known_key_is_loaded_but_swept_if_only_one_run_sampled_it(
+    path: HistoryLocation, runs: int, *, is_kept: bool
+) -> None:
+    samples = tuple(gone(NOON + number) for number in range(runs))
+    for sample in samples:
+        stored(path, a_run(sample.asked_at, samples=by_lease(sample)))
+    assert load_prior_runs_at(path, NOON + 9).samples == {HOLDER: samples}
+
+    with open_history(path, a_clock()) as history:
+        for number in range(SWEEP_AFTER_RUNS):
+            history.record(a_run(NOON + 10 + number))
+
+    assert bool(load_prior_runs_at(path, NOON + 600).samples) is is_kept
