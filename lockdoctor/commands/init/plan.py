@@ -24,7 +24,7 @@ class Selection(enum.Enum):
     PREFIXES = enum.auto()
     LOCKS = enum.auto()
     FREED_LOCKS = enum.auto()
-    """Force-released locks, as in the step that `revoke` prints."""
+    """Locks of which some were force-released, as in the step that `revoke` prints."""
 
 
 class Login(enum.Enum):

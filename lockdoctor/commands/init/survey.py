@@ -74,9 +74,8 @@ def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other:
     freed = {lock.name for family in found for lock in family.freed}
     selection = setup.selection
     if selection is Selection.PREFIXES and names_locks(report.prefixes, seen):
-        selection = (
-            Selection.FREED_LOCKS if names_locks(report.prefixes, freed) else Selection.LOCKS
-        )
+        names_freed = any(names_locks((prefix,), freed) for prefix in report.prefixes)
+        selection = Selection.FREED_LOCKS if names_freed else Selection.LOCKS
     own_runs = [stored for stored in runs if stored.lineage == lineage]
     checks = [stored for stored in own_runs if stored.command == ScanMode.CHECK.value]
     check_scopes = {check.prefixes for check in checks}

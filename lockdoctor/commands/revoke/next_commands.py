@@ -198,7 +198,7 @@ class RevokeSuggestions(Struct, frozen=True):
         return [show_name_command(name, user_flags, flags) for name in short[:2]]
 
     def monitor(self, holds: Sequence[ApprovedHold]) -> str | None:
-        """Return the `init` command for locks that were just freed; None if none can be named."""
+        """Return the `init` command for freed and skipped locks; None if none can be named."""
         # A queue gets a trailing slash, so that /jobs/orders/ does not match /jobs/orders-archive.
         prefixes = dict.fromkeys(
             hold.lock.name.removesuffix(b"/") + b"/" if hold.has_queue else hold.lock.name

@@ -435,7 +435,7 @@ def render_revoke_summary(
     Render what follows the results: the totals, why the run stopped, and the next steps.
 
     Args:
-        unmonitored: The freed locks for which to suggest `init`.
+        unmonitored: The locks for which to suggest `init`.
     """
     plan = report.plan
     totals = Counter(RESULT_MESSAGES[result.result] for result in report.results)

@@ -386,13 +386,14 @@ def _confirm_and_execute(
             flags.cluster, run.setup.settings, run.setup.config.shown_file
         )
         write_rendered([heading, *parts], "the plan")
-    if run.will_prompt and (plan.targets or plan.offered):
+    offered = plan.offered
+    if run.will_prompt and (plan.targets or offered):
         plan = confirm_plan(plan, sys.stdin, sys.stderr)
         if not plan.targets:
             return ExitStatus.FINDINGS
     if plan.targets and (run.will_prompt or run.executes_without_prompt):
         return run.runner.run_writes(
-            partial(_execute_and_verify, run, plan), partial(_finish_output, run)
+            partial(_execute_and_verify, run, plan, offered), partial(_finish_output, run)
         )
     if run.is_json:
         write_output("the plan", partial(write_remediation, plan, None))
@@ -458,7 +459,11 @@ def _needs_how_in_script(flags: RevokeFlags, plan: RevokePlan) -> bool:
 
 
 async def _execute_and_verify(
-    run: _RevokeRun, plan: RevokePlan, context: RemediationContext, stop: StopRequest
+    run: _RevokeRun,
+    plan: RevokePlan,
+    offered: Iterable[Target],
+    context: RemediationContext,
+    stop: StopRequest,
 ) -> RemediationReport:
     """Execute a plan and verify it, printing each result as soon as it is known."""
     flags, commands = run.flags, run.commands
@@ -481,7 +486,7 @@ async def _execute_and_verify(
     report = await execute_plan(context, plan, options, stop, on_result)
     record_released_holds(run.setup, plan.cluster_id, report.results)
     last_scan = find_last_scan(run.setup, plan.cluster_id)
-    unmonitored = _list_unmonitored_locks(run, report) if run.will_prompt else []
+    unmonitored = _list_unmonitored_locks(run, report, offered) if run.will_prompt else []
     _print(run, render_revoke_summary(report, commands, last_scan, unmonitored))
     if flags.verify_s is None or stop.reason:
         return report
@@ -502,16 +507,16 @@ async def _execute_and_verify(
     return replace(verified, stopped=report.stopped or verified.stopped)
 
 
-def _list_unmonitored_locks(run: _RevokeRun, report: RemediationReport) -> list[ApprovedHold]:
-    """Return the holds that were freed, unless the config file gives their locks a limit."""
+def _list_unmonitored_locks(
+    run: _RevokeRun, report: RemediationReport, offered: Iterable[Target]
+) -> list[ApprovedHold]:
+    """Return the freed holds and then the skipped ones, unless the config gives them a limit."""
     configured = run.setup.config.build_policy({})
-    return [
-        hold
-        for result in report.results
-        if result.result is Result.DONE
-        for hold in result.target.approved_holds
-        if hold.is_holder and not configured.has_limit(hold.lock.name)
-    ]
+    freed = [result.target for result in report.results if result.result is Result.DONE]
+    # A skipped lock may be a long job. Unless `init` asks about it, a leak's pattern limits it.
+    targets = (*freed, *offered) if freed else ()
+    holds = (hold for target in targets for hold in target.approved_holds)
+    return [hold for hold in holds if hold.is_holder and not configured.has_limit(hold.lock.name)]
 
 
 def _print(run: _RevokeRun, parts: Iterable[RenderableType]) -> None:

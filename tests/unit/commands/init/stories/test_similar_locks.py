@@ -230,3 +230,15 @@ def test_question_about_a_family_lists_the_other_locks_that_its_pattern_matches(
         incident.lock(name)
 
     assert listed(incident.run("init /orders/ --window 0", "5m\n\n\n\n\n")) == others
+
+
+def test_step_after_a_revoke_also_asks_about_the_job_that_was_skipped(incident):
+    incident.lock("/tracks/a")
+    incident.lock("/tracks/b")
+    revoked = incident.run("revoke --prefix /tracks/", "/tracks/a\n\n")
+
+    screen = incident.run(re.search(r"lockdoctor init .*", revoked)[0], "5m\n2\nj\n10h\ny\n")
+    incident.lock("/tracks/next")
+
+    assert [table.prefix for table in read_config(FILE).tables] == [b"/tracks/*", b"/tracks/b"]
+    assert mailed_leaks(incident, screen) == {"/tracks/next"}
