@@ -137,9 +137,10 @@ def format_usual_length(lock: LockReport) -> str:
 def describe_usual_length(lock: LockReport) -> str:
     """Return "usually 0.4s", or "similar locks 0.4s" if other locks were timed; "" if unknown."""
     text, holds = format_usual_length(lock), lock.short_holds
-    if holds and not holds.is_own and text == holds.text:
-        return f"similar locks {text}"
-    return f"usually {text}" if text else ""
+    has_others = lock.record is not None and lock.record.locks != {lock.lock.id}
+    if holds and text == holds.text:
+        has_others = holds.has_other_locks
+    return f"{'similar locks' if has_others else 'usually'} {text}" if text else ""
 
 
 def list_usual_cells(rows: Sequence[LockRow]) -> list[str]:

@@ -20,6 +20,8 @@ from functools import cached_property
 from statistics import median
 from typing import NamedTuple
 
+from msgspec.structs import replace
+
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData
 from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.inference.queue_activity import QueueActivityIndex, WatchedEnd
@@ -155,7 +157,10 @@ class ShortHoldFinder:
             holds = self._holds_by_family.get(family, ())
             counted = (past for past in holds if past.is_short_hold or past.ended_at <= until)
             self._family_holds[family, until] = _summarize(select_short_holds(counted), is_own=True)
-        return self._family_holds[family, until]
+        found = self._family_holds[family, until]
+        if found and len(self._holds.get(lock.id, ())) < len(self._holds_by_family[family]):
+            return replace(found, has_other_locks=True)
+        return found
 
     def _find_among_similar(self, lock: Lock, holder: LockKey) -> ShortHolds | None:
         """Return the short holds of the keys similar to a lock, if most of those keys have them."""
@@ -317,6 +322,5 @@ def _group_similar(locks: Iterable[LockId]) -> dict[LockId, set[LockId]]:
 def _summarize(short_holds: Sequence[PastHold], *, is_own: bool) -> ShortHolds | None:
     if len(short_holds) < MIN_SHORT_HOLDS:
         return None
-    return ShortHolds(
-        len(short_holds), median(past.length_bounds_s[0] for past in short_holds), is_own
-    )
+    median_s = median(past.length_bounds_s[0] for past in short_holds)
+    return ShortHolds(len(short_holds), median_s, is_own, has_other_locks=not is_own)

@@ -57,6 +57,8 @@ class UsualLength(Evidence, frozen=True, tag="usual-length"):
     at_least_s: float
     at_most_s: float
     """Equal to `at_least_s` if a watch timed those holds."""
+    has_other_locks: bool = False
+    """Whether the history has holds of other locks of the family, which may be other jobs."""
 
     @property
     def text(self) -> str:
@@ -71,7 +73,8 @@ class UsualLength(Evidence, frozen=True, tag="usual-length"):
         return f"{at_least(least_s)} to {at_most(most_s)}"
 
     def sentence(self) -> str:
-        return f"It is usually held for {self.text}."
+        subject = "Similar locks are" if self.has_other_locks else "It is usually"
+        return f"{subject} held for {self.text}."
 
 
 class ReportedBefore(Evidence, frozen=True, tag="reported-before"):

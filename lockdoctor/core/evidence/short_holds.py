@@ -13,6 +13,8 @@ class ShortHolds(Evidence, frozen=True, tag="brief-turns"):
     median_s: float
     is_own: bool
     """True if the holds are of this lock or its family, False if they are of similar keys."""
+    has_other_locks: bool = False
+    """Whether any hold is of another lock. Even in one family, that may be another job."""
 
     @property
     def text(self) -> str:
@@ -20,7 +22,7 @@ class ShortHolds(Evidence, frozen=True, tag="brief-turns"):
         return duration(max(self.median_s, 0.1))
 
     def sentence(self) -> str:
-        subject = "It is usually" if self.is_own else "Similar locks are"
+        subject = "Similar locks are" if self.has_other_locks else "It is usually"
         return f"{subject} held for {self.text}."
 
 

@@ -112,7 +112,7 @@ EVIDENCE: tuple[Evidence, ...] = (
     WarnsAfter(3600.0),
     ReleasedAfter(1200.0),
     ShortHolds(12, 0.3, is_own=True),
-    ShortHolds(12, 0.3, is_own=False),
+    ShortHolds(12, 0.3, is_own=False, has_other_locks=True),
     SlowExpiry(3300.0, 1_790_003_300.0),
     UsualLength(0.2, 0.2),
     UsualLength(0.0, 600.0),

@@ -61,6 +61,8 @@ def add_family_history(report: LockReport, now: float) -> LockReport:
     short_holds = first_evidence(report.verdicts, ShortHolds)
     # If the evidence already gives the lock's own short holds, the usual length would be redundant.
     usual = None if short_holds and short_holds.is_own else record.usual
+    if usual and record.locks != {report.lock.id}:
+        usual = replace(usual, has_other_locks=True)
     facts = too_long.count_recurrences(report.lock.id, report.held_s, now), usual
 
     def add_facts(verdict: Verdict) -> Verdict:

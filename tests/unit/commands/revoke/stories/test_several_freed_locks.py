@@ -55,15 +55,17 @@ def scan_for_resolved(*flags):
 
 @pytest.mark.usefixtures("etcd")
 def test_prompt_gives_the_usual_length_only_if_the_scan_saw_one():
-    assert re.search(rf"Revoke {MANIFEST} \(suspect, held \w+\+, usually 1s\)\?", free(MANIFEST))
-    assert "usually" not in free(SETTLEMENT)
+    assert re.search(
+        rf"Revoke {MANIFEST} \(suspect, held \w+\+, similar locks 1s\)\?", free(MANIFEST)
+    )
+    assert "similar locks" not in free(SETTLEMENT)
 
 
 @pytest.mark.usefixtures("etcd")
 def test_dry_run_gives_the_usual_length_only_if_the_scan_saw_one():
     plan = run_command(["revoke", MANIFEST, SETTLEMENT, "--dry-run"]).text
 
-    assert re.findall("Hold time.*", plan) == [f"Hold time of {MANIFEST}: usually 1s."]
+    assert re.findall("Hold time.*", plan) == [f"Hold time of {MANIFEST}: similar locks 1s."]
     assert "Hold time" not in free(MANIFEST)  # the question has it
 
 
@@ -127,6 +129,5 @@ def test_job_beside_short_holds_is_not_said_to_be_usually_short(etcd):
 
     screen = " ".join(run_command(["scan"]).text.split())
 
-    assert f"than usual: {MANIFEST} Held far longer than similar locks: {job} " in screen
-    assert f"Inspect a suspect lock: lockdoctor show {job} " in screen
+    assert f"Far longer than similar holds: {MANIFEST}, {job} " in screen
     assert "similar locks 1s)?" in free(job)
