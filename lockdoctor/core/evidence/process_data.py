@@ -287,6 +287,8 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """The UID of the Kubernetes pod, from the cgroup."""
     unit: str | None = None
     """The systemd service, from the cgroup."""
+    logs: tuple[tuple[str, ...], ...] = ()
+    """Where its stdout and stderr go, each as shell words: a path, or a `journalctl` command."""
     leases: frozenset[LeaseId] = frozenset()
     """The scanned leases that a Go client in this process keeps alive."""
     abandoned_leases: frozenset[LeaseId] = frozenset()

@@ -33,9 +33,10 @@ from lockdoctor.output.messages.clients import (
     merge_clients,
     shorten_name,
 )
+from lockdoctor.output.messages.suggested_commands import quote_word
 from lockdoctor.output.rows import read_holder_name
 
-HOLDER = "Holder"
+HOLDER, LOG = "Holder", "Log"
 CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
 
 MAX_LISTED = 3
@@ -80,7 +81,8 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         )
         if waiters := describe_own_waiters(lock, report):
             first = first._replace(text=f"{first.text}; {waiters}")
-        return [first, *others]
+        logs = list_logs(report, key.lease_id)
+        return [first, *others, *(HolderLine(LOG, log, is_command=True) for log in logs)]
     if has_exited(lock, report):
         # The history stores process names only for holders. If this client was still a waiter when
         # it was found, its name is unknown.
@@ -94,6 +96,13 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
     if not lines and (claimed := read_holder_name(lock.lock)):
         lines.append(HolderLine(HOLDER, f"{shorten_name(claimed)} (from the key's value)"))
     return lines or list(_not_found_lines(report, [key.lease_id] if key.has_lease else []))
+
+
+def list_logs(report: Report, lease_id: LeaseId) -> list[str]:
+    """Return the log files or `journalctl` commands of a lease's processes, ready to paste."""
+    processes = (client.local for client in merge_clients(report) if lease_id in client.leases)
+    logs = dict.fromkeys(log for process in processes if process for log in process.logs)
+    return [" ".join(map(quote_word, log)) for log in logs]
 
 
 def _name_holder(client: Client, *, is_by_replies: bool) -> HolderLine:

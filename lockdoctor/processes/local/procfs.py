@@ -119,7 +119,8 @@ def identify(pid: int) -> LocalProcess:
     if language_of_program(program):
         with contextlib.suppress(OSError):
             script = find_script_name(_read_text(directory / "cmdline").split("\0"))
-    container, pod, unit = parse_cgroup(_read_text(directory / "cgroup"))
+    cgroup = _read_text(directory / "cgroup")
+    container, pod, unit = parse_cgroup(cgroup)
     user = _user_name(int(fields["Uid"].split()[1]))
     return LocalProcess(
         pid=pid,
@@ -129,8 +130,25 @@ def identify(pid: int) -> LocalProcess:
         container=container,
         pod=pod,
         unit=unit,
+        logs=tuple(dict.fromkeys(find_logs(directory, cgroup))),
         process_id=read_process_id(pid),
     )
+
+
+def find_logs(directory: Path, cgroup: str) -> Iterator[tuple[str, ...]]:
+    """Yield the file or `journalctl` command that shows stdout, then stderr. Opens neither."""
+    container, _, unit = parse_cgroup(cgroup)
+    for stream in (directory / "fd" / "1", directory / "fd" / "2"):
+        with contextlib.suppress(OSError):
+            # A path from a container, or of a deleted file, may lead to another file or to none.
+            if stream.is_file() and stream.samefile(path := stream.readlink()):
+                yield (str(path),)
+            # journald gives a service a socket, and Podman forwards a Quadlet's pipe. Any other
+            # pipe, as under cron.service, leads elsewhere, and an empty journal suggests a leak.
+            elif unit and (stream.is_socket() or (container and stream.is_fifo())):
+                # -u matches only system units, and --user-unit only those of the reader.
+                match = (f"_SYSTEMD_USER_UNIT={unit}",) if "/user@" in cgroup else ("-u", unit)
+                yield "journalctl", *match
 
 
 def is_lockdoctor(pid: int) -> bool:

@@ -1,0 +1,54 @@
+"""Finding where a process writes its log."""
+
+import socket
+import subprocess
+from contextlib import contextmanager
+
+import pytest
+
+from lockdoctor.processes.local.procfs import find_logs, identify
+from lockdoctor.runtime.system import PROC
+
+pytestmark = pytest.mark.skipif(not (PROC / "self").exists(), reason="needs /proc")
+
+SERVICE = "0::/system.slice/loader@2.service"
+JOURNAL = "journalctl", "-u", "loader@2.service"
+
+
+@contextmanager
+def start_process(stdout, stderr=subprocess.DEVNULL):
+    with subprocess.Popen(["cat"], stdin=subprocess.PIPE, stdout=stdout, stderr=stderr) as process:
+        yield process.pid
+
+
+@pytest.mark.parametrize("names", [["out"], ["out", "err"]])
+def test_each_file_behind_stdout_and_stderr_is_listed_once(tmp_path, names):
+    paths = [tmp_path / name for name in names]
+    with paths[0].open("w") as out, paths[-1].open("w") as err, start_process(out, err) as pid:
+        assert identify(pid).logs == tuple((str(path),) for path in paths)
+
+
+def test_path_that_leads_to_another_file_or_to_none_is_not_listed(tmp_path):
+    with (tmp_path / "out").open("w") as out, start_process(out) as pid:
+        (tmp_path / "out").unlink()
+        assert identify(pid).logs == ()
+        (tmp_path / "out (deleted)").touch()  # the link's text in /proc
+        assert identify(pid).logs == ()
+
+
+@pytest.mark.parametrize(
+    ("cgroup", "is_socket", "logs"),
+    [
+        (SERVICE, True, [JOURNAL]),
+        ("0::/", True, []),
+        ("0::/system.slice/cron.service", False, []),
+        (f"{SERVICE}/libpod-payload-{'5' * 64}", False, [JOURNAL]),
+        ("0::/user@7.service/a.service", True, [("journalctl", "_SYSTEMD_USER_UNIT=a.service")]),
+    ],
+)
+def test_journal_is_listed_only_if_the_output_can_reach_it(cgroup, is_socket, logs):
+    with (
+        socket.socket(socket.AF_UNIX) as stream,
+        start_process(stream if is_socket else subprocess.PIPE) as pid,
+    ):
+        assert list(find_logs(PROC / str(pid), cgroup)) == logs
