@@ -44,6 +44,7 @@ def list_holders(targets: Sequence[Target]) -> Iterator[str]:
             is_clear = len(targets) == 1 and target.approved_holds
             label = "Holder" if is_clear else f"Holder of {format_target_name(target)}"
             yield f"{label}: {safe(target.process)}"
+            yield from (f"Log: {log}" for log in target.logs)
         if target.own_waiters:
             waiters = f"{target.own_waiters:,} waiters" if target.own_waiters > 1 else "waiter"
             yield f"That process also has the next {waiters}, so it will get the lock again."

@@ -29,6 +29,7 @@ from lockdoctor.output.messages.holder import (
     count_waiters_in_holder_process,
     describe_source_gaps,
     is_source_gap,
+    list_logs,
     name_lease_holder,
     recall_lease_holder,
 )
@@ -143,6 +144,7 @@ async def _plan_candidate(
     return replace(
         planned,
         process=_name_holder(report, candidate),
+        logs=tuple(list_logs(report, candidate.lease_id)),
         own_waiters=_count_own_waiters(report, candidate),
     )
 
