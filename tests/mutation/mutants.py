@@ -39,12 +39,12 @@ TARGETS = {
     "scan.keys.outside_queues": "",
     "core.rules.holder_waits": "",
     "commands.revoke.runner": "build_|validate|is_inter|will_|executes_|run_revoke|_scan|_confirm",
-    "output.messages.block": "is_finishing|leak_sign",
-    "output.messages.next_steps": "next_steps|_is_guess|_steps_for_sev|_drop|_sort|_release|_OWN",
+    "output.messages.block": "is_finishing|leak_sign|is_unproven",
+    "output.messages.next_steps": "next_steps|_steps_for_sev|_drop|_release",
     "output.messages.release_steps": "",
     "output.messages.steps": (
-        "_?classify|find_leak|_?release_s|_?list_sess|_free|stopped_|RELEASABLE"
-        "|_keep_releasable|_build_release_step|is_only_suspect"
+        "_?classify|find_leak|_?release_|_list_sess|_free|stopped_|RELEASABLE"
+        "|_keep_releasable|_build_release_step|is_only_suspect|is_unproven|PROOFS"
     ),
     "output.messages.suggested_commands": "prepare_release|release_command|revoke_command",
 }

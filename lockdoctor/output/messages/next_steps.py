@@ -51,9 +51,7 @@ from lockdoctor.output.messages.steps import (
 )
 from lockdoctor.output.messages.suggested_commands import Flags
 
-MAX_STEPS = 3
-MAX_STEPS_FOR_SEVERAL = 4
-"""The limit if several locks have a finding."""
+MAX_STEPS = 4
 
 NEXT_USE_WINDOW_S = 300
 """
@@ -75,11 +73,9 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     has_several = len(report.flagged_locks) > 1
     if on_keys := [block for block in blocks if block.finding.lock or block.finding.verdict.key]:
         steps = _steps_for_several(on_keys, report) if has_several else on_keys[0].steps
-        if list_unused_locks(report) and all(map(_is_guess, on_keys)):
-            # The user has just freed a lock and is checking the result. The remaining suspects
-            # block no waiters and are probably jobs, so do not suggest freeing them.
-            others = (step for step in steps if not step.is_revoke)
-            steps = [_wait_for_next_use(report), *others]
+        if list_unused_locks(report) and all(is_only_suspect(block.finding) for block in on_keys):
+            # The user has just freed a lock and is checking the result, and nothing else is urgent.
+            steps = [_wait_for_next_use(report), *steps]
     else:
         # No key has a finding here, so it is safe to suggest freeing an expiring lock. In the
         # branch above, a reader would take "Free it now" to mean the lock with the finding.
@@ -94,19 +90,13 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
             report, keyless, is_leak=False
         ):
             steps += filter(None, [find_process(None, report)])
-    max_steps = MAX_STEPS_FOR_SEVERAL if has_several else MAX_STEPS
-    return [*line_steps(unflagged_lines(report)), *steps[:max_steps]]
+    return [*line_steps(unflagged_lines(report)), *steps[:MAX_STEPS]]
 
 
 def _wait_for_next_use(report: Report) -> Step:
     """Return the scan that shows whether a lock that was just freed leaks again."""
     label = "Wait for their next use" if list_unused_locks(report)[1:] else "Wait for its next use"
     return Step(label, rescan_command(report, {"--window": duration(NEXT_USE_WINDOW_S)}))
-
-
-def _is_guess(block: Block) -> bool:
-    """Return whether a hold blocks no waiters, and nothing shows that it has leaked."""
-    return is_only_suspect(block.finding) and block.leak_sign is None
 
 
 def _select(blocks: Sequence[Block], situation: Situation) -> list[Block]:
@@ -133,11 +123,11 @@ def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     else:  # such as a deadlock, which has steps of its own
         steps = list(worst.steps)
     steps += releases
-    for deadlock in _select(blocks, Situation.DEADLOCK)[:1]:
-        steps.append(release_step(deadlock.finding, report))
+    if deadlocks := _select(blocks, Situation.DEADLOCK):  # the likeliest reason why a holder waits
+        steps.append(release_step(deadlocks[0].finding, report))
+    elif waiting := _select(blocks, Situation.HOLDER_WAITS):
+        steps.append(inspect_waiting_holder(waiting[0].finding, report))
     steps.append(unproven)
-    for waiting in _select(blocks, Situation.HOLDER_WAITS)[:1]:
-        steps.append(inspect_waiting_holder(waiting.finding, report))
     if has_init := bool(_select(blocks, Situation.POSSIBLE_LEAK)):
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")
         steps.append(Step("If one is healthy", command, ASKS_EACH))

@@ -113,7 +113,7 @@ def test_leak_with_one_patient_waiter_gets_the_steps_of_any_suspect():
     report = sampled(partial(one_patient_waiter, name=b"/jobs/a"), b"/jobs/")
 
     assert labels(report) == labels(sampled(incidents.reference_leak))
-    assert labels(report)[:2] == ["Find the holder", "Free the lock"]
+    assert labels(report)[:2] == ["Find the holder", "If it has leaked"]
 
 
 def test_lock_whose_family_is_regularly_released_is_not_offered_as_a_leader():

@@ -58,7 +58,7 @@ def without_lease(hold):
     ("other", "command"),
     [
         (a_hold("job/4", VerdictKind.HEALTHY), BY_PREFIX),
-        (a_hold("mail"), BY_PREFIX),
+        (a_hold("leader"), BY_PREFIX),
         (replace(UNREPORTED, verdicts=(accepted(a_hold("job/4").verdict),)), BY_PREFIX),
         (UNREPORTED, BY_NAME),
         (without_lease(a_hold("job/4")), BY_NAME),

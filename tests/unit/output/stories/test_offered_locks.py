@@ -11,11 +11,10 @@ from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
 from lockdoctor.core.evidence.renewals import Unobservable
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Basis, Kind, LockId, Recipe, Seniority
-from lockdoctor.core.model.prior_runs import ResolvedFinding
+from lockdoctor.core.locks.locks import Kind, Seniority
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import Finding
-from lockdoctor.output.messages.next_steps import MAX_STEPS_FOR_SEVERAL, next_steps
+from lockdoctor.output.messages.next_steps import MAX_STEPS, next_steps
 from lockdoctor.output.messages.steps import Situation, classify_finding, finding_steps
 from tests.support.factories.offers import (
     NOT_RENEWED,
@@ -40,7 +39,7 @@ FAR_LONGER = {"short_holds": OWN_HOLDS, "is_much_longer": True}
 CAN_LEAK = LeakingCode("a.go", 9, "run", "lock-not-released", 1, None, None)
 RETURNED = replace(CAN_LEAK, creator=CreatorState.RETURNED)
 BREAK = CheapestBreak(LeaseId(7), 2, 1)
-NOT_A_JOB, NOT_JOBS = "If it is not a long job, free it", "If they are not long jobs, free them"
+EACH = "--prefix /l/"
 PILE_UP = replace(leaked_sessions(), kind=VerdictKind.LOCK_PILE_UP, key=b"/l/")
 """A finding on keys that belongs to no single lock."""
 
@@ -72,7 +71,8 @@ def never_renewed(hold):
     ("hold", "situation"),
     [
         (a_hold("a", short_holds=OWN_HOLDS), Situation.POSSIBLE_LEAK),
-        (a_hold("a", SUSPECT, code_lead()), Situation.KNOWN_LEAK),
+        (a_hold("a", SUSPECT, code_lead()), Situation.POSSIBLE_LEAK),
+        (a_hold("a", SUSPECT, RETURNED), Situation.KNOWN_LEAK),
         (a_hold("a", max_hold_s=600.0), Situation.BEFORE_LIMIT),
         (a_hold("a", VerdictKind.STALLED_HOLDER), Situation.SLOW_HOLDER),
         (a_hold("a", VerdictKind.DEADLOCK, BREAK), Situation.DEADLOCK),
@@ -89,33 +89,71 @@ def test_session_leak_gets_advice_of_its_own():
 
 
 @pytest.mark.parametrize(
-    ("evidence", "fields", "is_offered"),
+    ("evidence", "fields", "is_proven"),
     [
-        ((), FAR_LONGER, True),
-        ((), {"short_holds": OWN_HOLDS}, False),
-        ((StillRunning("a.go", 9, "run", parked_in="select {}"),), FAR_LONGER, True),
-        ((StillRunning("a.go", 9, "run"),), FAR_LONGER, False),
-        ((RETURNED,), {}, True),
+        ((), FAR_LONGER, False),
+        ((), {"waiters": 3}, False),
+        ((code_lead(),), {"waiters": 3, **FAR_LONGER}, False),
         ((replace(CAN_LEAK, creator=CreatorState.INSIDE),), {}, False),
-        ((code_lead(),), {}, True),
+        ((StillRunning("a.go", 9, "run"),), {"leaks_sessions": True}, False),
+        ((StillRunning("a.go", 9, "run", parked_in="select {}"),), {"leaks_sessions": True}, True),
+        ((), {"leaks_sessions": True, **FAR_LONGER}, True),
+        ((RETURNED,), {}, True),
     ],
 )
-def test_one_of_two_suspects_is_offered_only_on_its_own_evidence(evidence, fields, is_offered):
-    assert offered(a_hold("a"), a_hold("b", SUSPECT, *evidence, **fields)) == ["/l/b"] * is_offered
+def test_one_of_several_suspects_is_named_only_with_a_proof(evidence, fields, is_proven):
+    hold = a_hold("a", SUSPECT, *evidence, **fields)
+
+    assert offered(hold, a_hold("b"), a_hold("c")) == ["/l/a"] * is_proven + [EACH]
+    assert offers(hold)[0].label == ("Free the lock" if is_proven else "If it has leaked")
+
+
+@pytest.mark.parametrize(("suspects", "flag"), [(8, ""), (9, " --max 11")])
+def test_step_for_all_suspects_has_room_for_each_lock_that_it_asks_about(suspects, flag):
+    holds = [a_hold(f"job/{number}") for number in range(suspects)]
+
+    commands = offered(a_leak("a"), *holds, a_hold("leader"), a_healthy_lock())
+
+    assert commands == ["/l/a", EACH + flag]
 
 
 @pytest.mark.parametrize(
-    ("worse", "is_offered"),
+    ("hold", "flag"),
     [
-        (a_waiting_hold("a", HolderWaits(b"/l/b"), waiters=1), True),
-        (a_waiting_hold("a", HolderWaits(b"/elsewhere"), waiters=1), False),
-        (a_hold("a", BLOCKED, waiters=1, waits_for=HolderWaits(b"/l/b")), False),
-        (a_leak("a", is_in_grace_period=True), True),
-        (a_hold("a", BLOCKED, waiters=1, is_in_grace_period=True), False),
+        (a_hold("a", SUSPECT, SHARED), ""),
+        (a_hold("a", is_stored=False), ""),
+        (a_hold("a", SUSPECT, SHARED, is_stored=False), " --how release"),
+        (with_lease_keys(a_hold("a")), " --how release"),
     ],
 )
-def test_quiet_suspect_is_offered_only_if_each_worse_finding_is_explained(worse, is_offered):
-    assert offered(worse, a_hold("b")) == ["/l/b"] * is_offered
+def test_step_for_all_suspects_keeps_the_sessions_if_the_prompt_could_not_tell(hold, flag):
+    assert offered(hold, a_hold("b")) == [EACH + flag]
+
+
+def test_prefix_is_not_suggested_if_it_would_refuse_every_suspect():
+    polls_a_job = HolderWaits(b"/job", is_attempt=True, limit_s=600.0)
+    holds = [a_waiting_hold(name, polls_a_job) for name in "ab"]
+
+    assert offered(*holds) == []
+    assert "lockdoctor show /l/a" in [step.command for step in next_steps(a_report(*holds))]
+    assert offered(*holds, a_hold("c")) == [EACH]
+
+
+@pytest.mark.parametrize(
+    "excused",
+    [
+        a_waiting_hold("a", HolderWaits(b"/l/b"), waiters=1),
+        a_waiting_hold("a", HolderWaits(b"/elsewhere"), waiters=1),
+        a_hold("a", BLOCKED, waiters=1, waits_for=HolderWaits(b"/l/b")),
+        a_leak("a", is_in_grace_period=True),
+        a_hold("a", waiters=1, max_hold_s=600.0),
+        a_hold("leader", waiters=1),
+    ],
+)
+def test_only_suspect_without_an_excuse_is_named(excused):
+    (step,) = offers(excused, a_hold("b"))
+
+    assert step[:2] == ("If it has leaked", "lockdoctor revoke /l/b")
 
 
 def test_holds_that_all_have_an_excuse_are_not_offered():
@@ -128,10 +166,10 @@ def test_finding_without_a_lock_hides_no_leak():
     assert step[:2] == ("Free those over the limit", "lockdoctor revoke /l/a /l/b")
 
 
-def test_exited_holder_is_offered_instead_of_a_lock_that_only_blocks():
+def test_exited_holder_is_offered_before_a_lock_that_only_blocks():
     dead = exited(a_stopped_hold("a", BLOCKED, waiters=2))
 
-    (step,) = offers(dead, a_hold("b", waiters=1))
+    step, _ = offers(dead, a_hold("b", waiters=1))
 
     assert step[:2] == ("Free what an exited process held", "lockdoctor revoke /l/a")
 
@@ -153,54 +191,8 @@ def test_weakest_offer_is_cut_from_a_long_list_of_steps():
         a_hold("e", SUSPECT, code_lead()),
     )
 
-    assert len(next_steps(a_report(*holds))) == MAX_STEPS_FOR_SEVERAL
-    assert offered(*holds) == ["/l/a", "/l/b", "/l/c"]
-
-
-@pytest.mark.parametrize(
-    ("holds", "fields", "is_offered"),
-    [
-        ([a_hold("a")], {}, False),
-        ([a_hold("a")], {"session_verdicts": (leaked_sessions(),)}, False),
-        ([a_hold("a"), a_hold("leader", is_much_longer=True)], {}, False),
-        ([a_hold("a"), a_hold("b", is_in_grace_period=True, **FAR_LONGER)], {}, False),
-        ([a_hold("a", **FAR_LONGER), a_hold("b")], {}, True),
-        ([a_hold("a", waiters=1)], {}, True),
-    ],
-)
-def test_scan_after_a_revoke_offers_no_mere_suspect(holds, fields, is_offered):
-    freed = ResolvedFinding(
-        kind=SUSPECT,
-        lock=LockId(b"/l/freed", Recipe.GO_MUTEX),
-        since_at=NOON - 600,
-        runs=1,
-        force_released_at=NOON - 60,
-    )
-
-    assert offered(*holds, **fields) == ["/l/a"]
-    assert offered(*holds, **fields, resolved=(freed,)) == ["/l/a"] * is_offered
-
-
-@pytest.mark.parametrize(
-    ("others", "label"),
-    [
-        ([a_hold("b", is_declared_job=True)], NOT_A_JOB),
-        ([a_hold("b", SUSPECT, code_lead())], "If they are not long jobs or leaders, free them"),
-        ([a_hold("b", SUSPECT, code_lead(), is_declared_job=True)], NOT_JOBS),
-        (
-            [
-                with_lock(
-                    a_hold("b", SUSPECT, code_lead(), is_declared_job=True), basis=Basis.POLICY
-                )
-            ],
-            NOT_A_JOB,
-        ),
-    ],
-)
-def test_weak_evidence_comes_with_a_condition_that_covers_each_offered_lock(others, label):
-    job = a_hold("a", SUSPECT, code_lead(line=1), is_declared_job=True)
-
-    assert [step.label for step in offers(job, *others)] == [label]
+    assert len(next_steps(a_report(*holds))) == MAX_STEPS
+    assert offered(*holds) == ["/l/a", "/l/b", "/l/d"]
 
 
 @pytest.mark.parametrize(
@@ -219,7 +211,7 @@ def test_offer_shows_the_most_important_caution(hold, note):
 @pytest.mark.parametrize(
     ("first", "second", "label", "command"),
     [
-        (a_hold("a"), a_leak("b"), "Free the locks", "/l/a /l/b"),
+        (a_hold("a"), a_leak("b"), "If they have leaked", "/l/a /l/b"),
         (
             with_lock(a_leak("a"), seniority=Seniority.OLDEST),
             a_leak("b"),
@@ -227,16 +219,16 @@ def test_offer_shows_the_most_important_caution(hold, note):
             "/l/a /l/b",
         ),
         (a_leak("a"), a_hold("b"), "Free the locks", "/l/a /l/b"),
-        (a_hold("a"), a_hold("b"), "Free 1 of them", "/l/a"),
+        (a_hold("a"), a_hold("b"), "If it has leaked", "/l/a"),
         (a_leak("a"), a_hold("b", max_hold_s=600.0), "Free 1 of them", "/l/a"),
         (a_leak("a"), a_leak("b", HolderWaits(b"/x")), "Free 1 of them", "/l/a"),
-        (a_hold("a"), a_hold("b", is_in_grace_period=True), "Free 1 of them", "/l/a"),
+        (a_hold("a"), a_hold("b", is_in_grace_period=True), "If it has leaked", "/l/a"),
         (a_leak("a"), a_hold("leader"), "Free the lock", "/l/a"),
         (a_leak("a"), with_lock(a_leak("b"), foreign_holder=True), "Free the lock", "/l/a"),
         (
             with_lock(a_hold("a"), seniority=Seniority.OLDEST),
             with_lock(a_hold("b"), seniority=Seniority.LATER),
-            "Free the oldest",
+            "If it has leaked",
             "/l/a",
         ),
     ],

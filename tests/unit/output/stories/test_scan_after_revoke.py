@@ -18,7 +18,7 @@ def revoke_orders(incident, *other_locks):
 
 
 @pytest.mark.parametrize("jobs", [[], ["/jobs/backfill"]], ids=["alone", "beside a job"])
-def test_first_step_waits_for_the_next_use_and_none_frees_a_job(incident, jobs):
+def test_first_step_waits_for_the_next_use_and_another_suspect_keeps_its_step(incident, jobs):
     revoke_orders(incident, *jobs)
     cluster = incident.cluster
     cluster.at(cluster.now + 90, partial(incident.job, "/jobs/orders", cluster.session(15)))
@@ -27,14 +27,17 @@ def test_first_step_waits_for_the_next_use_and_none_frees_a_job(incident, jobs):
     later = incident.run(re.search("lockdoctor .*", screen)[0])
 
     assert UNUSED in unwrapped(screen)
-    assert not revoke_steps(screen)
+    assert re.findall(r"If it has leaked: +lockdoctor revoke (\S+)", screen) == jobs
     assert "1 hold was seen released" in unwrapped(later)
 
 
-def test_lock_that_blocks_others_is_still_offered(incident):
+def test_lock_that_blocks_others_is_more_urgent_than_the_next_use(incident):
     revoke_orders(incident, "/jobs/stock", "/jobs/stock")
 
-    assert revoke_steps(incident.run("scan /jobs/")) == ["lockdoctor revoke /jobs/stock"]
+    screen = incident.run("scan /jobs/")
+
+    assert revoke_steps(screen) == ["lockdoctor revoke /jobs/stock"]
+    assert "next use" not in screen
 
 
 def test_lock_that_is_held_again_is_not_called_free(incident):

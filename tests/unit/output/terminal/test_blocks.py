@@ -8,7 +8,6 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.code import StillRunning
 from lockdoctor.core.evidence.leads import CodeLead, Fit
 from lockdoctor.core.evidence.process_data import LocalProcess
-from lockdoctor.core.evidence.short_holds import ShortHolds
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.html.page import render_lock_article
 from lockdoctor.output.messages.next_steps import next_steps
@@ -65,19 +64,17 @@ def commands(report):
 
 def test_three_findings_get_one_block_each():
     screen = page(scan_parts(traced(*INCIDENT)), 80)
-    _, wallet, invoice, job = re.split(r"(?m)^(?:blocking|suspect) ", screen.partition("\n\n")[0])
+    _, wallet, invoice, job = re.split(r"(?m)^(?=/shop/)", screen.partition("\n\n")[0])
 
-    assert "STATUS" not in screen
     assert all(text in wallet for text in ("/shop/wallet/1042", "pid 1,", "refund.go:44", "Fix:"))
     assert all(text in invoice for text in ("/shop/invoice/acme", "pid 2,", "run.go:44", "Fix:"))
     assert all(text in job for text in ("/shop/settlement", "pid 3,", "may be"))
     assert "may be" not in wallet + invoice
 
 
-def test_steps_free_the_leaks_and_only_inspect_the_job():
+def test_lines_that_can_leak_choose_no_lock():
     assert commands(traced(*INCIDENT)) == [
-        "lockdoctor show /shop/settlement",
-        "lockdoctor revoke /shop/wallet/1042 /shop/invoice/acme",
+        "lockdoctor revoke --prefix /shop/",
         "lockdoctor init /shop/",
     ]
 
@@ -85,28 +82,9 @@ def test_steps_free_the_leaks_and_only_inspect_the_job():
 def test_call_that_may_acquire_another_lock_ends_no_doubt():
     report = traced(INCIDENT[0], a_lead("run.go", Fit.POSSIBLE_NAME), INCIDENT[2])
 
-    assert commands(report) == [
-        "lockdoctor show /shop/invoice/acme",
-        "lockdoctor revoke /shop/wallet/1042",
-        "lockdoctor init /shop/",
+    assert re.findall("A leak in the code: +(.*)", page(scan_parts(report), 80)) == [
+        "/shop/wallet/1042"
     ]
-
-
-@pytest.mark.parametrize(
-    ("is_much_longer", "freed"), [(True, ["wallet/1042", "settlement"]), (False, ["settlement"])]
-)
-def test_lead_on_a_suspect_does_not_displace_a_blocking_hold_that_stands_out(is_much_longer, freed):
-    unsure = a_lead("run.go", Fit.POSSIBLE_NAME)
-    report = traced(unsure, unsure, a_lead("job.go"))
-    worst, *others = report.lock_groups
-    worst = replace(
-        worst, short_holds=ShortHolds(9, 0.3, is_own=True), is_much_longer=is_much_longer
-    )
-
-    steps = next_steps(replace(report, lock_groups=(worst, *others)))
-
-    revokes = [step.command for step in steps if step.is_revoke]
-    assert revokes == [f"lockdoctor revoke /shop/{name}" for name in freed]
 
 
 def test_page_of_a_lock_names_its_own_holder_and_code():

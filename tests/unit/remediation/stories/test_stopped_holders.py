@@ -89,7 +89,8 @@ def test_step_frees_every_lock_of_the_stopped_session_and_no_other(incident):
     incident.lock("/shop/price", holder)
     incident.lock("/shop/other")
 
-    (step,) = revoke_steps(incident.run("scan /shop/"))
+    step, for_suspect = revoke_steps(incident.run("scan /shop/"))
 
+    assert for_suspect == "lockdoctor revoke /shop/other"
     assert step == f"{REVOKE} /shop/price --how release"
     assert "Refused" not in incident.run(f"{step} --dry-run")

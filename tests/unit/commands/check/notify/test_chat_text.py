@@ -72,7 +72,7 @@ def test_chat_message_leads_with_worst_finding_and_fits_service_limit(
     assert (
         first
         < text.index("Find the holder")
-        < text.index("If it has leaked (asks first): lockdoctor revoke /my-lock/orders")
+        < text.index("Free the lock (asks first): lockdoctor revoke /my-lock/orders")
     )
     assert first < text.index("/my-lock/job-*") < text.index(LINK)
     assert "job-* has 10 leaked" in text or "9 more of /my-lock/job-*" in text
@@ -103,8 +103,8 @@ def test_email_preserves_line_breaks_and_angle_brackets() -> None:
         if part is None:
             continue
         text = html.unescape(re.sub(r"<br ?/?>", "\n", part.get_content())).replace("\xa0", " ")
-        advice = next(line.strip() for line in text.splitlines() if "If it has leaked" in line)
-        assert advice == "If it has leaked (asks first): lockdoctor revoke /my-lock/orders"
+        advice = next(line.strip() for line in text.splitlines() if "Free the lock" in line)
+        assert advice == "Free the lock (asks first): lockdoctor revoke /my-lock/orders"
         assert "<nightly>" in text
 
 

@@ -11,8 +11,6 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.code import CreatorState, LeakingCode, StillRunning
-from lockdoctor.core.evidence.holds import FarBeyondPast
 from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.locks import Kind, Recipe
@@ -116,158 +114,50 @@ def test_old_leak_comes_before_new_jobs_and_its_steps_free_no_job(incident, jobs
     job_keys = {key for key in keys_of(incident) if "/999/" not in key}
 
     screen = incident.run("scan /jobs/")
-    shown = incident.run(re.search(r"Inspect a suspect lock: +(.*)", screen)[1])
-    incident.run(*revoke_steps(shown), typed="/jobs/999\n")
+    incident.run(*revoke_steps(screen), typed="/jobs/999\nq\n")
 
     first_row = screen.splitlines()[1]
     assert first_row.startswith("/jobs/999 ")
     assert "·" not in first_row  # its TTL history has no gaps
-    assert not revoke_steps(screen)
-    assert "24 revisions" in shown
     assert keys_of(incident) == job_keys
 
 
-def test_without_evidence_only_the_worst_lock_is_offered_and_with_a_condition(incident):
-    for name in "xyyzz":
-        incident.lock(f"/jobs/{name}")
+@pytest.mark.parametrize("scope", ["/jobs/", "", "--all-keys", "/jobs/ /other/ --no-history"])
+def test_user_can_skip_a_job_with_a_waiter_and_free_a_leak_without_one(incident, scope):
+    incident.lock("/jobs/backup")
+    incident.lock("/jobs/backup")
+    job_keys = keys_of(incident)
+    incident.lock("/jobs/mail")
 
-    screen = incident.run("scan /jobs/")
+    screen = incident.run(f"scan {scope}")
+    (step,) = revoke_steps(screen)
+    incident.run(step, typed="\n/jobs/mail\n")
 
-    assert revoke_steps(screen) == ["lockdoctor revoke /jobs/y"]
-    assert "If it is not a long job" in screen
-
-
-def far_longer(lock):
-    return replace(lock, short_holds=ShortHolds(9, 0.3, is_own=True), is_much_longer=True)
+    assert not re.search("backup|mail", step)
+    assert unwrapped(screen).count("log for progress") == 1
+    assert (incident.status, keys_of(incident)) == (0, job_keys)
 
 
 def with_verdict(lock, *evidence, **fields):
     return replace(lock, verdicts=(replace(lock.verdict.with_evidence(*evidence), **fields),))
 
 
-def like_no_similar(lock):
-    return replace(lock, short_holds=ShortHolds(9, 0.3, is_own=False), is_much_longer=True)
+@pytest.mark.parametrize("lock_count", [1, 2])
+@pytest.mark.parametrize("state", STATES)
+def test_report_says_how_to_tell_only_if_a_leak_is_unproven(state, lock_count):
+    screen = unwrapped(screen_of(crowded_report([(state, 1, False)] * lock_count)))
+
+    assert screen.count("log for progress") == (state == SUSPECT)
 
 
-def returned(lock):
-    """Add a stack on which the function that acquired the lock has returned."""
-    code = LeakingCode("a.go", 9, "run", "lock-not-released", 1, None, None)
-    return with_verdict(lock, replace(code, creator=CreatorState.RETURNED))
+@pytest.mark.parametrize(("limit_s", "orphan_count"), [(36000.0, 2), (1.0, 3), (None, 3)])
+def test_job_within_its_limit_is_not_counted_as_orphaned(limit_s, orphan_count):
+    job, *others = crowded_report([(SUSPECT, 1, False)] * 3).flagged_locks
 
+    screen = screen_of(a_report(replace(job, max_hold_s=limit_s), *others))
 
-def running(lock):
-    return with_verdict(lock, StillRunning("a.go", 9, "run"))
-
-
-EVIDENCE = {
-    "": lambda lock: lock,
-    "limit": lambda lock: with_verdict(lock, kind=VerdictKind.LEAKED_LOCK),
-    "returned": returned,
-    "usual": far_longer,
-    "history": lambda lock: with_verdict(lock, reason=FarBeyondPast(9, 2.0)),
-    "sessions": lambda lock: replace(lock, leaks_sessions=True),
-    "line": lambda lock: with_verdict(lock, code_lead(file=lock.lock.name.decode())),
-    "helper": lambda lock: with_verdict(lock, code_lead()),
-    "similar": like_no_similar,
-    "usual, helper": lambda lock: with_verdict(far_longer(lock), code_lead()),
-    "usual, running": lambda lock: running(far_longer(lock)),
-    "sessions, running": lambda lock: running(replace(lock, leaks_sessions=True)),
-    "similar, running": lambda lock: running(like_no_similar(lock)),
-}
-
-
-def four_holds(cluster):
-    """/l/a has two waiters, and /l/b has one. /l/c and /l/d have none."""
-    for name in "aaabbcd":
-        incidents.take(cluster, f"/l/{name}".encode())
-
-
-@pytest.fixture(scope="module")
-def four_findings():
-    return incidents.sampled(four_holds, b"/l/")
-
-
-@pytest.mark.parametrize(
-    ("evidence", "freed", "unless_job", "shown"),
-    [
-        ({}, "", "a", "a"),
-        ({"cd": "limit"}, "cd", "", "a"),
-        ({"cd": "returned"}, "cd", "", "a"),
-        ({"cd": "usual"}, "cd", "", "a"),
-        ({"cd": "history"}, "cd", "", "a"),
-        ({"cd": "sessions"}, "cd", "", "a"),
-        ({"cd": "usual, helper"}, "cd", "", "a"),
-        ({"cd": "line"}, "", "cd", "a"),
-        ({"cd": "helper"}, "", "a", "ac"),
-        ({"cd": "similar"}, "", "a", "ac"),
-        ({"c": "usual, running", "d": "sessions, running"}, "", "a", "a"),
-        ({"b": "similar"}, "", "ab", "a"),
-        ({"b": "similar, running"}, "", "a", "a"),
-        ({"bc": "helper"}, "", "ab", "ac"),
-        ({"a": "similar"}, "", "ab", "b"),
-        ({"b": "similar", "d": "limit"}, "d", "b", "a"),
-        ({"ab": "helper", "d": "helper"}, "", "ab", "d"),
-        ({"ab": "limit", "d": "similar"}, "ab", "", "d"),
-        ({"a": "usual, helper", "b": "limit", "c": "similar", "d": "helper"}, "ba", "", "d"),
-    ],
-    ids=str,
-)
-def test_each_hold_gets_the_step_for_its_evidence(
-    four_findings, evidence, freed, unless_job, shown
-):
-    by_name = {name: EVIDENCE[kind] for names, kind in evidence.items() for name in names}
-    locks = [
-        by_name.get(name, EVIDENCE[""])(lock)
-        for name, lock in zip("abcd", four_findings.lock_groups, strict=True)
-    ]
-
-    steps = next_steps(replace(four_findings, lock_groups=tuple(locks)))
-
-    def name_locks(label):
-        commands = (step.command for step in steps if step.label.startswith(label))
-        return "".join(re.findall(r" /l/(\w)", " ".join(commands)))
-
-    assert name_locks("Free") == freed
-    assert name_locks(("If it is not a long job", "If they are not long jobs")) == unless_job
-    assert name_locks("Inspect") == shown
-
-
-@pytest.mark.parametrize("evidence", ["similar", "helper"])
-def test_jobs_without_waiters_are_not_offered_on_weak_evidence(evidence):
-    locks = crowded_report([(SUSPECT, 0, False)] * 2).flagged_locks
-
-    screen = screen_of(a_report(*map(EVIDENCE[evidence], locks)))
-
-    assert revoke_steps(screen) == []
-    assert "Inspect a suspect lock" in screen
-
-
-@pytest.mark.parametrize("has_releases", [False, True])
-def test_condition_mentions_leaders_unless_every_lock_is_known_to_be_a_job(has_releases):
-    first, second = map(like_no_similar, crowded_report([(SUSPECT, 1, False)] * 2).flagged_locks)
-    locks = replace(first, family_releases=9), replace(second, family_releases=9 * has_releases)
-
-    screen = screen_of(a_report(*locks))
-
-    assert f"If they are not long jobs{'' if has_releases else ' or leaders'}, free" in screen
-
-
-def test_blocking_locks_of_one_session_are_offered_together(incident):
-    incident.lock("/jobs/y", incident.lock("/jobs/x"))
-    for name in "xxyzz":
-        incident.lock(f"/jobs/{name}")
-
-    (step,) = revoke_steps(incident.run("scan /jobs/"))
-
-    assert step == "lockdoctor revoke /jobs/x /jobs/y --how release"
-
-
-@pytest.mark.parametrize(("other", "is_offered"), [("leader", True), ("y", False)])
-def test_suspect_is_offered_only_if_no_other_hold_could_be_the_leak(incident, other, is_offered):
-    incident.lock("/jobs/x")
-    incident.lock(f"/jobs/{other}")
-
-    assert revoke_steps(incident.run("scan /jobs/")) == ["lockdoctor revoke /jobs/x"] * is_offered
+    assert f"{orphan_count} leases may be orphaned" in screen
+    assert ("1 lock is within its limit so far" in screen) is (orphan_count == 2)
 
 
 def test_stuck_hold_is_offered_neither_while_it_waits_nor_in_its_grace_period(incident):
@@ -349,7 +239,7 @@ def test_holds_that_stand_out_are_told_apart_from_possible_jobs():
     screen = screen_of(a_report(*sorted([*locks[:3], *stuck], key=rank_lock)))
 
     names = [lock.lock.name.decode() for lock in locks]
-    assert f"longer than similar locks: {', '.join(names[3:])} A leak" in unwrapped(screen)
+    assert f"longer than similar holds: {', '.join(names[3:])} A leak" in unwrapped(screen)
     assert f"a leader: {', '.join(names[:3])} " in unwrapped(screen)
     assert ("USUAL" in screen, screen.count("0.3s")) == (True, 2)
     assert "USUAL" not in screen_of(a_report(*locks))
@@ -402,6 +292,29 @@ def test_each_of_twelve_blocks_has_its_whole_process_line_and_fix(width):
     assert "3 more locks" in screen
 
 
+@pytest.mark.parametrize("shows_all", [False, True])
+def test_details_come_first_and_are_followed_by_the_plain_report(shows_all):
+    report = crowded_report([(SUSPECT, 1, False)] * 3)
+    traced = with_holders(report)
+
+    details, *summary, _ = screen_of(traced, shows_all=shows_all).split("\n\n")
+
+    assert details.splitlines()[::2] == [lock.lock.name.decode() for lock in report.flagged_locks]
+    assert summary == screen_of(report, shows_all=shows_all).split("\n\n")[:-1]
+
+
+@pytest.mark.parametrize("lock_count", [1, 2])
+def test_log_is_shown_only_under_its_holder_and_can_be_pasted(lock_count):
+    report = with_holders(crowded_report([(SUSPECT, 1, False)] * lock_count))
+    first, *others = report.local_processes
+    path = "/var/log" + "/a directory" * 9
+    logs = (path,), ("journalctl", "-u", "a\x1b[2J")
+
+    screen = screen_of(replace(report, local_processes=(replace(first, logs=logs), *others)))
+
+    assert re.findall("Log: +(.*)", screen) == [f"'{path}'", r"journalctl -u $'a\033[2J'"]
+
+
 def test_search_that_finds_nothing_keeps_the_table_and_says_so_once():
     screen = screen_of(crowded_report([(SUSPECT, 0, False)] * 5, local_processes=()))
 
@@ -428,7 +341,7 @@ def test_holder_of_an_unknown_key_stays_beside_lines_of_code(lock_count):
         )
     )
 
-    assert re.search(r"\nrx/manifest +unknown |\nunknown +rx/manifest", screen)
+    assert re.search(r"\nrx/manifest +unknown ", screen)
     assert len(re.findall(r"\b777\b", screen)) == 1
 
 
