@@ -36,8 +36,9 @@ class TrackedLease(Struct, gc=False):
     role: LeaseRole
     needed_renewals: int
     """How many proven renewals are needed to decide the lease; 0 if a single sample is enough."""
-    needed_by_key: dict[bytes, int] | None = None
-    """How many renewals each of the lease's keys needs. Keys that need none are left out."""
+    _first_key: bytes = b""
+    _needs: int | dict[bytes, int] = 0
+    """The renewals that the only key needs, or each key. 100,000 dicts would take 22 MB."""
     counts_from: float = -math.inf
     """
     Renewals before this time are ignored, such as those sent while the holder was still waiting.
@@ -56,18 +57,24 @@ class TrackedLease(Struct, gc=False):
     def add_key(self, key: bytes, needed: int) -> None:
         """Sample the lease as that of a lock, until it has the renewals that this key needs."""
         if self.role is not LeaseRole.LOCK:
-            self.role, self.needed_renewals, self.needed_by_key = LeaseRole.LOCK, 0, None
-        if needed:
-            by_key = self.needed_by_key = self.needed_by_key or {}
+            self.role, self._first_key = LeaseRole.LOCK, key
+            self.needed_renewals = self._needs = needed
+        elif needed:
+            by_key = self._expand_needs()
             by_key[key] = max(needed, by_key.get(key, 0))
             self.needed_renewals = max(needed, self.needed_renewals)
 
     def remove_key(self, key: bytes) -> bool:
         """Forget a key, and return whether the lease's other keys need fewer renewals."""
-        by_key, before = self.needed_by_key or {}, self.needed_renewals
-        if self.role is LeaseRole.LOCK and by_key.pop(key, 0):
+        by_key, before = self._expand_needs(), self.needed_renewals
+        if self.role is LeaseRole.LOCK and by_key.pop(key, 0) and before not in by_key.values():
             self.needed_renewals = min(before, max(by_key.values(), default=0))
         return self.needed_renewals < before
+
+    def _expand_needs(self) -> dict[bytes, int]:
+        if isinstance(self._needs, int):
+            self._needs = {self._first_key: self._needs}
+        return self._needs
 
     def count_from(self, at: float) -> None:
         """Ignore renewals before `at`. The cutoff never moves back."""
