@@ -235,7 +235,7 @@ def _make_trace_key(trace: RenewalTrace | None, held_since: float, renewal_count
         renewal_count: How many proven keepalives the rules need to classify the lock.
     """
     last = trace.samples[-1] if trace and trace.samples else None
-    if trace is None or not isinstance(last, LeaseSample) or trace.attached_keys[1:]:
+    if trace is None or not isinstance(last, LeaseSample) or len(trace.attached_keys) > 1:
         return None
     if (
         (trace.unconfirmed and (trace.term_changed or not trace.renewals))

@@ -421,10 +421,10 @@ class LockContext(NamedTuple):
         attached = self.lease.trace.attached_keys if self.lease.trace else ()
         if len(attached) <= 1 or self.lock.foreign_holder:
             return
-        if self.lock.recipe is Recipe.RW_MUTEX:  # each attempt on this lock writes a separate key
-            lock_prefix = self.lock.name + b"/"
-            attached = tuple(key for key in attached if not key.startswith(lock_prefix))
         lock_keys = {key.key for key in self.lock.keys}
+        if self.lock.recipe is Recipe.RW_MUTEX:  # each attempt on this lock writes a separate key
+            start, end = self.lock.name + b"/", self.lock.name + b"0"  # "0" follows "/"
+            lock_keys.update(attached[bisect_left(attached, start) : bisect_left(attached, end)])
         # Subtract the lock's own keys. `attached` is sorted, so _contains can use binary search.
         count = len(attached) - sum(_contains(attached, key) for key in lock_keys)
         if count:

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import cProfile
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -114,6 +116,19 @@ def test_keys_under_the_lock_name_belong_only_to_a_read_write_mutex(recipe: Reci
 
     nested = () if recipe is Recipe.RW_MUTEX else (b"/l/q/read/5",)
     assert evidence == OtherKeys(count=2 + len(nested), keys=(*nested, b"/l/qq", b"/x"))
+
+
+def test_other_keys_of_a_read_write_mutex_are_counted_without_visiting_each() -> None:
+    others = (b"/l/q", b"/l/q.", *(b"/l/q%d" % number for number in range(1000)))
+    trace = carrying(*sorted((HOLDER.key, b"/l/q/", b"/l/q/\xff", *others)))
+    context = a_lock_context(replace(MUTEX, recipe=Recipe.RW_MUTEX), trace=trace)
+
+    with cProfile.Profile() as profile:
+        (evidence,) = context.other_keys_evidence()
+
+    assert isinstance(evidence, OtherKeys)
+    assert evidence.count == len(others)
+    assert sum(entry.callcount for entry in profile.getstats()) < len(others)
 
 
 def test_no_other_keys_evidence_for_a_foreign_holder_or_an_unshared_lease() -> None:
