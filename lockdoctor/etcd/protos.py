@@ -174,13 +174,7 @@ def to_sample(
         )
     keys = tuple(sorted(response.keys)) if with_keys else None
     return LeaseSample(
-        lease_id,
-        asked_at,
-        answered_at,
-        granted_ttl_s,
-        remaining_ttl_s,
-        raft_term,
-        keys,
+        lease_id, asked_at, answered_at, granted_ttl_s, remaining_ttl_s, raft_term, keys
     )
 
 

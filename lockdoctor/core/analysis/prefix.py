@@ -110,7 +110,7 @@ class PrefixAnalyzer:
 
     def list_coverage_gaps(self) -> Iterator[CoverageGap]:
         """Yield what was skipped or missed under this prefix: ignored keys, data, watch events."""
-        ignored = sum(lock.kind is Kind.IGNORE for lock in self.last_locks)
+        ignored = [lock.kind for lock in self.last_locks].count(Kind.IGNORE)
         if ignored:
             yield CoverageGap(what=Part.KEYS, count=ignored, why=CoverageGapReason.IGNORED)
         # Count the skipped data keys separately for known products, such as Patroni, and the rest.

@@ -140,8 +140,8 @@ class LeadershipBuilder:
 
     def add(self, sample: Sample) -> None:
         """Record a sample's raft term, and whether its TTL reveals a new leader."""
-        term = sample.raft_term
-        self._last_asked[term] = max(sample.asked_at, self._last_asked.get(term, -math.inf))
+        if sample.asked_at > self._last_asked.get(sample.raft_term, -math.inf):
+            self._last_asked[sample.raft_term] = sample.asked_at
         if isinstance(sample, LeaseSample) and shows_promotion(sample):
             self._promotion_times.add(sample.answered_at)
 

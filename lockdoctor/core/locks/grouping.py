@@ -340,14 +340,15 @@ def _rejoin_moved_keys(queues: _Queues) -> None:
 def _assign_foreign_keys(queues: _Queues) -> None:
     """Set `foreign` on each Go mutex queue to the oldest unrelated key under the mutex's name."""
     mutexes = queues[Recipe.GO_MUTEX]
+    min_length = min(map(len, mutexes), default=0)
     for own_queue in chain.from_iterable(by_name.values() for by_name in queues.values()):
         for key in own_queue.keys:
             # Any ancestor directory of the key may be the name of a mutex.
-            name, slash, _ = key.key.rpartition(b"/")
-            while slash:
+            name = key.key
+            while (length := name.rfind(b"/")) >= min_length:
+                name = name[:length]
                 queue = mutexes.get(name, own_queue)  # the default skips names that are not mutexes
                 if queue is not own_queue and (
                     queue.foreign is None or key.create_revision < queue.foreign.create_revision
                 ):
                     queue.foreign = key
-                name, slash, _ = name.rpartition(b"/")

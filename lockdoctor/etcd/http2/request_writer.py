@@ -104,9 +104,8 @@ class RequestWriter:
 
 def _header_frames(stream: int, block: bytes) -> bytes:
     """Serialize a header block as frames. A long token can need CONTINUATION frames."""
-    part, block = block[:MAX_FRAME_BYTES], block[MAX_FRAME_BYTES:]
-    frames = [frame(h2.HEADERS, 0 if block else h2.END_HEADERS, stream, part)]
-    while block:
-        part, block = block[:MAX_FRAME_BYTES], block[MAX_FRAME_BYTES:]
-        frames.append(frame(h2.CONTINUATION, 0 if block else h2.END_HEADERS, stream, part))
-    return b"".join(frames)
+    kind, frames = h2.HEADERS, b""
+    while len(block) > MAX_FRAME_BYTES:
+        frames += frame(kind, 0, stream, block[:MAX_FRAME_BYTES])
+        kind, block = h2.CONTINUATION, block[MAX_FRAME_BYTES:]
+    return frames + frame(kind, h2.END_HEADERS, stream, block)

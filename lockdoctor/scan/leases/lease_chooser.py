@@ -102,17 +102,15 @@ class LeaseChooser:
             wait: Make the scan wait for these leases, even though sampling has begun.
         """
         chartable: list[Lock] = []
+        policy, samples_waiters = self._request.policy, self._request.mode.samples_waiters
         for lock in locks:
             # The number of renewals that decide the lease. With 0, it gets a single sample.
-            renewal_count = count_needed_renewals(
-                lock, self._request.policy.thresholds_for(lock.name)
-            )
+            renewal_count = count_needed_renewals(lock, policy.thresholds_for(lock.name))
             for key in lock.keys:
                 if key.has_lease:
-                    awaits_renewals = key is lock.holder and needs_renewals(lock)
-                    awaits_renewals |= self._request.mode.samples_waiters
-                    self._sampler.track(key, renewal_count if awaits_renewals else 0, wait=wait)
-                    if awaits_renewals and renewal_count and key is lock.holder:
+                    needs_proof = samples_waiters or (key is lock.holder and needs_renewals(lock))
+                    self._sampler.track(key, renewal_count if needs_proof else 0, wait=wait)
+                    if needs_proof and renewal_count and key is lock.holder:
                         chartable.append(lock)
         # The same order as the table: locks before elections, the most waiters, then the oldest.
         on_screen = heapq.nsmallest(
@@ -161,7 +159,7 @@ class LeaseChooser:
         """Count a holder's renewals only from the time it was first seen holding the lock."""
         # A holder also renews its lease while it waits, and that proves nothing about the hold.
         now = self._clock.now()
-        for lock in self.scanned_locks():
+        for lock in self.scanned_locks() if samples else ():
             holder = lock.holder
             stored = samples.get(holder.lease_id) if holder else None
             if holder and stored:

@@ -43,17 +43,15 @@ async def read_earlier_waiters(
     If a key was queued behind the current holder in an old revision and is gone now, it never
     acquired the lock. A failed read is not an error; it only means that fewer waiters are found.
     """
-    if not prefixes:
+    budgets = [(key, MAX_READS // len(turn.chosen)) for turn in turns for key in turn.chosen]
+    if not (prefixes and budgets):
         return {}
-    present = [key for reader in prefixes for key in reader.first.keys]
     # Each prefix was read at its own revision. Search up to the oldest of those, since the watches
     # cover only later revisions.
     now_revision = min(reader.first.revision for reader in prefixes)
-    budgets = [(key, MAX_READS // len(turn.chosen)) for turn in turns for key in turn.chosen]
-    if not budgets:
-        return {}
     recent_revision = find_recent_revision(prior_runs.latest_revision_times, clock.now())
-    present_holds, give_up_at = {key.hold for key in present}, clock.now() + MAX_SEARCH_S
+    created = {key.key: key.create_revision for reader in prefixes for key in reader.first.keys}
+    give_up_at = clock.now() + MAX_SEARCH_S
     gave_up: dict[Hold, dict[Hold, tuple[LockKey, int]]] = {}
     with contextlib.suppress(ClusterError):
         for holder, read_budget in budgets:
@@ -68,7 +66,7 @@ async def read_earlier_waiters(
             ):
                 snapshot = await cluster.oldest_keys(queue_prefix, revision, MAX_KEYS_PER_READ)
                 for key in find_waiters_behind(holder, snapshot.keys if snapshot else ()):
-                    if key.hold not in present_holds:
+                    if created.get(key.key) != key.create_revision:
                         gave_up.setdefault(holder.hold, {}).setdefault(key.hold, (key, revision))
                 # None means compacted. Revisions come newest first, so the rest are compacted too.
                 if snapshot is None or clock.now() >= give_up_at:
@@ -95,12 +93,9 @@ def plan_search(
     others: list[tuple[LockKey, Kind]] = []
     for lock in (lock for reader in prefixes for lock in reader.locks):
         is_mutex = lock.kind in CONTENDED_KINDS and lock.recipe is Recipe.GO_MUTEX
-        holder = (
-            lock.holder if is_mutex and lock.queue_is_whole and not lock.foreign_holder else None
-        )
-        if holder and holder.hold not in due:
-            (blocking if holder.hold in prior.blocking_since else others).append(
-                (holder, lock.kind)
-            )
+        holder = None if lock.foreign_holder else lock.holder
+        if is_mutex and lock.queue_is_whole and holder and not (due and holder.hold in due):
+            has_blocked = prior.blocking_since and holder.hold in prior.blocking_since
+            (blocking if has_blocked else others).append((holder, lock.kind))
     groups = filter(None, (blocking, others))
     return [*(choose_holders(group, present, revision, prior.turn) for group in groups), cached]
