@@ -30,6 +30,7 @@ from tests.benchmarks.scans import EXAMINED, PREFIX, TIMEOUT
 from tests.benchmarks.usage import BenchError, RunSpread, Usage, measured
 from tests.benchmarks.writes import (
     join_queue,
+    leak_locks,
     put_data,
     put_tokens,
     register,
@@ -100,6 +101,13 @@ def _renewed(address: str, size: int, clients: ExitStack) -> None:
         client.sessions.add(session)
 
 
+def leak_session(address: str, size: int, clients: ExitStack) -> Session:
+    """Leak all the locks on one live session, whose lease then lists all their keys."""
+    session = clients.enter_context(closing(LockClient(address))).open_session(60)
+    leak_locks(address, PREFIX, size, session.lease_id)
+    return session
+
+
 def _data(address: str, size: int, _: ExitStack) -> None:
     take_locks(address, PREFIX, 500, TTL_S)
     put_data(address, PREFIX + b"app/", size, 300)
@@ -137,6 +145,14 @@ WORKS = {
         [
             *_cron(Job("check", CHECK, " locks={0};")),
             *_cron(Job("as JSON", f"{CHECK} -o json", '"locks": {0},', history="JSON's history")),
+        ],
+    ),
+    "leaks": Work(
+        (1_000, 10_000),
+        leak_session,
+        [
+            Job("first check", f"{CHECK} --max-hold 1m", " locks={0};"),
+            Job("check over the limit", f"{CHECK} --max-hold 1m", " leaked={0};", minutes=5),
         ],
     ),
     "waiters": Work(
@@ -218,7 +234,7 @@ def measure(
                 runs = {}
                 for number, checkout in enumerate(checkouts):
                     history = directory / f"{job.history}-{round_number}-{number}"
-                    runs[checkout] = pool.submit(_run, job, size, checkout, address, history)
+                    runs[checkout] = pool.submit(run_job, job, size, checkout, address, history)
                 for checkout, run in runs.items():
                     usages[job.name, checkout].append(run.result())
         return usages, [file.stat().st_size for file in sorted(directory.glob("history-0-?"))]
@@ -234,7 +250,8 @@ def _use_one_core() -> None:
     os.sched_setaffinity(0, {max(os.sched_getaffinity(0))})
 
 
-def _run(job: Job, size: int, checkout: Path, address: str, history: Path) -> Usage:
+def run_job(job: Job, size: int, checkout: Path, address: str, history: Path) -> Usage:
+    """Run a job once. Raises BenchError unless it processed the whole workload."""
     args = [str(history) if word == "HISTORY" else word for word in job.line.split()]
     if job.beside:
         threading.Timer(2, job.beside, (address, size)).start()

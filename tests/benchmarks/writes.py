@@ -54,6 +54,19 @@ def take_locks(address: str, prefix: bytes, count: int, ttl_s: int = LOCK_TTL_S)
     return asyncio.run(take())
 
 
+def leak_locks(address: str, prefix: bytes, count: int, lease_id: LeaseId) -> None:
+    """Acquire locks with the key layout of Go's concurrency.Mutex, all on one lease."""
+
+    async def take() -> None:
+        keys = [b"%s%06d/%x" % (prefix, number, lease_id) for number in range(count)]
+        async with writing(address) as writer:
+            # Thousands of concurrent puts on one lease can stall etcd 3.4 until the lease expires.
+            for first in range(0, count, PUTS_PER_TXN):
+                await writer.put_all(keys[first : first + PUTS_PER_TXN], lease_id)
+
+    asyncio.run(take())
+
+
 def register(address: str, prefix: bytes, count: int, ttl_s: int) -> None:
     """Write registrations in no known layout, each on its own lease."""
 

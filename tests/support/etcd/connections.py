@@ -63,6 +63,11 @@ def lookups(etcd: EtcdServer) -> float:
     return _metric(etcd, rb"grpc_server_started_total.*LeaseTimeToLive.*")
 
 
+def ranges(etcd: EtcdServer) -> float:
+    """Return the number of Range calls that the server has started."""
+    return _metric(etcd, rb'grpc_server_started_total.*"Range".*')
+
+
 def _metric(etcd: EtcdServer, name: bytes) -> float:
     with urllib.request.urlopen(f"{etcd.endpoint}/metrics", timeout=10) as answer:  # noqa: S310  # our own server
         line = re.search(rb"^%s (\S+)$" % name, answer.read(), re.MULTILINE)
