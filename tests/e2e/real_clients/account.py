@@ -52,6 +52,8 @@ class Account:
     bin_directory: Path
     variables: Mapping[str, str]
     """What the login shell exports."""
+    as_user: tuple[str, ...] = AS_OWNER
+    """The command that switches to the account; empty for the user of the tests."""
     transcript: list[Result] = field(default_factory=list)
 
     def paste(
@@ -64,7 +66,7 @@ class Account:
             answer: Is given the screen since the last answer, and returns what to type.
         """
         own = {"HOME": self.home, "PATH": f"{self.bin_directory}:{SYSTEM_PATH}"}
-        return self._on_terminal(AS_OWNER, line, {**own, **self.variables, **variables}, answer)
+        return self._on_terminal(self.as_user, line, {**own, **self.variables, **variables}, answer)
 
     def paste_as_root(self, line: str, root_home: Path) -> Result:
         """Run a line as after `sudo -i`. If the tests are not run as root, it is their own user."""
@@ -73,7 +75,7 @@ class Account:
     def run_from_cron(self, command: str) -> Result:
         """Run a crontab's command in an empty environment. Whatever it prints is the mail."""
         done = subprocess.run(
-            [*AS_OWNER, "env", "-i", "/bin/sh", "-c", command],
+            [*self.as_user, "env", "-i", "/bin/sh", "-c", command],
             cwd="/",
             stdin=subprocess.DEVNULL,
             stdout=subprocess.PIPE,
