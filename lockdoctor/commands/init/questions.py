@@ -92,10 +92,10 @@ class Interview(Struct):
         in_doubt = [one for one in locks if one.suspect or (one.long_holds and not one.freed)]
         by_name = in_doubt or [one for one in locks if one.freed] or locks
         offers = [answer] if answer.scope is Scope.PATTERN else []
-        if answer.undeclared:  # these keys need a kind, which Enter never gives to a pattern
+        is_limit = "max_hold_s" in answer.table  # any other answer would silence the neighbors
+        if is_limit and answer.undeclared:  # they need a kind, which Enter never gives a pattern
             answer = replace(answer, table=by_name[0].table)
             offers = [self._widen(answer, offer.subject) for offer in offers]
-        is_limit = "max_hold_s" in answer.table  # any other answer would silence the neighbors
         if is_limit and can_be_pattern(min(answer.names)):
             offers += (self._widen(answer, pattern) for pattern in list_patterns(answer.subject))
         objections = [self._find_objection(offer) for offer in offers]

@@ -13,6 +13,8 @@ from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.family import LEADER, Family, ReasonToAsk
 from lockdoctor.commands.init.questions import Interview
 from lockdoctor.commands.init.screen import Dialog
+from lockdoctor.core.locks.grouping import QueueId, build_released_lock
+from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
 
 QUESTION = Family(
@@ -113,3 +115,10 @@ def test_leader_is_declared_without_its_neighbors() -> None:
     tables = ask("l\n2\n", [a_question(b"/app/a"), a_question(b"/app/b")])
 
     assert [family.subject for family in tables] == [b"/app/a"]
+
+
+def test_family_of_leaders_gets_its_pattern_although_one_was_freed() -> None:
+    freed = build_released_lock(QueueId(b"/app/1", Recipe.LEASED_KEY), Policy())
+    family = replace(a_question(freed.name), subject=b"/app/*", scope=Scope.PATTERN, freed=(freed,))
+
+    assert [(one.subject, one.table) for one in ask("l\n", [family])] == [(b"/app/*", LEADER)]
