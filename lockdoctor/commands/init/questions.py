@@ -178,7 +178,7 @@ class Interview(Struct):
             why = "it conflicts with another table"
         else:
             return None
-        return f"Cannot use {brief_name(wider.subject)}: {why}."
+        return f"The pattern {brief_name(wider.subject)} is not offered: {why}."
 
     def _find_error(self, tables: Sequence[Family]) -> str | None:
         """Return why the file cannot take these tables, if it cannot."""
@@ -214,7 +214,7 @@ class Interview(Struct):
             )
         exposed = [lock for lock in locks if lock.name in matches and lock.kind is Kind.LOCK]
         if exposed:
-            say("For a longer job there, run `init LOCK --max-hold DURATION --write` afterward.")
+            say("A longer job there needs its own limit: `init LOCK --max-hold TIME --write`.")
         if not all(lock.has_queue for lock in exposed):
             say("To exempt a key afterward, run `init KEY --kind registration --write`.")
         return not declares_locks or self.dialog.confirm(f"Apply this to {pattern}?")
