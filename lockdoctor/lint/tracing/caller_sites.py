@@ -222,7 +222,7 @@ class LockCallers:
             if found.function_id == site.function.id:
                 return LockLeak(found, found)
         for found in failed_releases:
-            callers = (other.function.id for other in self.sites if other not in links)
+            callers = {other.function.id for other in self.sites if other not in links}
             if found.place.file in helper_files and found.function_id not in callers:
                 return LockLeak(found, found, is_in_helper=True)
         return None
