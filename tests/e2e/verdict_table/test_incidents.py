@@ -48,7 +48,7 @@ def release_and_leak_again(bench, machine):
 
 def revoke_a_shared_session(bench, machine):
     with bench.program("shared-session", machine.endpoint, "/ended/") as bill_again:
-        result = machine.run("revoke", "/ended/invoice/1001", LIMIT, "--yes")
+        result = machine.run("revoke", "/ended/invoice/1001", LIMIT, "--how=revoke", "--yes")
 
         assert "every later Lock on it fails" in unwrapped(result.stdout), result
         with pytest.raises(AssertionError, match="exited"):

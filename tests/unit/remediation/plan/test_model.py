@@ -295,7 +295,9 @@ def test_holder_is_ordered_before_its_waiters() -> None:
     ],
 )
 def test_expired_or_unreadable_lease_is_refused(lease: Any, reason: RefusalReason) -> None:
-    assert reasons(planned(the_candidate(a_lock_report()), lease=lease)) == (reason,)
+    keys = () if isinstance(lease, LeaseNotFound) else (a_key(),)
+
+    assert reasons(planned(the_candidate(a_lock_report()), lease=lease, keys=keys)) == (reason,)
 
 
 def test_key_deleted_or_recreated_since_the_scan_is_refused() -> None:
