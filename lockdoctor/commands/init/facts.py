@@ -5,6 +5,8 @@ from __future__ import annotations
 from collections import Counter
 from collections.abc import Iterator, Sequence
 
+from msgspec.structs import replace
+
 from lockdoctor.commands.init.family import Family, ReasonToAsk, estimate_s
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import (
@@ -45,7 +47,8 @@ def list_facts(family: Family) -> Iterator[str]:
         yield f"{name} was released {times(family.released)}."
     usual = HoldRecord(family.holds).usual if family.holds else None
     if usual and not (long_holds and usual.at_least_s >= BLOCKING_WARNS_AFTER_S):  # or just said
-        yield usual.sentence()
+        has_others = any(hold.lock.name != family.subject for hold in family.holds)
+        yield replace(usual, has_other_locks=has_others).sentence()
     if family.held_s >= 1 or family.suspect:
         oldest = family.held[0].lock.name
         which = "It" if oldest == family.subject else brief_name(oldest)

@@ -118,7 +118,7 @@ def test_one_leak_among_brief_holds_suggests_no_limit(team):
 
     screen = team.init(typed="j\n\ny\n")
 
-    assert "usually held for 0.1s" in screen
+    assert "Similar locks are held for 0.1s" in " ".join(screen.split())
     assert team.limits("t/7").max_hold_s is None
 
 
