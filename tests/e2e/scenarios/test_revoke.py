@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import itertools
 import re
+import subprocess
 from pathlib import Path
 
 import pytest
@@ -14,6 +15,7 @@ from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
 from tests.support.lock_clients import GoClient, eventually
+from tests.support.programs import installed
 
 pytestmark = [pytest.mark.etcd, pytest.mark.timeout(300)]
 
@@ -213,6 +215,25 @@ def test_result_is_printed_before_verify_reports_still_blocking(
 
     assert done.status == 1
     assert done.stdout.startswith("STILL BLOCKING")
+
+
+@pytest.mark.slow
+def test_plan_names_the_holder_log_but_does_not_save_it(
+    etcd: EtcdServer, prefix: bytes, operator: Operator, tmp_path: Path
+) -> None:
+    name, log = prefix + b"orders", tmp_path / "holder.log"
+    command = [installed("etcdctl", "etcd-client"), f"--endpoints={etcd.endpoint}", "lock", name]
+    with log.open("w") as output, subprocess.Popen(command, stdout=output, stderr=output) as holder:
+        try:
+            eventually(log.read_text, within_s=30)
+            flags = name, "--dry-run", "--force", f"--pid={holder.pid}"
+            plan, saved = operator.here(*flags), operator.here(*flags, "--format=json")
+        finally:
+            holder.kill()
+
+    assert f"Log:{log}" in "".join(plan.stdout.split())
+    assert f"pid {holder.pid}" in saved.stdout
+    assert log.name not in saved.stdout
 
 
 @pytest.mark.slow

@@ -37,7 +37,7 @@ def test_leaked_lock_is_shown_by_name_by_lease_and_as_html(
     assert re.match(rf"Lock: +{name} .*\nStatus: +leaked: ", out)
     assert re.search(rf"Lease: +{lease.lstrip('0')} +TTL ", out)
     assert "█" in out
-    assert "leaked" in html.read_text()
+    assert "leaked" in html.read_text().replace("has leaked", "")
     assert by_lease == 0
     (lock,) = json.loads(document)["locks"]
     assert lock["name"] == name

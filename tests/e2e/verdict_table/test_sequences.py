@@ -193,7 +193,7 @@ def is_dead_when_etcd_is_restored(incident):
     tools = (shutil.which(name, path=Path(etcd.binary).parent) for name in ("etcdutl", "etcdctl"))
     tool = next(filter(None, tools), None) or pytest.skip("no etcdutl beside etcd")
     process = incident.start("reference")
-    assert "leaked" in incident.run("scan", NAME, "--max-hold=2s")
+    assert " leaked " in incident.run("scan", NAME, "--max-hold=2s")
     kill(process)
     etcd.stop()
     data = etcd.directory / "data"

@@ -169,7 +169,7 @@ def test_report_keeps_the_status_and_suggests_no_revoke(incident, command):
 
     screen = incident.run(command)
 
-    assert "leaked" in screen
+    assert "leaked" in screen.replace("has leaked", "")
     assert "may be finishing" in unwrapped(screen)
     assert revoke_steps(screen) == []
     incident.cluster.clock.advance(LIMIT_S)
