@@ -30,8 +30,8 @@ from lockdoctor.errors import AccessDeniedError, ClusterError
 from lockdoctor.scan.keys.lock_chain import read_single_key
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
-MAX_LOOKUPS = 50
-"""How many leases and keys a run looks up, worst locks first, unless it may free those locks."""
+MAX_KEYS = 50
+"""How many keys a run looks up, worst locks first, unless it may free those locks."""
 
 MAX_KEYS_AHEAD = 256
 """How many of a queue's oldest keys are listed. They show who holds the lock."""
@@ -67,12 +67,13 @@ class OutsideQueues:
             lease_id: find_last_keys(self._data.samples.get(lease_id, ()))
             for lease_id in stuck | dict.fromkeys(others)
         }
-        names |= await self._list_keys_again(list(stuck)[: None if may_write else MAX_LOOKUPS])
+        if may_write:
+            names |= await self._list_keys_again(stuck)
         members: dict[tuple[LockRecipe, bytes], list[LockKey]] = {}
         count = 0
         for lease_id, keys in names.items():
             for name in keys:
-                has_room = count < MAX_LOOKUPS or (may_write and lease_id in stuck)
+                has_room = count < MAX_KEYS or (may_write and lease_id in stuck)
                 if has_room and not name.startswith(report.prefixes):
                     key = LockKey(name, 0, 0, 0, lease_id)
                     if queue := self._find_queue(key):
