@@ -6,7 +6,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 4 * * 1" # weekly, for all of `.ci/run --release`, and `make audit`
+    - cron: "17 4 * * 1" # weekly, for `.ci/run --release` except `deployments`, and `make audit`
   workflow_dispatch:
 
 permissions:

@@ -1,0 +1,65 @@
+# Helm installs, upgrades, rolls back and uninstalls the chart on a real API server with its controllers, at the
+# restricted Pod Security level. There is no kubelet, so pods are admitted but never run: image.sh runs their commands.
+
+CHART=src/deploy/chart
+
+prepare() {
+  from_debian openssl
+  from_conda_forge "$ROOT/build/helm" kubernetes-helm # 4 or later: Helm 3 cannot roll back to a claim that it has kept
+  from_conda_forge "$ROOT/build/kubernetes" kubernetes-server kubernetes-client
+}
+
+start_kubernetes() {
+  local token
+  start_etcd
+  export PATH=$ROOT/build/helm/bin:$ROOT/build/kubernetes/bin:$PATH KUBECONFIG=$PWD/kubeconfig HOME=$PWD
+  openssl genrsa -out accounts.key 2048
+  token=$(openssl rand -hex 16)
+  echo "$token,admin,1,system:masters" >tokens
+  kube-apiserver --etcd-servers http://127.0.0.1:2379 --bind-address 127.0.0.1 --advertise-address 127.0.0.1 \
+    --endpoint-reconciler-type none --service-cluster-ip-range 10.96.0.0/24 \
+    --cert-dir certs --token-auth-file tokens --service-account-issuer test \
+    --service-account-key-file accounts.key --service-account-signing-key-file accounts.key >api.log 2>&1 &
+  kubectl config set-cluster test --server https://127.0.0.1:6443 --certificate-authority certs/apiserver.crt
+  kubectl config set-credentials admin --token "$token"
+  kubectl config set-context test --cluster test --user admin --namespace locks
+  kubectl config use-context test
+  wait_until kubectl get --raw /readyz
+  kube-controller-manager --kubeconfig kubeconfig --secure-port 0 --leader-elect=false \
+    --flex-volume-plugin-dir plugins >controllers.log 2>&1 &
+  kubectl create namespace locks
+  kubectl label namespace locks pod-security.kubernetes.io/{enforce,warn}=restricted
+  wait_until kubectl get serviceaccount default
+  kubectl version
+  helm version --short
+}
+
+has_pod() { kubectl get pods --selector "app.kubernetes.io/component=$1" --output name | grep .; }
+
+# This changes if the claim is replaced, or is being deleted.
+identify_claim() { kubectl get pvc lockdoctor --output 'jsonpath={.metadata.uid}{.metadata.deletionTimestamp}'; }
+
+upgrade() { expect 0 'STATUS: deployed' helm upgrade lockdoctor $CHART "$@"; }
+
+verify() {
+  local claim file
+  start_kubernetes
+  expect 1 'violates PodSecurity' kubectl run unrestricted --image none
+
+  helm install lockdoctor $CHART --set 'check.schedule=* * * * *'
+  wait_until has_pod check
+  claim=$(identify_claim)
+  upgrade --set check.enabled=false,serve.enabled=true
+  wait_until has_pod serve
+  for file in "$CHART"/ci/*.yaml; do # the Prometheus operator's CRDs are not installed
+    upgrade --values "$file" --set serviceMonitor.enabled=false,prometheusRule.enabled=false
+  done
+  upgrade --set persistence.enabled=false
+  helm rollback lockdoctor 1
+  helm uninstall lockdoctor
+  expect 0 "^$claim\$" identify_claim
+
+  for file in src/docs/operating/{cronjob,deployment}.yaml; do
+    kubectl apply --dry-run=server --warnings-as-errors --filename "$file"
+  done
+}
