@@ -27,6 +27,7 @@ from tests.simulation.answers.scene import (
     draw_scene,
     draw_traffic,
 )
+from tests.simulation.clients.layouts import Layout
 
 QUIET = Occasion(Traffic())
 """No traffic and no history."""
@@ -67,6 +68,14 @@ def _without_wait(answer: Answer) -> Answer:
     return replace(answer, waits_for=None, awaited_limit_s=None)
 
 
+def _is_refused_for_a_wait(scene: Scene, asked: Asked) -> bool:
+    # A prompt would offer a key that only looks like a lock. If it refuses, it names that doubt
+    # instead of the wait, so that nobody forces the deletion of what may be data.
+    is_guessed = scene.layout is Layout.SINGLE and scene.limit_s is None
+    is_hidden = is_guessed and asked.question.command is Command.PROMPT
+    return asked.answer.outcome == ("refused (kind-unknown)" if is_hidden else STUCK)
+
+
 def _alerts_later(difference: Difference) -> bool:
     asked, reference = difference.asked, difference.reference.answer
     is_alerting = asked.question.command in {Command.CHECK, Command.SERVE}
@@ -88,7 +97,7 @@ def _allows_more_by_name(difference: Difference) -> bool:
     if by_prefix.outcome == "kept":
         is_asked = command is Command.PROMPT and scene.holder is Holder.CRASHED
         return by_name.outcome in SKIPS_BY_NAME or (is_asked and by_name.outcome == "offered")
-    if by_prefix.outcome != STUCK or not scene.has_wait:
+    if not (scene.has_wait and _is_refused_for_a_wait(scene, difference.reference)):
         return False
     if command is Command.PROMPT and by_name == Answer("offered", action="release"):
         return True
@@ -141,7 +150,7 @@ def _waits_for_the_whole_run(difference: Difference) -> bool:
     first, second = (asked.answer for asked in both)
     if not (is_short and busy):
         return False
-    if STUCK in {first.outcome, second.outcome}:
+    if any(_is_refused_for_a_wait(scene, asked) for asked in both):
         return not scene.has_wait
     is_same = _without_wait(first) == _without_wait(second)
     return is_same and not busy.isdisjoint([first.waits_for, second.waits_for])
