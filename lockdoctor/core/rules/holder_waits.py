@@ -10,7 +10,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterable, Iterator, Mapping
 from typing import NamedTuple
 
-from lockdoctor.core.evidence.queue import HolderWaits
+from lockdoctor.core.evidence.queue import MIN_WAIT_AGE_S, HolderWaits
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Lock, LockId, LockKey
 from lockdoctor.core.model.verdict import VerdictKind
@@ -71,9 +71,9 @@ class Waits:
         return {lock_id: self.describe(others[0]) for lock_id, others in awaited.items()}
 
     def map_tried_locks(self) -> dict[LeaseId, HolderWaits]:
-        """Map each session that has queued behind a stuck hold to evidence of that."""
+        """Map each session that has queued behind a stuck hold, or for long, to that wait."""
         tried: dict[LeaseId, HolderWaits] = {}
-        for lock, sessions in self._list_stuck_locks():
+        for lock, sessions in (*self._list_stuck_locks(), *self._list_long_waits()):
             attempt = self.describe(lock.id, is_attempt=True)
             for session in sessions:
                 if session not in tried or not tried[session].is_likely_cause:
@@ -88,6 +88,14 @@ class Waits:
             for session in sessions:
                 blockers.setdefault(session, []).append(revision)
         return blockers
+
+    def _list_long_waits(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
+        """Yield each lock with the other sessions that have long waited, even in a busy queue."""
+        for queue in self.queues.values():
+            # Not `min_age_s`: any wait for a busy lock can last for the whole of a short run.
+            keys = (key for key in queue.lock.waiters if queue.waited_s[key.key] >= MIN_WAIT_AGE_S)
+            sessions = {key.lease_id for key in keys}.intersection(queue.sessions)
+            yield queue.lock, sessions - {key.lease_id for key in queue.lock.owners}
 
     def _list_stuck_locks(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
         """

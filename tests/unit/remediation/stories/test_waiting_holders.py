@@ -20,14 +20,16 @@ treat_min_runs = 2
 
 @pytest.mark.parametrize("line", ["revoke --prefix /l/ --how release --yes", "check /l/ --treat"])
 @pytest.mark.parametrize("is_long_wait", [True, False])
-def test_only_a_long_wait_protects_the_lock(tmp_path, capfd, line, is_long_wait):
+@pytest.mark.parametrize("has_waiter", [True, False])
+def test_only_a_long_wait_protects_the_lock(tmp_path, capfd, line, is_long_wait, has_waiter):
     with open_incident(tmp_path, capfd) as incident:
         Path("lockdoctor.toml").write_text(CONFIG)
         cluster = incident.cluster
         for turn in range(1, 15):  # no hold of /l/busy lasts long enough to stand
             cluster.at(cluster.now + 20 * turn, partial(cluster.revoke, incident.lock("/l/busy")))
         holder = incident.lock("/l/slow")
-        incident.lock("/l/slow")
+        if has_waiter:
+            incident.lock("/l/slow")
         if is_long_wait:
             incident.lock("/l/busy", holder)
         for _ in range(3):
