@@ -28,7 +28,7 @@ from lockdoctor.core.analysis.follow_up import (
     shows_more,
 )
 from lockdoctor.core.analysis.scan_data import ScanData
-from lockdoctor.core.analysis.shared_sessions import find_shared_leases, list_shown_sharing
+from lockdoctor.core.analysis.shared_sessions import list_shown_sharing
 from lockdoctor.core.evidence.coverage import CoverageGap, Part
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.interfaces import History, MemberStatus
@@ -242,8 +242,7 @@ class RunHistory:
             record,
             endpoint=request.cluster_name or record.endpoint,
             addresses=request.addresses,
-            shared=tuple(list_shown_sharing(report.lock_groups)),
-            shared_leases=find_shared_leases(report.lock_groups, data),
+            shared=tuple(list_shown_sharing(report.lock_groups, data)),
             expiries_before=self.expiries_before,
             expiries_after=self.expiries_after,
         )

@@ -84,7 +84,7 @@ def analyze(data: ScanData) -> Report:
     reports = add_program_facts(locks.reports, session_leaks, data.policy)
     reports = (add_family_history(report, data.ended_at) for report in reports)
     ranked = sorted(repeat_lock_facts(reports, data.prior_runs.follow_up), key=rank_lock)
-    ranked = recall_sharing(ranked, data.prior_runs.shared)
+    ranked = recall_sharing(ranked, data)
     locks = locks._replace(reports=mark_reused_leases(ranked, list_lease_uses(data), data.policy))
     return _build_report(data, locks, sessions, gaps)
 

@@ -136,6 +136,7 @@ class _SpecialCases:
         # So does a lock whose holder waited in an earlier run, since it may be in its grace period.
         with_past = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
         with_past.update(prior_runs.blocked_holds)
+        with_past.update(prior_runs.shared)  # or its neighbors would count as shared too
         keys = (key for prefix in data.prefixes for key in prefix.latest.keys if with_past)
         self._leases.update(key.lease_id for key in keys if key.hold in with_past)
         self._holds, self._recipes = contexts.hold_ages, data.policy.recipes

@@ -9,7 +9,7 @@ one way: a session may be shared even if nothing here shows it.
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -17,7 +17,7 @@ from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.evidence.keys import OtherKeys
 from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.queue import CheapestBreak, WaitCycle
-from lockdoctor.core.evidence.shared_sessions import LeaseReused
+from lockdoctor.core.evidence.shared_sessions import LeaseReused, Sharing
 from lockdoctor.core.inference.ttl_resets import find_last_keys
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
@@ -104,39 +104,38 @@ def _must_end_session(lock: LockReport) -> bool:
     return lock.verdict.kind in DEADLOCK_VERDICTS and not has_retries
 
 
-def list_shown_sharing(locks: Iterable[LockReport]) -> Iterator[tuple[Hold, SharedSession]]:
-    """Yield the holds whose session is shared according to --source, to store for later runs."""
-    for lock in locks:
-        if lock.lock.holder and (fact := first_evidence(lock.verdicts, SharedSession)):
-            yield lock.lock.holder.hold, fact
-
-
-def find_shared_leases(
+def list_shown_sharing(
     locks: Iterable[LockReport], data: ScanData
-) -> dict[LeaseId, tuple[Hold, bytes]]:
-    """Return a hold and another key of each shared lease, to store for later runs."""
-    # The known leases are stored again, so that they are not pruned with the run that found them.
-    reused = dict(data.prior_runs.shared_leases)
+) -> Iterator[tuple[Hold, Sharing]]:
+    """Yield the holds whose session is known to be shared, to store for later runs."""
     for lock in locks:
         holder = lock.lock.holder
-        if holder is None or holder.lease_id in reused or not is_session_shared(lock):
+        if holder is None:
             continue
-        if earlier := first_evidence(lock.verdicts, LeaseReused):
-            reused[holder.lease_id] = holder.hold, earlier.key
-        elif others := first_evidence(lock.verdicts, OtherKeys):
-            reused[holder.lease_id] = holder.hold, others.keys[0]
-    return reused
+        # A known fact is stored again, so that it is not pruned with the run that found it.
+        known = data.prior_runs.shared.get(holder.hold)
+        if fact := first_evidence(lock.verdicts, SharedSession) or known:
+            yield holder.hold, fact
+        elif reused := first_evidence(lock.verdicts, LeaseReused):
+            yield holder.hold, reused
+        elif (others := first_evidence(lock.verdicts, OtherKeys)) and is_session_shared(lock):
+            yield holder.hold, LeaseReused(others.keys[0], is_same_key=False)
 
 
-def recall_sharing(
-    locks: list[LockReport], shown: Mapping[Hold, SharedSession]
-) -> list[LockReport]:
-    """Add the evidence of shared sessions that an earlier run with --source stored."""
+def recall_sharing(locks: list[LockReport], data: ScanData) -> list[LockReport]:
+    """Add the evidence of shared sessions that earlier runs stored."""
+    shown = data.prior_runs.shared
 
     def mark(lock: LockReport) -> LockReport:
         fact = shown.get(lock.lock.holder.hold) if lock.lock.holder else None
-        if fact is None or lock.equivalents:
+        if fact is None:
             return lock
+        if isinstance(fact, LeaseReused):
+            holder = find_holder_to_trace(lock, data.policy)
+            # If the lease has a second key now, that key decides. It may be a companion, which a
+            # release would leave behind.
+            if holder is None or len(find_last_keys(data.samples.get(holder.lease_id, ()))) > 1:
+                return lock
         return replace(lock, verdicts=(lock.verdict.with_evidence(fact), *lock.verdicts[1:]))
 
     return list(map(mark, locks)) if shown else locks
@@ -187,9 +186,3 @@ def list_lease_uses(data: ScanData) -> Iterator[tuple[LeaseId, Hold]]:
         written = (event.key for event in prefix.events if isinstance(event, KeyPut))
         for key in (*prefix.first.keys, *written):
             yield key.lease_id, key.hold
-    for lease_id, (hold, other_key) in data.prior_runs.shared_leases.items():
-        # If the lease has a second key now, that key decides. It may be a companion, which a
-        # release would leave behind.
-        if len(find_last_keys(data.samples.get(lease_id, ()))) <= 1:
-            yield lease_id, hold
-            yield lease_id, Hold(other_key, create_revision=0)  # a lease lists only key names

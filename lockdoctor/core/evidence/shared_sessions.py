@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.formatting import brief_name
 
 
@@ -16,3 +17,7 @@ class LeaseReused(Evidence, frozen=True, tag="lease-reused"):
         if self.is_same_key:
             return "The session is shared: it has used this lock before."
         return f"The session is shared: its lease also had {brief_name(self.key)}."
+
+
+Sharing = SharedSession | LeaseReused
+"""The evidence of a shared session that the history keeps for a hold."""

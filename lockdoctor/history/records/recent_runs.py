@@ -10,6 +10,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.process_data import ProcessId
+from lockdoctor.core.evidence.shared_sessions import Sharing
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, LockKey
 from lockdoctor.core.model.recent_runs import REUSED_FOR_S, RecentRun, RunFacts, SeenHolder
@@ -50,20 +51,23 @@ def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
         if holder.process_id
     )
     writer.put("put_hold_process_id", process_ids)
-    # The json module escapes a path that is not UTF-8, which msgspec rejects.
-    shared = ({**hold._asdict(), "evidence": dumps(to_builtins(fact))} for hold, fact in run.shared)
-    writer.put("put_shared_hold", shared)
-    reused = (
-        {**hold._asdict(), "lease_id": lease_id, "other_key": other_key}
-        for lease_id, (hold, other_key) in run.shared_leases.items()
+    writer.run_sql("sweep_shared_holds")
+    shared = (
+        {
+            **hold._asdict(),
+            "sign": 1 if isinstance(fact, SharedSession) else -1,  # see the query
+            # The json module escapes a path that is not UTF-8, which msgspec rejects.
+            "evidence": dumps(to_builtins(fact)),
+        }
+        for hold, fact in run.shared
     )
-    writer.put("put_shared_lease", reused)
+    writer.put("put_shared_hold", shared)
 
 
-def load_shared_holds(connection: Connection, lineage_id: int) -> dict[Hold, SharedSession]:
-    """Return the holds whose session a run with --source showed to be shared."""
+def load_shared_holds(connection: Connection, lineage_id: int) -> dict[Hold, Sharing]:
+    """Return the holds whose session an earlier run showed to be shared."""
     return {
-        Hold(row["key"], row["create_revision"]): convert(loads(row["evidence"]), SharedSession)
+        Hold(row["key"], row["create_revision"]): convert(loads(row["evidence"]), Sharing)
         for row in connection.execute(sql("shared_holds"), {"lineage_id": lineage_id}).fetchall()
     }
 

@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import sqlite3
+from contextlib import closing
 from pathlib import Path
 
 import pytest
@@ -361,3 +363,44 @@ def test_sharing_that_old_revisions_showed_is_remembered_after_a_compaction(inci
     incident.run(f"{REVOKE} --max-hold 1s --yes")
 
     assert (incident.cluster.key_names, incident.cluster.lease_ids) == (set(), {session})
+
+
+@pytest.mark.parametrize("shared", range(3))
+def test_remembered_sharing_tells_a_lock_from_its_identical_neighbors(incident, shared):
+    sessions = [incident.lock(f"/shop/invoice/{number}") for number in range(3)]
+    incident.cluster.put(b"/services/shop", b"up", sessions[shared])
+    incident.run("scan /shop/")
+    incident.cluster.delete(b"/services/shop")
+
+    incident.run("revoke --prefix /shop/ --max-hold 1s --yes")
+
+    assert (incident.cluster.key_names, incident.cluster.lease_ids) == (set(), {sessions[shared]})
+
+
+def test_remembered_sharing_is_hidden_from_earlier_versions_and_ends_with_the_hold(incident):
+    def scan_and_list_lineages():
+        incident.run("scan /shop/ --history shared.sqlite3")
+        with closing(sqlite3.connect("shared.sqlite3")) as connection:
+            return connection.execute("SELECT lineage_id FROM shared_hold").fetchall()
+
+    session = incident.lock(LOCK)
+    incident.cluster.put(b"/services/shop", b"up", session)
+    assert scan_and_list_lineages() == [(-1,)]
+    incident.cluster.delete(b"/services/shop")
+    assert scan_and_list_lineages() == [(-1,)]
+
+    incident.cluster.delete(*incident.cluster.key_names)
+    scan_and_list_lineages()  # finds that the hold has ended
+    assert scan_and_list_lineages() == []
+
+
+def test_remembered_sharing_does_not_leave_a_companion_key_behind(incident):
+    session = incident.cluster.session(15)
+    for key in (b"/l/a", b"/l/a/holders", b"/apps/shop"):
+        incident.cluster.put(key, b"1" if key.endswith(b"holders") else b"web-1:proc:12", session)
+    incident.run("scan /l/ --kind lock")
+    incident.cluster.delete(b"/apps/shop")
+
+    incident.run("revoke /l/a --kind lock", "/l/a\n")
+
+    assert incident.cluster.key_names == set()
