@@ -39,12 +39,10 @@ EarlierWaiters: TypeAlias = Mapping[LockKey, int]
 """The waiters that gave up behind one holder, each with the last revision at which it was seen."""
 
 
-def find_recent_revision(
-    revision_times: Sequence[RevisionTime], now: float, recent_s: float = RECENT_S
-) -> int:
+def find_recent_revision(revision_times: Sequence[RevisionTime], now: float) -> int:
     """Return the first revision that counts as recent; 0 if no revision has a known time."""
     oldest = min((timed.revision for timed in revision_times), default=0)
-    old = (timed.revision for timed in revision_times if timed.answered_at <= now - recent_s)
+    old = (timed.revision for timed in revision_times if timed.answered_at <= now - RECENT_S)
     return max(old, default=oldest)
 
 

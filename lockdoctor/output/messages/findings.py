@@ -101,11 +101,6 @@ _CAVEAT_EVIDENCE = (
 """Evidence that changes what the reader should do, so it is shown even without --details."""
 
 
-def finding_status(finding: Finding) -> str:
-    """Return the status word of a finding, such as "leaked" or "blocking"."""
-    return status.verdict_status(finding.verdict)
-
-
 def underlying_leak(finding: Finding) -> Finding:
     """
     Return the lock's suspected leak if the finding is its blocked queue; else the finding.

@@ -18,10 +18,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.block import Block, list_blocks, unflagged_lines
-from lockdoctor.output.messages.findings import (
-    brief_title,
-    underlying_leak,
-)
+from lockdoctor.output.messages.findings import brief_title, underlying_leak
 from lockdoctor.output.messages.holder import is_holder_known, keepalive_process_lines
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.resolved import list_unused_locks

@@ -38,11 +38,7 @@ from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, names_leaking_line
 from lockdoctor.output.messages.finding_commands import suggest_commands
-from lockdoctor.output.messages.findings import (
-    find_leaking_lease,
-    finding_status,
-    underlying_leak,
-)
+from lockdoctor.output.messages.findings import find_leaking_lease, underlying_leak
 from lockdoctor.output.messages.holder import is_holder_known, list_unproven, name_lease_holder
 from lockdoctor.output.messages.release_steps import (
     GroupRelease,
@@ -53,7 +49,7 @@ from lockdoctor.output.messages.release_steps import (
 )
 from lockdoctor.output.messages.remedies import remedy_text
 from lockdoctor.output.messages.suggested_commands import Flags
-from lockdoctor.output.status import SUSPECT, headline_status
+from lockdoctor.output.status import SUSPECT, headline_status, verdict_status
 
 MAX_STEP_CHARS = 1000
 """Longer commands are omitted. A monitoring system could truncate one and change its meaning."""
@@ -486,7 +482,8 @@ def scan_at_limit(finding: Finding, report: Report) -> Step | None:
 def inspect_step(finding: Finding, report: Report) -> Step:
     """Return the step that shows more about a finding."""
     if finding.lock is None or finding.lock.lock.holder is None:
-        return Step("Learn more", f"{report.user_flags.program} explain {finding_status(finding)}")
+        status = verdict_status(finding.verdict)
+        return Step("Learn more", f"{report.user_flags.program} explain {status}")
     return Step(INSPECT, commands.show_command(finding.lock.lock, report.user_flags))
 
 
