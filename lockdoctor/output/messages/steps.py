@@ -38,7 +38,7 @@ from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, names_leaking_line
 from lockdoctor.output.messages.finding_commands import suggest_commands
-from lockdoctor.output.messages.findings import find_leaking_lease, underlying_leak
+from lockdoctor.output.messages.findings import brief_title, find_leaking_lease, underlying_leak
 from lockdoctor.output.messages.holder import is_holder_known, list_unproven, name_lease_holder
 from lockdoctor.output.messages.release_steps import (
     GroupRelease,
@@ -366,9 +366,10 @@ def release_unproven(findings: Sequence[Finding], report: Report) -> Step | None
     Waiters, usual lengths and lines that can leak all fit a healthy job too. So `revoke` goes
     through the holds, and the user decides.
     """
-    if len(findings) == 1:
+    if len(findings) == 1 and (lock := findings[0].lock):
         release = release_group(findings, report)
-        return _build_release_step(IF_LEAKED, release, findings) if release else None
+        label = f"If {brief_title(lock)} has leaked"  # "it" could be the previous step's lock
+        return _build_release_step(label, release, findings) if release else None
     command = ask_about_each(findings, report)
     return Step("If one has leaked", command, ASKS_EACH, is_revoke=True) if command else None
 

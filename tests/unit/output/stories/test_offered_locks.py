@@ -153,7 +153,7 @@ def test_prefix_is_not_suggested_if_it_would_refuse_every_suspect():
 def test_only_suspect_without_an_excuse_is_named(excused):
     (step,) = offers(excused, a_hold("b"))
 
-    assert step[:2] == ("If it has leaked", "lockdoctor revoke /l/b")
+    assert step[:2] == ("If /l/b has leaked", "lockdoctor revoke /l/b")
 
 
 def test_holds_that_all_have_an_excuse_are_not_offered():

@@ -27,3 +27,15 @@ def test_steps_lead_to_the_leak_but_only_show_offers_to_free_it(incident, comman
     assert "a blocked worker, or a standby" in unwrapped(shown)
     assert "Inspect this lock" not in shown
     assert keys - keys_of(incident) == {f"/pay/orders/{standby:x}"}
+
+
+def test_step_for_another_lock_names_it_and_keeps_its_alternative(incident):
+    incident.lock("/o/m")
+    incident.lock("/o/m", incident.lock("/z/a"))
+    incident.lock("/z/a")
+    incident.lock("/z/job")
+
+    *_, revoke, init = incident.run("scan /z/").strip().splitlines()
+
+    assert re.search("If /z/job has leaked: +lockdoctor revoke /z/job", revoke)
+    assert re.search("If one is healthy: +lockdoctor init /z/", init)
