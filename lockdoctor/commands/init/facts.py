@@ -71,9 +71,9 @@ def _list_suspicions(family: Family) -> Iterator[str]:
 
 
 def _describe_queue(family: Family) -> str:
-    if gave_up := sum(lock.gave_up_count for lock in family.held):
+    if gave_up := family.held[0].gave_up_count:
         return f" ({gave_up:,}+ gave up)"
-    waiters = sum(len(lock.lock.waiters) for lock in family.held)
+    waiters = len(family.held[0].lock.waiters)
     return f" ({count(waiters, 'waiter')})" if waiters else ""
 
 

@@ -57,11 +57,14 @@ class Interview(Struct):
     tables: list[Family] = field(default_factory=list)
     left_to_warn: set[bytes] = field(default_factory=set)
     """The skipped locks. One may be a leak, which no pattern may silence."""
+    applied: list[tuple[Family, Family]] = field(default_factory=list)
+    """Each chosen table with its answer, in case a later skip rules out its pattern."""
 
     def ask_for_tables(self) -> list[Family]:
         """Ask about each doubt, and return the families with a table: proposed, then answered."""
         self.tables = [family for family in self.survey.families if family.table]
-        for family in self.survey.families:
+        # A held lock may be a job or a leader, which decides what patterns the others can have.
+        for family in sorted(self.survey.families, key=lambda family: not family.held):
             if family.doubt:
                 self._ask(family)
         return list({(table.scope, table.subject): table for table in self.tables}.values())
@@ -73,17 +76,35 @@ class Interview(Struct):
             return
         self.dialog.say("", " ".join(list_facts(family)))
         if cover:
-            self.dialog.say(f"If you skip it, it gets the limit of {brief_name(cover.subject)}.")
+            self.dialog.say(f"If you skip it, the pattern {brief_name(cover.subject)} is dropped.")
         while (answer := _ask_about(self.dialog, family)) and (error := self._find_error([answer])):
             self.dialog.say(error)
-        if not (answer and (chosen := self._choose_locks(answer))):
-            self.left_to_warn |= family.names
+        if answer:
+            self._apply(answer)
+        else:
+            self._skip(family)
+
+    def _skip(self, family: Family) -> None:
+        """Leave a family without a table, and replace each chosen pattern that matches it."""
+        self.left_to_warn |= family.names
+        for table, answer in self.applied:
+            if table in self.tables and family.names.intersection(table.also_matches):
+                self.tables.remove(table)
+                self.tables += (f for f in self.survey.families if f.table and table.covers(f))
+                self.dialog.say("", f"Dropped the pattern {brief_name(table.subject)}.")
+                self._apply(answer)
+
+    def _apply(self, answer: Family) -> None:
+        if not (chosen := self._choose_locks(answer)):
+            self._skip(answer)
             return
+        self.applied.append((chosen[0], answer))
         self.tables = [*self._list_other_tables(chosen[0]), *chosen]
         # A limit for the job /tracks/1 alone leaves the question about the freed /tracks/2 open.
-        rest = narrow(family, set(family.names).difference(*(table.names for table in chosen)))
-        if rest.suspect or rest.freed:
-            self._ask(rest if rest.suspect else replace(rest, doubt=ReasonToAsk.FORCE_RELEASED))
+        rest = narrow(answer, set(answer.names).difference(*(table.names for table in chosen)))
+        doubt = ReasonToAsk.FORCE_RELEASED if rest.freed and not rest.suspect else rest.doubt
+        if rest.suspect or rest.freed or rest.long_holds:
+            self._ask(replace(rest, doubt=doubt, also_matches=answer.also_matches))
 
     def _choose_locks(self, answer: Family) -> list[Family]:
         """Return an answer as tables by name, or with the pattern that the person chooses."""
@@ -93,6 +114,8 @@ class Interview(Struct):
         by_name = in_doubt or [one for one in locks if one.freed] or locks
         offers = [answer] if answer.scope is Scope.PATTERN else []
         is_limit = "max_hold_s" in answer.table  # any other answer would silence the neighbors
+        if is_limit and answer.suspect:  # the question named one hold, and another may be a job
+            by_name = [one for one in locks if one.suspect is answer.suspect]
         if is_limit and answer.undeclared:  # they need a kind, which Enter never gives a pattern
             answer = replace(answer, table=by_name[0].table)
             offers = [self._widen(answer, offer.subject) for offer in offers]
@@ -107,6 +130,10 @@ class Interview(Struct):
         while True:
             asks = is_limit and default and choices[1:]
             chosen = self._ask_which(answer, choices, default) if asks else default
+            if is_limit and chosen[1:]:
+                longest_s = {one.subject: one.held_s for one in chosen}
+                held = {one.subject for one in chosen if one.held}
+                self.dialog.say("", "These get the limit:", *_list_matches(answer, longest_s, held))
             if not chosen or chosen[0].scope is Scope.NAME or self._review(chosen[0], by_name):
                 return chosen
 
@@ -201,7 +228,8 @@ class Interview(Struct):
                 return False
             locks = []
         held = {lock.name for lock in locks if not is_plain(lock)}
-        others = held.union(self.survey.seen).difference(one.subject for one in asked)
+        known = (one.subject for one in asked if len(asked) == 1 or not one.held)
+        others = held.union(self.survey.seen).difference(known)
         if matches := set(select_matches(wider, others, policy)):
             say("", f"The pattern {pattern} also covers these, and any later ones:")
             say(*_list_matches(wider, {n: self.survey.seen.get(n, 0.0) for n in matches}, held))
@@ -281,15 +309,16 @@ def _list_matches(wider: Family, longest_s: dict[bytes, float], held: set[bytes]
     """Yield a line for each key that a pattern would affect, those that are held now first."""
     names = sorted(longest_s, key=lambda name: (name not in held, -longest_s[name], name))
     # A key that is held now may be a leader or a registration, so it is never just counted. The
-    # exception is the lock's own family, of which a busy service holds hundreds.
-    family = family_pattern(min(wider.names))
+    # exception is the lock's own family within the limit, of which a busy service holds hundreds.
+    family, limit_s = family_pattern(min(wider.names)), wider.table.get("max_hold_s", math.inf)
+    notable = {n for n in names if family_pattern(n) != family or longest_s[n] > limit_s}
     listed = names[:MAX_LISTED_LOCKS]
-    listed += (n for n in names[MAX_LISTED_LOCKS:] if n in held and family_pattern(n) != family)
+    listed += (name for name in names[MAX_LISTED_LOCKS:] if name in held and name in notable)
     for name in listed:
         line = f"  {brief_name(name)}" + (", held now" if name in held else "")
         if longest_s[name] >= 1:
             line += f", longest hold {format_hold_time(longest_s[name])}"
-        if longest_s[name] > wider.table.get("max_hold_s", math.inf):
+        if longest_s[name] > limit_s:
             line += ", which is over this limit"
         yield line
     if rest := len(names) - len(listed):

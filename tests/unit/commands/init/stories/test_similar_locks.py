@@ -134,7 +134,7 @@ def test_job_among_brief_siblings_can_get_a_limit_of_its_own(incident, choice, s
     ("job", "leak", "typed"),
     [
         ("/tracks/a", "/tracks/b", "j\n10h\n1\n5m\n2\n"),
-        ("/tracks/b", "/tracks/a", "5m\n2\nj\n10h\n"),
+        ("/tracks/b", "/tracks/a", "j\n10h\n1\n5m\n2\n"),
         ("/tracks/1", "/tracks/2", "j\n10h\n1\n5m\n2\n"),
     ],
     ids=["job first", "leak first", "one family"],
@@ -224,10 +224,8 @@ def test_every_held_lock_is_listed_except_those_of_the_same_family(incident):
 
 def test_question_about_a_family_lists_the_other_locks_that_its_pattern_matches(incident):
     free_mutex(incident, "/orders/17", beside=[])
-    free_mutex(incident, "/orders/18", beside=[])
     others = ["/orders/audit", "/orders/backup"]
-    for name in others:
-        incident.lock(name)
+    free_mutex(incident, "/orders/18", beside=others)
 
     assert listed(incident.run("init /orders/ --window 0", "5m\n\n\n\n\n")) == others
 
@@ -237,8 +235,69 @@ def test_step_after_a_revoke_also_asks_about_the_job_that_was_skipped(incident):
     incident.lock("/tracks/b")
     revoked = incident.run("revoke --prefix /tracks/", "/tracks/a\n\n")
 
-    screen = incident.run(re.search(r"lockdoctor init .*", revoked)[0], "5m\n2\nj\n10h\ny\n")
+    screen = incident.run(re.search(r"lockdoctor init .*", revoked)[0], "j\n10h\n1\n5m\n2\ny\n")
     incident.lock("/tracks/next")
 
-    assert [table.prefix for table in read_config(FILE).tables] == [b"/tracks/*", b"/tracks/b"]
+    assert [table.prefix for table in read_config(FILE).tables] == [b"/tracks/b", b"/tracks/*"]
     assert mailed_leaks(incident, screen) == {"/tracks/next"}
+
+
+def leak_beside_jobs(incident, jobs):
+    """Leak /g/t-1, which has a waiter, and let jobs of its family run for a minute."""
+    for name in ("/g/t-1", "/g/t-1", *jobs):
+        incident.lock(name)
+    brief = incident.lock("/g/t-3")
+    incident.run("scan /g/")
+    incident.unlock("/g/t-3", brief)
+    incident.cluster.clock.advance(60)
+
+
+@pytest.mark.parametrize(("about_job", "more"), [("\n", []), ("j\n10h\n1\n", ["/g/t-2"])])
+def test_first_choice_is_only_the_hold_that_the_question_named(incident, about_job, more):
+    leak_beside_jobs(incident, ["/g/t-2"])
+    keys = keys_of(incident)
+
+    screen = incident.run("init /g/", f"k\n20s\n1\n{about_job}y\n")
+    incident.run("revoke --prefix /g/ --yes")
+
+    assert re.findall(r"(\S+)\sis\sheld\snow", screen) == ["/g/t-1", "/g/t-2"]
+    assert subjects() == ["/g/t-1", *more]
+    assert keys - keys_of(incident) == {min(keys)}
+
+
+def test_pattern_lists_every_held_sibling_that_is_over_the_limit(incident):
+    leak_beside_jobs(incident, jobs := [f"/g/t-{number}" for number in range(20, 32)])
+
+    screen = incident.run("init /g/", "k\n20s\n\n\n")
+
+    assert sorted(re.findall(r"(\S+), held now.*over this limit", screen)) == jobs
+
+
+def test_question_counts_only_the_waiters_of_the_hold_that_it_names(incident):
+    leak_beside_jobs(incident, ["/g/t-2"] * 3)
+
+    assert re.findall(r"\((\d)\swaiter", incident.run("init /g/", "\n\n")) == ["1"]
+
+
+def test_choice_of_several_names_lists_them(incident):
+    for name in (names := ["/orders/17", "/orders/18"]):
+        free_mutex(incident, name, beside=[])
+
+    assert listed(incident.run("init /orders/", "5m\n1\n\n")) == names
+
+
+@pytest.mark.parametrize("is_freed", [True, False], ids=["skip first", "pattern first"])
+def test_skipped_leader_never_gets_the_limit_of_a_pattern(incident, is_freed):
+    incident.lock("/jobs/east-1")
+    leader = incident.lock("/jobs/leader")
+    command, typed = "init /jobs/", "k\n5m\n/jobs/*\n\n1\ny\n"
+    if is_freed:
+        revoked = incident.run("revoke --prefix /jobs/", "/jobs/east-1\n\n")
+        command, typed = re.search(r"lockdoctor init .*", revoked)[0], "\n5m\n/jobs/*\n1\ny\n"
+
+    screen = incident.run(command, typed)
+    incident.cluster.clock.advance(600)
+    incident.run("revoke --prefix /jobs/ --yes")
+
+    assert (subjects(), "which you skipped" in screen) == (["/jobs/east-1"], True)
+    assert keys_of(incident) == {f"/jobs/leader/{leader:x}"}
