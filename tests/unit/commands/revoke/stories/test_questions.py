@@ -79,3 +79,26 @@ def test_prompt_says_once_how_to_tell_an_unproven_leak(incident, limit, times):
     screen = unwrapped(incident.run(f"revoke -p /l/ {limit}", SKIP_ALL))
 
     assert screen.count(HOW_TO_TELL) == times
+
+
+@pytest.mark.parametrize(("locks", "last"), [(10, "/l/9"), (12, "/l/9 and 2 more locks")])
+def test_session_gets_at_most_ten_questions(incident, locks, last):
+    session = incident.lock("/l/0")
+    for number in range(1, locks):
+        incident.lock(f"/l/{number}", session)
+
+    questions = list_questions(incident.run("revoke -p /l/ --max 20", "\n" * 20))
+
+    assert sorted(questions) == [*(f"/l/{number}" for number in range(9)), last]
+
+
+@pytest.mark.parametrize(("freed", "named"), [(11, [*range(9), 11]), (1, range(10))])
+def test_init_step_names_skipped_locks_before_a_second_freed_one(incident, freed, named):
+    names = [f"/l/{letter}" for letter in "abcdefghijkl"]
+    for name in names:
+        incident.lock(name)
+
+    screen = incident.run("revoke -p /l/ --max 12", "\n".join(names[:freed]) + "\n" * 12)
+
+    step = re.search(r"lockdoctor init .*", screen)[0]
+    assert set(re.findall(r"/l/\w", step)) == {names[at] for at in named}
