@@ -27,7 +27,7 @@ from lockdoctor.core.locks.recipes.companions import name_companion_key
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, first_evidence
 from lockdoctor.core.report.findings import LockReport
 
-_SHARING = (OtherKeys, LeaseReused, SharedSession)
+_SHARING = frozenset({OtherKeys, LeaseReused, SharedSession})
 
 _NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
 
@@ -48,7 +48,7 @@ def is_session_shared(lock: LockReport, key: LockKey | None = None) -> bool:
     # A companion key is part of the same hold, so it does not show that the session is shared.
     companion = OtherKeys(1, (name_companion_key(holder),))
     facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
-    return any(isinstance(fact, _SHARING) and fact != companion for fact in facts)
+    return any(type(fact) in _SHARING and fact != companion for fact in facts)
 
 
 def is_breaker_shared(cycle: WaitCycle, breaker: CheapestBreak) -> bool:

@@ -52,12 +52,14 @@ def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
     )
     writer.put("put_hold_process_id", process_ids)
     writer.run_sql("sweep_shared_holds")
+    # The json module escapes a path that is not UTF-8, which msgspec rejects. It is slow, but a
+    # session's holds have the same few facts (`make bench`, leaks).
+    encoded = {fact: dumps(to_builtins(fact)) for fact in {fact for _, fact in run.shared}}
     shared = (
         {
             **hold._asdict(),
             "sign": 1 if isinstance(fact, SharedSession) else -1,  # see the query
-            # The json module escapes a path that is not UTF-8, which msgspec rejects.
-            "evidence": dumps(to_builtins(fact)),
+            "evidence": encoded[fact],
         }
         for hold, fact in run.shared
     )
@@ -66,10 +68,9 @@ def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
 
 def load_shared_holds(connection: Connection, lineage_id: int) -> dict[Hold, Sharing]:
     """Return the holds whose session an earlier run showed to be shared."""
-    return {
-        Hold(row["key"], row["create_revision"]): convert(loads(row["evidence"]), Sharing)
-        for row in connection.execute(sql("shared_holds"), {"lineage_id": lineage_id}).fetchall()
-    }
+    rows = connection.execute(sql("shared_holds"), {"lineage_id": lineage_id}).fetchall()
+    facts = {text: convert(loads(text), Sharing) for text in {row["evidence"] for row in rows}}
+    return {Hold(row["key"], row["create_revision"]): facts[row["evidence"]] for row in rows}
 
 
 def load_recent_runs(
