@@ -81,15 +81,14 @@ def test_prompt_says_once_how_to_tell_an_unproven_leak(incident, limit, times):
     assert screen.count(HOW_TO_TELL) == times
 
 
-@pytest.mark.parametrize(("locks", "last"), [(10, "/l/9"), (12, "/l/9 and 2 more locks")])
-def test_session_gets_at_most_ten_questions(incident, locks, last):
+def test_session_with_over_ten_locks_still_gets_a_question_for_each(incident):
     session = incident.lock("/l/0")
-    for number in range(1, locks):
+    for number in range(1, 12):
         incident.lock(f"/l/{number}", session)
 
     questions = list_questions(incident.run("revoke -p /l/ --max 20", "\n" * 20))
 
-    assert sorted(questions) == [*(f"/l/{number}" for number in range(9)), last]
+    assert sorted(questions) == sorted(f"/l/{number}" for number in range(12))
 
 
 @pytest.mark.parametrize(("freed", "named"), [(11, [*range(9), 11]), (1, range(10))])
