@@ -34,7 +34,7 @@ pytestmark = [
 
 NORTH = "/tracks/north/"
 LEAKS = (f"{NORTH}coal", f"{NORTH}timber")
-JOB, LEADER, NEXT_LEAK = f"{NORTH}grain", f"{NORTH}leader", "/tracks/south/ore"
+JOB, LEADER, NEXT_LEAK = f"{NORTH}grain", f"{NORTH}leader", "/tracks/south/salt"
 LEAK_LIMIT_S, JOB_LIMIT = 5, "10h"
 
 WORKS = "while echo working; do sleep 1; done"
