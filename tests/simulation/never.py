@@ -64,7 +64,6 @@ NEVER: dict[Sentence, str] = {
     str: "an adapter's own message: the fake cluster has none",
     Advice.NOTHING_TO_DO_LEASE_ENDED: "a report leaves out sessions that have ended",
     Part.EARLIER_KEYS: "only the scan for a plan reports it; tests/unit/remediation has some",
-    Part.HOLDER_WAITS: "only the scan for a plan reports it; tests/unit/scan/keys has some",
     Part.KEYS_AT_END: "the fake cluster answers every read of keys",
     keys.QueueCut: "every world is scanned whole; tests/unit/core cuts queues",
     UndeterminedReason.QUEUE_CUT: "as QueueCut",

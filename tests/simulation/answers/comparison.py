@@ -108,11 +108,6 @@ def _allows_more_by_name(difference: Difference) -> bool:
     return not is_protected and by_name == Answer("freed", action="release")
 
 
-def _asks_about_whole_lease(difference: Difference) -> bool:
-    outcomes = difference.asked.answer.outcome, difference.reference.answer.outcome
-    return difference.scene.holder is Holder.LEAKED_TWICE and outcomes == ("freed", "offered")
-
-
 def _compares_similar_locks(difference: Difference) -> bool:
     outcomes = {difference.asked.answer.outcome, difference.reference.answer.outcome}
     is_crashed = difference.scene.holder is Holder.CRASHED
@@ -160,7 +155,6 @@ INTENDED: dict[str, Callable[[Difference], bool]] = {
     "`check` and `serve` wait an hour before they warn of a lock without waiters": _alerts_later,
     "`watch` and `serve` read no queue outside their prefixes": _streams_only_its_prefixes,
     "naming a lock allows more writes, and is refused where a prefix skips": _allows_more_by_name,
-    "a wider plan also has the lease's other lock, which needs an answer": _asks_about_whole_lease,
     "a hold without keepalives is suspect only beside busy similar locks": _compares_similar_locks,
     "a revoke is refused at the moments when the lease has another key": _refuses_for_other_keys,
     "a session is ended unless a run has seen that it is shared": _ends_a_session_with_one_key,

@@ -337,6 +337,12 @@ def _leases(claim: Claim) -> bool | None:
     return (claim.said.count or 0) <= len(claim.played.denied_leases)
 
 
+@holds(Part.HOLDER_WAITS)
+def _holder_waits(claim: Claim) -> bool | None:
+    """A world hides a wait only by denying a lease's keys, or the whole lease."""
+    return _leases(claim)
+
+
 @holds(Part.KEYS)
 def _keys(claim: Claim) -> bool | None:
     """Check that lockdoctor.toml configures kinds, which is how keys get ignored."""
