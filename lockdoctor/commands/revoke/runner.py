@@ -510,16 +510,14 @@ async def _execute_and_verify(
 def _list_unmonitored_locks(
     run: _RevokeRun, report: RemediationReport, offered: Iterable[Target]
 ) -> list[ApprovedHold]:
-    """Return the freed and skipped holds without a configured limit, most important first."""
+    """Return the freed holds and then the skipped ones, unless the config gives them a limit."""
     configured = run.setup.config.build_policy({})
     freed = [result.target for result in report.results if result.result is Result.DONE]
     # A skipped lock may be a long job. Unless `init` asks about it, a leak's pattern limits it.
-    targets = (*freed, *offered) if freed else ()
+    # But a skipped key may also be a registration, which --kind would declare a lock.
+    targets = [*freed, *offered] if freed and not run.flags.kind else freed
     holds = (hold for target in targets for hold in target.approved_holds)
-    found = [hold for hold in holds if hold.is_holder and not configured.has_limit(hold.lock.name)]
-    # The step names only the first few. One freed lock is enough to choose a pattern for the rest.
-    freed_locks = {hold.lock for target in freed for hold in target.approved_holds}
-    return found[:1] + sorted(found[1:], key=lambda hold: hold.lock in freed_locks)
+    return [hold for hold in holds if hold.is_holder and not configured.has_limit(hold.lock.name)]
 
 
 def _print(run: _RevokeRun, parts: Iterable[RenderableType]) -> None:

@@ -91,8 +91,8 @@ def test_session_with_over_ten_locks_still_gets_a_question_for_each(incident):
     assert sorted(questions) == sorted(f"/l/{number}" for number in range(12))
 
 
-@pytest.mark.parametrize(("freed", "named"), [(11, [*range(9), 11]), (1, range(10))])
-def test_init_step_names_skipped_locks_before_a_second_freed_one(incident, freed, named):
+@pytest.mark.parametrize("freed", [2, 11])
+def test_init_step_names_freed_locks_before_skipped_ones(incident, freed):
     names = [f"/l/{letter}" for letter in "abcdefghijkl"]
     for name in names:
         incident.lock(name)
@@ -100,4 +100,13 @@ def test_init_step_names_skipped_locks_before_a_second_freed_one(incident, freed
     screen = incident.run("revoke -p /l/ --max 12", "\n".join(names[:freed]) + "\n" * 12)
 
     step = re.search(r"lockdoctor init .*", screen)[0]
-    assert set(re.findall(r"/l/\w", step)) == {names[at] for at in named}
+    assert set(re.findall(r"/l/\w", step)) == set(names[:10])
+
+
+def test_init_step_declares_no_skipped_key_a_lock(incident):
+    for key in (b"/l/gate", b"/l/host"):
+        incident.cluster.put(key, b"1", incident.cluster.session(15))
+
+    screen = incident.run("revoke -p /l/ --kind lock", "/l/gate\n\n")
+
+    assert re.findall(r"/l/\w+", re.search(r"lockdoctor init .*", screen)[0]) == ["/l/gate"]
