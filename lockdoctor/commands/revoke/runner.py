@@ -515,7 +515,8 @@ def _list_unmonitored_locks(
     freed = [result.target for result in report.results if result.result is Result.DONE]
     # A skipped lock may be a long job. Unless `init` asks about it, a leak's pattern limits it.
     # But a skipped key may also be a registration, which --kind would declare a lock.
-    targets = [*freed, *offered] if freed and not run.flags.kind else freed
+    has_kind_flag = "kind" in run.setup.policy.overrides
+    targets = [*freed, *offered] if freed and not has_kind_flag else freed
     holds = (hold for target in targets for hold in target.approved_holds)
     return [hold for hold in holds if hold.is_holder and not configured.has_limit(hold.lock.name)]
 
