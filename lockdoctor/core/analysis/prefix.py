@@ -18,18 +18,13 @@ from lockdoctor.core.evidence.coverage import (
     Part,
 )
 from lockdoctor.core.inference.queue_activity import replay_events
-from lockdoctor.core.inference.watch_events import GapReason, WatchGap
+from lockdoctor.core.inference.watch_events import WatchGap
 from lockdoctor.core.locks.grouping import build_released_lock, queue_of
 from lockdoctor.core.locks.locks import Kind, Lock, LockId
 from lockdoctor.core.locks.plain_keys import find_product_data, is_plain
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.rules.diagnose import diagnose
 from lockdoctor.core.rules.outlier_rules import has_reached_warning
-
-_COVERAGE_GAP_REASONS = {
-    GapReason.COMPACTED: CoverageGapReason.COMPACTED,
-    GapReason.FELL_BEHIND: CoverageGapReason.WATCH_FELL_BEHIND,
-}
 
 MAX_NAMED_PER_GROUP = 3
 """
@@ -131,13 +126,7 @@ class PrefixAnalyzer:
                 yield CoverageGap(what=part, count=count, why=reason)
         for event in self.prefix.events:
             if isinstance(event, WatchGap):
-                # Convert a GapReason to a coverage reason. An error message is used as it is.
-                gap = (
-                    _COVERAGE_GAP_REASONS[event.why]
-                    if isinstance(event.why, GapReason)
-                    else event.why
-                )
-                yield CoverageGap(what=Part.QUEUE_CHANGES, count=None, why=gap)
+                yield CoverageGap(what=Part.QUEUE_CHANGES, count=None, why=event.why)
         # The keys could not be read again at the end of the run.
         if self.prefix.last is None:
             yield KEYS_NOT_READ_AGAIN

@@ -2,11 +2,11 @@
 
 from __future__ import annotations
 
-import enum
 from typing import TypeAlias
 
 from msgspec import Struct
 
+from lockdoctor.core.evidence.coverage import CoverageGapReason
 from lockdoctor.core.locks.locks import LockKey
 
 
@@ -30,19 +30,11 @@ class KeyDeleted(Struct, frozen=True, kw_only=True):
     revision: int
 
 
-class GapReason(enum.Enum):
-    """Why a watch missed events, in the cases that have no error message."""
-
-    COMPACTED = enum.auto()
-    """etcd compacted revisions that the watch had not delivered yet."""
-    FELL_BEHIND = enum.auto()
-
-
 class WatchGap(Struct, frozen=True, kw_only=True):
     """The watch missed some events before `seen_at`."""
 
     seen_at: float
-    why: GapReason | str
+    why: CoverageGapReason | str
     """The reason for the gap: a known cause, or the text of an error."""
 
 

@@ -9,8 +9,8 @@ from typing import TypeAlias
 
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.coverage import CoverageGapReason
 from lockdoctor.core.inference.watch_events import (
-    GapReason,
     KeyDeleted,
     KeyPut,
     WatchEvent,
@@ -150,7 +150,7 @@ class KeyWatcher:
         give_up_at = clock.now() + CATCH_UP_TIMEOUT_S
         while not (self._task.done() or self._has_caught_up(last)):
             if clock.now() > give_up_at:
-                self._note_gap(clock.now(), GapReason.FELL_BEHIND)
+                self._note_gap(clock.now(), CoverageGapReason.WATCH_FELL_BEHIND)
                 return
             await clock.sleep(0.02)
 
@@ -199,7 +199,7 @@ class KeyWatcher:
             self._wrong_cluster_error = error
             self._stop.request(str(error))
 
-    def _note_gap(self, seen_at: float, why: GapReason | str) -> None:
+    def _note_gap(self, seen_at: float, why: CoverageGapReason | str) -> None:
         self._apply(WatchGap(seen_at=seen_at, why=why))
 
     def _apply(self, event: WatchEvent) -> None:

@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.analyze import analyze
 from lockdoctor.core.analysis.scan_data import ScanData, SessionData
-from lockdoctor.core.evidence.coverage import CoverageGap, Part
+from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
 from lockdoctor.core.evidence.holds import SeenInEarlierRuns
 from lockdoctor.core.evidence.keys import (
     AbandonedSessions,
@@ -25,13 +25,7 @@ from lockdoctor.core.evidence.keys import (
 from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.inference.lease_origin import CYCLE_MS, LeaseOrigin
 from lockdoctor.core.inference.sample_schedule import needed_window_s
-from lockdoctor.core.inference.watch_events import (
-    GapReason,
-    KeyDeleted,
-    KeyPut,
-    WatchEvent,
-    WatchGap,
-)
+from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.core.locks.policy import Limits, Policy
@@ -226,7 +220,7 @@ def test_session_is_left_open_only_if_the_watch_could_have_seen_its_reuse(*, has
     events: list[WatchEvent] = [
         KeyPut(seen_at=1.0, key=key),
         KeyDeleted(seen_at=2.0, key=key.key, revision=301),
-        *[WatchGap(seen_at=45.0, why=GapReason.FELL_BEHIND)] * has_gap,
+        *[WatchGap(seen_at=45.0, why=CoverageGapReason.WATCH_FELL_BEHIND)] * has_gap,
     ]
 
     data = scan_data_of([HOLDER], None, *events)

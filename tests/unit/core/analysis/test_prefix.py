@@ -7,7 +7,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
-from lockdoctor.core.inference.watch_events import GapReason, KeyDeleted, KeyPut, WatchGap
+from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchGap
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
@@ -38,17 +38,10 @@ def test_ignored_keys_are_a_coverage_gap_but_not_a_failure() -> None:
 
 
 @pytest.mark.parametrize(
-    ("gap", "why"),
-    [
-        (GapReason.COMPACTED, CoverageGapReason.COMPACTED),
-        (GapReason.FELL_BEHIND, CoverageGapReason.WATCH_FELL_BEHIND),
-        ("etcd said no.", "etcd said no."),
-    ],
+    "why", [CoverageGapReason.COMPACTED, CoverageGapReason.WATCH_FELL_BEHIND, "etcd said no."]
 )
-def test_watch_gap_is_a_coverage_gap_with_its_reason(
-    gap: GapReason | str, why: CoverageGapReason | str
-) -> None:
-    assert coverage_gaps(scan_data_of([HOLDER], None, WatchGap(seen_at=1.0, why=gap))) == [
+def test_watch_gap_is_a_coverage_gap_with_its_reason(why: CoverageGapReason | str) -> None:
+    assert coverage_gaps(scan_data_of([HOLDER], None, WatchGap(seen_at=1.0, why=why))) == [
         CoverageGap(what=Part.QUEUE_CHANGES, count=None, why=why)
     ]
 

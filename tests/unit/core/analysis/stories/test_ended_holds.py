@@ -10,16 +10,11 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.across_runs.history_record import build_run_record
 from lockdoctor.core.analysis.analyze import analyze
 from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.evidence.coverage import CoverageGapReason
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.inference.hold_end import MAX_BRIEF_HOLD_S
 from lockdoctor.core.inference.leadership import Leadership
-from lockdoctor.core.inference.watch_events import (
-    GapReason,
-    KeyDeleted,
-    KeyPut,
-    WatchEvent,
-    WatchGap,
-)
+from lockdoctor.core.inference.watch_events import KeyDeleted, KeyPut, WatchEvent, WatchGap
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, LeaseNotFound, LeaseSample, Sample
 from lockdoctor.core.locks.locks import Kind, LockKey
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy
@@ -95,7 +90,7 @@ def test_waiter_that_gives_up_is_not_a_hold() -> None:
 
 
 def test_holds_after_a_watch_gap_are_not_counted() -> None:
-    gap = WatchGap(seen_at=8.0, why=GapReason.COMPACTED)
+    gap = WatchGap(seen_at=8.0, why=CoverageGapReason.COMPACTED)
 
     assert ended([], joined(1, 5.0), gap, left(1, 9.0)) == ()
 
