@@ -4,7 +4,6 @@ from __future__ import annotations
 
 import enum
 import re
-from collections.abc import Mapping
 from typing import TypeAlias
 
 from msgspec import Struct
@@ -13,27 +12,28 @@ from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.leases import NoSampleReason
 
 
+@enum.unique
 class Part(enum.Enum):
     """A part of etcd's data or of the history that a run can fail to cover."""
 
-    LEASE_LIST = enum.auto()
-    KEYLESS_LEASES = enum.auto()
+    LEASE_LIST = "lease list"
+    KEYLESS_LEASES = "keyless leases"
     """The leases without keys, which a run must sample in order to count sessions."""
-    LEASES = enum.auto()
-    KEYS = enum.auto()
-    KEYS_WITHOUT_LEASE = enum.auto()
-    KEYS_AT_END = enum.auto()
-    PROGRESS = enum.auto()
+    LEASES = "leases"
+    KEYS = "keys"
+    KEYS_WITHOUT_LEASE = "keys without a lease"
+    KEYS_AT_END = "keys at the end of the run"
+    PROGRESS = "holder progress"
     """The keys and URLs that show whether holders are making progress."""
-    QUEUE_CHANGES = enum.auto()
-    EARLIER_WAITERS = enum.auto()
-    EARLIER_KEYS = enum.auto()
+    QUEUE_CHANGES = "queue changes"
+    EARLIER_WAITERS = "queues for waiters that gave up since the last check"
+    EARLIER_KEYS = "old revisions that may show a shared session"
     """The old revisions that a plan searches for other keys of a holder's lease."""
-    HOLDER_WAITS = enum.auto()
-    HISTORY = enum.auto()
+    HOLDER_WAITS = "leases that may be waiting for another lock"
+    HISTORY = "history of earlier runs"
     """What earlier runs stored."""
-    OTHER_SOURCES = enum.auto()
-    OWN_RUN = enum.auto()
+    OTHER_SOURCES = "other sources"
+    OWN_RUN = "this run in the history"
     """This run's own record in the history."""
 
 
@@ -58,24 +58,28 @@ class SourcePart(Struct, frozen=True):
 AnyPart: TypeAlias = Part | ProcessPart | MetricsPart | SourcePart
 
 
+@enum.unique
 class CoverageGapReason(enum.Enum):
     """Why a part was skipped, in the cases that have no error message."""
 
-    IGNORED = enum.auto()
+    IGNORED = 'kind = "ignore" in lockdoctor.toml'
     """lockdoctor.toml sets kind = "ignore"."""
-    DATA_BESIDE_LOCKS = enum.auto()
-    LOOKS_LIKE_DATA = enum.auto()
-    NOT_READ_AGAIN = enum.auto()
-    NOT_REQUESTED = enum.auto()
-    NOT_ALL_READ = enum.auto()
+    DATA_BESIDE_LOCKS = "data of a recognized product"
+    LOOKS_LIKE_DATA = (
+        "they match no lock recipe and look like data. If one is a lock, name it: lockdoctor show"
+        " --kind lock KEY"
+    )
+    NOT_READ_AGAIN = "the second read did not finish"
+    NOT_REQUESTED = "--no-sessions was given"
+    NOT_ALL_READ = "not all leases were sampled"
     """The run ended before all leases were sampled, or is still sampling."""
-    COMPACTED = enum.auto()
+    COMPACTED = "etcd compacted revisions that the watch had not delivered"
     """etcd compacted revisions that the watch had not delivered yet."""
-    WATCH_FELL_BEHIND = enum.auto()
-    TOO_SLOW = enum.auto()
-    TOO_MANY_LOCKS = enum.auto()
-    LATER_TURN = enum.auto()
-    WAITS_HIDDEN = enum.auto()
+    WATCH_FELL_BEHIND = "the watch fell behind"
+    TOO_SLOW = "etcd answered too slowly"
+    TOO_MANY_LOCKS = "only the worst findings were searched"
+    LATER_TURN = "later checks search them in turn"
+    WAITS_HIDDEN = "this etcd user may not read the keys that would show it"
 
 
 class CoverageGap(Struct, frozen=True, kw_only=True):
@@ -95,78 +99,33 @@ KEYS_NOT_READ_AGAIN = CoverageGap(
 )
 
 
+@enum.unique
 class Stage(enum.Enum):
     """The current step of a run, named in the report if the run ends early."""
 
-    CONNECT = enum.auto()
-    READ_KEYS = enum.auto()
-    CHOOSE_LEASES = enum.auto()
-    LIST_LEASES = enum.auto()
-    READ_HISTORY = enum.auto()
-    COUNT_KEYS = enum.auto()
+    CONNECT = "connecting to etcd"
+    READ_KEYS = "reading the keys"
+    CHOOSE_LEASES = "choosing the leases"
+    LIST_LEASES = "listing the leases"
+    READ_HISTORY = "reading the history"
+    COUNT_KEYS = "looking for similar prefixes"
     """Counting the keys under similar prefixes, because the given prefix has no keys."""
-    READ_LEASES = enum.auto()
-    CONFIRM_TERM = enum.auto()
-    WAIT_FOR_LIMIT = enum.auto()
+    READ_LEASES = "sampling the leases"
+    CONFIRM_TERM = "confirming the raft term"
+    WAIT_FOR_LIMIT = "waiting for a release"
     """Waiting for a release, or for a hold to exceed its configured limit."""
-    READ_KEYS_AGAIN = enum.auto()
-    READ_OLD_REVISIONS = enum.auto()
+    READ_KEYS_AGAIN = "reading the keys again"
+    READ_OLD_REVISIONS = "reading old revisions"
     """Reading old revisions for previous holders and waiters."""
 
 
-PART_NAMES = {
-    Part.LEASE_LIST: "lease list",
-    Part.KEYLESS_LEASES: "keyless leases",
-    Part.LEASES: "leases",
-    Part.KEYS: "keys",
-    Part.KEYS_WITHOUT_LEASE: "keys without a lease",
-    Part.KEYS_AT_END: "keys at the end of the run",
-    Part.PROGRESS: "holder progress",
-    Part.QUEUE_CHANGES: "queue changes",
-    Part.EARLIER_KEYS: "old revisions that may show a shared session",
-    Part.EARLIER_WAITERS: "queues for waiters that gave up since the last check",
-    Part.HOLDER_WAITS: "leases that may be waiting for another lock",
-    Part.HISTORY: "history of earlier runs",
-    Part.OTHER_SOURCES: "other sources",
-    Part.OWN_RUN: "this run in the history",
-}
-
-REASON_TEXTS: Mapping[CoverageGapReason | NoSampleReason, str] = {
+NO_SAMPLE_TEXTS = {
     NoSampleReason.DENIED: "denied",
     NoSampleReason.TIMED_OUT: "timed out",
     NoSampleReason.KEYS_HIDDEN: "this etcd user may not see which keys are attached",
     NoSampleReason.RUN_ENDED: "the scan ended first",
     NoSampleReason.NOT_FOLLOWED: "the key was attached to it during the scan",
     NoSampleReason.NO_TTL: "the member that answered was not the leader",
-    CoverageGapReason.IGNORED: 'kind = "ignore" in lockdoctor.toml',
-    CoverageGapReason.DATA_BESIDE_LOCKS: "data of a recognized product",
-    CoverageGapReason.LOOKS_LIKE_DATA: (
-        "they match no lock recipe and look like data. If one is a lock, name it: lockdoctor show"
-        " --kind lock KEY"
-    ),
-    CoverageGapReason.NOT_READ_AGAIN: "the second read did not finish",
-    CoverageGapReason.NOT_REQUESTED: "--no-sessions was given",
-    CoverageGapReason.NOT_ALL_READ: "not all leases were sampled",
-    CoverageGapReason.COMPACTED: "etcd compacted revisions that the watch had not delivered",
-    CoverageGapReason.WATCH_FELL_BEHIND: "the watch fell behind",
-    CoverageGapReason.TOO_SLOW: "etcd answered too slowly",
-    CoverageGapReason.TOO_MANY_LOCKS: "only the worst findings were searched",
-    CoverageGapReason.LATER_TURN: "later checks search them in turn",
-    CoverageGapReason.WAITS_HIDDEN: "this etcd user may not read the keys that would show it",
-}
-
-STAGE_NAMES = {
-    Stage.CONNECT: "connecting to etcd",
-    Stage.READ_KEYS: "reading the keys",
-    Stage.CHOOSE_LEASES: "choosing the leases",
-    Stage.LIST_LEASES: "listing the leases",
-    Stage.READ_HISTORY: "reading the history",
-    Stage.COUNT_KEYS: "looking for similar prefixes",
-    Stage.READ_LEASES: "sampling the leases",
-    Stage.CONFIRM_TERM: "confirming the raft term",
-    Stage.WAIT_FOR_LIMIT: "waiting for a release",
-    Stage.READ_KEYS_AGAIN: "reading the keys again",
-    Stage.READ_OLD_REVISIONS: "reading old revisions",
 }
 
 
@@ -179,12 +138,14 @@ def part_text(part: AnyPart) -> str:
             return f"metrics of {safe(address)}"
         case SourcePart(name):
             return safe(name)
-    return PART_NAMES[part]
+    return part.value
 
 
 def reason_text(reason: CoverageGapReason | NoSampleReason | str) -> str:
     """Return the text that says why a part was not scanned, or a lease not sampled."""
-    return safe(reason) if isinstance(reason, str) else REASON_TEXTS[reason]
+    if isinstance(reason, NoSampleReason):
+        return NO_SAMPLE_TEXTS[reason]
+    return safe(reason) if isinstance(reason, str) else reason.value
 
 
 def gap_text(gap: CoverageGap) -> str:

@@ -6,7 +6,7 @@ from datetime import date
 
 import pytest
 
-from lockdoctor.core.evidence.coverage import PART_NAMES, REASON_TEXTS, CoverageGapReason, Part
+from lockdoctor.core.evidence.coverage import NO_SAMPLE_TEXTS
 from lockdoctor.core.locks.leases import NoSampleReason
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.notes import AcceptanceWithoutEffect
@@ -29,9 +29,8 @@ def test_unused_or_expired_acceptance_note_gives_location_and_date() -> None:
     assert note_text(UNUSED) != note_text(EXPIRED)
 
 
-def test_every_coverage_gap_part_and_reason_has_a_message() -> None:
-    assert set(PART_NAMES) == set(Part)
-    assert set(REASON_TEXTS) == {*CoverageGapReason, *NoSampleReason}
+def test_every_reason_for_a_missing_sample_has_a_message() -> None:
+    assert set(NO_SAMPLE_TEXTS) == set(NoSampleReason)
 
 
 @pytest.mark.parametrize(("verdict", "has_note"), [(a_duplicate(), True), (a_pile_up(), False)])
