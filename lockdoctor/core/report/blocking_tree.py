@@ -3,10 +3,10 @@
 from __future__ import annotations
 
 from collections.abc import Collection, Iterator, Mapping, Sequence
-from typing import NamedTuple
 
 from msgspec import Struct
 
+from lockdoctor.core.evidence.queue import Blocks
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Lock, LockId
 from lockdoctor.core.report.strong_components import find_strong_components
@@ -32,15 +32,6 @@ class BlockedLock(Struct, frozen=True, kw_only=True):
     For a root, the waiters in its queue and in all queues behind it. None for other locks, or if
     there were too many to count.
     """
-
-
-class BlockedCount(NamedTuple):
-    """The waiters and locks blocked by one lock, or by several."""
-
-    waiters: int
-    """Waiters in all queues."""
-    locks: int
-    """The number of further locks that are blocked behind them."""
 
 
 class BlockingTree:
@@ -115,7 +106,7 @@ class BlockingTree:
             total_waiters=blocks,
         )
 
-    def count_blocked(self, lock_ids: Collection[LockId]) -> BlockedCount | None:
+    def count_blocked(self, lock_ids: Collection[LockId]) -> Blocks | None:
         """Count the waiters and locks behind some locks; None if that takes too many steps."""
         reached, pending = set(lock_ids), list(lock_ids)
         while pending:
@@ -127,7 +118,7 @@ class BlockingTree:
                     reached.add(child)
                     pending.append(child)
         waiters = sum(len(self.locks[lock_id].waiters) for lock_id in reached)
-        return BlockedCount(waiters, locks=len(reached) - len(lock_ids))  # exclude `lock_ids`
+        return Blocks(waiters, locks=len(reached) - len(lock_ids))  # exclude `lock_ids`
 
     def _count_waiters(self, lock_id: LockId) -> int | None:
         blocked = self.count_blocked([lock_id])

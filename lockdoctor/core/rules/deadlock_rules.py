@@ -12,7 +12,6 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.queue import (
     MIN_WAIT_AGE_S,
-    Blocks,
     CheapestBreak,
     CycleEdge,
     HolderWaits,
@@ -184,7 +183,7 @@ def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:
 def _describe_blocked(tree: BlockingTree, locks: Collection[LockId]) -> list[Evidence]:
     """Return evidence of the total waiters and locks that `locks` block; empty if not counted."""
     blocked = tree.count_blocked(locks)
-    return [Blocks(**blocked._asdict())] if blocked and blocked.waiters else []
+    return [blocked] if blocked and blocked.waiters else []
 
 
 class _Deadlock(NamedTuple):
