@@ -238,17 +238,13 @@ class WaitGraph:
             if not cycle.sessions.isdisjoint(self._queues[index][1:])
         )
 
-    def _get_positions(self, lease: LeaseId) -> Sequence[tuple[int, int]]:
-        """Return (lock index, position) for each queue that a session is in."""
-        return self._positions.get(lease, ())
-
     def _find_held_locks(self, lease: LeaseId) -> list[int]:
         """Return the indexes of the locks that a session holds."""
-        return [index for index, position in self._get_positions(lease) if not position]
+        return [index for index, position in self._positions[lease] if not position]
 
     def _is_in_several_queues(self, lease: LeaseId) -> bool:
         """Return whether a session has more than one queue position. Every cycle needs one."""
-        return len(self._get_positions(lease)) > 1
+        return len(self._positions[lease]) > 1
 
     def _find_short_cycle(self, sessions: frozenset[LeaseId]) -> tuple[WaitEdge, ...]:
         """
@@ -256,7 +252,7 @@ class WaitGraph:
 
         The search starts from the MAX_SEARCH_STARTS sessions that are in the most queues.
         """
-        starts = sorted(sessions, key=lambda lease: (-len(self._get_positions(lease)), lease))
+        starts = sorted(sessions, key=lambda lease: (-len(self._positions[lease]), lease))
         paths = (self._search_cycle(start, sessions) for start in starts[:MAX_SEARCH_STARTS])
         cycles = (_rotate_to_lowest_name(path) for path in paths if path)
         shortest = min(cycles, key=lambda edges: (len(edges), _list_waits(edges)))
@@ -268,7 +264,7 @@ class WaitGraph:
         pending = deque([start])
         while pending:
             session = pending.popleft()
-            for index, position in self._get_positions(session):
+            for index, position in self._positions[session]:
                 # A waiter waits for the holder, at position 0, and not for the waiters ahead of it.
                 holder = self._queues[index][0]
                 if not position or holder not in inside or holder in reached_by:
@@ -308,7 +304,7 @@ class WaitGraph:
         # For each lock's index, the (queue position, session) pairs of these sessions.
         positions: dict[int, list[tuple[int, LeaseId]]] = {}
         for session in sessions:
-            for index, position in self._get_positions(session):
+            for index, position in self._positions[session]:
                 positions.setdefault(index, []).append((position, session))
         return [[session for _, session in sorted(queue)] for queue in positions.values()]
 
