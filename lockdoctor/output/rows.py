@@ -19,7 +19,7 @@ from lockdoctor.core.locks.recipes.owner_notes import NoteKind, extract_owner_no
 from lockdoctor.core.locks.recipes.process_names import identifies_process
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.verdict import first_evidence
-from lockdoctor.core.report.findings import LockReport, expand_in_order
+from lockdoctor.core.report.findings import LockReport, count_covered_locks, expand_in_order
 from lockdoctor.output.lock_facts import LockFacts
 from lockdoctor.output.status import (
     FINDING_TONES,
@@ -227,7 +227,7 @@ def lock_rows(
     Locks must be sorted worst first, as in a report. Every lock is counted in exactly one row.
     Locks with different statuses never share a row, even if that takes more than max_rows.
     """
-    if max_rows is None or sum(lock.lock_count for lock in locks) <= max_rows:
+    if max_rows is None or count_covered_locks(locks) <= max_rows:
         return [
             # A report can cover many equivalent locks; `for_lock` narrows it to one.
             lock_row(report.for_lock(lock), since, creators)
@@ -325,7 +325,7 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
     if not is_finding:
         contended = (lock for lock in locks if lock.lock.waiters or lock.gave_up_count)
         notable = sorted(contended, key=lambda lock: (-lock.gave_up_count, -len(lock.lock.waiters)))
-    if len(notable) < len(locks) or sum(lock.lock_count for lock in locks) > max_rows:
+    if len(notable) < len(locks) or count_covered_locks(locks) > max_rows:
         notable = notable[: max_rows // 2]  # leave at least half of the rows for the families
     singles = [_Fold.of(None, lock.lock, lock, 1) for lock in notable if not lock.equivalents]
     # Compare by identity, which avoids comparing every field of the reports.

@@ -231,12 +231,10 @@ class Queues:
         """The lock names that have other queues nested under them."""
         for queue, lock in self._locks.items():
             self._add_parents(queue.name)
-            contenders = list(lock.keys)
             # The first key belongs to another queue, and only blocks this one.
             if lock.foreign_holder:
-                foreign = contenders.pop(0)
-                self._blocked_by.setdefault(foreign.key, []).append(queue)
-            self._queue_of.update((key.key, queue) for key in contenders)
+                self._blocked_by.setdefault(lock.keys[0].key, []).append(queue)
+            self._queue_of.update((key.key, queue) for key in lock.contenders)
 
     def put(self, key: LockKey, seen_at: float) -> Iterator[KeyMove]:
         """Apply a put, and yield the resulting moves. A new key joins the end of its queue."""

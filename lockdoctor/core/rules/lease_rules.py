@@ -22,7 +22,6 @@ from lockdoctor.core.inference.deadlines import (
     CONFIRM_AFTER_S,
     expired_for_s,
     gone_since,
-    infer_last_refresh,
     is_usable,
 )
 from lockdoctor.core.inference.sample_schedule import (
@@ -30,6 +29,7 @@ from lockdoctor.core.inference.sample_schedule import (
     is_overdue,
     overdue_after_s,
 )
+from lockdoctor.core.inference.sample_spans import unrenewed_s
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample, is_quarantine_lease
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Renewal
@@ -201,11 +201,7 @@ def _summarize_resets(trace: RenewalTrace, granted_s: int) -> ResetByLeaders:
         # A lower bound: the samples may have missed some raft terms.
         leader_changes=len({sample.raft_term for sample in samples}) - 1,
         over_s=samples[-1].answered_at - samples[0].asked_at,
-        unrenewed_for_s=max(
-            # A lower bound on the time since the TTL was last reset, as of this sample.
-            sample.asked_at - infer_last_refresh(sample).latest
-            for sample in usable
-        ),
+        unrenewed_for_s=max(map(unrenewed_s, usable)),
         granted_s=granted_s,
     )
 

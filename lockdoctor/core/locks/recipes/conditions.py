@@ -141,8 +141,6 @@ Condition: TypeAlias = (
     OwnLease | HasLease | ValueIs | ValueBegins | JsonFields | JsonLease | NotConfigured
 )
 
-_DIGITS = re.compile(rb"[0-9]+")
-
 
 def _is_uuid1_text(value: bytes) -> bool:
     parsed = parse_uuid(value) if len(value) != UUID_BYTES else None
@@ -157,6 +155,6 @@ _FORM_CHECKS: Mapping[ValueForm, Callable[[bytes], bool]] = {
     ValueForm.UUID_BASE64: lambda value: parse_base64_uuid(value) is not None,
     ValueForm.PROCESS: identifies_process,
     ValueForm.JSON: lambda value: parse_json_object(value) is not None,
-    ValueForm.NUMBER: lambda value: _DIGITS.fullmatch(value) is not None,
+    ValueForm.NUMBER: bytes.isdigit,
 }
 """The check for each value format. NOT_EMPTY is absent, because it needs only the size."""

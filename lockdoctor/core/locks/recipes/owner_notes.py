@@ -83,7 +83,7 @@ def _notes_from_uuid(value: bytes) -> list[OwnerNote]:
     notes = [OwnerNote(NoteKind.CREATED_AT, written_at)]
     node = parsed.node
     if not node & _MULTICAST:
-        address = ":".join(f"{byte:02x}" for byte in node.to_bytes(6, "big"))
+        address = node.to_bytes(6, "big").hex(":")
         notes.append(OwnerNote(NoteKind.NETWORK_CARD, address))
     return notes
 
