@@ -5,14 +5,11 @@ from __future__ import annotations
 import os
 import signal
 import sys
-from collections.abc import AsyncIterator, Iterable
+from collections.abc import Iterable
 from functools import partial
 from typing import TextIO
 
 from lockdoctor.commands.watch.options import WatchCommandFlags
-from lockdoctor.commands.watch.screen import render_frame
-from lockdoctor.commands.watch.state import UiState
-from lockdoctor.commands.watch.terminal import Terminal
 from lockdoctor.commands.watch.tui import LiveScreen, forward_states
 from lockdoctor.core.analysis.live_events import LiveState, LockEvent
 from lockdoctor.core.formatting import (
@@ -35,12 +32,7 @@ from lockdoctor.output.rows import count_kinds, format_kind_counts
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.signals import SignalAwareRunner
-from lockdoctor.runtime.terminal import (
-    is_live_terminal,
-    print_message,
-    should_use_color,
-    write_output,
-)
+from lockdoctor.runtime.terminal import is_live_terminal, print_message, write_output
 from lockdoctor.scan.prepare import build_scan_request, load_config, prepare_interactive_run
 from lockdoctor.scan.request import ScanMode
 from lockdoctor.scan.stream import stream_live_states
@@ -78,7 +70,8 @@ def run_watch(flags: WatchCommandFlags) -> ExitStatus:
     as_json = flags.format == OutputFormat.JSON
     try:
         if not as_json and sys.stdin.isatty() and is_live_terminal(sys.stdout, os.environ):
-            signals.run(_run_screen(states, clock, stop))
+            with local_times():
+                signals.run(LiveScreen(clock, stop).run(states))
         else:
             printer = _EventPrinter(as_json=as_json)
             signals.run(forward_states(states, printer.print_update, stop))
@@ -87,23 +80,6 @@ def run_watch(flags: WatchCommandFlags) -> ExitStatus:
             raise KeyboardInterrupt from error
         raise
     return ExitStatus.INTERRUPTED if signals.received else ExitStatus.NOTHING_FOUND
-
-
-async def _run_screen(
-    states: AsyncIterator[LiveState], clock: SystemClock, stop: StopRequest
-) -> None:
-    color, encoding = should_use_color(sys.stdout, os.environ), sys.stdout.encoding
-    frame = partial(render_frame, color=color, encoding=encoding)
-    with local_times():
-        screen = LiveScreen(Terminal(sys.stdin, sys.stdout), clock, stop, frame)
-        await screen.run(states, _print_command)
-
-
-def _print_command(ui: UiState) -> None:
-    """Print the command that was on screen, so that it can be copied after quitting."""
-    if ui.command is not None:
-        text = f"{ui.command.label}:\n{ui.command.command}\n"
-        write_output("the command", lambda out: out.write(text))
 
 
 class _EventPrinter:

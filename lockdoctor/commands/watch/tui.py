@@ -6,14 +6,16 @@ import asyncio
 import contextlib
 import os
 import signal
+import sys
 from collections.abc import AsyncIterator, Callable, Iterator
-from typing import TypeAlias
 
 from lockdoctor.commands.watch.keyboard import Key, parse_keys
+from lockdoctor.commands.watch.screen import render_frame
 from lockdoctor.commands.watch.state import Size, UiState, apply_event
 from lockdoctor.commands.watch.terminal import Terminal
 from lockdoctor.core.analysis.live_events import LiveState
 from lockdoctor.core.interfaces import Clock, StopRequest
+from lockdoctor.runtime.terminal import should_use_color, write_output
 
 REDRAW_KEY = b"\x0c"
 """Ctrl-L, which repaints the screen after another program has written to it."""
@@ -30,9 +32,6 @@ RESIZE_DEBOUNCE_S = 0.08
 
 STOP_TIMEOUT_S = 2.0
 """How long the scan may take to stop and save its history before it is cancelled."""
-
-FrameRenderer: TypeAlias = Callable[[UiState, float], list[str]]
-"""Renders the screen's lines from the UI state and the current time."""
 
 
 async def forward_states(
@@ -62,27 +61,22 @@ async def forward_states(
 class LiveScreen:
     """The interactive screen of `watch`: applies input and new data, and redraws."""
 
-    def __init__(
-        self, terminal: Terminal, clock: Clock, stop: StopRequest, frame: FrameRenderer
-    ) -> None:
-        self._terminal = terminal
+    def __init__(self, clock: Clock, stop: StopRequest) -> None:
+        self._terminal = Terminal(sys.stdin, sys.stdout)
+        self._color = should_use_color(sys.stdout, os.environ)
         self._clock = clock
         self._stop = stop
-        self._frame = frame
-        self._ui = UiState(size=terminal.size())
+        self._ui = UiState(size=self._terminal.size())
         self._now = clock.now()
         self._changed = asyncio.Event()
         self._resize_timer: asyncio.TimerHandle | None = None
 
-    async def run(
-        self, live_states: AsyncIterator[LiveState], at_end: Callable[[UiState], object]
-    ) -> None:
+    async def run(self, live_states: AsyncIterator[LiveState]) -> None:
         """
         Show the screen until the user presses q or a stop is requested.
 
         Args:
             live_states: The scan's states. The iterator must end soon after the stop.
-            at_end: Called with the final UI state, after the terminal has been restored.
         """
         following = asyncio.ensure_future(forward_states(live_states, self._dispatch, self._stop))
         stopping = asyncio.ensure_future(self._stop.wait_sampling_end())
@@ -94,19 +88,25 @@ class LiveScreen:
                 with self._terminal.full_screen(), self._install_handlers():
                     while not (following.done() or stopping.done()):
                         await self._draw()
-                at_end(self._ui)
+                self._print_command()
             await following
         finally:
             following.cancel()
             stopping.cancel()
+
+    def _print_command(self) -> None:
+        """Print the command that was on screen, so that it can be copied after quitting."""
+        if step := self._ui.command:
+            write_output("the command", lambda out: out.write(f"{step.label}:\n{step.command}\n"))
 
     async def _draw(self) -> None:
         """Draw once, and wait until there is a reason to draw again."""
         self._changed.clear()
         if not self._ui.is_paused:
             self._now = self._clock.now()
+        lines = render_frame(self._ui, self._now, color=self._color, encoding=sys.stdout.encoding)
         try:
-            self._terminal.show(self._frame(self._ui, self._now))
+            self._terminal.show(lines)
         except OSError:
             self._stop.request("the terminal is closed")
         await self._wait_for_change(IDLE_REDRAW_S)
