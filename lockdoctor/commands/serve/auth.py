@@ -9,7 +9,7 @@ import hmac
 import ipaddress
 import re
 import secrets
-from collections.abc import Mapping, Sequence
+from collections.abc import Sequence
 
 import bcrypt
 from starlette.datastructures import Headers, MutableHeaders
@@ -17,6 +17,7 @@ from starlette.responses import PlainTextResponse, Response
 from starlette.types import ASGIApp, Message, Receive, Scope, Send
 
 from lockdoctor.commands.serve.public_url import PublicUrl, strip_public_path
+from lockdoctor.commands.serve.web_config import WebConfig
 from lockdoctor.errors import ConfigError
 
 MAX_CACHED_PASSWORD_CHECKS = 100
@@ -58,26 +59,18 @@ class AccessMiddleware:
     """
 
     def __init__(
-        self,
-        app: ASGIApp,
-        *,
-        is_local: bool,
-        users: Mapping[str, str],
-        headers: Mapping[str, str],
-        urls: Sequence[PublicUrl] = (),
+        self, app: ASGIApp, web: WebConfig, urls: Sequence[PublicUrl], *, is_local: bool
     ) -> None:
         """
         Wrap an application.
 
         Args:
-            is_local: Whether the server listens on a loopback address.
-            users: The bcrypt hashes by user name. A reload replaces the attribute.
-            headers: Added to responses that lack them. A reload replaces the attribute.
+            web: The users, and the headers to add to responses. A reload replaces the attribute.
             urls: The URLs under which a reverse proxy serves the application.
+            is_local: Whether the server listens on a loopback address.
         """
         self._urls = urls
-        self.users = users
-        self.headers = headers
+        self.web = web
         self._app = app
         self._is_local = is_local
         self._secret = secrets.token_bytes(32)
@@ -101,7 +94,7 @@ class AccessMiddleware:
             return
         headers = Headers(scope=scope)
         responder: ASGIApp = self._app
-        if self.users:
+        if self.web.users:
             if not await self._is_authorized(headers.get("authorization", "")):
                 realm = {"WWW-Authenticate": 'Basic realm="lockdoctor", charset="UTF-8"'}
                 responder = PlainTextResponse("Authentication required.\n", 401, realm)
@@ -117,7 +110,7 @@ class AccessMiddleware:
         async def send_with_headers(message: Message) -> None:
             if message["type"] == "http.response.start":
                 headers = MutableHeaders(scope=message)
-                for name, value in self.headers.items():
+                for name, value in self.web.headers.items():
                     headers.setdefault(name, value)
             await send(message)
 
@@ -134,7 +127,7 @@ class AccessMiddleware:
         if not colon or len(password) > MAX_PASSWORD_BYTES:
             return False
         user = name.decode(errors="replace")
-        hashed = self.users.get(user, DUMMY_HASH).encode()
+        hashed = self.web.users.get(user, DUMMY_HASH).encode()
         # The cache is keyed by an HMAC, so that it holds no passwords. The key includes the hash,
         # so a reload that changes a password invalidates the old result.
         key = hmac.digest(self._secret, hashed + b"\0" + password, hashlib.sha256)
@@ -146,7 +139,7 @@ class AccessMiddleware:
                     if len(self._password_cache) >= MAX_CACHED_PASSWORD_CHECKS:
                         self._password_cache.clear()
                     self._password_cache[key] = is_match
-        return self._password_cache[key] and user in self.users
+        return self._password_cache[key] and user in self.web.users
 
 
 def _password_matches(password: bytes, hashed: bytes) -> bool:

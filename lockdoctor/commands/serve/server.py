@@ -135,9 +135,7 @@ class _Server(uvicorn.Server):
         urls: Sequence[PublicUrl],
     ) -> None:
         is_local = ipaddress.ip_address(listener.getsockname()[0]).is_loopback
-        self._access = AccessMiddleware(
-            app, is_local=is_local, users=web.users, headers=web.headers, urls=urls
-        )
+        self._access = AccessMiddleware(app, web, urls, is_local=is_local)
         config = uvicorn.Config(
             self._access,
             log_config=None,
@@ -155,7 +153,7 @@ class _Server(uvicorn.Server):
 
     def apply_web_config(self, web: WebConfig) -> str | None:
         """Apply reloaded users, headers and certificate; return what did not apply, and why."""
-        self._access.users, self._access.headers = web.users, web.headers
+        self._access.web = web
         if web.tls and self._tls:
             try:
                 self._tls.load_cert_chain(web.tls.cert_file, web.tls.key_file, password=lambda: "")
