@@ -89,7 +89,7 @@ async def serve(
     """
     board = Board(Exporter(max_series), clock.now())
     monitors = Monitors(board, clock)
-    server = _Server(reloader.setup.web, listener, create_app(board, monitors), board, urls)
+    server = _Server(reloader.setup.web, listener, create_app(board, monitors), urls)
     await monitors.apply_sources(reloader.setup.sources)
     serving = asyncio.ensure_future(server.serve([listener]))
     reloading = asyncio.ensure_future(_apply_reloads(reloader, server, monitors, board))
@@ -101,6 +101,8 @@ async def serve(
     finally:
         stopping.cancel()
         reloading.cancel()
+        # Event streams never finish on their own, so end them before waiting for responses.
+        board.close()
         server.should_exit = True
         await asyncio.gather(monitors.stop_all(), serving)
 
@@ -124,15 +126,10 @@ async def _apply_reloads(
 
 
 class _Server(uvicorn.Server):
-    """A uvicorn server that leaves signals to us, and closes event streams at shutdown."""
+    """A uvicorn server that leaves signals to us, and can apply a reloaded web config."""
 
     def __init__(
-        self,
-        web: WebConfig,
-        listener: socket.socket,
-        app: ASGIApp,
-        board: Board,
-        urls: Sequence[PublicUrl],
+        self, web: WebConfig, listener: socket.socket, app: ASGIApp, urls: Sequence[PublicUrl]
     ) -> None:
         is_local = ipaddress.ip_address(listener.getsockname()[0]).is_loopback
         self._access = AccessMiddleware(app, web, urls, is_local=is_local)
@@ -148,7 +145,6 @@ class _Server(uvicorn.Server):
         logging.getLogger("uvicorn.error").setLevel(logging.ERROR)  # don't log each bad request
         config.ssl = self._tls = tls_context(web.tls) if web.tls else None
         super().__init__(config)
-        self._board = board
         self._initial_tls = web.tls
 
     def apply_web_config(self, web: WebConfig) -> str | None:
@@ -169,11 +165,6 @@ class _Server(uvicorn.Server):
     def capture_signals(self) -> AbstractContextManager[None]:  # type: ignore[override]  # a generator there
         """Install no signal handlers, unlike uvicorn: the caller handles signals."""
         return nullcontext()
-
-    async def shutdown(self, sockets: list[socket.socket] | None = None) -> None:
-        # Event streams never finish on their own, so end them before waiting for responses.
-        self._board.close()
-        await super().shutdown(sockets)
 
 
 def _fixed_settings(tls: TlsConfig | None) -> TlsConfig | None:
