@@ -3,9 +3,8 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Callable, Iterator, Mapping
+from collections.abc import Callable, Iterator
 from functools import partial
-from types import MappingProxyType
 from typing import TypeAlias, final
 
 import grpc
@@ -100,26 +99,21 @@ def start_election(client: LockClient, name: bytes) -> None:
         Mutex(client.open_session(TTL_S), name, candidate).enqueue()
 
 
-HEALTHY_WORKLOADS: Mapping[bytes, Starter] = MappingProxyType(
-    {b"invoices": start_worker, b"leader": start_election}
-)
-"""The healthy workloads, by lock name relative to the prefix."""
-
-
 @contextlib.contextmanager
-def run_workloads(
-    address: str, prefix: bytes = PREFIX, healthy: Mapping[bytes, Starter] = HEALTHY_WORKLOADS
-) -> Iterator[LeakyService]:
+def run_workloads(address: str, prefix: bytes = PREFIX) -> Iterator[LeakyService]:
     """
     Start the healthy workloads and the leaky service, and yield it once it has leaked its lock.
 
     Args:
         address: The host:port of the etcd server.
     """
-    with contextlib.ExitStack() as clients:
-        for name, start in healthy.items():
-            start(clients.enter_context(contextlib.closing(LockClient(address))), prefix + name)
-        service = clients.enter_context(contextlib.closing(LeakyService(address, prefix)))
+    with (
+        contextlib.closing(LockClient(address)) as worker,
+        contextlib.closing(LockClient(address)) as candidates,
+        contextlib.closing(LeakyService(address, prefix)) as service,
+    ):
+        start_worker(worker, prefix + b"invoices")
+        start_election(candidates, prefix + b"leader")
         service.leak_lock()
         yield service
 

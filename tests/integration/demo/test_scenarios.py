@@ -11,7 +11,6 @@ import pytest
 
 from lockdoctor.commands.demo.clients import LockClient
 from lockdoctor.commands.demo.scenarios import (
-    HEALTHY_WORKLOADS,
     LeakyService,
     run_workloads,
     start_election,
@@ -123,5 +122,5 @@ def test_running_demo_has_keys_for_the_stuck_and_the_healthy_locks(
 ) -> None:
     with run_workloads(etcd.address, prefix) as service:
         service.serve_requests()
-        for name in (b"/", *HEALTHY_WORKLOADS):
+        for name in (b"/", b"invoices", b"leader"):
             eventually(partial(queue, client, prefix + name), within_s=20)

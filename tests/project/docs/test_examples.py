@@ -12,7 +12,7 @@ from typing import Any
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.commands.demo.scenarios import run_workloads
+from lockdoctor.commands.demo.scenarios import LeakyService
 from lockdoctor.etcd.local_server import temporary_etcd
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.project.docs.pages import PAGES, Page
@@ -66,10 +66,12 @@ def lease(
     state = tmp_path_factory.mktemp("state")
     with (
         temporary_etcd() as server,
-        run_workloads(server.address, b"/my-lock/orders", healthy={}) as orders,
-        run_workloads(server.address, b"/my-lock/", healthy={}) as service,
+        contextlib.closing(LeakyService(server.address, b"/my-lock/orders")) as orders,
+        contextlib.closing(LeakyService(server.address, b"/my-lock/")) as service,
         pytest.MonkeyPatch.context() as variables,
     ):
+        orders.leak_lock()
+        service.leak_lock()
         orders.serve_requests()
         service.serve_requests()
         variables.setenv("XDG_STATE_HOME", str(state))
