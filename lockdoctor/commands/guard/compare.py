@@ -95,13 +95,11 @@ async def find_leftovers(
     after = await _retake_snapshot(cluster, request, before)
     writes = await _replay_writes(cluster, request, before, after)
     sampler = _LeaseSampler(cluster, clock, before, after)
-    await sampler.sample_initial(
-        find_new_leases(before, after, writes.leases) - writes.never_revoked
-    )
+    new_leases = find_new_leases(before, after, writes.leases) - writes.never_revoked
+    # Take the first sample of the new leases, and of old leases that now have a key.
+    await sampler.sample(new_leases | (after.used_leases - before.used_leases))
     # On a shared etcd, a new lease is the command's only if a guarded key was written with it.
-    own_leases = sampler.new_lease_ids
-    if not request.is_exclusive:
-        own_leases = own_leases & writes.leases
+    own_leases = new_leases if request.is_exclusive else new_leases & writes.leases
     started_at, wait_s = clock.now(), FIRST_PAUSE_S
     abandoned: dict[Hold | LeaseId, Leftover] = {}
     while maybe_alive := _set_aside_abandoned(sampler.leftovers(own_leases), abandoned):
@@ -125,7 +123,7 @@ async def find_leftovers(
         leftovers=tuple(sorted(leftovers.values(), key=leftover_sort_key)),
         watched_s=clock.now() - started_at,
         has_written=writes.has_written,
-        unattributed_count=len(list(sampler.sessions(sampler.new_lease_ids - own_leases))),
+        unattributed_count=len(list(sampler.sessions(new_leases - own_leases))),
         creators=find_creators(processes),
         coverage_gaps=processes.coverage_gaps,
     )
@@ -150,18 +148,12 @@ class _LeaseSampler:
     """Samples the leases that appeared during the command, and derives the current leftovers."""
 
     def __init__(self, cluster: Cluster, clock: Clock, before: Snapshot, after: Snapshot) -> None:
-        self.new_lease_ids: set[LeaseId] = set()
         self._cluster = cluster
         self._clock = clock
         self._before = before
         self._after = self._latest = after
         self._samples: dict[LeaseId, tuple[Sample, ...]] = {}
         self._probes: list[LeadershipProbe] = []
-
-    async def sample_initial(self, new_lease_ids: set[LeaseId]) -> None:
-        """Take the first sample of the new leases, and of old leases that now have a key."""
-        self.new_lease_ids = new_lease_ids
-        await self._sample(new_lease_ids | (self._after.used_leases - self._before.used_leases))
 
     async def resample(self, latest: Snapshot, own_leases: set[LeaseId]) -> None:
         """Store a newer snapshot, and resample live leases that have keys or are the command's."""
@@ -171,7 +163,7 @@ class _LeaseSampler:
             for lease_id, samples in self._samples.items()
             if isinstance(samples[-1], LeaseSample)
         }
-        await self._sample(alive & (own_leases | latest.used_leases))
+        await self.sample(alive & (own_leases | latest.used_leases))
 
     async def confirm_raft_term(self) -> None:
         """Read the raft term again: a TTL reset counts as a keepalive only within one term."""
@@ -192,7 +184,7 @@ class _LeaseSampler:
         samples = (sample for lease_samples in self._samples.values() for sample in lease_samples)
         return Traces(self._samples, Leadership.from_samples(samples, self._probes))
 
-    async def _sample(self, leases: set[LeaseId]) -> None:
+    async def sample(self, leases: set[LeaseId]) -> None:
         """Sample each lease once, dropping failed requests."""
         async for sample in self._cluster.read_leases(leases, with_keys=True):
             if not isinstance(sample, FailedSample):
