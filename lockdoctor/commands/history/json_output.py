@@ -11,7 +11,6 @@ from msgspec.structs import asdict
 from lockdoctor.core.evidence.cluster_changes import ClusterChange
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import safe
-from lockdoctor.core.locks.leases import NO_LEASE, padded_hex_id
 from lockdoctor.core.model.fleet import FleetCluster, find_shared_creators, find_shared_locks
 from lockdoctor.core.model.history_rows import Stored, StoredRun
 from lockdoctor.output.json.evidence import change_json
@@ -19,6 +18,7 @@ from lockdoctor.output.json.values import (
     SCHEMA_VERSION,
     dump_json,
     encode_each,
+    lease_id_json,
     text_and_base64,
     timestamp_json,
     write_indented,
@@ -80,13 +80,6 @@ def write_fleet(clusters: Sequence[FleetCluster], out: TextIO) -> None:
     write_indented(document, out)
 
 
-def write_pruned(runs: int, left: int, sizes: tuple[int, int], out: TextIO) -> None:
-    """Write the outcome of `history prune` as JSON. `sizes` is the bytes before and after."""
-    before, after = sizes
-    numbers = {"deleted": runs, "runs": left, "bytes_before": before, "bytes_after": after}
-    write_counters(numbers, out)
-
-
 def write_counters(numbers: Mapping[str, int], out: TextIO) -> None:
     write_indented({"schema_version": SCHEMA_VERSION, **numbers}, out)
 
@@ -110,7 +103,7 @@ def _json_fields(name: str, value: Any) -> dict[str, Any]:
         case "hold":
             return {**text_and_base64("key", value.key), "create_revision": value.create_revision}
         case "lease_id":
-            return {"lease": None if value == NO_LEASE else padded_hex_id(value)}
+            return {"lease": lease_id_json(value)}
         case "lock_name":
             return text_and_base64("lock", value)
         case "prefixes":

@@ -9,7 +9,6 @@ from lockdoctor.commands.history.json_output import (
     write_changes,
     write_counters,
     write_json_lines,
-    write_pruned,
     write_runs,
     write_stored,
 )
@@ -86,9 +85,9 @@ def prune(
 ) -> ExitStatus:
     pruned = _prune_history(limits, resolve_history_place(history_flags.history, os.environ))
     if format_flags.format == OutputFormat.JSON:
-        sizes = pruned.bytes_before, pruned.bytes_after
-        write = partial(write_pruned, pruned.deleted_runs, pruned.remaining_runs, sizes)
-        write_output(_OUTPUT_NAME, write)
+        runs = {"deleted": pruned.deleted_runs, "runs": pruned.remaining_runs}
+        sizes = {"bytes_before": pruned.bytes_before, "bytes_after": pruned.bytes_after}
+        write_output(_OUTPUT_NAME, partial(write_counters, runs | sizes))
         return ExitStatus.NOTHING_FOUND
     deleted = count(pruned.deleted_runs, "run") if pruned.deleted_runs else "nothing"
     before, after = format_bytes(pruned.bytes_before), format_bytes(pruned.bytes_after)

@@ -20,6 +20,7 @@ from lockdoctor.runtime.clock import SystemClock
 from tests.support.factories.history import HOLD, ORDERS, a_hold_seen, a_run, by_lease
 from tests.support.factories.reports import HOLDER, a_lease_sample
 from tests.support.history.files import MARKED_BYTES
+from tests.support.output.schemas import validate
 from tests.support.paths import ROOT
 
 HOSTILE = LockId(b"/my-lock/\xff\x1b[31m|[bold]", Recipe.SINGLE_KEY)
@@ -115,6 +116,15 @@ def test_export_writes_one_json_line_per_record(capsys: pytest.CaptureFixture[st
     lines = [json.loads(line) for line in capsys.readouterr().out.splitlines()]
     kinds = [line["record"] for line in lines]
     assert kinds == ["run", "run", "hold", "hold", "lease", "finding"]
+
+
+def test_prune_as_json_matches_its_schema(path: Path, capsys: pytest.CaptureFixture[str]) -> None:
+    assert run_history("prune", "--history", str(path), "--older-than", "36500d", "-o", "json") == 0
+
+    text = capsys.readouterr().out
+    validate("history-prune", text)
+    document = json.loads(text)
+    assert (document["deleted"], document["runs"]) == (0, 2)
 
 
 def test_prune_reports_deleted_and_remaining_runs(

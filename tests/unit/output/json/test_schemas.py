@@ -14,7 +14,7 @@ from hypothesis import strategies as st
 from jsonschema import Draft202012Validator
 
 from lockdoctor.cli.main import main
-from lockdoctor.commands.history.json_output import write_pruned, write_runs, write_stored
+from lockdoctor.commands.history.json_output import write_runs, write_stored
 from lockdoctor.commands.journal.query import write_entries
 from lockdoctor.commands.revoke.json_output import (
     write_plan_file,
@@ -61,7 +61,6 @@ DOCUMENTS: dict[str, list[Callable[[TextIO], None]]] = {
         lambda out: write_stored(b"/my-lock/orders", a_stored_lock(), out),
         lambda out: write_stored(b"\xff", Stored(), out),
     ],
-    "history-prune": [lambda out: write_pruned(1, 2, (300, 200), out)],
     "plan": [
         lambda out: write_plan_file(full_plan(), out),
         lambda out: write_plan_file(hostile_plan(), out),
