@@ -16,12 +16,7 @@ from lockdoctor.commands.selfcheck.rules import MemberInfo, ScanStep, SelfCheckD
 from lockdoctor.core.interfaces import Clock, StopRequest
 from lockdoctor.core.locks.alarms import ClusterAlarm
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, LeaseSample
-from lockdoctor.errors import (
-    NO_RESPONSE_ERRORS,
-    AccessDeniedError,
-    ClusterError,
-    ConfigError,
-)
+from lockdoctor.errors import NO_RESPONSE_ERRORS, AccessDeniedError, ClusterError
 from lockdoctor.etcd.client import EtcdCluster
 from lockdoctor.etcd.connection.connection import Connection, KeyRange
 from lockdoctor.etcd.connection.diagnose import probe
@@ -89,8 +84,6 @@ async def _try_login(connection: Connection, settings: ConnectionSettings) -> St
     subject = f"log in as {settings.user}"
     try:
         await connection.open()
-    except ConfigError:
-        raise
     except NO_RESPONSE_ERRORS as error:
         return StepResult(subject=subject, failure=str(error))
     return StepResult(subject=subject)
