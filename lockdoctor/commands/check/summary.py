@@ -38,7 +38,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.model.prior_runs import LOSS_REPORTED_FOR_S
-from lockdoctor.core.model.verdict import Severity, Verdict, VerdictKind
+from lockdoctor.core.model.verdict import Severity, Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.next_warning import (
@@ -194,8 +194,7 @@ def summarize_hold(finding: Finding) -> str | None:
 
 def find_recurrence(finding: Finding | None) -> ReportedBefore | None:
     """Return the evidence that previous holds of the lock or its family were reported too."""
-    facts = finding.verdict.evidence if finding else ()
-    return next((fact for fact in facts if isinstance(fact, ReportedBefore)), None)
+    return first_evidence([finding.verdict], ReportedBefore) if finding else None
 
 
 def format_exceeded_limit(exceeded: ExceededLimit) -> str:
