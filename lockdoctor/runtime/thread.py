@@ -7,7 +7,8 @@ import contextlib
 import threading
 import time
 from collections.abc import Callable
-from typing import Any, TypeVar
+from concurrent.futures import Future
+from typing import TypeVar
 
 from lockdoctor.errors import ProcessReadError
 
@@ -30,27 +31,22 @@ async def run_in_thread(work: Callable[[], T], *, until: float, timeout_message:
         ProcessReadError: The deadline passed. The thread is abandoned, not stopped.
     """
     loop = asyncio.get_running_loop()
-    outcome: asyncio.Future[T] = loop.create_future()
-
-    def set_outcome(setter: Callable[[Any], None], value: object) -> None:
-        if not outcome.done():  # wait_for cancels the future on timeout
-            setter(value)
-
-    def deliver(setter: Callable[[Any], None], value: object) -> None:
-        with contextlib.suppress(RuntimeError):  # the loop has closed, so nobody is waiting
-            loop.call_soon_threadsafe(set_outcome, setter, value)
+    outcome: Future[T] = Future()
+    # asyncio.wrap_future would log a traceback if the loop closed just as the thread finished.
+    finished = asyncio.Event()
 
     def run() -> None:
         try:
-            result = work()
+            outcome.set_result(work())
         except Exception as error:  # noqa: BLE001  # re-raised in the awaiting caller
-            deliver(outcome.set_exception, error)
-        else:
-            deliver(outcome.set_result, result)
+            outcome.set_exception(error)
+        with contextlib.suppress(RuntimeError):  # the loop has closed, so nobody is waiting
+            loop.call_soon_threadsafe(finished.set)
 
     threading.Thread(target=run, daemon=True).start()
     try:
-        return await asyncio.wait_for(outcome, until - time.monotonic())
+        await asyncio.wait_for(finished.wait(), until - time.monotonic())
+        return outcome.result()
     except (TimeoutError, asyncio.TimeoutError):
         raise ProcessReadError(
             f"{timeout_message} in time" if timeout_message else "timed out"
