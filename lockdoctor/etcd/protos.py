@@ -90,14 +90,10 @@ def _build_module(
     return module
 
 
-def _build_stub_class(service: Any) -> type:
-    """Build the stub class that gRPC would generate for a service."""
-
-    def set_up(self: object, channel: Any) -> None:
-        for method in service.methods:
-            setattr(self, method.name, _bind_method(channel, method))
-
-    return type(f"{service.name}Stub", (), {"__init__": set_up})
+def build_stub(service: str, channel: Any) -> SimpleNamespace:
+    """Build the stub that gRPC would generate for a service, such as "KV", on a channel."""
+    methods = rpc.DESCRIPTOR.services_by_name[service].methods
+    return SimpleNamespace(**{method.name: _bind_method(channel, method) for method in methods})
 
 
 def _bind_method(channel: Any, method: Any) -> Any:
@@ -119,12 +115,6 @@ load()
 kv, rpc = (
     sys.modules.get(name) or importlib.import_module(name)
     for name in (f"{PACKAGE}.kv_pb2", f"{PACKAGE}.rpc_pb2")
-)
-stubs = SimpleNamespace(
-    **{
-        f"{name}Stub": _build_stub_class(service)
-        for name, service in rpc.DESCRIPTOR.services_by_name.items()
-    }
 )
 
 

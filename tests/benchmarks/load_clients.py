@@ -19,7 +19,7 @@ import grpc.aio
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.etcd.protos import rpc, stubs
+from lockdoctor.etcd.protos import build_stub, rpc
 from lockdoctor.runtime.clock import SystemClock
 
 WRITERS = 8
@@ -33,7 +33,7 @@ async def puts(address: str, seconds: str) -> dict[str, list[float]]:
     """Put small values from several writers, and return each put's latency in milliseconds."""
     took_ms: list[float] = []
     async with grpc.aio.insecure_channel(address) as channel:
-        put = stubs.KVStub(channel).Put
+        put = build_stub("KV", channel).Put
         await put(rpc.PutRequest(key=b"/load/0"))  # connects
         until = time.monotonic() + float(seconds)
 
@@ -74,7 +74,7 @@ async def look_ups(address: str, leases: str, seconds: str, max_rate: str) -> di
 async def renew(address: str, ttl_s: str) -> None:
     """Keep every lease alive until killed, renewing slightly more often than every TTL/3."""
     async with grpc.aio.insecure_channel(address) as channel:
-        client = stubs.LeaseStub(channel)
+        client = build_stub("Lease", channel)
         leases = (await client.LeaseLeases(rpc.LeaseLeasesRequest())).leases
         stream = client.LeaseKeepAlive()
         for lease in cycle(leases):

@@ -21,7 +21,7 @@ import grpc.aio
 from lockdoctor.core.locks.leases import LeaseId, LeaseSample
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.etcd.protos import rpc, stubs
+from lockdoctor.etcd.protos import build_stub, rpc
 from lockdoctor.runtime.clock import SystemClock
 
 CONCURRENCY = 64
@@ -65,7 +65,7 @@ async def lockdoctor(
 async def grpc_aio(address: str, leases: list[LeaseId]) -> dict[str, float]:
     """Look up the leases by calling the gRPC stub concurrently."""
     async with grpc.aio.insecure_channel(address) as channel:
-        look_up = stubs.LeaseStub(channel).LeaseTimeToLive
+        look_up = build_stub("Lease", channel).LeaseTimeToLive
         await look_up(rpc.LeaseTimeToLiveRequest(ID=leases[0]))  # connects
         stopwatch = Stopwatch()
         ids = iter(leases)

@@ -12,7 +12,7 @@ from lockdoctor.etcd.connection.call_log import logged_channel
 from lockdoctor.etcd.connection.endpoints import Endpoint
 from lockdoctor.etcd.connection.tls import TlsSettings
 from lockdoctor.etcd.connection.tls_relay import TlsRelay
-from lockdoctor.etcd.protos import stubs
+from lockdoctor.etcd.protos import build_stub
 
 Options: TypeAlias = "list[tuple[str, int | str]]"
 """gRPC channel options, as (name, value) pairs."""
@@ -62,12 +62,12 @@ class Member:
         options = _channel_options(dial_timeout_s) + (keepalive.options() if keepalive else [])
         self.channel = _channel(endpoint, tls, options, self._relay)
         channel = logged_channel(self.channel, endpoint)
-        self.kv = stubs.KVStub(channel)
-        self.lease = stubs.LeaseStub(channel)
-        self.watch = stubs.WatchStub(channel)
-        self.auth = stubs.AuthStub(channel)
-        self.cluster = stubs.ClusterStub(channel)
-        self.maintenance = stubs.MaintenanceStub(channel)
+        self.kv = build_stub("KV", channel)
+        self.lease = build_stub("Lease", channel)
+        self.watch = build_stub("Watch", channel)
+        self.auth = build_stub("Auth", channel)
+        self.cluster = build_stub("Cluster", channel)
+        self.maintenance = build_stub("Maintenance", channel)
         self.allows_status = True
         """False once the member has denied its status to this user."""
         self.is_grpc_proxy: bool | None = None

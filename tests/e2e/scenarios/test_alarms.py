@@ -10,7 +10,7 @@ from pathlib import Path
 import grpc.aio
 import pytest
 
-from lockdoctor.etcd.protos import rpc, stubs
+from lockdoctor.etcd.protos import build_stub, rpc
 from lockdoctor.etcd.versions import Version, can_delete_when_full, parse_version
 from tests.support.commands.revoke import Operator
 from tests.support.commands.scan import run_in_process
@@ -82,7 +82,7 @@ async def _try_put(writer: Writer, key: bytes) -> bool:
 async def _raise_corrupt(server: EtcdServer) -> None:
     async with grpc.aio.insecure_channel(server.address) as channel:
         request = rpc.AlarmRequest(action=rpc.AlarmRequest.ACTIVATE, alarm=2, memberID=0xABC)
-        await stubs.MaintenanceStub(channel).Alarm(request)
+        await build_stub("Maintenance", channel).Alarm(request)
 
 
 async def _holder(server: EtcdServer, name: str) -> str | None:

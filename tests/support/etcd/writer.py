@@ -7,7 +7,7 @@ from collections.abc import Iterable
 import grpc.aio
 
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.etcd.protos import rpc, stubs
+from lockdoctor.etcd.protos import build_stub, rpc
 
 
 class Writer:
@@ -18,9 +18,9 @@ class Writer:
     ) -> None:
         """Use an open channel, and send the metadata with every call."""
         self._metadata = metadata
-        self.kv = stubs.KVStub(channel)
-        self.lease = stubs.LeaseStub(channel)
-        self.auth = stubs.AuthStub(channel)
+        self.kv = build_stub("KV", channel)
+        self.lease = build_stub("Lease", channel)
+        self.auth = build_stub("Auth", channel)
 
     async def grant(self, ttl_s: int, lease_id: int = 0) -> LeaseId:
         """Grant a lease, with this ID where one is given."""

@@ -10,7 +10,7 @@ from typing import Any, NamedTuple
 
 from google.protobuf.internal import api_implementation
 
-from lockdoctor.etcd.protos import kv, rpc, stubs
+from lockdoctor.etcd.protos import build_stub, kv, rpc
 
 
 def test_messages_round_trip() -> None:
@@ -60,7 +60,7 @@ def test_stubs_match_the_generated_ones() -> None:
     assert {"KVStub", "LeaseStub", "WatchStub", "AuthStub", "MaintenanceStub"} <= set(names)
     for name in names:
         ours, theirs = Recorder(), Recorder()
-        stub, other = getattr(stubs, name)(ours), getattr(generated, name)(theirs)
+        stub, other = build_stub(name.removesuffix("Stub"), ours), getattr(generated, name)(theirs)
         assert ours.methods == theirs.methods
         assert vars(stub) == vars(other)
 
