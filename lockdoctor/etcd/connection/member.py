@@ -6,10 +6,10 @@ from typing import Any, TypeAlias
 
 import grpc
 import grpc.aio
-from msgspec import Struct
 
 from lockdoctor.etcd.connection.call_log import logged_channel
 from lockdoctor.etcd.connection.endpoints import Endpoint
+from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.connection.tls import TlsSettings
 from lockdoctor.etcd.connection.tls_relay import TlsRelay
 from lockdoctor.etcd.protos import build_stub
@@ -25,42 +25,18 @@ Source: grpc-go's dialoptions.go.
 """
 
 
-class KeepAlive(Struct, frozen=True):
-    """gRPC keepalive: ping after `time_s` of silence, and wait `timeout_s` for the reply."""
-
-    time_s: float
-    timeout_s: float
-
-    def options(self) -> Options:
-        """Return these settings as channel options."""
-        return [
-            ("grpc.keepalive_time_ms", int(max(self.time_s, MIN_KEEPALIVE_TIME_S) * 1000)),
-            ("grpc.keepalive_timeout_ms", int(self.timeout_s * 1000)),
-            # gRPC uses this limit for each ping; the default is 60 s.
-            ("grpc.http2.ping_timeout_ms", int(self.timeout_s * 1000)),
-            # Otherwise gRPC stops after two pings, and a watch can be silent for longer.
-            ("grpc.http2.max_pings_without_data", 0),
-        ]
-
-
 class Member:
     """The gRPC channel to one endpoint, with stubs for etcd's services."""
 
-    def __init__(
-        self,
-        endpoint: Endpoint,
-        tls: TlsSettings,
-        dial_timeout_s: float,
-        keepalive: KeepAlive | None = None,
-    ) -> None:
+    def __init__(self, endpoint: Endpoint, settings: ConnectionSettings) -> None:
         """Create the channel. It connects on the first call, and reconnects by itself."""
         self.endpoint = endpoint
-        self.tls = tls
-        self.dial_timeout_s = dial_timeout_s
-        skips_verification = endpoint.uses_tls and not tls.is_verified
-        self._relay = TlsRelay(endpoint, tls) if skips_verification else None
-        options = _channel_options(dial_timeout_s) + (keepalive.options() if keepalive else [])
-        self.channel = _channel(endpoint, tls, options, self._relay)
+        self.tls = settings.tls
+        self.dial_timeout_s = settings.dial_timeout_s
+        skips_verification = endpoint.uses_tls and not self.tls.is_verified
+        self._relay = TlsRelay(endpoint, self.tls) if skips_verification else None
+        options = _channel_options(self.dial_timeout_s) + keepalive_options(settings)
+        self.channel = _channel(endpoint, self.tls, options, self._relay)
         channel = logged_channel(self.channel, endpoint)
         self.kv = build_stub("KV", channel)
         self.lease = build_stub("Lease", channel)
@@ -104,4 +80,19 @@ def _channel_options(dial_timeout_s: float) -> Options:
         ("grpc.initial_reconnect_backoff_ms", 100),
         ("grpc.min_reconnect_backoff_ms", int(dial_timeout_s * 1000)),
         ("grpc.max_reconnect_backoff_ms", 1000),
+    ]
+
+
+def keepalive_options(settings: ConnectionSettings) -> Options:
+    """Return the channel options that ping a silent connection; none if pings are disabled."""
+    time_s, timeout_s = settings.keepalive_time_s, settings.keepalive_timeout_s
+    if not time_s:
+        return []
+    return [
+        ("grpc.keepalive_time_ms", int(max(time_s, MIN_KEEPALIVE_TIME_S) * 1000)),
+        ("grpc.keepalive_timeout_ms", int(timeout_s * 1000)),
+        # gRPC uses this limit for each ping; the default is 60 s.
+        ("grpc.http2.ping_timeout_ms", int(timeout_s * 1000)),
+        # Otherwise gRPC stops after two pings, and a watch can be silent for longer.
+        ("grpc.http2.max_pings_without_data", 0),
     ]

@@ -13,9 +13,8 @@ import grpc.aio
 import pytest
 
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
-from lockdoctor.etcd.connection.member import KeepAlive, Member
+from lockdoctor.etcd.connection.member import Member, keepalive_options
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.etcd.connection.tls import TlsSettings
 from lockdoctor.etcd.protos import rpc
 from tests.support.etcd.certificates import Authority, self_signed
 from tests.support.etcd.servers import EtcdServer, ServerTls
@@ -78,7 +77,10 @@ def test_keepalive_pings_detect_a_frozen_member(
     async def scenario(server: EtcdServer) -> tuple[grpc.StatusCode, float]:
         loop = asyncio.get_running_loop()
         endpoint = parse_endpoint(server.endpoint, bare_uses_tls=False)
-        member = Member(endpoint, TlsSettings(is_verified=not skips), 2.0, KeepAlive(0.5, 1.0))
+        settings = ConnectionSettings(
+            insecure_skip_tls_verify=skips, keepalive_time_s=0.5, keepalive_timeout_s=1.0
+        )
+        member = Member(endpoint, settings)
         try:
             await member.kv.Range(rpc.RangeRequest(key=b"a"), timeout=10)
             server.freeze()
@@ -101,9 +103,7 @@ def test_keepalive_pings_detect_a_frozen_member(
 
 def test_keepalive_settings_match_etcdctl() -> None:
     """Zero disables pings, and the ping timeout has a default."""
-    assert ConnectionSettings(keepalive_time_s=0.0).keepalive is None
-    keepalive = ConnectionSettings(keepalive_time_s=30.0).keepalive
-    assert keepalive is not None
-    options = dict(keepalive.options())
+    assert keepalive_options(ConnectionSettings(keepalive_time_s=0.0)) == []
+    options = dict(keepalive_options(ConnectionSettings(keepalive_time_s=30.0)))
     assert options["grpc.keepalive_time_ms"] == 30_000
     assert options["grpc.keepalive_timeout_ms"] == 6_000

@@ -19,7 +19,7 @@ from lockdoctor.cli.main import main
 from lockdoctor.core.locks.actions import WriteOutcome
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, LeaseSample
 from lockdoctor.errors import AccessDeniedError, ConfigError
-from lockdoctor.etcd.connection.auth import SuppliedToken
+from lockdoctor.etcd.connection.settings import SuppliedToken
 from lockdoctor.etcd.protos import rpc
 from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.runtime.clock import SystemClock

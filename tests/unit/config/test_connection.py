@@ -16,8 +16,7 @@ from lockdoctor.config.connection import (
     split_endpoints,
 )
 from lockdoctor.errors import ConfigError
-from lockdoctor.etcd.connection.auth import SuppliedToken
-from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.etcd.connection.settings import ConnectionSettings, SuppliedToken
 from lockdoctor.options.cluster import ConnectionFlags
 
 

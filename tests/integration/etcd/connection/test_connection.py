@@ -369,8 +369,8 @@ def test_member_that_starts_between_a_refusal_and_the_probe_is_not_blamed_on_the
     etcd_binary: Path, tmp_path: Path
 ) -> None:
     async def scenario(server: EtcdServer) -> str:
-        settings = ConnectionSettings(endpoints=(server.endpoint,))
-        member = Member(parse_endpoint(server.endpoint, bare_uses_tls=False), settings.tls, 5)
+        settings = ConnectionSettings(endpoints=(server.endpoint,), dial_timeout_s=5)
+        member = Member(parse_endpoint(server.endpoint, bare_uses_tls=False), settings)
         server.kill()
         with pytest.raises(grpc.aio.AioRpcError) as refusal:
             await identity_call(member)(None, timeout=5, metadata=())
