@@ -206,7 +206,7 @@ def _find_closers(resource: Resource, ends: Iterable[PathEnd]) -> list[FlowStep]
     for end in ends:
         if end.fate is Fate.CLOSED:
             step = function.find_step(end.closed_by) if end.closed_by is not None else end.step
-            steps[id(step)] = step or end.step
+            steps[step] = step or end.step
     return list(steps.values())
 
 
@@ -215,17 +215,17 @@ def _release_before_exits(
 ) -> Fix | None:
     """Return a fix that releases on the line before each leaking return, if that is safe."""
     closers = _find_closers(resource, ends)
-    exits = {id(end.step): end.step for end in leaks}
+    exits = {end.step for end in leaks}
     hands_on = any(
-        id(end.step) in exits and end not in leaks and end.fate is not Fate.CLOSED for end in ends
+        end.step in exits and end not in leaks and end.fate is not Fate.CLOSED for end in ends
     )
     if hands_on or not all(
         can_release_before(step, check, closers, resource)
         and not is_changed_before(step, code, check, resource.function)
-        for step in exits.values()
+        for step in exits
     ):
         return None
-    lines = sorted(first_line(step.node) for step in exits.values() if step.node)
+    lines = sorted(first_line(step.node) for step in exits if step.node)
     single = SuggestedLine(lines[0] - 1, code) if len(lines) == 1 else None
     return Fix(f"Add `{code}` before {_format_lines(lines)}.", single)
 

@@ -111,15 +111,11 @@ def check_closer(
     if all(end.fate is not Fate.CLOSED for end in ends):
         return  # the method closes a field of the same name in another struct
     unclosed = [end for end in ends if end.fate is Fate.STORED]
-    unconditional_exits = {id(end.step) for end in unclosed if end.state.failed_call is None}
+    unconditional_exits = {end.step for end in unclosed if end.state.failed_call is None}
     for end in unclosed:
         failed = end.state.failed_call
         method = called_name(failed)
-        if (
-            failed is not None
-            and method in RELEASE_METHODS
-            and id(end.step) not in unconditional_exits
-        ):
+        if failed is not None and method in RELEASE_METHODS and end.step not in unconditional_exits:
             release = OpeningCall(failed, function)
             related = release.related_exits([end.step])
             yield release.make_finding(
@@ -141,7 +137,7 @@ def closes_previous(package: Package, resource: Resource) -> bool:
         if translate_to_caller(handle, resource.call, function)
     }
     start = PathState(is_open=True, handles=frozenset(handles))
-    makers = {id(step): [HandleSource(inner.call)]}
+    makers = {step: [HandleSource(inner.call)]}
     ends = PathWalker(package, function, start, makers, inner.call).find_path_ends()
     if all(end.fate is not Fate.REOPENED for end in ends):
         return True

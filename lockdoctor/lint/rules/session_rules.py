@@ -60,7 +60,7 @@ class OwnershipAnalysis:
     """The sessions and leases whose fate is unknown, for example because they escape."""
     sessions: list[Resource] = field(default_factory=list)
     """The calls that create a session, directly or through a helper in the package."""
-    _followed: set[tuple[int, str, frozenset[Handle]]] = field(default_factory=set)
+    _followed: set[tuple[Function, str, frozenset[Handle]]] = field(default_factory=set)
     _checked_closers: set[Function] = field(default_factory=set)
 
     def analyze(self) -> None:
@@ -263,7 +263,7 @@ class OwnershipAnalysis:
     def _follow_to_callers(self, resource: Resource, handles: set[Handle]) -> Iterator[Resource]:
         """Yield the resource as seen from each call of the function that hands it to its caller."""
         function = resource.function
-        key = (id(function), resource.kind, frozenset(handles))
+        key = (function, resource.kind, frozenset(handles))
         if (
             function.node.type == "func_literal"
             or resource.hops > MAX_DEPTH
