@@ -328,7 +328,7 @@ def _close_before_exits(
 
 def _calls_orphan(locks: ModuleLocks, function: Function) -> bool:
     """Return whether a function, or one that it calls, orphans a session."""
-    callees = (f for call in function.calls for f in locks.module.find_callees(call, function))
+    callees = (f for call in function.calls for f in locks.module.find_callees(call, function.file))
     return any(".Orphan(" in node_text(user.node) for user in (function, *callees))
 
 

@@ -90,7 +90,7 @@ def trace_context(module: Siblings, value: Node | None, function: Function) -> I
         seen.add(value)
         function = file.enclosing_function(value) or function
         if value.type == "call_expression":
-            callees = module.find_callees(value, function)
+            callees = module.find_callees(value, function.file)
             if _DETACHING_CALL.search(called_name(value)) or any(
                 _DETACHING_CALL.search(called_name(call))
                 for callee in callees
@@ -176,7 +176,7 @@ def unlocks_with(module: Siblings, function: Function, position: int, depth: int
         for index, argument in enumerate(list_arguments(call)):
             origins = trace_context(module, argument, function)
             if any(step.function is function and step.parameter == position for step in origins):
-                callees = module.find_callees(call, function)
+                callees = module.find_callees(call, function.file)
                 if (not callees and called_name(call) in RELEASE_METHODS) or any(
                     unlocks_with(module, callee, index, depth + 1) for callee in callees
                 ):
@@ -204,7 +204,7 @@ def _find_context_option(
         )
     if depth >= _MAX_CALLS or not list_arguments(call):
         return None
-    for callee in module.find_callees(call, function):
+    for callee in module.find_callees(call, function.file):
         for inner in callee.calls:
             context = _find_context_option(module, inner, callee, depth + 1)
             for step in trace_context(module, context, callee):

@@ -140,7 +140,7 @@ class CriticalSection:
                 for helper in self.helpers
             )
         function, call = self.function, self._session_call
-        creator = self.package.resolve_call(call, function) if call is not None else None
+        creator = self.package.resolve_call(call, function.file) if call is not None else None
         return (
             bool(function.find_calls(f"{self.acquisition.session}.Orphan"))
             or (creator is not None and bool(_SELF_ENDING_SESSION.search(node_text(creator.node))))
@@ -167,7 +167,7 @@ class CriticalSection:
         call, function = self._session_call, self.function
         if call is None or self.own_session or not self._is_here(call):
             return False
-        if call.type != "call_expression" or self.package.module.find_callees(call, function):
+        if call.type != "call_expression" or self.package.module.find_callees(call, function.file):
             return False
         # As in `s, err := k.newSession()`, where the field may hold a getter or a constructor.
         ends = trace_paths(self.package, Resource(call, function), (), {})

@@ -100,33 +100,33 @@ class Module:
                 return matches[0] if len(matches) == 1 else None
         return None
 
-    def find_callees(self, call: Node, caller: Function) -> tuple[Function, ...]:
+    def find_callees(self, call: Node, file: GoFile) -> tuple[Function, ...]:
         """Return the function that a call invokes; for an interface, those in `lock_packages`."""
-        signature = self.types.find_signature(call, caller.file)
+        signature = self.types.find_signature(call, file)
         if signature is None or signature[1].type == "function_type":
             return ()
         if signature[1].type != "method_elem":
             return (signature[0].get_function(signature[1]),)
-        return tuple(self._find_implementations(call, caller, self.lock_packages))
+        return tuple(self._find_implementations(call, file, self.lock_packages))
 
-    def has_several_backends(self, call: Node, caller: Function) -> bool:
+    def has_several_backends(self, call: Node, file: GoFile) -> bool:
         """Return whether a call goes through an interface that several real types implement."""
         name = called_name(call)
         packages = dict.fromkeys(map(self.package_of, self._find_files_calling(name)))
         backends = [
             method
-            for method in self._find_implementations(call, caller, packages)
+            for method in self._find_implementations(call, file, packages)
             if not _TEST_DOUBLE.search(method.receiver_type + method.file.path.rpartition("/")[2])
         ]
         return len(backends) > 1
 
     def _find_implementations(
-        self, call: Node, caller: Function, packages: Iterable[Package]
+        self, call: Node, file: GoFile, packages: Iterable[Package]
     ) -> Iterator[Function]:
-        member = self.types.find_method(call, caller.file)
+        member = self.types.find_method(call, file)
         if member is None or member.node is None or member.node.type != "method_elem":
             return
-        declared = self.types.type_of(get_field(call, "function", "operand"), caller.file)
+        declared = self.types.type_of(get_field(call, "function", "operand"), file)
         is_interface = declared is not None and declared.body.type == "interface_type"
         interface = declared if declared and is_interface else member.owner
         name = node_text(get_field(member.node, "name"))
@@ -151,7 +151,7 @@ class Module:
                     continue
                 call = file.call_at(start, name)
                 caller = file.enclosing_function(call) if call is not None else None
-                if call and caller and function in self.find_callees(call, caller):
+                if call and caller and function in self.find_callees(call, file):
                     yield caller, call
         if get_field(function.node, "type_parameters"):
             yield from self._find_instantiating_callers(function)
@@ -166,7 +166,7 @@ class Module:
                 is_explicit = get_field(call, "type_arguments") or get_field(
                     call, "function", "index"
                 )
-                if caller and is_explicit and function in self.find_callees(call, caller):
+                if caller and is_explicit and function in self.find_callees(call, file):
                     yield caller, call
 
     def is_mentioned(self, text: str, outside: Package) -> bool:

@@ -64,7 +64,7 @@ def find_call_ending(
     ending = ReleaseEffect.NONE
     # Resolving every call would parse most of the module.
     if RELEASE_NAME.search(name) or CLOSE_NAME.search(name) or home.find_functions(name):
-        for callee in module.find_callees(call, function):
+        for callee in module.find_callees(call, function.file):
             ending |= find_ending(package, callee, depth + 1)
     return ending
 
@@ -102,7 +102,7 @@ def is_release_call(package: Package, call: Node, function: Function) -> bool:
         # The value itself can be a sync.Locker. A field of that type guards only its memory.
         is_whole = node_text(get_field(call, "function", "operand")).isidentifier()
         return is_whole and name == "Unlock" and node_text(member.owner.node) == "sync.Locker"
-    if callees := module.find_callees(call, function):
+    if callees := module.find_callees(call, function.file):
         # An interface may have other back ends, which say nothing about etcd's.
         with_etcd = [callee for callee in callees if find_ending(package, callee)]
         return any(is_release(package, callee) for callee in with_etcd or callees)

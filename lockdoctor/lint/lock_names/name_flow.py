@@ -97,7 +97,7 @@ class NameFlow:
         self._find_literals = cache(find_struct_literals)
         self._find_field_writes = cache(self._search_field_writes)
         self._find_callers = cache(self._search_callers)
-        self._find_callees = cache(self._search_callees)
+        self._find_callees = cache(self.module.find_callees)
 
     def find_names(self, calls: Sequence[tuple[Function, Node]]) -> Names:
         """Return the names for a chain of calls: a caller's, its helpers', and etcd's own."""
@@ -187,10 +187,6 @@ class NameFlow:
                 yield from self._read_returns(function, inside, result)
         else:
             yield ANY_NAME
-
-    def _search_callees(self, call: Node, file: GoFile) -> Sequence[Function]:
-        caller = file.enclosing_function(call)  # None in the value of a package's variable
-        return self.module.find_callees(call, caller or Function(file.root, file))
 
     def _read_returns(self, function: Function, scope: _Scope, result: int) -> Iterator[_Value]:
         span = function.node.start_byte, function.node.end_byte

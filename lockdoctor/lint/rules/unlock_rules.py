@@ -195,7 +195,7 @@ def _is_closed_anyway(hold: CriticalSection) -> bool:
             ReleaseEffect.CLOSES_SESSION in find_ending(package, callee)
             for call in function.calls
             if "close" in called_name(call).lower()
-            for callee in package.module.find_callees(call, function)
+            for callee in package.module.find_callees(call, function.file)
         )
     )
 
@@ -209,8 +209,7 @@ def _find_release_contexts(module: Module, hold: CriticalSection) -> Iterator[tu
             closer is not None and is_within(call, closer) for closer in closers
         ):
             continue
-        caller = function.file.enclosing_function(call) or function
-        callees = module.find_callees(call, caller)
+        callees = module.find_callees(call, function.file)
         if hold.helpers and not hold.releases[0].method:
             callees = callees or tuple(hold.helpers[0].releasers)
         for position, argument in enumerate(list_arguments(call)):

@@ -49,7 +49,7 @@ class LockCallers:
                     release=site.release_name or "releasing it",
                     is_released=site.is_released,
                     is_checked=all(map(self._is_checked, self._list_links(site))),
-                    has_other_backends=module.has_several_backends(site.call, site.function),
+                    has_other_backends=module.has_several_backends(site.call, site.function.file),
                     shares_session=bool(site.shares_session) and not self._runs_once(site),
                     owns_session=site.shares_session is False,
                     leak=self._find_leak(site),
