@@ -20,6 +20,7 @@ from lockdoctor.lint.findings import (
     Violation,
 )
 from lockdoctor.lint.fixes import find_unlock, fix_session_leak, fix_unowned_session
+from lockdoctor.lint.go.call_sites import OpeningCall
 from lockdoctor.lint.go.closers import check_closer, closes_previous, find_closers
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import MAX_DEPTH
@@ -284,7 +285,7 @@ class OwnershipAnalysis:
                 index = next(
                     (int(handle.root) for handle in caller_handles if handle.root.isdigit()), 0
                 )
-                source, hops = resource.origin, resource.hops + 1
+                source, hops = resource.source or resource, resource.hops + 1
                 yield Resource(
                     call, caller, index, source, resource.kind, caller_handles, resource, hops=hops
                 )
@@ -373,11 +374,12 @@ class OwnershipAnalysis:
         fix: Fix | None = None,
     ) -> None:
         """Add a finding. For a lease, a lease rule is used."""
+        call: OpeningCall = resource
         if resource.kind == "lease":
             is_granted = resource.source is None and resource.function.file.has_call("Grant")
             rule = LintRule.LEASE_NOT_REVOKED if is_granted else LintRule.KEEP_ALIVE_NOT_STOPPED
-            why, resource = Cause.DEFAULT, resource if is_granted else resource.origin
-        self.findings.append(resource.make_finding(rule, severity, why, related, fix))
+            why, call = Cause.DEFAULT, resource.source or resource
+        self.findings.append(call.make_finding(rule, severity, why, related, fix))
 
 
 def _is_harmful(resource: Resource, end: PathEnd) -> bool:

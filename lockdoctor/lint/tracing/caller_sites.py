@@ -221,9 +221,12 @@ class LockCallers:
         for found in failed_releases:
             if found.function_id == site.function.id:
                 return LockLeak(found, found)
-        for found in failed_releases:
-            callers = {other.function.id for other in self.sites if other not in links}
-            if found.place.file in helper_files and found.function_id not in callers:
+        in_helpers = [found for found in failed_releases if found.place.file in helper_files]
+        if not in_helpers:
+            return None
+        callers = {other.function.id for other in self.sites if other not in links}
+        for found in in_helpers:
+            if found.function_id not in callers:
                 return LockLeak(found, found, is_in_helper=True)
         return None
 
