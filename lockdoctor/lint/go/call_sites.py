@@ -25,6 +25,7 @@ from lockdoctor.lint.go.syntax import (
     get_field,
     list_arguments,
     list_children,
+    list_targets,
     node_text,
 )
 
@@ -55,19 +56,11 @@ class OpeningCall:
     @property
     def target(self) -> Node | None:
         """The variable or field that the resource is assigned to, if any."""
-        value_list = self.call.parent
-        statement = value_list.parent if value_list is not None else None
-        if value_list is None or statement is None or value_list.type != "expression_list":
+        targets = list_targets(self.call)
+        if not targets:
             return None
-        if statement.type == "var_spec":
-            targets = statement.children_by_field_name("name")
-        else:
-            targets = list_children(get_field(statement, "left"))
-        index = (
-            self.index
-            if len(list_children(value_list)) == 1
-            else list_children(value_list).index(self.call)
-        )
+        values = list_children(self.call.parent)
+        index = self.index if len(values) == 1 else values.index(self.call)
         return targets[index] if index < len(targets) else None
 
     def related_exits(

@@ -14,7 +14,7 @@ from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
 from lockdoctor.lint.go.resources import Resource, translate_to_caller
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.states import Fate, PathState
-from lockdoctor.lint.go.syntax import called_name, get_field, node_text
+from lockdoctor.lint.go.syntax import called_name, find_descendants, get_field, node_text
 from lockdoctor.lint.go.uses import Effect, Handle, split_access_path
 
 
@@ -66,23 +66,14 @@ def _leaves_held_lock_open(
         types.type_of(get_field(use, "operand"), function.file) if function else None,
         name := node_text(get_field(use, "field")),
     )
-    known = {types.type_of(node, creator.file) for node in _list_values(creator)}
+    values = find_descendants(creator.node, "composite_literal", "selector_expression")
+    known = {types.type_of(get_field(node, "operand") or node, creator.file) for node in values}
     owners = {found.owner for kind in known if (found := types.find_member(kind, name))}
     if member is not None and member.node is not None and owners and member.owner not in owners:
         return True  # another type's field of the same name
     is_after_opening = function is acquirer.function and use.start_byte > acquirer.call.start_byte
     method = node_text(get_field(use.parent, "field"))
     return method == "Done" or (is_after_opening and method == "Close")
-
-
-def _list_values(function: Function) -> Iterator[Node]:
-    """Yield the struct literals in a function, and the values whose fields it selects."""
-    todo = [function.node]
-    while todo:
-        node = todo.pop()
-        todo += node.named_children
-        if node.type in ("composite_literal", "selector_expression"):
-            yield get_field(node, "operand") or node
 
 
 def _is_in_new_session(use: Node, file: GoFile) -> bool:

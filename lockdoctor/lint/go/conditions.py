@@ -9,7 +9,13 @@ from tree_sitter import Node
 
 from lockdoctor.lint.go.control_flow import Branch
 from lockdoctor.lint.go.scopes import Function
-from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
+from lockdoctor.lint.go.syntax import (
+    get_field,
+    list_arguments,
+    list_children,
+    list_targets,
+    node_text,
+)
 
 _SIMPLE_CONDITION = re.compile(r"[\w.]+( == [\w.\"]+)?|[\w.]+\.\w+\(\)")
 
@@ -112,16 +118,7 @@ def find_error_variable(statement: Node, call: Node) -> str:
     If the call is used in place, as in `if f() != nil`, return its text. If its result is
     discarded, return an empty string.
     """
-    value_list = call.parent
-    assignment = (
-        value_list.parent
-        if value_list is not None and value_list.type == "expression_list"
-        else None
-    )
-    if assignment is not None and assignment.type == "var_spec":
-        return node_text(assignment.children_by_field_name("name")[-1])
-    targets = list_children(get_field(assignment, "left"))
-    if targets and get_field(assignment, "left") != value_list:
+    if targets := list_targets(call):
         return node_text(targets[-1])
     return "" if statement.type == "expression_statement" else node_text(call)
 

@@ -38,15 +38,19 @@ def walk_ancestors(node: Node, top: Node | None = None) -> Iterator[Node]:
         node = parent
 
 
-def find_call_nodes(node: Node | None) -> list[Node]:
-    """Return the calls inside a syntax node, including the node itself, in source order."""
-    calls, todo = [], [node] if node is not None else []
+def find_descendants(node: Node | None, *types: str) -> list[Node]:
+    """Return the nodes of some types inside a node, including the node itself, in source order."""
+    found, todo = [], [node] if node is not None else []
     while todo:
         current = todo.pop()
-        if current.type == "call_expression":
-            calls.append(current)
+        if current.type in types:
+            found.append(current)
         todo += reversed(current.named_children)
-    return calls
+    return found
+
+
+def find_call_nodes(node: Node | None) -> list[Node]:
+    return find_descendants(node, "call_expression")
 
 
 def called_name(call: Node | None) -> str:
@@ -59,6 +63,15 @@ def called_name(call: Node | None) -> str:
 def list_arguments(call: Node | None) -> list[Node]:
     """Return the arguments of a call, or an empty list for any other node."""
     return list_children(get_field(call, "arguments"))
+
+
+def list_targets(value: Node) -> list[Node]:
+    """Return the targets of the assignment or `var` that has an expression among its values."""
+    values = value.parent
+    if values is None or values.type != "expression_list" or values.parent is None:
+        return []
+    left = get_field(values.parent, "left")
+    return list_children(left) or values.parent.children_by_field_name("name")
 
 
 def list_children(node: Node | None) -> list[Node]:
