@@ -40,15 +40,15 @@ Facts = frozenset[tuple[str, bool]]
 
 def evaluate_branch(branch: Branch, facts: Mapping[str, bool]) -> bool | None:
     """Evaluate a branch's condition from the known facts. Return None if they do not decide it."""
-    if branch.value is not None:
-        return facts.get(_normalize_condition(branch.condition, branch.value)[0])
+    if branch.case:
+        return facts.get(branch.case)
     return _evaluate(branch.condition, facts)
 
 
 def implied_facts(branch: Branch) -> Iterable[tuple[str, bool]]:
     """Return the facts that must hold on a path that takes this branch."""
-    if branch.value is not None:
-        return [(_normalize_condition(branch.condition, branch.value)[0], branch.truth)]
+    if branch.case:
+        return [(branch.case, branch.truth)]
     return _facts_from_condition(branch.condition, truth=branch.truth)
 
 
@@ -168,10 +168,8 @@ def _keyed_fields(value: Node) -> Iterator[tuple[str, Node]]:
             yield node_text(key), field_value
 
 
-def _normalize_condition(node: Node, value: Node | None = None) -> tuple[str, bool]:
+def _normalize_condition(node: Node) -> tuple[str, bool]:
     """Return a simple condition's text with != normalized to ==, and whether it was negated."""
-    if value is not None:
-        return f"{node_text(node)} == {node_text(value)}", False
     source = node_text(node)
     if flag := _FLAG_COMPARISON.fullmatch(source):
         return flag[1], (flag[2] == "==") is (flag[3] == "false")

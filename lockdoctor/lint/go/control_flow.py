@@ -31,8 +31,8 @@ class Branch(Struct, frozen=True):
 
     condition: Node
     truth: bool = True
-    value: Node | None = None
-    """For a `switch` on a value: the case expression that `condition` is compared with."""
+    case: str = ""
+    """For a `switch` on a value: the comparison that a case stands for, such as `err == nil`."""
 
 
 @dataclass(eq=False, slots=True)
@@ -128,13 +128,12 @@ def _build_for(node: Node, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
     entry = _build_block(body, next_iteration, inner)
     if is_counted and clause is not None:  # `i := 0; i < N` with a literal N runs at least once
         start = _build_simple(clause.child_by_field_name("initializer"), entry)
+    head.node = condition
     if condition is None:  # `for {}` has no exit edge
         head.successors = [(entry, None)]
     elif condition.type == "range_clause":
-        head.node = condition
         head.successors = [(entry, None), (after, None)]
     else:
-        head.node = condition
         head.successors = _build_branch(condition, entry, after).successors
     return start
 
@@ -167,12 +166,8 @@ def _build_case(
     """Return a step that goes to `entry` if a case expression matches, else to `otherwise`."""
     if value is None:
         return _build_branch(expression, entry, otherwise)
-    return FlowStep(
-        successors=[
-            (entry, Branch(value, value=expression)),
-            (otherwise, Branch(value, False, expression)),
-        ]
-    )
+    match = Branch(value, case=f"{node_text(value)} == {node_text(expression)}")
+    return FlowStep(successors=[(entry, match), (otherwise, replace(match, truth=False))])
 
 
 def _build_select(node: Node, after: FlowStep, jumps: _JumpTargets) -> FlowStep:
