@@ -12,7 +12,7 @@ import heapq
 import os
 import re
 import time
-from collections.abc import Callable, Collection, Iterable, Iterator, Mapping, Sequence
+from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, cached_property
 from itertools import chain, takewhile
@@ -174,10 +174,7 @@ class _Part(NamedTuple):
 
 
 def find_mentions(
-    root: Path,
-    locks: Mapping[LockId, Holder],
-    scanned: Iterable[bytes] = (),
-    now: Callable[[], float] = time.monotonic,
+    root: Path, locks: Mapping[LockId, Holder], scanned: Iterable[bytes] = ()
 ) -> dict[LockId, CodeMentions]:
     """
     Return where the files under `root` mention each lock, or use a constant that does.
@@ -187,7 +184,7 @@ def find_mentions(
     """
     spellings = {lock: list(_list_spellings(lock.name)) for lock in locks}
     texts = {way.text for ways in spellings.values() for way in ways}
-    search = _Search(texts, set(locks.values()), now)
+    search = _Search(texts, set(locks.values()))
     search.run(root)
     # Thousands of locks can share one beginning.
     names, list_hits = sorted(scanned), cache(search.list_hits)
@@ -355,7 +352,6 @@ class _Search:
 
     texts: set[bytes]
     holders: Collection[Holder]
-    now: Callable[[], float]
     hits: dict[bytes, dict[str, list[_Hit]]] = field(default_factory=dict)
     """For each text, the best lines in each language, and in each script of a holder."""
     uses: dict[_Hit, list[_Hit]] = field(default_factory=dict)
@@ -368,7 +364,7 @@ class _Search:
     is_cut_short: bool = False
 
     def __post_init__(self) -> None:
-        self._deadline = self.now() + MAX_SEARCH_S
+        self._deadline = time.monotonic() + MAX_SEARCH_S
         # A file without the shortest beginning of a name has no longer one either.
         self._shortest: list[bytes] = []
         for text in sorted(self.texts):
@@ -385,7 +381,7 @@ class _Search:
         self._find_uses({hit for hit in found if hit.constant and not hit.is_secondary})
 
     def _has_time(self) -> bool:
-        self.is_cut_short = self.now() > self._deadline
+        self.is_cut_short = time.monotonic() > self._deadline
         return not self.is_cut_short
 
     def _walk(self, root: Path) -> Iterator[tuple[str, bool]]:

@@ -15,7 +15,7 @@ from collections.abc import Collection, Iterator
 from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.processes.local.memory import Memory
+from lockdoctor.processes.local.memory import ProcessMemory
 
 VALUE_OFFSETS = (8, 64)
 """From a map key to its value: adjacent since Go 1.24, after a bucket's 8 keys before that."""
@@ -37,7 +37,9 @@ class SearchResult(NamedTuple):
     """Those of the leases that the client renews although it has closed all their channels."""
 
 
-def find_kept_alive(memory: Memory, leases: Collection[LeaseId], until: float) -> SearchResult:
+def find_kept_alive(
+    memory: ProcessMemory, leases: Collection[LeaseId], until: float
+) -> SearchResult:
     """
     Return which of the leases a Go client in this memory keeps alive.
 
@@ -101,7 +103,7 @@ class WordFinder:
                 yield offset, lease
 
 
-def _count_readers(memory: Memory, value_address: int) -> int | None:
+def _count_readers(memory: ProcessMemory, value_address: int) -> int | None:
     """
     Count the channels of the clientv3.keepAlive that a map value points to; None unless it is live.
 
@@ -136,11 +138,11 @@ def _count_readers(memory: Memory, value_address: int) -> int | None:
     return int(length) if is_live else None
 
 
-def _is_open_channel(memory: Memory, address: int, element_bytes: int) -> bool:
+def _is_open_channel(memory: ProcessMemory, address: int, element_bytes: int) -> bool:
     """Return whether the runtime.hchan at this address is open and has elements of this size."""
     size, closed = struct.unpack("<H2xI", memory.read(address + 3 * _WORD_BYTES, _WORD_BYTES))
     return bool(size == element_bytes and not closed)
 
 
-def _read_word(memory: Memory, address: int) -> int:
+def _read_word(memory: ProcessMemory, address: int) -> int:
     return int.from_bytes(memory.read(address, _WORD_BYTES), "little")

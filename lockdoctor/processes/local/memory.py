@@ -4,9 +4,8 @@ from __future__ import annotations
 
 import os
 import re
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterator
 from pathlib import Path
-from typing import Protocol
 
 CHUNK_BYTES = 1 << 18
 """Bytes searched at a time; small enough to stay in the CPU's cache."""
@@ -22,16 +21,6 @@ _HEAP = re.compile(rb"([0-9a-f]+)-([0-9a-f]+) rw-p \S+ \S+ 0 *(?:\[(?:heap|anon:
 _ENTRY_BYTES = 8
 _PRESENT = re.compile(rb"[\x80-\xff]+")
 _SWAPPED = re.compile(rb"[\x40-\x7f]+")
-
-
-class Memory(Protocol):
-    """The address space of a process."""
-
-    def read(self, address: int, size: int) -> bytes:
-        """Return `size` bytes, with zeros for what is not mapped."""
-
-    def chunks(self) -> Iterable[tuple[int, bytes]]:
-        """Yield the address and content of each piece of the heap; both are word-aligned."""
 
 
 class ProcessMemory:
@@ -74,7 +63,7 @@ class ProcessMemory:
         return data
 
     def chunks(self) -> Iterator[tuple[int, bytes]]:
-        """Yield the resident pages of the heap. Reading any other page would fault it in."""
+        """Yield word-aligned pieces of the resident heap. Reading another page faults it in."""
         with (self._directory / "maps").open("rb") as maps:
             regions = [(int(m[1], 16), int(m[2], 16)) for m in map(_HEAP.match, maps) if m]
         for start, end in regions:

@@ -90,7 +90,6 @@ class ReplyWatch:
         awaited: AwaitedReplies,
         clients: Mapping[int, Collection[int]],
         get_budget_s: Callable[[int], float],
-        look: Callable[[int, AwaitedReplies, float], Look] = take_look,
     ) -> None:
         """
         Prepare the watch.
@@ -101,7 +100,7 @@ class ReplyWatch:
             get_budget_s: Returns for how long, in total, the memory of a process may be read.
         """
         self._awaited, self._clients = awaited, clients
-        self._get_budget_s, self._take_look = get_budget_s, look
+        self._get_budget_s = get_budget_s
         self._watched: dict[int, _Watched] = {}
         self.errors: dict[int, OSError] = {}
         """Why a process could not be watched to the end."""
@@ -159,7 +158,7 @@ class ReplyWatch:
 
     def _look_at(self, pid: int, until: float) -> None:
         process, started_at = self._watched[pid], time.monotonic()
-        look = self._take_look(pid, self._awaited, min(until, started_at + process.budget_s))
+        look = take_look(pid, self._awaited, min(until, started_at + process.budget_s))
         process.look_s = time.monotonic() - started_at
         process.budget_s -= process.look_s
         if process.first is None:

@@ -3,6 +3,7 @@
 import itertools
 import os
 import time
+from types import SimpleNamespace
 
 import pytest
 from hypothesis import given, settings
@@ -527,11 +528,14 @@ def test_unreadable_files_and_directories_are_skipped_and_counted(tmp_path):
     assert (len(found.places), found.searched_files, found.skipped_files) == (1, 1, 2)
 
 
-def test_search_that_runs_out_of_time_has_read_the_program_first_and_says_so(tmp_path):
+def test_search_that_runs_out_of_time_has_read_the_program_first_and_says_so(tmp_path, monkeypatch):
     write(tmp_path, {"node_modules/a.js": ACQUIRES, "src/deep/a.js": ACQUIRES})
     ticks = itertools.count(0, MAX_SEARCH_S)
+    clock = SimpleNamespace(monotonic=lambda: next(ticks))
 
-    found = find_mentions(tmp_path, {PAYOUTS: Holder()}, now=lambda: next(ticks))[PAYOUTS]
+    with monkeypatch.context() as patch:
+        patch.setattr("lockdoctor.lint.text_search.time", clock)
+        found = find_mentions(tmp_path, {PAYOUTS: Holder()})[PAYOUTS]
 
     assert [place.file for place in found.places] == [str(tmp_path / "src/deep/a.js")]
     assert found.is_cut_short

@@ -22,6 +22,7 @@ class Host:
 
     def __init__(self, monkeypatch):
         self.now, self.looks, self.look_s = 0.0, Counter(), 0.01
+        self._monkeypatch = monkeypatch
         monkeypatch.setattr(reply_watch, "time", self)
 
     def monotonic(self):
@@ -39,7 +40,8 @@ class Host:
                 raise TimeoutError
             return look
 
-        watch = ReplyWatch(AWAITED, clients or {}, lambda _: 20.0, take_look)
+        self._monkeypatch.setattr(reply_watch, "take_look", take_look)
+        watch = ReplyWatch(AWAITED, clients or {}, lambda _: 20.0)
         self.errors = watch.errors
         return watch.run(pids, until)
 
