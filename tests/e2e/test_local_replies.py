@@ -134,7 +134,7 @@ def test_proxy_that_lockdoctor_itself_uses_is_never_named(start, stack):
 
 def test_hidden_processes_are_mentioned_only_until_a_holder_is_found(server, start, monkeypatch):
     read = procfs.read_connections
-    monkeypatch.setattr(procfs, "read_connections", lambda pids: (read(pids).connections, 1))
+    monkeypatch.setattr(procfs, "read_connections", lambda pids: (read(pids)[0], 1))
     start("write", "other")
     start("gateway-lock", KEY)
 

@@ -40,20 +40,15 @@ class TcpRow(NamedTuple):
     inode: int
 
 
-class HostConnections(NamedTuple):
-    """The TCP connections in every visible network namespace."""
-
-    connections: list[Connection]
-    hidden_count: int
-    """The number of processes whose open files this user may not list."""
-
-
-def read_connections(pids: Collection[int] | None = None) -> HostConnections:
+def read_connections(pids: Collection[int] | None = None) -> tuple[list[Connection], int]:
     """
     List the connections of lockdoctor's network namespace, and of those of other processes.
 
     Args:
         pids: The other processes; by default, all.
+
+    Returns:
+        The connections, and the number of processes whose open files this user may not list.
     """
     own_network = _network_namespace(PROC / "self")
     rows = {own_network: list(_read_tcp_rows(PROC / "self"))}
@@ -76,7 +71,7 @@ def read_connections(pids: Collection[int] | None = None) -> HostConnections:
         for network, table in rows.items()
         for connection in _to_connections(table, owners, network, is_own=network == own_network)
     ]
-    return HostConnections(connections, hidden)
+    return connections, hidden
 
 
 def _to_connections(

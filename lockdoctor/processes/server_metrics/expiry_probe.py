@@ -11,7 +11,6 @@ import enum
 import ssl
 import time
 from collections.abc import Sequence
-from typing import NamedTuple
 
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -47,11 +46,6 @@ class MetricsFault(enum.Enum):
         )
 
 
-class _Member(NamedTuple):
-    member_id: bytes
-    is_leader: bool
-
-
 async def probe_expiry_count(
     urls: Sequence[str], settings: ConnectionSettings
 ) -> MetricsFault | None:
@@ -69,7 +63,7 @@ async def probe_expiry_count(
 
 
 async def _probe(address: Address, context: ssl.SSLContext | None) -> MetricsFault | None:
-    members = set[_Member]()
+    members, has_leader = set[bytes](), False
     for _ in range(READS):  # each on a connection of its own
         until = time.monotonic() + TIMEOUT_S
         try:
@@ -78,9 +72,10 @@ async def _probe(address: Address, context: ssl.SSLContext | None) -> MetricsFau
             break
         if not (found := MEMBER_ID.search(body)):
             return MetricsFault.NO_MEMBER
-        members.add(_Member(found[1], bool(IS_LEADER.search(body))))
+        members.add(found[1])
+        has_leader |= bool(IS_LEADER.search(body))
     if not members:
         return MetricsFault.NO_METRICS
-    if len({member.member_id for member in members}) > 1:
+    if len(members) > 1:
         return MetricsFault.BALANCED
-    return None if any(member.is_leader for member in members) else MetricsFault.FOLLOWER
+    return None if has_leader else MetricsFault.FOLLOWER
