@@ -129,11 +129,10 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
         counts["all"] += stack.count
         role = _classify_stack(stack.frames)
         counts[role] += stack.count
-        caller = _find_caller(stack.frames)
         if stack.number is not None:
             stacks_by_number[stack.number] = stack
-        if role in _CALL_BY_WAITER_ROLE and caller is not None:
-            callers[_CALL_BY_WAITER_ROLE[role], caller] += stack.count
+        if role in _CALL_BY_WAITER_ROLE and (own := _application_frames(stack.frames, limit=1)):
+            callers[_CALL_BY_WAITER_ROLE[role], own[0]._replace(directory="")] += stack.count
         if role == "session" and stack.parent_number is not None:
             sessions_by_creator[stack.parent_number] += stack.count
             origins[stack.parent_number] = stack.parent_frames
@@ -261,12 +260,6 @@ def _application_frames(
     """Return the innermost frames that are in the application's own code."""
     own = (frame for frame in frames if _classify_function(frame.function) is None)
     return tuple(islice(own, limit))
-
-
-def _find_caller(frames: tuple[Frame, ...]) -> Frame | None:
-    """Return the innermost frame in the application's own code, without its directory."""
-    caller = next((frame for frame in frames if _classify_function(frame.function) is None), None)
-    return caller._replace(directory="") if caller else None
 
 
 def _top_call_sites(callers: Counter[tuple[str, Frame]]) -> tuple[CallSite, ...]:

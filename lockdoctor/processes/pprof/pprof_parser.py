@@ -14,8 +14,6 @@ from collections.abc import Iterable, Iterator
 from functools import lru_cache
 from itertools import islice
 
-from msgspec.structs import replace
-
 from lockdoctor.core.evidence.process_data import Frame, GoroutineCounts
 from lockdoctor.errors import ProcessReadError
 from lockdoctor.files.inputs import GOROUTINE_DUMP, decode, format_size
@@ -155,8 +153,8 @@ def _count_grouped(lines: Iterable[str]) -> GoroutineCounts:
             total, groups = int(header[1]), []
     if total and not any(frames for _, frames in groups):
         raise _damaged_error()
-    counts = count_goroutines(Stack(frames=tuple(frames), count=count) for count, frames in groups)
-    return counts if counts.goroutines >= total else replace(counts, is_whole=False)
+    stacks = (Stack(frames=tuple(frames), count=count) for count, frames in groups)
+    return count_goroutines(stacks, is_complete=sum(count for count, _ in groups) >= total)
 
 
 def _count_listed(lines: Iterable[str], *, is_truncated: bool) -> GoroutineCounts:

@@ -123,7 +123,7 @@ class PprofProcesses:
             while self._sightings[target.name].dump_count:
                 await asyncio.sleep(max(next(pauses), took_s / MAX_PAUSE_SHARE))
                 started_at = time.monotonic()
-                counts = await self._fetch_full_dump(target, started_at + TIMEOUT_S)
+                counts = await self._fetch_dump(target, started_at + TIMEOUT_S)
                 if counts.goroutines > MAX_DEBUG2_GOROUTINES:
                     break
                 took_s = time.monotonic() - started_at
@@ -132,36 +132,32 @@ class PprofProcesses:
         """Fetch the cheap debug=1 dump, then debug=2 if it is both useful and safe to take."""
         until = time.monotonic() + TIMEOUT_S
         if target.is_exact:
-            return await self._fetch_full_dump(target, until)
-        counts = await self._fetch_dump(
-            target.address.join_path(f"{GOROUTINE_PATH}?debug=1"), until
-        )
+            return await self._fetch_dump(target, until)
+        counts = await self._fetch_dump(target, until, debug=1)
         if counts.goroutines > MAX_DEBUG2_GOROUTINES or not counts.keepalives:
             return counts
         try:
-            detailed = await self._fetch_full_dump(target, until)
+            detailed = await self._fetch_dump(target, until)
         except ProcessReadError:
             return counts  # the counts are valid without it
         return detailed if detailed.is_whole else counts
 
-    async def _fetch_full_dump(self, target: PprofTarget, until: float) -> GoroutineCounts:
-        """Fetch the debug=2 dump, or the user's exact URL, and record the sessions' creators."""
+    async def _fetch_dump(
+        self, target: PprofTarget, until: float, debug: int = 2
+    ) -> GoroutineCounts:
+        """Fetch a dump, or the user's exact URL. With debug=2, record the sessions' creators."""
         started_at = time.monotonic()
         address = (
             target.address
             if target.is_exact
-            else target.address.join_path(f"{GOROUTINE_PATH}?debug=2")
+            else target.address.join_path(f"{GOROUTINE_PATH}?debug={debug}")
         )
         raw = await http_get(address, self._context, until=until, max_bytes=MAX_BYTES)
         took_s = time.monotonic() - started_at
         counts = await _parse_in_thread(raw, until)
-        if counts.creators:
+        if debug > 1 and counts.creators:
             self._sightings[target.name].add(counts, took_s)
         return counts
-
-    async def _fetch_dump(self, address: Address, until: float) -> GoroutineCounts:
-        raw = await http_get(address, self._context, until=until, max_bytes=MAX_BYTES)
-        return await _parse_in_thread(raw, until)
 
 
 class SavedDumps:
