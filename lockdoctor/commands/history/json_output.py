@@ -15,14 +15,13 @@ from lockdoctor.core.model.fleet import FleetCluster, find_shared_creators, find
 from lockdoctor.core.model.history_rows import Stored, StoredRun
 from lockdoctor.output.json.evidence import change_json
 from lockdoctor.output.json.values import (
-    SCHEMA_VERSION,
     dump_json,
     encode_each,
     lease_id_json,
     text_and_base64,
     timestamp_json,
-    write_indented,
     write_list,
+    write_versioned,
 )
 
 
@@ -36,20 +35,19 @@ def write_changes(by_cluster: Mapping[int, Sequence[ClusterChange]], out: TextIO
         {"cluster_id": f"{cluster:x}", "changes": list(map(change_json, changes))}
         for cluster, changes in by_cluster.items()
     ]
-    write_indented({"schema_version": SCHEMA_VERSION, "clusters": clusters}, out)
+    write_versioned({"clusters": clusters}, out)
 
 
 def write_stored(name: bytes, stored: Stored, out: TextIO) -> None:
-    document = {"schema_version": SCHEMA_VERSION, **text_and_base64("name", name)}
+    document = text_and_base64("name", name)
     for part, records in asdict(stored).items():
         document[part] = [_json_record(asdict(record)) for record in records]
-    write_indented(document, out)
+    write_versioned(document, out)
 
 
 def write_fleet(clusters: Sequence[FleetCluster], out: TextIO) -> None:
     """Write the clusters as JSON, with the locks and leaking code that several have in common."""
     document = {
-        "schema_version": SCHEMA_VERSION,
         "clusters": [
             _json_record(asdict(cluster))
             | {
@@ -77,11 +75,7 @@ def write_fleet(clusters: Sequence[FleetCluster], out: TextIO) -> None:
             for (function, file), creators in find_shared_creators(clusters).items()
         ],
     }
-    write_indented(document, out)
-
-
-def write_counters(numbers: Mapping[str, int], out: TextIO) -> None:
-    write_indented({"schema_version": SCHEMA_VERSION, **numbers}, out)
+    write_versioned(document, out)
 
 
 def write_json_lines(records: Iterable[Mapping[str, Any]], out: TextIO) -> None:

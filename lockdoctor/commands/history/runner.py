@@ -7,7 +7,6 @@ from functools import partial
 
 from lockdoctor.commands.history.json_output import (
     write_changes,
-    write_counters,
     write_json_lines,
     write_runs,
     write_stored,
@@ -32,6 +31,7 @@ from lockdoctor.history.retention import DEFAULT_KEEP_S, DEFAULT_MAX_BYTES, Prun
 from lockdoctor.history.sqlite_store import LOCK_WAIT_S
 from lockdoctor.options.formats import FormatFlags, ListFormatFlags, OutputFormat
 from lockdoctor.options.run import HistorySourceFlags
+from lockdoctor.output.json.values import write_versioned
 from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.terminal import write_output, write_result
@@ -87,7 +87,7 @@ def prune(
     if format_flags.format == OutputFormat.JSON:
         runs = {"deleted": pruned.deleted_runs, "runs": pruned.remaining_runs}
         sizes = {"bytes_before": pruned.bytes_before, "bytes_after": pruned.bytes_after}
-        write_output(_OUTPUT_NAME, partial(write_counters, runs | sizes))
+        write_output(_OUTPUT_NAME, partial(write_versioned, runs | sizes))
         return ExitStatus.NOTHING_FOUND
     deleted = count(pruned.deleted_runs, "run") if pruned.deleted_runs else "nothing"
     before, after = format_bytes(pruned.bytes_before), format_bytes(pruned.bytes_after)
@@ -122,7 +122,7 @@ def copy(places: CopyFlags, format_flags: FormatFlags) -> ExitStatus:
     source, target = (resolve_place(place, os.environ) for place in (places.source, places.target))
     copied = copy_history(source, target)
     if format_flags.format == OutputFormat.JSON:
-        write_output(_OUTPUT_NAME, partial(write_counters, copied._asdict()))
+        write_output(_OUTPUT_NAME, partial(write_versioned, copied._asdict()))
         return ExitStatus.NOTHING_FOUND
     resumed = ", resuming an interrupted copy" if copied.was_begun else ""
     amount = f"{count(copied.runs, 'run')} ({count(copied.rows, 'row')})"

@@ -40,10 +40,9 @@ def write_version(versions: Mapping[str, str], out: TextIO) -> None:
 
     lockdoctor, python, *libraries = versions.items()
     document = {
-        "schema_version": json_values.SCHEMA_VERSION,
         "lockdoctor": lockdoctor[1],
         "python": python[1],
         "libraries": dict(libraries),
         "etcd_tested": tested_line_names(),
     }
-    json_values.write_indented(document, out)
+    json_values.write_versioned(document, out)

@@ -6,7 +6,6 @@ from typing import TextIO
 
 from lockdoctor.core.formatting import safe
 from lockdoctor.output.json.values import (
-    SCHEMA_VERSION,
     Json,
     encode_each,
     key_json,
@@ -16,6 +15,7 @@ from lockdoctor.output.json.values import (
     text_and_base64,
     timestamp_json,
     write_indented,
+    write_versioned,
 )
 from lockdoctor.remediation.messages import describe_action_result
 from lockdoctor.remediation.plan.journal_entry import Entry
@@ -41,26 +41,19 @@ def write_plan_file(plan: RevokePlan, out: TextIO) -> None:
 
 def write_remediation(plan: RevokePlan, report: RemediationReport | None, out: TextIO) -> None:
     """Write a plan and its results as JSON; `report` is None if the plan was not executed."""
-    write_indented(
-        {
-            "schema_version": SCHEMA_VERSION,
-            "plan": plan_to_json(plan),
-            "treatment": _report_to_json(report) if report else None,
-        },
-        out,
-    )
+    treatment = _report_to_json(report) if report else None
+    write_versioned({"plan": plan_to_json(plan), "treatment": treatment}, out)
 
 
 def write_undo_result(undone: ActionResult[Entry], out: TextIO) -> None:
     intent = undone.target.intent
     document = {
-        "schema_version": SCHEMA_VERSION,
         "undone": safe(intent.entry_id),
         "lease": lease_id_json(intent.lease_id),
         "locks": encode_each("lock", intent.locks),
         **_result_to_json(undone),
     }
-    write_indented(document, out)
+    write_versioned(document, out)
 
 
 def write_restore(
@@ -68,7 +61,6 @@ def write_restore(
 ) -> None:
     """Write a restore plan and its result as JSON; `restored` is None if it was not executed."""
     document = {
-        "schema_version": SCHEMA_VERSION,
         "of": safe(plan.entry.intent.entry_id),
         "ttl_s": plan.ttl_s,
         "keys": list(map(key_json, plan.keys)),
@@ -79,7 +71,7 @@ def write_restore(
             "left": list(map(_skipped_key_to_json, restored.skipped)),
         },
     }
-    write_indented(document, out)
+    write_versioned(document, out)
 
 
 def _skipped_key_to_json(skipped: SkippedKey) -> Json:

@@ -19,7 +19,7 @@ from lockdoctor.commands.selfcheck.rules import (
 )
 from lockdoctor.core.formatting import brief_name, count, printable, safe
 from lockdoctor.core.locks.alarms import ClusterAlarm
-from lockdoctor.output.json.values import SCHEMA_VERSION, Json, write_indented
+from lockdoctor.output.json.values import Json, write_versioned
 from lockdoctor.output.messages.remedies import alarm_text
 from lockdoctor.output.messages.suggested_commands import role_commands
 from lockdoctor.output.terminal.layout import NoWrapText, indented
@@ -107,12 +107,11 @@ def _role_parts(result: SelfCheck, prefixes: Sequence[bytes]) -> Iterator[Render
 def write_json(result: SelfCheck, prefixes: Sequence[bytes], out: TextIO) -> None:
     """Write the result of `selfcheck` as one JSON document."""
     document = {
-        "schema_version": SCHEMA_VERSION,
         "has_problem": result.has_problem,
         "remarks": [_item_json(item) for item in result.items],
         "smallest_role": role_commands(prefixes),
     }
-    write_indented(document, out)
+    write_versioned(document, out)
 
 
 def _item_json(item: CheckItem) -> Json:

@@ -38,11 +38,10 @@ from lockdoctor.errors import AccessDeniedError, ClusterUnreachableError
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.output.json.values import (
-    SCHEMA_VERSION,
     Json,
     lease_id_json,
     text_and_base64,
-    write_indented,
+    write_versioned,
 )
 from lockdoctor.output.terminal.layout import grid, indented
 from lockdoctor.runtime.clock import SystemClock
@@ -120,7 +119,6 @@ def _describe_step(step: RecipeResult) -> str:
 def _write_json(explanation: Explanation, out: TextIO) -> None:
     key, lock = explanation.key, explanation.lock
     document: Json = {
-        "schema_version": SCHEMA_VERSION,
         **text_and_base64("key", explanation.name),
         "is_in_etcd": key is not None,
         "not_read": None if explanation.unread_reason is None else safe(explanation.unread_reason),
@@ -133,7 +131,7 @@ def _write_json(explanation: Explanation, out: TextIO) -> None:
         "taken_by": explanation.matched_recipe.name if explanation.matched_recipe else None,
         "recipes": [_step_to_json(step) for step in explanation.steps],
     }
-    write_indented(document, out)
+    write_versioned(document, out)
 
 
 def _step_to_json(step: RecipeResult) -> Json:

@@ -63,6 +63,11 @@ def write_indented(document: Json, out: TextIO) -> None:
     out.write(json.dumps(document, indent=1, allow_nan=False) + "\n")
 
 
+def write_versioned(fields: Json, out: TextIO) -> None:
+    """Write a command's JSON document: the schema's version, and then `fields`."""
+    write_indented({"schema_version": SCHEMA_VERSION, **fields}, out)
+
+
 def write_list(name: str, items: Iterable[Json], out: TextIO, **after: Any) -> None:
     """Write a JSON document with the list `name`, one item per line, then the fields in `after`."""
     out.write(f'{{\n "schema_version": {SCHEMA_VERSION},\n "{name}": [')
