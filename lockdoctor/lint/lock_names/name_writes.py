@@ -9,7 +9,7 @@ from typing import NamedTuple
 from tree_sitter import Node
 
 from lockdoctor.lint.go.packages import Package
-from lockdoctor.lint.go.scopes import Function, GoFile, base_type_name
+from lockdoctor.lint.go.scopes import Function, GoFile, list_struct_fields
 from lockdoctor.lint.go.states import is_within
 from lockdoctor.lint.go.syntax import get_field, list_children, node_text
 
@@ -131,19 +131,12 @@ def find_struct_literals(package: Package, type_name: str) -> list[tuple[GoFile,
 
 
 def list_structs(package: Package) -> dict[str, list[str]]:
-    """Return the fields of each struct type, in order. An embedded one is named after its type."""
+    """Return the fields of each struct type, in order."""
     structs = {}
     for file in _list_files(package, "struct"):
         for node in file.find_nodes(rb"\b(\w+)\s+struct\b"):
             if node.parent is not None and node.parent.type == "type_spec":
-                bodies = list_children(get_field(node.parent, "type"))
-                structs[node_text(node)] = [
-                    base_type_name(name).rpartition(".")[2]
-                    for declared in list_children(bodies[0] if bodies else None)
-                    for name in declared.children_by_field_name("name")
-                    or declared.children_by_field_name("type")
-                    if name.is_named
-                ]
+                structs[node_text(node)] = list_struct_fields(node.parent)
     return structs
 
 

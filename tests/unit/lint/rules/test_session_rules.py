@@ -267,3 +267,19 @@ def test_index_expression_is_not_treated_as_regex() -> None:
     )
 
     assert lint(f"{SIGNATURE}{{\n{opens}\treturn nil\n}}\n") == []
+
+
+@pytest.mark.parametrize(
+    ("field", "result", "findings"),
+    [
+        ("s *concurrency.Session", "t.s.Close()", 0),
+        ("s *concurrency.Session", "nil", 1),
+        ("*concurrency.Session", "t.Session.Close()", 0),
+        ("*concurrency.Session", "t.Close()", 0),
+        ("*concurrency.Session", "nil", 1),
+    ],
+)
+def test_embedded_fields_count_in_a_literal_without_keys(field, result, findings) -> None:
+    code = function(f't := &T{{sync.Mutex{{}}, s, "x"}}\nreturn {result}')
+
+    assert len(lint(f"{code}type T struct {{\nsync.Mutex\n{field}\nname string\n}}\n")) == findings
