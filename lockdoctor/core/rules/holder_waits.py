@@ -81,8 +81,9 @@ class Waits:
         return tried
 
     def map_blockers(self) -> dict[LeaseId, list[int]]:
-        """Map each session that has queued behind stuck holds to their create revisions."""
-        blockers: dict[LeaseId, list[int]] = {}
+        """Map each waiting session to the create revisions of any stuck holds ahead of it."""
+        waiting = (session for _, sessions in self._list_long_waits() for session in sessions)
+        blockers: dict[LeaseId, list[int]] = {session: [] for session in waiting}
         for lock, sessions in self._list_stuck_locks():
             revision = lock.keys[0].create_revision
             for session in sessions:

@@ -21,15 +21,19 @@ from lockdoctor.core.report.findings import LockReport
 
 _ADVICE_TO_REVOKE = (Advice.FREE_AND_FIX, Advice.REVOKE_AND_FIX, Advice.WAIT_OR_REVOKE)
 
+_MOVING_QUEUE = -1
+"""Stands for the blocker's revision after a long wait that no single hold caused."""
+
 
 def track_blocked_holds(
     reports: Sequence[LockReport], blockers: Mapping[LeaseId, Collection[int]], data: ScanData
 ) -> dict[Hold, BlockedHold]:
     """
-    Return the current holds that are blocked behind a stuck lock, or were in an earlier run.
+    Return the current holds that are blocked behind another lock, or were in an earlier run.
 
     Args:
         blockers: For each session, the create revisions of the stuck holds that it queued behind.
+            The list is empty if it has only waited long in a moving queue.
     """
     known = data.prior_runs.blocked_holds
     if not (known or blockers or data.awaited_readers):
@@ -45,9 +49,11 @@ def track_blocked_holds(
         if hold in data.awaited_readers:
             revisions = [*revisions, 0]  # readers block a writer only once, so any number will do
         state = _record_wait(known.get(hold), revisions)
-        if state is None:
+        if holder.lease_id in blockers:
+            state = state or BlockedHold(_MOVING_QUEUE)
+        elif state is None:
             continue
-        if state.unblocked_at is None and not revisions and hold not in still_waiting:
+        elif state.unblocked_at is None and not revisions and hold not in still_waiting:
             state = state._replace(unblocked_at=data.ended_at)
         blocked[hold] = state
     return blocked
@@ -57,7 +63,8 @@ def _record_wait(known: BlockedHold | None, revisions: Collection[int]) -> Block
     """Return a hold's state, given the create revisions of the holds that block it now."""
     if not revisions:
         return known
-    if known is None or known.unblocked_at is None:
+    # A busy queue must not use up the grace period that a worker needs after a leak.
+    if known is None or known.unblocked_at is None or known.blocker_revision == _MOVING_QUEUE:
         return BlockedHold(min(revisions))
     # The first wait never ended. A run such as `check /orders/` just did not read the other lock.
     if known.blocker_revision in revisions:

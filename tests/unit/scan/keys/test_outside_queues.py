@@ -77,6 +77,41 @@ def test_wait_in_a_moving_queue_counts_only_if_it_has_lasted(incident, worker, h
     assert is_freed(incident, worker, TREAT) != has_lasted
 
 
+def wait_in_a_moving_queue(incident, worker):
+    ahead = [incident.lock("/stock/us") for _ in range(5)]
+    incident.lock("/stock/us", worker)
+    for session in ahead:
+        run_checks(incident, 1)
+        incident.unlock("/stock/us", session)
+    incident.unlock("/stock/us", worker)
+
+
+@pytest.mark.parametrize("other_prefix", ["", '[[prefix]]\nprefix = "/stock/"\n'])
+@pytest.mark.parametrize("command", [SCRIPT, TREAT])
+def test_only_the_first_wait_in_a_moving_queue_earns_a_grace_period(
+    incident, worker, command, other_prefix
+):
+    Path("treat.toml").write_text(TREAT_CONFIG + other_prefix)
+    wait_in_a_moving_queue(incident, worker)
+    assert not is_freed(incident, worker, command)
+
+    wait_in_a_moving_queue(incident, worker)
+    assert is_freed(incident, worker, command)
+
+
+def test_wait_in_a_moving_queue_leaves_the_grace_period_for_a_later_leak(incident, worker):
+    wait_in_a_moving_queue(incident, worker)
+    run_checks(incident)
+    leak = incident.lock("/stock/eu")
+    incident.lock("/stock/eu", worker)
+    run_checks(incident)
+    incident.cluster.revoke(leak)
+
+    assert not is_freed(incident, worker)
+    run_checks(incident, 3)
+    assert is_freed(incident, worker)
+
+
 def test_grace_period_follows_a_wait_behind_a_hold_that_the_last_check_saw(incident, worker):
     run_checks(incident)
     leak = incident.lock("/stock/eu")
