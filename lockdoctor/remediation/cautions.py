@@ -149,16 +149,19 @@ def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
     """
     Describe how revoking the holders' leases affects their sessions.
 
-    With `is_named`, the sentence includes the lock names.
+    With `is_named`, there are several targets, so a shared session is named by its locks.
     """
     shared = [format_target_name(target) for target in ended if target.is_session_shared]
     noun = name_session(ended)
     if not shared:
+        # Among several targets, "its" could be read as a lock whose lease stays.
+        which, client = ("Each revoked", "its client") if is_named else ("Its", "it")
+        end = f"{which} {noun} ends."
         # Do not suggest --how release for a deadlock. The session would survive, and its client
         # would continue as if it held both locks. Nor suggest it if it would leave a companion key.
         if any(target.verdict in DEADLOCK_VERDICTS or _has_companion(target) for target in ended):
-            return f"Its {noun} ends. If the process reuses that {noun}, every later Lock fails."
-        return f"Its {noun} ends. If it needs that {noun} for other locks, use --how release."
+            return f"{end} If the process reuses that {noun}, every later Lock fails."
+        return f"{end} If {client} needs that {noun} for other locks, use --how release."
     whose = f"The holder's {noun}"
     if is_named:
         whose = f"{'Each' if shared[1:] else 'The'} {noun} that holds {join_names(shared)}"

@@ -31,6 +31,18 @@ def test_session_that_held_a_lock_before_is_kept(incident, earlier, command):
     assert revoke_steps(incident.run(command)) == [RELEASE]
 
 
+def test_plan_that_keeps_one_session_does_not_say_that_it_ends(incident):
+    shared = incident.cluster.session(15)
+    incident.job(LOCK, shared)
+    incident.lock(LOCK, shared)
+    incident.lock("/shop/cart")
+
+    plan = unwrapped(incident.run("revoke --prefix /shop/ --max-hold 10s --yes --dry-run"))
+
+    assert f"{LOCK} is on a shared session" in plan
+    assert "Each revoked session ends" in plan
+
+
 def test_session_of_one_hold_is_revoked_whatever_other_sessions_did(incident):
     for name in (LOCK, "/shop/invoice/1000"):
         incident.job(name, incident.cluster.session(15))
