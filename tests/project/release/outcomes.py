@@ -58,12 +58,17 @@ def _list_writes(document: Mapping[str, Any]) -> Iterator[str]:
         # A refusal names no action, so count the strongest.
         if _format("reasons", refusal["reasons"]) == "key-rewritten":
             yield f"{WRITES}revoke {refusal['lock']}"
+            yield f"{WRITES}the lease of {refusal['lock']}"
             yield f"{WRITES}key {_format('key', refusal['key'])}"
     for write in (*plan.get("targets", ()), *document.get("entries", ())):
         action, holds = write["action"], write.get("holds") or write.get("locks", ())
+        # Such a release is a revoke that leaves the lease.
+        decided = "revoke" if write.get("replaces_revoke") else action
         for hold in holds:
             role = "" if hold.get("is_holder", True) else "a waiter of "
-            yield f"{WRITES}{action} {role}{hold['lock']}"
+            yield f"{WRITES}{decided} {role}{hold['lock']}"
+            if action == "revoke":
+                yield f"{WRITES}the lease of {hold['lock']}"
         if not holds:
             yield f"{WRITES}{action} a keyless lease"
         others = write.get("other_keys", ()) if action == "revoke" else ()

@@ -144,3 +144,11 @@ def test_mail_in_place_of_silence_is_a_difference():
 )
 def test_what_may_vary_is_no_difference(old, new):
     assert differences(old, new) == []
+
+
+def test_revoke_that_spares_the_session_deletes_less_than_one_that_ends_it():
+    ended, spared = plan_of("/a"), plan_of("/a", action="release", replaces_revoke=True)
+
+    assert not deletes_more(ended, spared)
+    assert deletes_more(spared, ended)
+    assert deletes_more(plan_of(), spared)
