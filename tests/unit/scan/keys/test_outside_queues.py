@@ -194,6 +194,30 @@ def test_registered_worker_that_starts_to_wait_during_the_run_is_spared(incident
     assert not is_freed(incident, worker, SCRIPT.replace("10m", "20s"))
 
 
+def test_worker_that_starts_to_wait_after_its_last_sample_is_spared(incident, worker, intercept):
+    incident.lock("/stock/eu")
+    run_checks(incident)
+    read_leases = incident.cluster.read_leases
+
+    async def queue_after_sampling(leases, *, with_keys):
+        async for sample in read_leases(leases, with_keys=with_keys):
+            if sample.lease_id == worker:
+                incident.lock("/stock/eu", worker)
+                intercept("read_leases", read_leases)
+            yield sample
+
+    intercept("read_leases", queue_after_sampling)
+
+    assert "for /stock/eu" in unwrapped(incident.run(f"{SCRIPT} --window 0"))
+    assert b"/pay/orders/%x" % worker in incident.cluster.key_names
+
+
+def test_treat_says_that_the_role_could_not_list_the_leases_keys(incident, blocked):
+    incident.cluster.attached_keys_denied = True
+
+    assert "1 lease that may be waiting for another lock" in unwrapped(incident.run(TREAT))
+
+
 @pytest.mark.parametrize("command", [SCRIPT, BY_NAME, BY_NAME.replace("-p /pay/ ", "")])
 @pytest.mark.parametrize("hidden", ["queue", "lease's keys"])
 def test_plan_says_that_the_role_could_not_check_for_a_wait(incident, blocked, command, hidden):
@@ -291,12 +315,23 @@ def test_person_who_names_a_standbys_lock_is_shown_the_wait_and_asked(incident, 
     assert keys - incident.cluster.key_names == freed
 
 
+TICKETS = (
+    '[[recipe]]\nname = "tickets"\nmatch = "/tickets/{lock}/{id}"\nvalue = "json"\n'
+    'holder = "lowest-create-revision"\nkind = "lock"\n'
+)
+
+
+def test_configured_recipe_does_not_hide_a_wait_for_a_mutex(incident, worker):
+    Path("treat.toml").write_text(TREAT_CONFIG + TICKETS)
+    incident.lock("/stock/eu")
+    incident.lock("/stock/eu", worker)
+    run_checks(incident)
+
+    assert not is_freed(incident, worker, TREAT)
+
+
 def test_queue_of_a_configured_recipe_that_needs_a_value_is_read(incident, worker):
-    recipe = (
-        '[[recipe]]\nname = "tickets"\nmatch = "/tickets/{lock}/{id}"\nvalue = "json"\n'
-        'holder = "lowest-create-revision"\nkind = "lock"\n'
-    )
-    Path("treat.toml").write_text(TREAT_CONFIG + recipe)
+    Path("treat.toml").write_text(TREAT_CONFIG + TICKETS)
     incident.cluster.put(b"/tickets/eu/first", b"{}", incident.cluster.session(15))
     incident.cluster.put(b"/tickets/eu/second", b"{}", worker)
     run_checks(incident)
