@@ -212,7 +212,8 @@ def test_worker_that_starts_to_wait_after_its_last_sample_is_spared(incident, wo
     assert b"/pay/orders/%x" % worker in incident.cluster.key_names
 
 
-def test_treat_says_that_the_role_could_not_list_the_leases_keys(incident, blocked):
+@pytest.mark.usefixtures("blocked")
+def test_treat_says_that_the_role_could_not_list_the_leases_keys(incident):
     incident.cluster.attached_keys_denied = True
 
     assert "1 lease that may be waiting for another lock" in unwrapped(incident.run(TREAT))
