@@ -24,11 +24,11 @@ CASES = sorted((CHART / "ci").glob("*.yaml"))
 HELM = os.environ.get("HELM") or shutil.which("helm")
 
 
-def rendered(*args: str) -> dict[str, Any]:
+def rendered(*args: str, chart: Path = CHART) -> dict[str, Any]:
     """Render the chart, and return its objects by kind."""
     if not HELM:
         pytest.skip("no helm in PATH")
-    command = [HELM, "template", "lockdoctor", str(CHART), *args]
+    command = [HELM, "template", "lockdoctor", str(chart), *args]
     result = subprocess.run(command, capture_output=True, text=True, timeout=60, check=False)
     assert result.returncode == 0, result.stderr
     return {
@@ -55,10 +55,17 @@ def test_schema_lists_exactly_the_chart_values() -> None:
             assert schema[name]["properties"].keys() == value.keys()
 
 
-def test_chart_rules_link_to_the_documented_rules() -> None:
+def test_chart_rules_are_a_copy_of_the_documented_rules() -> None:
     rules = CHART / "files" / "prometheus-rules.yaml"
 
-    assert rules.resolve() == (OPERATING / "prometheus-rules.yaml").resolve()
+    assert rules.read_text() == (OPERATING / "prometheus-rules.yaml").read_text()
+
+
+def test_copy_of_the_chart_renders_the_same(tmp_path: Path) -> None:
+    copy = shutil.copytree(CHART, tmp_path / "chart", symlinks=True)  # like cp -r
+    values = ("--values", str(CHART / "ci" / "serve-values.yaml"))
+
+    assert rendered(*values, chart=copy) == rendered(*values)
 
 
 def test_chart_and_readme_use_the_package_version() -> None:
