@@ -72,6 +72,9 @@ spec:
             app.kubernetes.io/name: lockdoctor
         spec:
           restartPolicy: Never
+          # With a history in PostgreSQL, set a host name that no other job in that database has.
+          # Otherwise an UNKNOWN resolves 15m late.
+          # hostname: lockdoctor-production
           automountServiceAccountToken: false
           securityContext:
             runAsNonRoot: true

@@ -30,6 +30,12 @@ spec:
           {{- end }}
         spec:
           restartPolicy: Never
+          {{- /*
+          With a history in PostgreSQL, only the host that reported an UNKNOWN resolves it at once, so all checks need one name.
+          Releases that share a database need different names, even in different Kubernetes clusters. Otherwise they look like one
+          job whose endpoints were edited, and suppress each other's notifications.
+          */}}
+          hostname: {{ include "lockdoctor.name" . | replace "." "-" }}-check-{{ list .Release.Namespace .Values.config | toJson | sha256sum | trunc 8 }}
           {{- $args := list "check" "--config" "/etc/lockdoctor/lockdoctor.toml" "--notify-unknown" }}
           {{- if not .Values.persistence.enabled }}
           {{- /* Unless a Secret names a database, every check is a first run, which would be OK during a leak. */}}

@@ -147,6 +147,21 @@ def test_check_args_are_added_after_notify_unknown(added: list[str]) -> None:
     assert callable(main._parse(args))
 
 
+def render_check_hostname(*args: str) -> str:
+    job = rendered(*args)["CronJob"]["spec"]["jobTemplate"]
+    return str(job["spec"]["template"]["spec"]["hostname"])
+
+
+def test_checks_keep_their_hostname_across_an_upgrade() -> None:
+    assert render_check_hostname() == render_check_hostname("--is-upgrade", "--set=image.tag=new")
+
+
+@pytest.mark.parametrize("other", ["--namespace=staging", "--set=config=# another etcd"])
+def test_releases_of_the_same_name_have_different_hostnames(other: str) -> None:
+    """With one hostname and one database, each would suppress the other's notifications."""
+    assert render_check_hostname() != render_check_hostname(other)
+
+
 def test_helm_keeps_the_claim_of_the_history() -> None:
     claim = rendered()["PersistentVolumeClaim"]
 
