@@ -6,9 +6,24 @@ image:
   pullPolicy: IfNotPresent
 imagePullSecrets: []
 
+nameOverride: ""
+fullnameOverride: ""
+
 nodeSelector: {}
 tolerations: []
+affinity: {}
 podAnnotations: {}
+podLabels: {}
+
+# Merged over the defaults in templates/_helpers.tpl. A null removes a field.
+podSecurityContext: {}
+securityContext: {}
+
+serviceAccount:
+  create: false
+  automount: false
+  annotations: {}
+  name: "" # without create, an existing account
 
 # lockdoctor.toml: docs/operating/lockdoctor.toml has every key.
 config: |
@@ -26,6 +41,11 @@ files: []
 
 # Further variables, such as LOCKDOCTOR_NOTIFY (for the checks) from a Secret.
 env: []
+envFrom: []
+
+# Further volumes, such as certificates from a CSI driver.
+volumes: []
+volumeMounts: []
 
 # The history in a volume. Without it or PostgreSQL, each check is a first run, and reports UNKNOWN.
 persistence:
@@ -52,6 +72,11 @@ serve:
   resources:
     requests: { cpu: 100m, memory: 128Mi }
     limits: { memory: 512Mi }
+
+# The server's Service.
+service:
+  type: "" # ClusterIP
+  port: 9817
 
 # For the Prometheus operator.
 serviceMonitor:

@@ -54,6 +54,8 @@ verify() {
   for file in "$CHART"/ci/*.yaml; do # the Prometheus operator's CRDs are not installed
     upgrade --values "$file" --set serviceMonitor.enabled=false,prometheusRule.enabled=false
   done
+  upgrade --values $CHART/ci/platform-values.yaml
+  wait_until has_pod serve,team=storage
   upgrade --set persistence.enabled=false
   helm rollback lockdoctor 1
   helm uninstall lockdoctor

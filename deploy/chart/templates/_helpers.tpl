@@ -1,10 +1,27 @@
+{{/*
+`helm upgrade --reuse-values` ignores this chart's values.yaml. So a value that 0.13.0 lacks may be absent, and needs
+its default in the template. `(.Values.service).port` is empty if there is no `service`.
+*/}}
+
+{{- define "lockdoctor.appName" -}}
+{{- .Values.nameOverride | default .Chart.Name | trunc 63 | trimSuffix "-" }}
+{{- end }}
+
 {{- define "lockdoctor.name" -}}
-{{- $name := contains .Chart.Name .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name .Chart.Name) }}
-{{- $name | trunc 46 | trimSuffix "-" }}
+{{- $app := include "lockdoctor.appName" . }}
+{{- $name := contains $app .Release.Name | ternary .Release.Name (printf "%s-%s" .Release.Name $app) }}
+{{- .Values.fullnameOverride | default $name | trunc 46 | trimSuffix "-" }}
+{{- end }}
+
+{{/* Empty for the namespace's default account. */}}
+{{- define "lockdoctor.serviceAccountName" -}}
+{{- if or (.Values.serviceAccount).create (.Values.serviceAccount).name }}
+{{- .Values.serviceAccount.name | default (include "lockdoctor.name" .) }}
+{{- end }}
 {{- end }}
 
 {{- define "lockdoctor.selector" -}}
-app.kubernetes.io/name: {{ .Chart.Name }}
+app.kubernetes.io/name: {{ include "lockdoctor.appName" . }}
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
@@ -13,6 +30,42 @@ app.kubernetes.io/instance: {{ .Release.Name }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}
 app.kubernetes.io/managed-by: {{ .Release.Service }}
 helm.sh/chart: {{ .Chart.Name }}-{{ .Chart.Version }}
+{{- end }}
+
+{{/* The labels of a pod. Takes `root` and `component`. podLabels cannot replace the labels that selectors match. */}}
+{{- define "lockdoctor.podLabels" -}}
+{{ include "lockdoctor.selector" .root }}
+app.kubernetes.io/component: {{ .component }}
+{{- with omit (.root.Values.podLabels | default dict) "app.kubernetes.io/name" "app.kubernetes.io/instance" "app.kubernetes.io/component" }}
+{{ toYaml . }}
+{{- end }}
+{{- end }}
+
+{{- define "lockdoctor.podSecurityContext" -}}
+runAsNonRoot: true
+runAsUser: 10001
+runAsGroup: 10001
+fsGroup: 10001
+seccompProfile:
+  type: RuntimeDefault
+{{- end }}
+
+{{- define "lockdoctor.securityContext" -}}
+allowPrivilegeEscalation: false
+readOnlyRootFilesystem: true
+capabilities:
+  drop: [ALL]
+{{- end }}
+
+{{/* Merges `values` over the template that `defaults` names. A null removes a field. */}}
+{{- define "lockdoctor.merge" -}}
+{{- $merged := mergeOverwrite (include .defaults . | fromYaml) (.values | default dict) }}
+{{- range $field, $value := .values }}
+{{- if kindIs "invalid" $value }}
+{{- $merged = omit $merged $field }}
+{{- end }}
+{{- end }}
+{{- toYaml $merged }}
 {{- end }}
 
 {{/*
@@ -35,7 +88,10 @@ timeoutSeconds: 5
 {{/* The pod of a check and of the server. Takes the root as `root`, and `args`, `resources`, `serves`. */}}
 {{- define "lockdoctor.pod" -}}
 {{- $root := .root }}
-automountServiceAccountToken: false
+{{- with include "lockdoctor.serviceAccountName" $root }}
+serviceAccountName: {{ . | quote }}
+{{- end }}
+automountServiceAccountToken: {{ ($root.Values.serviceAccount).automount | default false }}
 enableServiceLinks: false
 {{- with $root.Values.imagePullSecrets }}
 imagePullSecrets:
@@ -49,13 +105,12 @@ nodeSelector:
 tolerations:
   {{- toYaml . | nindent 2 }}
 {{- end }}
+{{- with $root.Values.affinity }}
+affinity:
+  {{- toYaml . | nindent 2 }}
+{{- end }}
 securityContext:
-  runAsNonRoot: true
-  runAsUser: 10001
-  runAsGroup: 10001
-  fsGroup: 10001
-  seccompProfile:
-    type: RuntimeDefault
+  {{- include "lockdoctor.merge" (dict "defaults" "lockdoctor.podSecurityContext" "values" $root.Values.podSecurityContext) | nindent 2 }}
 containers:
   - name: lockdoctor
     image: "{{ $root.Values.image.repository }}:{{ $root.Values.image.tag | default $root.Chart.AppVersion }}"
@@ -68,6 +123,10 @@ containers:
       {{- with $root.Values.env }}
       {{- toYaml . | nindent 6 }}
       {{- end }}
+    {{- with $root.Values.envFrom }}
+    envFrom:
+      {{- toYaml . | nindent 6 }}
+    {{- end }}
     {{- if .serves }}
     ports:
       - name: http
@@ -81,10 +140,7 @@ containers:
     resources:
       {{- toYaml .resources | nindent 6 }}
     securityContext:
-      allowPrivilegeEscalation: false
-      readOnlyRootFilesystem: true
-      capabilities:
-        drop: [ALL]
+      {{- include "lockdoctor.merge" (dict "defaults" "lockdoctor.securityContext" "values" $root.Values.securityContext) | nindent 6 }}
     volumeMounts:
       - name: config
         mountPath: /etc/lockdoctor
@@ -97,6 +153,9 @@ containers:
       - name: files-{{ $number }}
         mountPath: {{ $file.path }}
         readOnly: true
+      {{- end }}
+      {{- with $root.Values.volumeMounts }}
+      {{- toYaml . | nindent 6 }}
       {{- end }}
 volumes:
   - name: config
@@ -121,5 +180,8 @@ volumes:
     configMap:
       name: {{ $file.configMap }}
     {{- end }}
+  {{- end }}
+  {{- with $root.Values.volumes }}
+  {{- toYaml . | nindent 2 }}
   {{- end }}
 {{- end }}

@@ -22,8 +22,7 @@ spec:
       template:
         metadata:
           labels:
-            {{- include "lockdoctor.selector" . | nindent 12 }}
-            app.kubernetes.io/component: check
+            {{- include "lockdoctor.podLabels" (dict "root" . "component" "check") | nindent 12 }}
           {{- with .Values.podAnnotations }}
           annotations:
             {{- toYaml . | nindent 12 }}

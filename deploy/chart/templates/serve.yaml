@@ -6,12 +6,15 @@ metadata:
   labels:
     {{- include "lockdoctor.labels" . | nindent 4 }}
 spec:
+  {{- with (.Values.service).type }}
+  type: {{ . }}
+  {{- end }}
   selector:
     {{- include "lockdoctor.selector" . | nindent 4 }}
     app.kubernetes.io/component: serve
   ports:
     - name: http
-      port: 9817
+      port: {{ (.Values.service).port | default 9817 }}
       targetPort: http
 ---
 apiVersion: apps/v1
@@ -32,8 +35,7 @@ spec:
   template:
     metadata:
       labels:
-        {{- include "lockdoctor.selector" . | nindent 8 }}
-        app.kubernetes.io/component: serve
+        {{- include "lockdoctor.podLabels" (dict "root" . "component" "serve") | nindent 8 }}
       {{- with .Values.podAnnotations }}
       annotations:
         {{- toYaml . | nindent 8 }}

@@ -21,6 +21,8 @@ from tests.support.paths import ROOT
 
 CHART = ROOT / "deploy" / "chart"
 CASES = sorted((CHART / "ci").glob("*.yaml"))
+PLATFORM = CHART / "ci" / "platform-values.yaml"
+BOTH = "--set=serve.enabled=true,persistence.enabled=false"
 HELM = os.environ.get("HELM") or shutil.which("helm")
 
 
@@ -172,11 +174,103 @@ def test_both_pods_get_the_scheduling_values_and_annotations() -> None:
     file = CHART / "ci" / "postgres-values.yaml"
     values, manifests = yaml.safe_load(file.read_text()), rendered("--values", str(file))
 
-    for workload in (manifests["Deployment"], manifests["CronJob"]["spec"]["jobTemplate"]):
-        pod = workload["spec"]["template"]
+    for pod in list_pods(manifests):
         assert pod["metadata"]["annotations"] == values["podAnnotations"]
         assert pod["spec"]["nodeSelector"] == values["nodeSelector"]
         assert pod["spec"]["tolerations"] == values["tolerations"]
+
+
+def list_pods(manifests: dict[str, Any]) -> list[dict[str, Any]]:
+    workloads = (manifests["Deployment"], manifests["CronJob"]["spec"]["jobTemplate"])
+    return [workload["spec"]["template"] for workload in workloads]
+
+
+def test_both_pods_get_the_platform_values() -> None:
+    values = yaml.safe_load(PLATFORM.read_text())
+
+    for pod in list_pods(rendered("--values", str(PLATFORM))):
+        (container,) = pod["spec"]["containers"]
+        assert pod["metadata"]["labels"]["team"] == "storage"
+        assert pod["spec"]["affinity"] == values["affinity"]
+        assert pod["spec"]["volumes"][-1:] == values["volumes"]
+        assert container["volumeMounts"][-1:] == values["volumeMounts"]
+        assert container["envFrom"] == values["envFrom"]
+
+
+def test_service_and_account_get_the_platform_values() -> None:
+    manifests = rendered("--values", str(PLATFORM))
+    service, account = manifests["Service"], manifests["ServiceAccount"]
+
+    assert service["metadata"]["name"] == account["metadata"]["name"] == "etcd-locks"
+    assert service["spec"]["selector"]["app.kubernetes.io/name"] == "locks"
+    assert service["spec"]["type"] == "NodePort"
+    assert service["spec"]["ports"] == [{"name": "http", "port": 80, "targetPort": "http"}]
+    assert account["metadata"]["annotations"] == {"example.org/role": "locks"}
+
+
+def test_pod_labels_cannot_change_what_selectors_match() -> None:
+    labels = {f"app.kubernetes.io/{name}": "other" for name in ("name", "instance", "component")}
+
+    assert rendered(BOTH, f"--set-json=podLabels={json.dumps(labels)}") == rendered(BOTH)
+
+
+def test_security_contexts_merge_over_the_defaults() -> None:
+    manifests = rendered(
+        BOTH,
+        "--set=podSecurityContext.runAsGroup=0,podSecurityContext.fsGroup=null",
+        "--set=securityContext.readOnlyRootFilesystem=false",
+        "--set=securityContext.capabilities.add={NET_BIND_SERVICE}",
+    )
+
+    for pod in list_pods(manifests):
+        assert pod["spec"]["securityContext"] == {
+            "runAsNonRoot": True,
+            "runAsUser": 10001,
+            "runAsGroup": 0,
+            "seccompProfile": {"type": "RuntimeDefault"},
+        }
+        assert pod["spec"]["containers"][0]["securityContext"] == {
+            "allowPrivilegeEscalation": False,
+            "readOnlyRootFilesystem": False,
+            "capabilities": {"drop": ["ALL"], "add": ["NET_BIND_SERVICE"]},
+        }
+
+
+@pytest.mark.parametrize(
+    ("account", "name"),
+    [
+        ({}, None),
+        ({"create": True}, "lockdoctor"),
+        ({"create": True, "name": "ops"}, "ops"),
+        ({"name": "ops", "automount": True}, "ops"),
+    ],
+    ids=str,
+)
+def test_account_and_token_exist_only_on_request(account: dict[str, Any], name: str | None) -> None:
+    manifests = rendered(BOTH, f"--set-json=serviceAccount={json.dumps(account)}")
+
+    assert ("ServiceAccount" in manifests) is ("create" in account)
+    for pod in list_pods(manifests):
+        assert pod["spec"].get("serviceAccountName") == name
+        assert pod["spec"]["automountServiceAccountToken"] is ("automount" in account)
+
+
+def test_reused_values_of_0_13_render_like_the_defaults(tmp_path: Path) -> None:
+    """`helm upgrade --reuse-values` replaces values.yaml with that of the installed chart."""
+    released = {"image", "imagePullSecrets", "nodeSelector", "tolerations", "podAnnotations"}
+    released |= {"config", "files", "env", "persistence", "check", "serve"}
+    released |= {"serviceMonitor", "prometheusRule", "networkPolicy"}
+    values = yaml.safe_load((CHART / "values.yaml").read_text())
+    copy = shutil.copytree(CHART, tmp_path / "chart")
+    (copy / "values.yaml").write_text(yaml.safe_dump({key: values[key] for key in released}))
+
+    assert rendered(BOTH, chart=copy) == rendered(BOTH)
+
+
+def test_longest_name_with_dots_gives_a_valid_hostname() -> None:
+    hostname = render_check_hostname(f"--set=fullnameOverride=a.{'b' * 61}")
+
+    assert re.fullmatch(r"[a-z0-9-]{1,63}", hostname)
 
 
 def test_helm_leaves_prometheus_templates_unexpanded() -> None:
