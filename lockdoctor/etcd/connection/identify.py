@@ -235,6 +235,8 @@ async def _explain_unusable(reply: StatusReply | UnreachableMember, token: str |
         fallback = f"no answer within {member.dial_timeout_s:g}s"
     elif is_connection_refused(reply.error):
         fallback = "it refused the connection, but answers again: it may have restarted"
+    elif member.has_outdated_tls():  # the probe uses the new files, and so finds nothing wrong
+        fallback = "the certificate files have changed since lockdoctor connected"
     else:
         details = one_line(reply.error.details() or "")
         fallback = f"this is etcd, but not its client port ({details}): check the port"

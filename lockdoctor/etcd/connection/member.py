@@ -33,6 +33,7 @@ class Member:
         self.endpoint = endpoint
         self.tls = settings.tls
         self.dial_timeout_s = settings.dial_timeout_s
+        self._tls_files_hash = self._hash_tls_files()
         skips_verification = endpoint.uses_tls and not self.tls.is_verified
         self._relay = TlsRelay(endpoint, self.tls) if skips_verification else None
         options = _channel_options(self.dial_timeout_s) + keepalive_options(settings)
@@ -49,10 +50,19 @@ class Member:
         self.is_grpc_proxy: bool | None = None
         """None until `Connection.is_grpc_proxy` has checked."""
 
+    def has_outdated_tls(self) -> bool:
+        """Return whether the TLS files have changed. A gRPC channel never rereads them."""
+        return self._hash_tls_files() != self._tls_files_hash
+
     async def close(self) -> None:
         await self.channel.close()
         if self._relay is not None:
             await self._relay.close()
+
+    def _hash_tls_files(self) -> int | None:
+        if not self.endpoint.uses_tls:
+            return None
+        return hash((self.tls.read_roots(), self.tls.read_client_pair()))
 
 
 def _channel(endpoint: Endpoint, tls: TlsSettings, options: Options, relay: TlsRelay | None) -> Any:

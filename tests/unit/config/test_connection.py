@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import os
+import threading
 from pathlib import Path
 
 import pytest
@@ -11,6 +13,7 @@ from lockdoctor.config.connection import (
     build_connection_settings,
     find_unknown_variables,
     read_v2_variables,
+    reread_settings,
     settings_from_environment,
     settings_from_flags,
     split_endpoints,
@@ -174,6 +177,28 @@ def test_first_line_of_password_file_overrides_password_variable(tmp_path: Path)
     )
 
     assert merged.password == "sécret "
+
+
+@pytest.mark.parametrize(("content", "expected"), [("new\n", "new"), ("", "old"), (None, "old")])
+def test_reread_password_changes_only_if_its_file_has_one(
+    tmp_path: Path, content: str | None, expected: str
+) -> None:
+    file = tmp_path / "pw"
+    file.write_text("old")
+    before = settings({"user": "ops", "password_file": str(file)})
+    file.unlink()
+    if content is not None:
+        file.write_text(content)
+
+    assert reread_settings(before).password == expected
+
+
+def test_password_pipe_is_not_reread(tmp_path: Path) -> None:
+    pipe = tmp_path / "pw"
+    os.mkfifo(pipe)
+    threading.Thread(target=pipe.write_text, args=("once",), daemon=True).start()
+
+    assert reread_settings(settings({"user": "ops", "password_file": str(pipe)})).password == "once"
 
 
 def test_password_flag_overrides_password_file_variable() -> None:
