@@ -27,6 +27,7 @@ from lockdoctor.output.messages.steps import (
     DEFAULT_WINDOW_S,
     PROOFS,
     RELEASABLE,
+    Purpose,
     Situation,
     Step,
     find_holder,
@@ -49,7 +50,6 @@ from lockdoctor.output.messages.steps import (
 from lockdoctor.output.messages.suggested_commands import Flags
 
 MAX_STEPS = 4
-_IF_HEALTHY = "If one is healthy"
 
 NEXT_USE_WINDOW_S = 300
 """
@@ -89,7 +89,7 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
         ):
             steps += filter(None, [find_process(None, report)])
     # Without the step that follows it, an unproven `revoke` would look like the only choice.
-    healthy = (step for step in steps[MAX_STEPS : MAX_STEPS + 1] if step.label == _IF_HEALTHY)
+    healthy = (step for step in steps[MAX_STEPS : MAX_STEPS + 1] if step.purpose is Purpose.DECLARE)
     return [*line_steps(unflagged_lines(report)), *steps[:MAX_STEPS], *healthy]
 
 
@@ -130,7 +130,7 @@ def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     steps.append(unproven)
     if has_init := bool(_select(blocks, Situation.POSSIBLE_LEAK)):
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")
-        steps.append(Step(_IF_HEALTHY, command, ASKS_EACH))
+        steps.append(Step("If one is healthy", command, ASKS_EACH, purpose=Purpose.DECLARE))
     for key in report.unknown_rows[:1]:
         steps.append(unknown_key_step(key.lock, report, brief_title(key)))
     if not has_init:  # which asks about the leaders too

@@ -56,12 +56,26 @@ MAX_STEP_CHARS = 1000
 
 DEFAULT_WINDOW_S = 60
 
-INSPECT, INSPECT_THIS = "Inspect it", "Inspect this lock"
+INSPECT = "Inspect it"
 IF_LEAKED = "If it has leaked"
 ASKS_EACH = "asks about each"
 ON_EACH_HOST = "as root, on each host"
 
 _TLS_FLAG = re.compile(r"--(cacert|cert|insecure-)")
+
+
+class Purpose(enum.Enum):
+    """What a step is for. Code selects steps by this, since a label is only wording."""
+
+    REVOKE = enum.auto()
+    DECLARE = enum.auto()
+    """Run `init`, in case the lock is healthy."""
+    INSPECT = enum.auto()
+    """Run `show` on the finding's own lock."""
+    INSPECT_CAUSE = enum.auto()
+    """Run `show` on the lock that the holder waits for."""
+    FIX = enum.auto()
+    OTHER = enum.auto()
 
 
 class Step(NamedTuple):
@@ -78,7 +92,11 @@ class Step(NamedTuple):
     note: str = ""
     """A short remark on the command, without parentheses."""
     text: str = ""
-    is_revoke: bool = False
+    purpose: Purpose = Purpose.OTHER
+
+    @property
+    def is_revoke(self) -> bool:
+        return self.purpose is Purpose.REVOKE
 
 
 class Situation(enum.Enum):
@@ -293,7 +311,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     if command is None:
         return None
     if finding.verdict.kind in DEADLOCK_VERDICTS:
-        return Step("Break it", command, "asks first", is_revoke=True)
+        return Step("Break it", command, "asks first", purpose=Purpose.REVOKE)
     return _release_session(finding, report)
 
 
@@ -371,7 +389,9 @@ def release_unproven(findings: Sequence[Finding], report: Report) -> Step | None
         label = f"If {brief_title(lock)} has leaked"  # "it" could be the previous step's lock
         return _build_release_step(label, release, findings) if release else None
     command = ask_about_each(findings, report)
-    return Step("If one has leaked", command, ASKS_EACH, is_revoke=True) if command else None
+    return (
+        Step("If one has leaked", command, ASKS_EACH, purpose=Purpose.REVOKE) if command else None
+    )
 
 
 def _build_release_step(label: str, release: GroupRelease, findings: Sequence[Finding]) -> Step:
@@ -386,7 +406,7 @@ def _build_release_step(label: str, release: GroupRelease, findings: Sequence[Fi
         note = "the next holder may leak too"
     if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:
         note = "only if it is hung"
-    return Step(label, release.command, note, is_revoke=True)
+    return Step(label, release.command, note, purpose=Purpose.REVOKE)
 
 
 def _free_now(finding: Finding, report: Report) -> Step | None:
@@ -406,7 +426,7 @@ def _free_now(finding: Finding, report: Report) -> Step | None:
     label = (
         "Free it now" if release.lock_count == 1 else f"Free its {release.lock_count:,} locks now"
     )
-    return Step(label, release.command, note, is_revoke=True)
+    return Step(label, release.command, note, purpose=Purpose.REVOKE)
 
 
 def _free_unrenewed(finding: Finding, report: Report) -> Step | None:
@@ -420,7 +440,7 @@ def _free_unrenewed(finding: Finding, report: Report) -> Step | None:
         return None
     if release := release_stopped_session(lock, report):
         # With a TTL of a day, a live holder sends no keepalive for hours either.
-        return Step("If its process is gone", release.command, "asks first", is_revoke=True)
+        return Step("If its process is gone", release.command, "asks first", purpose=Purpose.REVOKE)
     return None
 
 
@@ -444,7 +464,7 @@ def healthy_step(finding: Finding, report: Report) -> Step | None:
     if finding.lock is None:
         return None
     command = commands.init_command([commands.lock_prefix(finding.lock.lock)], report.user_flags)
-    return Step("If it is healthy", command, "to stop its warning")
+    return Step("If it is healthy", command, "to stop its warning", purpose=Purpose.DECLARE)
 
 
 def _declare(finding: Finding, report: Report) -> Step | None:
@@ -485,7 +505,8 @@ def inspect_step(finding: Finding, report: Report) -> Step:
     if finding.lock is None or finding.lock.lock.holder is None:
         status = verdict_status(finding.verdict)
         return Step("Learn more", f"{report.user_flags.program} explain {status}")
-    return Step(INSPECT, commands.show_command(finding.lock.lock, report.user_flags))
+    command = commands.show_command(finding.lock.lock, report.user_flags)
+    return Step(INSPECT, command, purpose=Purpose.INSPECT)
 
 
 def stop_rewriter(finding: Finding, _: Report) -> Step | None:
@@ -500,14 +521,16 @@ def _inspect_cause(finding: Finding, report: Report) -> Step | None:
     waits = first_evidence([finding.verdict], HolderWaits)
     if waits is None or not commands.is_nameable(waits.lock):
         return None
-    return Step("Inspect that lock", commands.show_name_command(waits.lock, report.user_flags))
+    command = commands.show_name_command(waits.lock, report.user_flags)
+    return Step("Inspect that lock", command, purpose=Purpose.INSPECT_CAUSE)
 
 
 def inspect_waiting_holder(finding: Finding, report: Report) -> Step | None:
     """Suggest `show` for a lock whose holder waits. Only `show` offers to free such a lock."""
     if not release_waiting_holder(finding, report):
         return None
-    return inspect_step(finding, report)._replace(label=INSPECT_THIS, note="it may have leaked")
+    step = inspect_step(finding, report)
+    return step._replace(label="Inspect this lock", note="it may have leaked")
 
 
 def release_waiting_holder(finding: Finding, report: Report) -> Step | None:
@@ -517,7 +540,7 @@ def release_waiting_holder(finding: Finding, report: Report) -> Step | None:
         return None
     release = commands.prepare_release(lock, user_flags, verdict, report.notes, may_wait=True)
     command = commands.release_command([release], user_flags) if release else None
-    return Step(IF_LEAKED, command, "asks first", is_revoke=True) if command else None
+    return Step(IF_LEAKED, command, "asks first", purpose=Purpose.REVOKE) if command else None
 
 
 def advice_step(finding: Finding, _: Report) -> Step:
@@ -533,14 +556,15 @@ def _declare_cycle(finding: Finding, report: Report) -> Step | None:
     # Only a scan of all these locks sees the cycle. Their queues are under `name/`.
     prefixes = sorted({edge.waits_for + b"/" for edge in cycle.ring})
     command = commands.init_command(prefixes, report.user_flags.for_several_locks())
-    return Step("If they are healthy", command, ASKS_EACH)
+    return Step("If they are healthy", command, ASKS_EACH, purpose=Purpose.DECLARE)
 
 
 def _fix_lock_order(finding: Finding, _: Report) -> Step:
     cycle = finding.verdict.reason
+    text = "acquire locks in the same order everywhere, or use a timeout."
     if isinstance(cycle, WaitCycle) and cycle.has_retries:
-        return Step("Fix", text="acquire locks in one order, or unlock before a retry.")
-    return Step("Fix", text="acquire locks in the same order everywhere, or use a timeout.")
+        text = "acquire locks in one order, or unlock before a retry."
+    return Step("Fix", text=text, purpose=Purpose.FIX)
 
 
 def _close_sessions(finding: Finding, _: Report) -> Step | None:
@@ -550,7 +574,7 @@ def _close_sessions(finding: Finding, _: Report) -> Step | None:
     text = "close every session, then restart the process. Its leases expire."
     if finding.verdict.confidence is Confidence.POSSIBLE:
         text += " For a pool, raise pile_up at the top of lockdoctor.toml."
-    return Step("Fix", text=text)
+    return Step("Fix", text=text, purpose=Purpose.FIX)
 
 
 _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] = {

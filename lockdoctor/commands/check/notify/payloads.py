@@ -16,7 +16,9 @@ from lockdoctor.core.formatting import count, printable, safe
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.json.values import SCHEMA_VERSION, Json, text_and_base64, timestamp_json
 from lockdoctor.output.messages.block import Block
-from lockdoctor.output.messages.steps import line_steps
+from lockdoctor.output.messages.code_lines import CODE, FIX
+from lockdoctor.output.messages.holder import HOLDER
+from lockdoctor.output.messages.steps import Purpose
 
 EVENT_ALERT_DURATION_S = 300.0
 """How long Alertmanager keeps the alert for a test or a one-time event."""
@@ -87,11 +89,13 @@ def _change_json(change: Change, message: Message) -> Json:
 
 
 def _block_json(block: Block | None) -> Json:
-    steps = [*line_steps((*block.holder, *block.code)), *block.steps] if block else []
-    fields: Json = {}
-    for label in ("Holder", "Code", "Fix"):
-        texts = (step.text or step.command for step in steps if step.label == label)
-        fields[label.lower()] = defuse("\n".join(texts)) or None
+    lines, steps = ([*block.holder, *block.code], block.steps) if block else ([], [])
+    texts = {
+        name: [line.text for line in lines if line.label == label]
+        for name, label in {"holder": HOLDER, "code": CODE, "fix": FIX}.items()
+    }
+    texts["fix"] += (step.text for step in steps if step.purpose is Purpose.FIX)
+    fields: Json = {name: defuse("\n".join(parts)) or None for name, parts in texts.items()}
     commands = (step.command for step in steps if step.is_revoke)
     return fields | {"revoke_command": next(filter(is_harmless, commands), None)}
 
