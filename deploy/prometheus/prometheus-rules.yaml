@@ -3,6 +3,9 @@
 # The runbook for each verdict is in docs/verdicts.md. Replace https://example.org/lockdoctor with
 # the URL of your copy of the docs:
 #   sed -i 's|https://example.org/lockdoctor|https://wiki.internal/lockdoctor|' prometheus-rules.yaml
+#
+# The [3m] ranges keep an alert firing while its exporter restarts, and must be longer than the
+# scrape interval. keep_firing_for would do the same, but does not load before Prometheus 2.42.
 groups:
   - name: lockdoctor
     rules:
@@ -14,8 +17,9 @@ groups:
       # For example a leaked lock with waiters, a deadlock, or a large session leak.
       - alert: EtcdLockFindingCritical
         expr: >-
-          lockdoctor_lock_finding{severity="critical"} == 1
-          or (lockdoctor_findings{severity="critical"} > 0 unless ignoring (lock) lockdoctor_lock_finding)
+          min_over_time(lockdoctor_lock_finding{severity="critical"}[3m]) == 1
+          or (max_over_time(lockdoctor_findings{severity="critical"}[3m]) > 0
+          unless ignoring (lock) min_over_time(lockdoctor_lock_finding[3m]))
         labels:
           severity: critical
         annotations:
@@ -32,8 +36,9 @@ groups:
       # There is no `for`, because lockdoctor has already waited before it reports a warning.
       - alert: EtcdLockFindingWarning
         expr: >-
-          lockdoctor_lock_finding{severity="warning"} == 1
-          or (lockdoctor_findings{severity="warning"} > 0 unless ignoring (lock) lockdoctor_lock_finding)
+          min_over_time(lockdoctor_lock_finding{severity="warning"}[3m]) == 1
+          or (max_over_time(lockdoctor_findings{severity="warning"}[3m]) > 0
+          unless ignoring (lock) min_over_time(lockdoctor_lock_finding[3m]))
         labels:
           severity: warning
         annotations:
@@ -48,7 +53,7 @@ groups:
 
       # etcd refuses new locks (NOSPACE) or every write (CORRUPT).
       - alert: EtcdLockClusterAlarm
-        expr: lockdoctor_etcd_alarm == 1
+        expr: max_over_time(lockdoctor_etcd_alarm[3m]) == 1
         labels:
           severity: critical
         annotations:
@@ -69,7 +74,9 @@ groups:
 
       # etcd is unreachable, a request was denied, or the check timed out.
       - alert: EtcdLockCheckUnknown
-        expr: lockdoctor_up == 0 or lockdoctor_status == 3
+        expr: >-
+          lockdoctor_up == 0 or lockdoctor_status == 3
+          or max_over_time(lockdoctor_up[3m]) == 0 or min_over_time(lockdoctor_status[3m]) == 3
         for: 10m
         labels:
           severity: warning

@@ -45,7 +45,9 @@ PROMQL_KEYWORDS = frozenset(
         "by",
         "count_over_time",
         "max",
+        "max_over_time",
         "min",
+        "min_over_time",
         "or",
         "sum",
         "time",
@@ -202,6 +204,43 @@ def test_dead_target_alerts_beside_a_live_one(
     assert_firing(both, *([("EtcdLockTargetDown", "")] if fires else []), after="15m")
 
 
+UNNAMED = [sample for sample in LEAK if sample.name != "lockdoctor_lock_finding"]
+SUSPECT = page(a_check_result(a_suspect(b"/my-lock/a")))
+UNKNOWN = ("EtcdLockCheckUnknown", "")
+
+
+@pytest.mark.parametrize(
+    ("metrics", "alert"),
+    [
+        pytest.param(LEAK, (CRITICAL, "/my-lock/orders"), id="leak"),
+        pytest.param(SUSPECT, (WARNING, "/my-lock/a"), id="suspect"),
+        pytest.param(UNNAMED, (CRITICAL, ""), id="finding without a lock"),
+        pytest.param(
+            [Sample("lockdoctor_etcd_alarm", {}, 1)], ("EtcdLockClusterAlarm", ""), id="alarm"
+        ),
+        pytest.param([Sample("lockdoctor_up", {}, 0)], UNKNOWN, id="etcd is down"),
+        pytest.param([Sample("lockdoctor_status", {}, 3)], UNKNOWN, id="incomplete scan"),
+    ],
+)
+def test_alert_outlasts_two_missed_scrapes_but_not_four(
+    metrics: list[Sample], alert: tuple[str, str]
+) -> None:
+    target = a_target("lockdoctor", "a:9817", metrics, dies_at=11)
+
+    assert_firing(target, alert, after="12m")
+    assert_firing(target, after="14m")
+
+
+def test_unknown_resolves_with_the_first_complete_scan() -> None:
+    recovered = [
+        Sample("lockdoctor_up", {}, 0, minutes=11, then="1"),
+        Sample("lockdoctor_status", {}, 3, minutes=11, then="0"),
+    ]
+
+    assert_firing(recovered, UNKNOWN, after="10m")
+    assert_firing(recovered, after="11m")
+
+
 def test_lock_with_two_findings_has_one_alert() -> None:
     leak = a_leak()
     leak = replace(leak, verdicts=(*leak.verdicts, a_verdict(VerdictKind.LONG_TTL, lock=leak.lock)))
@@ -219,9 +258,7 @@ def test_session_leak_alerts_beside_a_named_lock() -> None:
 
 
 def test_metrics_of_an_earlier_version_still_alert() -> None:
-    earlier = [sample for sample in LEAK if sample.name != "lockdoctor_lock_finding"]
-
-    assert_firing(earlier, (CRITICAL, ""))
+    assert_firing(UNNAMED, (CRITICAL, ""))
 
 
 def test_etcd_alarm_and_failed_reload_alert() -> None:
