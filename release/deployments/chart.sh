@@ -41,6 +41,13 @@ identify_claim() { kubectl get pvc lockdoctor --output 'jsonpath={.metadata.uid}
 
 upgrade() { expect 0 'STATUS: deployed' helm upgrade lockdoctor $CHART "$@"; }
 
+# Run the commands in the release's notes, from the line that matches FIRST to the one that matches LAST.
+follow_notes() { # FIRST LAST
+  helm get notes lockdoctor | sed -n "s|CHART|$CHART|; /$1/,/$2/p" | bash -eo pipefail
+}
+
+has_shell_pod() { kubectl get pods --selector job-name=lockdoctor-shell --output 'jsonpath={..command}' | grep sleep; }
+
 verify() {
   local claim file
   start_kubernetes
@@ -49,6 +56,10 @@ verify() {
   helm install lockdoctor $CHART --set 'check.schedule=* * * * *'
   wait_until has_pod check
   claim=$(identify_claim)
+  follow_notes 'create job' 'create -f'
+  wait_until has_shell_pod
+  EDITOR='sed -i s/5m/6h/' follow_notes 'get configmap' reuse-values
+  expect 0 'max_hold = "6h"' kubectl get configmap lockdoctor --output 'jsonpath={.data.*}'
   upgrade --set check.enabled=false,serve.enabled=true
   wait_until has_pod serve
   for file in "$CHART"/ci/*.yaml; do # the Prometheus operator's CRDs are not installed

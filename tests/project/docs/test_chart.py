@@ -16,7 +16,7 @@ from jsonschema import Draft7Validator, Draft202012Validator
 
 from lockdoctor import __version__
 from lockdoctor.cli import main
-from tests.project.docs.pages import OPERATING
+from tests.project.docs.pages import OPERATING, Page
 from tests.support.paths import ROOT
 
 CHART = ROOT / "deploy" / "chart"
@@ -282,6 +282,22 @@ def test_helm_leaves_prometheus_templates_unexpanded() -> None:
         "example.org/lockdoctor/docs", "wiki.example.org/lockdoctor"
     )
     assert groups == json.loads(renamed)
+
+
+def test_notes_and_runbook_have_the_same_commands(tmp_path: Path) -> None:
+    copy = shutil.copytree(CHART, tmp_path / "chart")
+    # `helm template` omits the notes, and Helm 3's `install --dry-run` needs a cluster.
+    (copy / "templates" / "notes.yaml").write_text(
+        'kind: Notes\ntext: {{ include "lockdoctor/templates/NOTES.txt" . | toJson }}'
+    )
+    runbook = "".join(Page(ROOT / "docs" / "runbook.md").blocks("sh"))
+
+    notes = "\n".join(
+        rendered("--namespace=locks", *values, chart=copy)["Notes"]["text"]
+        for values in ([], [BOTH])
+    )
+
+    assert set(re.findall(r"^  (.+)", notes, re.MULTILINE)) == set(runbook.splitlines())
 
 
 def test_helm_lint_passes() -> None:
