@@ -229,6 +229,29 @@ def test_leak_is_reported_after_an_endpoint_moves_away_from_a_hung_host(
             is_over.set()
 
 
+def test_note_names_only_the_endpoints_that_are_still_down(
+    etcd: EtcdServer, tmp_path: Path
+) -> None:
+    dead = f"127.0.0.1:{reserve_port()}"
+
+    async def scenario() -> None:
+        async with serving(tmp_path, endpoints=f"{dead},{member.address},{etcd.address}") as served:
+
+            def is_named(address: str) -> bool:
+                assert served.state.report
+                return any(address in str(note) for note in served.state.report.notes)
+
+            await served.wait_for_report()
+            assert is_named(member.address)
+            member.swap(etcd.address)
+            await eventually(lambda: not is_named(member.address), within_s=WITHIN_S)
+            assert is_named(dead)
+            assert served.state.health.restarts == 0
+
+    with Relay(dead) as member:
+        run(scenario())
+
+
 def test_leak_is_reported_after_srv_records_change(server: EtcdServer, tmp_path: Path) -> None:
     server.start()
     service = "_etcd-client._tcp.cluster.example"
