@@ -80,19 +80,40 @@ class PythonFile:
     def _classify_lease(self, lease: ast.Attribute) -> Sharing:
         """Classify `lock.lease` by whether a caller or another method can revoke it."""
         user = self.parents[lease]
-        while isinstance(user, ast.Attribute | ast.Tuple):
+        if isinstance(user, ast.Attribute) and user.attr != "id":
+            return Sharing.NONE  # such as `lock.lease.ttl`
+        while isinstance(user, ast.Attribute | ast.Tuple | ast.List | ast.Dict):
             user = self.parents[user]
         match user:
-            case ast.Return() if not isinstance(self.parents[lease], ast.Attribute):
+            case ast.Return():
                 return Sharing.MAY_RELEASE
             case ast.Assign([target, *_]) | ast.AnnAssign(target) if (
-                ast.unparse(target) in self._revoked_fields
+                isinstance(target, ast.Tuple | ast.List)
+                or ast.unparse(target) in self._revoked_fields
             ):
                 # If the same block releases the lock, the stored lease is only for a shutdown.
                 block = ast.unparse(ast.Module(getattr(self.parents[user], "body", []), []))
                 is_released = f"{ast.unparse(lease.value)}.release(" in block
                 return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
-        return Sharing.NONE
+        return Sharing.BORROWED if self._may_be_returned(user) else Sharing.NONE
+
+    def _may_be_returned(self, node: ast.AST) -> bool:
+        """Return whether a value is part of a `return`, as in `Claim(id)`, or its variable is."""
+        match statement := self._find_statement(node):
+            case ast.Assign([ast.Name(name), *_]) | ast.AnnAssign(ast.Name(name)):
+                return (self._find_scope(statement), name) in self._returned_variables
+        return isinstance(statement, ast.Return)
+
+    @cached_property
+    def _returned_variables(self) -> set[tuple[ast.AST, str]]:
+        """The variables that a `return` reads, each with its function."""
+        returns = (node for node in self.parents if isinstance(node, ast.Return))
+        return {(self._find_scope(node), name) for node in returns for name in index_reads(node)}
+
+    def _find_statement(self, node: ast.AST) -> ast.stmt:
+        while not isinstance(node, ast.stmt):
+            node = self.parents[node]
+        return node
 
     def _follow(self, lock: ast.expr, *, is_background: bool) -> Sharing:
         """Classify an expression that is a lock or its lease, by the code around it."""

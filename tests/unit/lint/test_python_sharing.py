@@ -93,7 +93,7 @@ def test_only_an_exit_between_a_heartbeat_and_its_try_is_reported(statement, is_
         "self.ttl = lock.lease.ttl",
         "self.ok = lock.acquire()",
         "run.fencing_token = lock.lease.id",
-        "if empty: return lock.lease.id",
+        "if empty: return lock.lease.ttl",
         "if empty: return {'lock': lock.key}",
     ],
 )
@@ -120,6 +120,8 @@ def test_lock_that_is_not_refreshed_in_the_background_expires(use):
         "stack.callback(lock.release)",
         "self.lock = lock",
         "if keep: return lock.lease",
+        "if keep: return lock.lease.id",
+        "if keep: return {'lease': lock.lease.id}",
         "if keep: return done, lock.lease",
     ],
 )
@@ -165,6 +167,11 @@ def test_correct_job_or_leader_that_passes_refresh_to_a_timer_is_not_reported(st
     [
         ("self.lease = lock.lease", "self.lease.revoke()", False),
         ("self.lease_id = lock.lease.id", "client.revoke_lease(self.lease_id)", False),
+        ("self.lease, self.since = lock.lease, now", "self.lease.revoke()", False),
+        ("self.name, self.lease_id = name, lock.lease.id", "pass", False),
+        ("return Claim(lease=lock.lease.id)", "pass", False),
+        ("lease_id = lock.lease.id; return lease_id", "pass", False),
+        ("lease_id = lock.lease.id; return done", "return lease_id", True),
         ("self.lease: Lease = lock.lease", "self.lease.revoke()", False),
         ("self.token: int = lock.lease.id", "self.lease.revoke()", True),
         (
