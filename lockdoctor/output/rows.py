@@ -69,6 +69,8 @@ class LockRow(Struct, frozen=True, kw_only=True):
     count: int = 1
     lease_id: LeaseId | None = None
     """The holder's lease; None for a folded row, a free lock, or a key without a lease."""
+    folded_leases: Sequence[LeaseId] = ()
+    """The holders' leases in a folded row of findings."""
     ttl: TtlHistory | None = None
     held_s: float | None = None
     """A lower bound on the hold's age; in a folded row, the longest. None if the lock is free."""
@@ -146,6 +148,16 @@ def describe_usual_length(lock: LockReport) -> str:
 def list_usual_cells(rows: Sequence[LockRow]) -> list[str]:
     """Return the cells of the USUAL column; empty if no row has a usual length."""
     cells = [(format_usual_length(row.report) or "?") if row.report else EMPTY_CELL for row in rows]
+    return cells if set(cells) - {"?", EMPTY_CELL} else []
+
+
+def list_pid_cells(rows: Sequence[LockRow], pids: Mapping[LeaseId, int]) -> list[str]:
+    """Return the cells of the PID column; empty if no row's holder was found."""
+    cells = []
+    for row in rows:
+        leases = [row.lease_id] if row.lease_id else row.folded_leases
+        found = sorted({str(pids.get(lease_id, "?")) for lease_id in leases})
+        cells.append("several" if found[2:] else ", ".join(found) or EMPTY_CELL)
     return cells if set(cells) - {"?", EMPTY_CELL} else []
 
 
@@ -262,12 +274,15 @@ class _Fold:
     count: int
     held_s: float
     facts: LockFacts
+    leases: list[LeaseId]
+    """The holders' leases. Only findings list them, since a finding has a report of its own."""
 
     @classmethod
     def of(cls, family: bytes | None, first: Lock, report: LockReport, count: int) -> _Fold:
         """Start a fold of `count` locks that share `report`, beginning with `first`."""
         stem = family or first.name
-        return cls(family, stem, first, report, count, report.held_s, LockFacts.of(report))
+        leases = [first.holder.lease_id] if first.holder and report.has_finding else []
+        return cls(family, stem, first, report, count, report.held_s, LockFacts.of(report), leases)
 
     def add(self, other: _Fold) -> None:
         if self.family != other.family:
@@ -275,6 +290,7 @@ class _Fold:
         self.count += other.count
         self.held_s = max(self.held_s, other.held_s)
         self.facts = self.facts.add(other.facts)
+        self.leases += other.leases
 
     def row(self) -> LockRow:
         """Return the fold's row: /shard-* (168), or (12 others) for several families."""
@@ -289,6 +305,7 @@ class _Fold:
             tone=lock_tone(report),
             kind=report.lock.kind,
             count=self.count,
+            folded_leases=self.leases,
             held_s=self.held_s or None,
             # Accepted in the config file, with no other finding left on the lock.
             is_accepted=report.verdict.accepted is not None and not report.has_finding,

@@ -58,9 +58,14 @@ def list_doubts(targets: Sequence[Target]) -> Iterator[str]:
         for text in _describe_doubts(hold, target):
             by_text.setdefault(text, []).append(display_name(hold.lock.name))
     for text, names in by_text.items():
-        more = f" and {len(names) - MAX_NAMES:,} more" if names[MAX_NAMES:] else ""
-        subject = ", ".join(names[:MAX_NAMES]) + more if holds[1:] else "It"
+        subject = format_names(names) if holds[1:] else "It"
         yield (f"{'Each of ' if names[1:] else ''}{subject} {text}.")
+
+
+def format_names(names: Sequence[str]) -> str:
+    """List up to MAX_NAMES names, and count the rest."""
+    more = f" and {len(names) - MAX_NAMES:,} more" if names[MAX_NAMES:] else ""
+    return ", ".join(names[:MAX_NAMES]) + more
 
 
 def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
@@ -95,6 +100,13 @@ def _describe_limit(limit_s: float, source: LimitSource | None) -> str:
 
 
 def list_warnings(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
+    """Yield the effects of a write, and then what it does to the holders' sessions."""
+    yield from list_effects(targets, plan)
+    if ended := list_ended_sessions(targets):
+        yield describe_session_end(ended, is_named=len(targets) > 1)
+
+
+def list_effects(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
     """Yield warnings about the effect on clients, and about values too large to restore."""
     if any(target.action is Action.QUARANTINE for target in targets):
         yield (
@@ -107,9 +119,22 @@ def list_warnings(targets: Sequence[Target], plan: RevokePlan) -> Iterator[str]:
         yield f"Once deleted, {names} cannot be restored: {values} not fit in the journal."
     # Warn even if the holder has exited: its child process may still be working, as with `etcdctl
     # lock NAME COMMAND`.
-    yield from dict.fromkeys(map(describe_client_impact, targets))
-    if ended := list_ended_sessions(targets):
-        yield describe_session_end(ended, is_named=len(targets) > 1)
+    if any(target.frees_lock for target in targets):
+        yield _describe_impact_on_holders(plan)
+    others = (target for target in targets if not target.frees_lock)
+    yield from dict.fromkeys(map(describe_client_impact, others))
+
+
+def _describe_impact_on_holders(plan: RevokePlan) -> str:
+    """Return one warning for all of a plan's holders, which may be freed in different ways."""
+    holders = [target for target in (*plan.targets, *plan.offered) if target.frees_lock]
+    has_several_questions = plan.offered and holders[1:]
+    if len({target.action for target in holders}) == 1 and not has_several_questions:
+        return describe_client_impact(holders[0])
+    text = "This stops no process. If a holder is still working, its lock has two holders."
+    if any(target.action is not Action.REVOKE for target in holders):
+        text += " A holder whose lease stays is not notified."
+    return text
 
 
 def list_ended_sessions(targets: Sequence[Target]) -> list[Target]:
@@ -117,8 +142,7 @@ def list_ended_sessions(targets: Sequence[Target]) -> list[Target]:
     return [
         target
         for target in targets
-        if target.action is Action.REVOKE and not target.has_exited
-        if any(hold.is_holder for hold in target.approved_holds)
+        if target.action is Action.REVOKE and target.frees_lock and not target.has_exited
     ]
 
 
@@ -126,7 +150,7 @@ def describe_client_impact(target: Target) -> str:
     """Return a warning about what the action does to the client that owns the target."""
     if not target.approved_holds:
         return "If a keyless lease is still in use, its client's session ends."
-    if not any(hold.is_holder for hold in target.approved_holds):
+    if not target.frees_lock:
         return "Removing a waiter frees no lock. Its client may keep waiting, or queue again."
     if target.action is Action.REVOKE:
         return "This stops no process. If the holder is still working, the lock has two holders."
@@ -145,11 +169,22 @@ def _has_companion(target: Target) -> bool:
     return any(other.key in companions for other in target.others)
 
 
-def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
+def may_suggest_release(ended: Sequence[Target]) -> bool:
+    """Return whether to mention --how release for sessions that are not known to be shared."""
+    # Do not suggest it for a deadlock. The session would survive, and its client would continue as
+    # if it held both locks. Nor suggest it if it would leave a companion key.
+    return bool(ended) and not any(
+        target.is_session_shared or target.verdict in DEADLOCK_VERDICTS or _has_companion(target)
+        for target in ended
+    )
+
+
+def describe_session_end(ended: Sequence[Target], *, is_named: bool, with_hint: bool = True) -> str:
     """
     Describe how revoking the holders' leases affects their sessions.
 
     With `is_named`, there are several targets, so a shared session is named by its locks.
+    Without `with_hint`, an earlier question has already mentioned --how release.
     """
     shared = [format_target_name(target) for target in ended if target.is_session_shared]
     noun = name_session(ended)
@@ -157,11 +192,10 @@ def describe_session_end(ended: Sequence[Target], *, is_named: bool) -> str:
         # Among several targets, "its" could be read as a lock whose lease stays.
         which, client = ("Each revoked", "its client") if is_named else ("Its", "it")
         end = f"{which} {noun} ends."
-        # Do not suggest --how release for a deadlock. The session would survive, and its client
-        # would continue as if it held both locks. Nor suggest it if it would leave a companion key.
-        if any(target.verdict in DEADLOCK_VERDICTS or _has_companion(target) for target in ended):
+        if not may_suggest_release(ended):
             return f"{end} If the process reuses that {noun}, every later Lock fails."
-        return f"{end} If {client} needs that {noun} for other locks, use --how release."
+        hint = f" If {client} needs that {noun} for other locks, use --how release."
+        return end + hint if with_hint else end
     whose = f"The holder's {noun}"
     if is_named:
         whose = f"{'Each' if shared[1:] else 'The'} {noun} that holds {join_names(shared)}"

@@ -36,6 +36,7 @@ from lockdoctor.output.messages.holder import (
 from lockdoctor.output.messages.run_notes import describe_reuse
 from lockdoctor.output.rows import read_holder_name
 from lockdoctor.remediation.context import RemediationContext, read_keys
+from lockdoctor.remediation.old_holders import HolderIndex
 from lockdoctor.remediation.plan.approval import (
     FreshSamples,
     approve_candidate,
@@ -71,6 +72,7 @@ async def plan_revocation(
     targets: list[Target] = []
     offered: list[Target] = []
     refused: list[Refusal] = []
+    holders = HolderIndex(report, context.recipes)
     remaining, room = selected.candidates, selection.max_targets
     while remaining and room:
         batch, remaining = remaining[:room], remaining[room:]
@@ -81,6 +83,7 @@ async def plan_revocation(
             if isinstance(planned, Refusal):
                 refused.append(planned)
             else:
+                planned = replace(planned, work=holders.find_work(planned))
                 (offered if candidate.needs_answer else targets).append(planned)
             if isinstance(planned, Target) or len(refused) > MAX_UNCOUNTED_REFUSALS:
                 room -= 1

@@ -16,7 +16,16 @@ from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.locks.locks import LockKey
 from lockdoctor.output.terminal.table import list_shared_directories
-from lockdoctor.remediation.cautions import list_doubts, list_holders, list_warnings
+from lockdoctor.remediation.cautions import (
+    describe_session_end,
+    list_doubts,
+    list_effects,
+    list_ended_sessions,
+    list_holders,
+    list_warnings,
+    may_suggest_release,
+    name_session,
+)
 from lockdoctor.remediation.messages import target_status
 from lockdoctor.remediation.plan.messages import format_target_name
 from lockdoctor.remediation.plan.model import Doubt, RevokePlan, Target
@@ -67,10 +76,12 @@ def confirm_plan(plan: RevokePlan, answers: TextIO, prompts: TextIO) -> RevokePl
     groups = list(_group_targets(plan))
     confirmed: list[Target] = []
     if groups[1:]:
-        prompts.write("\nNothing changes until the last answer. q skips the remaining questions.\n")
-    for number, group in enumerate(groups, start=1):
-        position = f"[{number}/{len(groups)}] " if groups[1:] else ""
-        answer = ask(_build_question(group, position, plan), answers, prompts)
+        introduction, questions = _build_series(groups, plan)
+        prompts.write(f"\n{_wrap(introduction)}")
+    else:
+        questions = [_build_only_question(group, plan) for group in groups]
+    for group, question in zip(groups, questions, strict=True):
+        answer = ask(question, answers, prompts)
         if answer is Answer.SKIP_REST:
             break
         if answer is Answer.CONFIRM:
@@ -146,18 +157,58 @@ def _group_targets(plan: RevokePlan) -> Iterator[Sequence[Target]]:
         yield [target for target in keyless if target.verdict is verdict]
 
 
-def _build_question(targets: Sequence[Target], position: str, plan: RevokePlan) -> Question:
-    """Build the question for a group of targets; `position` is a label like "[1/3] "."""
+def _build_only_question(targets: Sequence[Target], plan: RevokePlan) -> Question:
+    """Build the question of a plan that has no other, with all of its cautions."""
     lines = [
-        position + _build_heading(targets),
+        _build_heading(targets),
         *list_holders(targets),
         *list_doubts(targets),
-        *([HOW_TO_TELL] if _find_first_possible_job(plan) in targets else []),
+        *_say_how_to_tell(plan),
         *list_warnings(targets, plan),
     ]
+    return _build_question(targets, lines, plan)
+
+
+def _build_series(
+    groups: Sequence[Sequence[Target]], plan: RevokePlan
+) -> tuple[list[str], list[Question]]:
+    """Return the cautions that apply to every group, and a question with the rest for each."""
+    effects = [list(list_effects(group, plan)) for group in groups]
+    common = [text for text in effects[0] if all(text in own for own in effects)]
+    hinted = (group for group in groups if may_suggest_release(list_ended_sessions(group)))
+    first_hinted = next(hinted, None)
+    questions = []
+    for number, (group, own) in enumerate(zip(groups, effects, strict=True), start=1):
+        cautions = [
+            *list_doubts(group),
+            *(text for text in own if text not in common),
+            *_describe_sessions(group, with_hint=group is first_hinted),
+        ]
+        if len(group) == 1 and cautions:  # each begins with "It", so they read as one paragraph
+            cautions = [" ".join(cautions)]
+        heading = f"[{number}/{len(groups)}] {_build_heading(group)}"
+        questions.append(_build_question(group, [heading, *list_holders(group), *cautions], plan))
+    how_to_answer = "Nothing changes until the last answer. q skips the remaining questions."
+    return [*_say_how_to_tell(plan), *common, how_to_answer], questions
+
+
+def _describe_sessions(targets: Sequence[Target], *, with_hint: bool) -> Iterator[str]:
+    """Yield whether the holders' sessions end. `list_doubts` covers a shared one that stays."""
+    first, *others = targets
+    if ended := list_ended_sessions(targets):
+        yield describe_session_end(ended, is_named=bool(others), with_hint=with_hint)
+    elif first.action is not Action.REVOKE and first.lease_id and not first.is_session_shared:
+        yield f"{'Each' if others else 'Its'} {name_session(targets)} stays."
+
+
+def _wrap(lines: Sequence[str]) -> str:
     wrapper = textwrap.TextWrapper(terminal_width(), break_long_words=False, break_on_hyphens=False)
-    facts = "".join(f"{wrapper.fill(line)}\n" for line in lines)
-    opening = f"{facts}Press Enter to skip, or type"
+    return "".join(f"{wrapper.fill(line)}\n" for line in lines)
+
+
+def _build_question(targets: Sequence[Target], lines: Sequence[str], plan: RevokePlan) -> Question:
+    """Build a question that shows some lines, and asks for a name, a lease ID or a number."""
+    opening = f"{_wrap(lines)}Press Enter to skip, or type"
     first = targets[0]
     lock = _typable_name(first.approved_holds[0].lock.name) if first.approved_holds else ""
     if targets[1:] or not (lock or first.lease_id):
@@ -168,12 +219,11 @@ def _build_question(targets: Sequence[Target], position: str, plan: RevokePlan) 
     return Question(f"{opening} the lock name to confirm: ", lock, short)
 
 
-def _find_first_possible_job(plan: RevokePlan) -> Target | None:
-    """Return the first target that may be a long job. Only its question says how to tell."""
-    for target in (*plan.targets, *plan.offered):
-        if any(Doubt.LONG_JOB in hold.doubts for hold in target.approved_holds):
-            return target
-    return None
+def _say_how_to_tell(plan: RevokePlan) -> Iterator[str]:
+    """Yield how to recognize a long job, if any target may be one."""
+    holds = (hold for target in (*plan.targets, *plan.offered) for hold in target.approved_holds)
+    if any(Doubt.LONG_JOB in hold.doubts for hold in holds):
+        yield HOW_TO_TELL
 
 
 def _list_short_names(target: Target, plan: RevokePlan) -> list[str]:

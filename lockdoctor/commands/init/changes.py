@@ -11,7 +11,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.family import LEADER, Family
 from lockdoctor.commands.init.patterns import find_overridden_table, split_by_name
-from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog, show
+from lockdoctor.commands.init.screen import Dialog, show
 from lockdoctor.commands.init.toml_text import (
     format_doubt,
     format_prefix,
@@ -24,6 +24,7 @@ from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
 from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 from lockdoctor.errors import FileRefusedError, OutputError
+from lockdoctor.remediation.cautions import format_names
 from lockdoctor.runtime.terminal import write_output
 
 
@@ -87,14 +88,13 @@ def _describe_change(file: ConfigFile, tables: Sequence[Family]) -> Iterator[str
         yield from (line and f"  {safe(line)}" for line in file.beginning.splitlines())
     for prefix in file.added_prefixes:
         yield from ("", *(f"  {safe(line)}" for line in format_prefix(prefix).splitlines()))
-    lines_by_effects: dict[str, list[str]] = {}
     for family in tables:
         lines = [f"  {safe(line)}" for line in list_table_lines(family, file.cluster)]
         if numbers := file.find_limit_lines(family):
             lines[-1] += f"  # changes line {', '.join(map(str, numbers))}"
-        lines_by_effects.setdefault(" ".join(_list_effects(family)), []).extend(["", *lines])
-    for effects, lines in lines_by_effects.items():
-        yield from (*lines, "", effects)
+        yield from ("", *lines)
+    if tables:
+        yield from ("", *_describe_effects(tables))
     if any("max_hold_s" in family.table for family in tables):
         yield (
             "`revoke --yes` can free a hold over its limit. That counts as leaked: CRITICAL with"
@@ -102,12 +102,25 @@ def _describe_change(file: ConfigFile, tables: Sequence[Family]) -> Iterator[str
         )
 
 
+def _describe_effects(tables: Sequence[Family]) -> Iterator[str]:
+    """Yield each effect once, after the names of its tables unless it applies to them all."""
+    names_by_effect: dict[str, list[str]] = {}
+    for family in tables:
+        for effect in _list_effects(family):
+            names_by_effect.setdefault(effect, []).append(brief_name(family.subject))
+    effects_by_label: dict[str, list[str]] = {}
+    for effect, names in names_by_effect.items():
+        label = f"For {format_names(names)}: " if len(names) < len(tables) else ""
+        effects_by_label.setdefault(label, []).append(effect)
+    # After a line about one table, a line without a label would seem to be about that table too.
+    for label in sorted(effects_by_label, key=bool):
+        yield label + " ".join(effects_by_label[label])
+
+
 def _list_effects(family: Family) -> Iterator[str]:
     kind = family.table.get("kind")
     if family.is_plain_key and family.scope is Scope.PATTERN and not family.doubt:
-        names = sorted(family.names)
-        more = f" and {len(rest):,} more" if (rest := names[MAX_LISTED_LOCKS:]) else ""
-        yield f"It matches {', '.join(map(brief_name, names[:MAX_LISTED_LOCKS]))}{more}."
+        yield f"It matches {format_names(list(map(brief_name, sorted(family.names))))}."
     if kind is Kind.LOCK:
         which = "Each match" if family.scope is Scope.PATTERN else "It"
         yield f"{which} will count as a lock, so `revoke --yes` can delete it once it is leaked."

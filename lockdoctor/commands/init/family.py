@@ -72,6 +72,8 @@ class Family(Struct, frozen=True, kw_only=True):
     """With a doubt, the limit that Enter accepts for a job."""
     also_matches: tuple[bytes, ...] = ()
     """The locks of other families that its pattern reaches."""
+    has_leaked: bool = False
+    """Whether a person has called it a leak, by an answer or by force-releasing it."""
     is_widened: bool = False
     """Whether a person chose its pattern, which then answers for the families that it covers."""
     table: Limits = field(default_factory=Limits)

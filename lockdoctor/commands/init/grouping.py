@@ -10,7 +10,7 @@ from lockdoctor.commands.init.family import Family, can_be_pattern, is_long
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.durations import MINUTE_S
 from lockdoctor.core.locks.grouping import QueueId, build_released_lock
-from lockdoctor.core.locks.locks import Basis, Kind, Lock, LockId
+from lockdoctor.core.locks.locks import Basis, Hold, Kind, Lock, LockId
 from lockdoctor.core.locks.name_pattern import WILDCARD
 from lockdoctor.core.locks.plain_keys import is_plain
 from lockdoctor.core.locks.policy import LockSettings, Policy, Scope, is_under_prefix
@@ -161,9 +161,20 @@ def find_seen_locks(
     holds = [(lock.held_s, lock.lock.name) for lock in report.all_locks]
     holds += ((hold.at_least_s, hold.lock.name) for record in records for hold in record.holds)
     for seen in sightings:
-        # A later key of a possible queue is stored as a waiter, but may be a lock of its own.
-        is_one_key = seen.hold.key == seen.lock_name
-        since = seen.first_answered_at if is_one_key else seen.held_first_answered_at
-        if since is not None:
+        if (since := _find_held_since(seen)) is not None:
             holds.append((seen.last_asked_at - since, seen.lock_name))
     return {name: held_s for held_s, name in sorted(holds)}
+
+
+def measure_holds(report: Report, sightings: Iterable[StoredSightings]) -> dict[Hold, float]:
+    """Return a lower bound on the age of each seen hold, provided that its key still exists."""
+    starts = ((seen.hold, _find_held_since(seen)) for seen in sightings)
+    ages_s = {hold: report.ended_at - since for hold, since in starts if since is not None}
+    held = (lock for lock in report.all_locks if lock.lock.holder)
+    return ages_s | {lock.lock.keys[0].hold: lock.held_s for lock in held}
+
+
+def _find_held_since(seen: StoredSightings) -> float | None:
+    # A later key of a possible queue is stored as a waiter, but may be a lock of its own.
+    is_one_key = seen.hold.key == seen.lock_name
+    return seen.first_answered_at if is_one_key else seen.held_first_answered_at

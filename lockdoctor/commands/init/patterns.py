@@ -105,3 +105,8 @@ def list_patterns(name: bytes) -> list[bytes]:
         directory = directory.rpartition(b"/")[0]
     patterns = [re.sub(rb"\*+", WILDCARD, pattern) + name[len(stem) :] for pattern in patterns]
     return [pattern for pattern in dict.fromkeys(patterns) if pattern != name]
+
+
+def build_sibling_pattern(name: bytes) -> bytes:
+    """Return the pattern for the names that differ only after the last / or : of a name."""
+    return name[: max(name.rfind(b"/"), name.rfind(b":")) + 1] + WILDCARD

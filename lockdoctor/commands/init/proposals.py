@@ -122,7 +122,9 @@ def _find_doubt(family: Family, *, has_other_finding: bool) -> ReasonToAsk | Non
 def _leave_to_person(family: Family, doubt: ReasonToAsk, current_s: float | None) -> Family:
     limit_s = suggest_limit_s(family.holds, current_s)
     # Enter must never turn the hold that the person just called a job into a confirmed leak.
-    is_usable = limit_s is not None and family.held_s < limit_s
+    # Nor do its neighbors' holds of 0.1s say how long a job takes that has outlasted them all.
+    ended_s = [estimate_s(h) for h in family.holds if h.ending is not Ending.FORCE_RELEASED]
+    is_usable = limit_s is not None and family.held_s < min(limit_s, JOB_FACTOR * max(ended_s))
     return replace(family, doubt=doubt, suggested_s=limit_s if is_usable else None)
 
 

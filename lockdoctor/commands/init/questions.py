@@ -2,8 +2,7 @@
 
 from __future__ import annotations
 
-import math
-from collections.abc import Callable, Iterable, Iterator, Sequence
+from collections.abc import Callable, Iterable, Sequence
 
 from msgspec import Struct, field
 from msgspec.structs import replace
@@ -13,25 +12,25 @@ from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.facts import list_facts
 from lockdoctor.commands.init.family import Family, ReasonToAsk, can_be_pattern
 from lockdoctor.commands.init.login import Logins
+from lockdoctor.commands.init.matches import Match, describe_matches, find_matches, list_matches
 from lockdoctor.commands.init.patterns import (
+    build_sibling_pattern,
     find_overridden_table,
     list_patterns,
     narrow,
     select_matches,
     split_by_name,
 )
-from lockdoctor.commands.init.screen import MAX_LISTED_LOCKS, Dialog
+from lockdoctor.commands.init.screen import Dialog
 from lockdoctor.commands.init.survey import Survey
 from lockdoctor.config.tables import merge_tables
 from lockdoctor.config.unchecked_locks import find_table_start
-from lockdoctor.core.formatting import brief_name, count, format_hold_time, safe
+from lockdoctor.core.formatting import brief_name, count, safe
 from lockdoctor.core.locks.durations import format_duration, parse_duration
 from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.locks import Kind, Lock, LockId
 from lockdoctor.core.locks.name_pattern import WILDCARD, compile_name_pattern
-from lockdoctor.core.locks.plain_keys import is_plain
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
-from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.errors import ClusterError, FileRefusedError
 
 MAX_CHOICES = 5
@@ -104,7 +103,9 @@ class Interview(Struct):
         rest = narrow(answer, set(answer.names).difference(*(table.names for table in chosen)))
         doubt = ReasonToAsk.FORCE_RELEASED if rest.freed and not rest.suspect else rest.doubt
         if rest.suspect or rest.freed or rest.long_holds:
-            self._ask(replace(rest, doubt=doubt, also_matches=answer.also_matches))
+            self._ask(
+                replace(rest, doubt=doubt, also_matches=answer.also_matches, has_leaked=False)
+            )
 
     def _choose_locks(self, answer: Family) -> list[Family]:
         """Return an answer as tables by name, or with the pattern that the person chooses."""
@@ -131,18 +132,19 @@ class Interview(Struct):
             asks = is_limit and default and choices[1:]
             chosen = self._ask_which(answer, choices, default) if asks else default
             if is_limit and chosen[1:]:
-                longest_s = {one.subject: one.held_s for one in chosen}
-                held = {one.subject for one in chosen if one.held}
-                self.dialog.say("", "These get the limit:", *_list_matches(answer, longest_s, held))
+                named = [Match(one.subject, one.held_s, is_held=bool(one.held)) for one in chosen]
+                self.dialog.say("", "These get the limit:", *list_matches(answer, named))
             if not chosen or chosen[0].scope is Scope.NAME or self._review(chosen[0], by_name):
                 return chosen
+            default = by_name  # or Enter would choose the declined pattern again
 
     def _ask_which(
         self, answer: Family, choices: list[list[Family]], default: list[Family]
     ) -> list[Family]:
         numbered = {str(number): choice for number, choice in enumerate(choices, 1)}
         width = max(len(brief_name(choice[0].subject)) for choice in choices)
-        self.dialog.say("Which locks get this limit?")
+        hint = " The next leak may have another name." if answer.has_leaked else ""
+        self.dialog.say(f"Which locks get this limit?{hint}")
         for number, (first, *more) in numbered.items():
             note = f"and {len(more):,} more, by name" if more else ""
             if first.scope is Scope.PATTERN:
@@ -192,6 +194,9 @@ class Interview(Struct):
         own, recipes = min(wider.names), {hold.lock.recipe for hold in wider.holds}
         recipes.update(lock.lock.recipe for lock in wider.held)
         neighbors = {LockId(name, r) for name in wider.also_matches if name != own for r in recipes}
+        # After yard:gate:north has leaked, yard:gate:south may be next, however rarely it is used.
+        is_beside_leak = wider.has_leaked and wider.subject == build_sibling_pattern(own)
+        has_other_locks = is_beside_leak or bool(neighbors & self.survey.used_as_locks)
         if wider.is_widened and not find_table_start(wider.new_table).strip(b"/"):
             why = "checks would have to read every key"
         elif skipped := self.left_to_warn.intersection(wider.also_matches):
@@ -199,7 +204,7 @@ class Interview(Struct):
         elif table := find_overridden_table(wider, policy):
             other = brief_name(table.prefix) if table.prefix else "all keys"
             why = f"it would override the settings for {other}"
-        elif wider.table.get("kind") is Kind.LOCK and not neighbors & self.survey.used_as_locks:
+        elif wider.table.get("kind") is Kind.LOCK and not has_other_locks:
             why = "no other key there was seen used as a lock"
         elif self._find_error([*others, wider]):
             why = "it conflicts with another table"
@@ -216,7 +221,7 @@ class Interview(Struct):
         return None
 
     def _review(self, wider: Family, asked: Sequence[Family]) -> bool:
-        """List the other keys that a pattern affects. One that declares them locks needs a yes."""
+        """List what else a pattern affects. Ask if it declares locks, or may limit a long job."""
         pattern, declares_locks = brief_name(wider.subject), wider.table.get("kind") is Kind.LOCK
         say, policy = self.dialog.say, self._build_policy(self._list_other_tables(wider))
         # This run may have read only one lock, and the history lacks a registration that is new.
@@ -227,25 +232,28 @@ class Interview(Struct):
             if declares_locks:
                 return False
             locks = []
-        held = {lock.name for lock in locks if not is_plain(lock)}
-        known = (one.subject for one in asked if len(asked) == 1 or not one.held)
-        others = held.union(self.survey.seen).difference(known)
-        if matches := set(select_matches(wider, others, policy)):
-            say("", f"The pattern {pattern} also covers these, and any later ones:")
-            say(*_list_matches(wider, {n: self.survey.seen.get(n, 0.0) for n in matches}, held))
-        else:
-            say("", f"The pattern {pattern} covers no other lock that a run has seen.")
+        known = {one.subject for one in asked if len(asked) == 1 or not one.held}
+        matches = find_matches(wider, locks, known, self.survey, policy)
+        say(*describe_matches(wider, matches))
         if declares_locks:
             say(
                 "Checks skip such keys now. With the pattern, each counts as a lock: a registration"
                 " or a leader there is reported as leaked, and `revoke --yes` can delete it."
             )
-        exposed = [lock for lock in locks if lock.name in matches and lock.kind is Kind.LOCK]
-        if exposed:
-            say("A longer job there needs its own limit: `init LOCK --max-hold TIME --write`.")
+        names = {match.name for match in matches}
+        exposed = [lock for lock in locks if lock.name in names and lock.kind is Kind.LOCK]
+        may_limit_job = any(match.may_be_job for match in matches)
+        own_limit = "A longer job there needs its own limit: `init LOCK --max-hold TIME --write`."
+        if may_limit_job:
+            say(own_limit)
+        elif exposed:
+            self.dialog.explain(own_limit)
         if not all(lock.has_queue for lock in exposed):
-            say("To exempt a key afterward, run `init KEY --kind registration --write`.")
-        return not declares_locks or self.dialog.confirm(f"Apply this to {pattern}?")
+            self.dialog.explain(
+                "To exempt a key afterward, run `init KEY --kind registration --write`."
+            )
+        needs_yes = declares_locks or may_limit_job
+        return not needs_yes or self.dialog.confirm(f"Apply this to {pattern}?")
 
 
 def _ask_about(dialog: Dialog, family: Family) -> Family | None:
@@ -263,10 +271,11 @@ def _ask_about(dialog: Dialog, family: Family) -> Family | None:
         return _ask_limit(dialog, family, family.suggested_s)
     if family.limit_s is not None and not family.undeclared:
         return None
-    dialog.say("With a limit, the next leak that blocks others is CRITICAL.")
+    dialog.explain("With a limit, the next leak that blocks others is CRITICAL.")
     # How long a leak lasted says nothing about a healthy hold, so nothing is suggested.
     answer = _ask_limit(dialog, family, None)
-    return answer and replace(answer, reason="It has leaked before: a longer hold is a leak.")
+    reason = "It has leaked before: a longer hold is a leak."
+    return answer and replace(answer, reason=reason, has_leaked=True)
 
 
 def _ask_kind(dialog: Dialog, family: Family) -> str:
@@ -287,9 +296,9 @@ def _ask_limit(dialog: Dialog, family: Family, suggested_s: float | None) -> Fam
     """Ask for a limit until the answer is one; None if the person gives none after all."""
     default = format_duration(suggested_s) if suggested_s else "skip"
     if suggested_s:
-        dialog.say("The suggestion ignores open and force-released holds, and a lone outlier.")
+        dialog.explain("The suggestion ignores open and force-released holds, and a lone outlier.")
     else:
-        dialog.say("Type a limit above the longest healthy hold that you expect, such as 90m.")
+        dialog.explain("Type a limit above the longest healthy hold that you expect, such as 90m.")
     while True:
         answer = dialog.read(f"Report it as leaked after how long? [{default}] ") or default
         if dialog.has_ended or _ANSWERS.get(answer.lower()) == "s":
@@ -303,26 +312,6 @@ def _ask_limit(dialog: Dialog, family: Family, suggested_s: float | None) -> Fam
             as_written_s = parse_duration(format_duration(limit_s))
             return apply_answer(family, Limits(max_hold_s=as_written_s))
         dialog.say("The limit must be at least 1s.")
-
-
-def _list_matches(wider: Family, longest_s: dict[bytes, float], held: set[bytes]) -> Iterator[str]:
-    """Yield a line for each key that a pattern would affect, those that are held now first."""
-    names = sorted(longest_s, key=lambda name: (name not in held, -longest_s[name], name))
-    # A key that is held now may be a leader or a registration, so it is never just counted. The
-    # exception is the lock's own family within the limit, of which a busy service holds hundreds.
-    family, limit_s = family_pattern(min(wider.names)), wider.table.get("max_hold_s", math.inf)
-    notable = {n for n in names if family_pattern(n) != family or longest_s[n] > limit_s}
-    listed = names[:MAX_LISTED_LOCKS]
-    listed += (name for name in names[MAX_LISTED_LOCKS:] if name in held and name in notable)
-    for name in listed:
-        line = f"  {brief_name(name)}" + (", held now" if name in held else "")
-        if longest_s[name] >= 1:
-            line += f", longest hold {format_hold_time(longest_s[name])}"
-        if longest_s[name] > limit_s:
-            line += ", which is over this limit"
-        yield line
-    if rest := len(names) - len(listed):
-        yield f"  and {rest:,} more"
 
 
 def ask_about_login(dialog: Dialog, logins: Logins) -> bool:

@@ -131,7 +131,7 @@ def _set_up(
     access = login.probe_access(run, logins, list_prefixes_to_test(setup))
     setup = replace(setup, denied=frozenset(access.denied))
     plan = plan_setup(setup)
-    if needed:
+    if needed and survey.checks:  # a first setup has no checks yet, and gets its cron line below
         show(out, "", *coverage.describe_last_checks(needed, survey.checks))
     if failure := TLS_ONLY if plan.is_certificate_for_tls else access.failure:
         show(out, f"\nCannot test whether cron may read these keys. {safe(failure)}.")

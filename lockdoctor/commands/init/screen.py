@@ -57,11 +57,18 @@ class Dialog:
 
     def __init__(self, answers: TextIO, prompts: TextIO) -> None:
         self._answers, self._prompts = answers, prompts
+        self._explained: set[str] = set()
         self.has_ended = False
 
     def say(self, *lines: str) -> None:
         """Print text where the prompts are."""
         show(self._prompts, *lines)
+
+    def explain(self, text: str) -> None:
+        """Print an explanation, unless an earlier question had it."""
+        if text not in self._explained:
+            self._explained.add(text)
+            self.say(text)
 
     def confirm(self, question: str) -> bool:
         """Ask a question that takes yes or no."""

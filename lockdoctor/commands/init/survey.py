@@ -9,14 +9,19 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.init.answers import apply_flags, find_answered_lock
 from lockdoctor.commands.init.family import Family
-from lockdoctor.commands.init.grouping import find_families, find_seen_locks, measure_history_s
+from lockdoctor.commands.init.grouping import (
+    find_families,
+    find_seen_locks,
+    measure_history_s,
+    measure_holds,
+)
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.commands.init.plan import Selection, Setup
 from lockdoctor.commands.init.proposals import propose_all
 from lockdoctor.commands.init.scope import find_wider_prefixes, names_locks
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.grouping import group_into_locks
-from lockdoctor.core.locks.locks import Lock, LockId, outermost_prefixes
+from lockdoctor.core.locks.locks import Hold, Lock, LockId, outermost_prefixes
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
 from lockdoctor.core.model.hold_lengths import HoldRecord
@@ -42,6 +47,10 @@ class Survey(NamedTuple):
     """That of the config file, without the flags: it is the file that changes."""
     seen: Mapping[bytes, float]
     """The longest known hold of each lock or leased key, in seconds."""
+    ages_s: Mapping[Hold, float]
+    """The proven age of each seen hold that has not ended since, even outside this scan."""
+    flagged: frozenset[Hold]
+    """The holds that this run or an earlier one reported as leaked, suspect or blocking."""
     used_as_locks: set[LockId]
     """The keys that had a short hold or were force-released, unlike a registration."""
     answered: Family | None
@@ -58,11 +67,12 @@ class _History(NamedTuple):
     runs: Sequence[StoredRun] = ()
     sightings: Sequence[StoredSightings] = ()
     lineage: int | None = None
+    flagged: frozenset[Hold] = frozenset()
 
 
 def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other: bool) -> Survey:
     """Join a scan with the history, and propose what each family of locks should get."""
-    records, runs, sightings, lineage = _read_history(run, report.cluster.cluster_id)
+    records, runs, sightings, lineage, flagged = _read_history(run, report.cluster.cluster_id)
     seen = find_seen_locks(report, records.values(), sightings)
     wider = find_wider_prefixes(report.prefixes, setup.configured, seen, runs)
     named = find_answered_lock(run.flags, report.prefixes, seen, is_part=bool(wider))
@@ -90,11 +100,14 @@ def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other:
     )
     holds = (hold for record in records.values() for hold in record.holds)
     used = {h.lock for h in holds if h.is_short_hold or h.ending is Ending.FORCE_RELEASED}
+    suspects = (lock.lock for lock in report.flagged_locks if lock.leak)
     return Survey(
         report=report,
         families=answered + propose_all(others, policy, is_other_cluster=is_other),
         policy=policy,
         seen=seen,
+        ages_s=measure_holds(report, sightings),
+        flagged=flagged.union(key.hold for lock in suspects for key in lock.owners),
         used_as_locks=used,
         answered=next(iter(answered), None),
         setup=setup,
@@ -113,7 +126,8 @@ def _read_history(run: Run[InitFlags], cluster_id: int) -> _History:
             records = reader.hold_records(cluster_id, run.history_addresses)
             sightings = reader.sightings(cluster_id, run.history_addresses)
             lineage = reader.find_lineage(cluster_id, run.history_addresses)
-            return _History(records, runs, sightings, lineage)
+            flagged = frozenset() if lineage is None else reader.flagged_holds(lineage)
+            return _History(records, runs, sightings, lineage, flagged)
     except HistoryError as error:
         print_message(str(error))
         return _History()

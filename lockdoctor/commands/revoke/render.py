@@ -53,12 +53,12 @@ from lockdoctor.remediation.messages import (
     describe_action_result,
     describe_new_holder,
     describe_reacquired_lock,
-    describe_restart,
     describe_unrecorded_outcome,
     describe_verified_lock,
     hold_status,
     target_status,
 )
+from lockdoctor.remediation.old_holders import describe_restart
 from lockdoctor.remediation.plan.journal_entry import Entry
 from lockdoctor.remediation.plan.messages import (
     RESULT_MESSAGES,
@@ -446,8 +446,9 @@ def render_revoke_summary(
         yield Text(f"\n{count(len(plan.targets), 'target')}: {counts}.", style="bold")
     if report.stopped and totals["not attempted"]:
         yield Text(f"Stopped early: {format_failure(report.stopped).rstrip('.')}.", style="yellow")
-    if restart := describe_restart(report.results):
-        yield Text(restart, style="bold")
+    if restart := list(describe_restart(report.results)):
+        yield Text(restart[0], style="bold")
+        yield from map(indented, restart[1:])
     touches_locks = any(result.target.approved_holds for result in report.results)
     steps = []
     if touches_locks and plan.prefixes and commands.flags.verify_s is None:

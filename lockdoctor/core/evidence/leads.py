@@ -94,26 +94,22 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
     """Whether the holder is stuck behind another lock, which explains the hold."""
 
     def describe(self, format_path: FormatPath = safe) -> str:
-        """List the calls, and note that a clean lint result does not rule out a problem."""
-        certain_verb = "acquires" if self.caller_count == 1 else "acquire"
-        verb = certain_verb if self.is_certain else "may acquire"
-        places = list_places(self.callers, self.caller_count, format_path)
-        calls = f"{places} {verb} a lock of this name."
-        if self.is_holder_waiting:
-            return calls
-        if self.handed_on:
+        """List the calls. A clean lint result is left out, since lint misses many leaks."""
+        lines: dict[tuple[str, str], list[str]] = {}
+        for call in self.callers:
+            lines.setdefault((call.function, call.file), []).append(str(call.line))
+        places = [
+            f"{safe(function)} ({format_path(file)}:{', '.join(numbers)})"
+            for (function, file), numbers in lines.items()
+        ]
+        if self.caller_count > len(self.callers):
+            places.append(count(self.caller_count - len(self.callers), "more place"))
+        subject = "a lock of this name is" if self.is_certain else "may be"
+        text = f"{subject} acquired in {' or '.join(places)}."
+        if self.handed_on and not self.is_holder_waiting:
             function = safe(self.handed_on[0].function)
-            doubt = f"lint could not follow it in {function}, so check where it is released."
-        elif self.shares_session:
-            # The transaction can commit even though Lock returns an error, and Lock does not delete
-            # the key in that case.
-            doubt = (
-                "lint finds no leak there. The holder may be hung, or a Lock whose context ended"
-                " during its transaction may have left its key on the shared session."
-            )
-        else:
-            doubt = "lint finds no leak there, but the holder may be hung."
-        return f"{calls} {doubt}"
+            text += f" lint could not follow it in {function}, so check where it is released."
+        return text
 
     def sentence(self) -> str:
         return f"No line is named: {self.describe()}"

@@ -270,6 +270,14 @@ class SeenReplies(Struct, frozen=True, kw_only=True):
     """
 
 
+class LogLocation(Struct, frozen=True):
+    """Where a process writes its log."""
+
+    words: tuple[str, ...]
+    """A path or a `journalctl` command, as shell words."""
+    is_guess: bool = False
+
+
 class LocalProcess(Struct, frozen=True, kw_only=True):
     """A process on this host that --pid named or --local found."""
 
@@ -287,8 +295,8 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """The UID of the Kubernetes pod, from the cgroup."""
     unit: str | None = None
     """The systemd service, from the cgroup."""
-    logs: tuple[tuple[str, ...], ...] = ()
-    """Where its stdout and stderr go, each as shell words: a path, or a `journalctl` command."""
+    logs: tuple[LogLocation, ...] = ()
+    """Where its stdout and stderr go, and the log files that it has open."""
     leases: frozenset[LeaseId] = frozenset()
     """The scanned leases that a Go client in this process keeps alive."""
     abandoned_leases: frozenset[LeaseId] = frozenset()

@@ -236,6 +236,15 @@ class LockSettings(NamedTuple):
         return Thresholds(**self.declared).configured_limit_s
 
     @property
+    def has_shared_limit(self) -> bool:
+        """Whether the hold limit comes from a table for many locks: a pattern or a [[prefix]]."""
+        for table in reversed(self.tables):
+            if limit_s := Thresholds(**table.limits).configured_limit_s:
+                is_in_effect = limit_s == self.thresholds.configured_limit_s  # or a flag has won
+                return is_in_effect and table.scope is not Scope.NAME
+        return False
+
+    @property
     def is_declared_job(self) -> bool:
         """Whether a [[lock]] table sets `max_hold`, which implies that the lock is not a leader."""
         return any("max_hold_s" in table.limits for table in self.lock_tables)

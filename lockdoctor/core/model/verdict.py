@@ -16,9 +16,13 @@ from lockdoctor.core.locks.locks import KnownKind, LockId
 
 E = TypeVar("E", bound=Evidence)
 
+RESTART_COST = "which interrupts its other work"
+"""Follows any advice to restart a process. The same process may be running a healthy long job."""
+
 _CLOSE_SESSIONS = (
     "Find where a session is created and never closed, including after Lock times out (in Go:"
-    " NewSession without Close). Fix the code and restart the process; its leases then expire."
+    f" NewSession without Close). Fix the code and restart the process, {RESTART_COST}. Its leases"
+    " then expire."
 )
 _OTHERWISE_CLOSE = f"If not, f{_CLOSE_SESSIONS[1:]}"
 _FIND_FAILING_REVOKES = (
@@ -75,8 +79,7 @@ class Advice(enum.Enum):
         " disks."
     )
     FREE_AND_FIX = (
-        "Restart the process that holds the lock, or revoke the lease. Then fix the code:"
-        " {release}."
+        f"Free the lock, or restart its holder, {RESTART_COST}. Then fix the code: {{release}}."
     )
     REVOKE_AND_FIX = (
         "Check that the holder no longer uses the lock, then revoke the lease or let it expire."
@@ -97,7 +100,8 @@ class Advice(enum.Enum):
     )
     FIND_STALLED_WORK = (
         "Find out why the holder makes no progress: it keeps its lease alive, but its worker may"
-        " be hung or gone. Restart it. Then fix the code: tie the keepalives to the work."
+        f" be hung or gone. If so, restart it, {RESTART_COST}. Then fix the code: tie the"
+        " keepalives to the work."
     )
     STOP_OLD_HOLDER = (
         "Find the previous holder, which may still act as if it held the lock. Stop it, and check"
@@ -163,12 +167,12 @@ class Advice(enum.Enum):
         "Fix the client: grant one lease and keep it alive, or revoke the old one after each write."
     )
     RESIGN = (
-        "Restart the process that has both keys (--local finds it). Then fix the code:"
-        " call Resign, or close the session, when Campaign fails or the work ends."
+        f"Restart the process that has both keys (--local finds it), {RESTART_COST}. Then fix the"
+        " code: call Resign, or close the session, when Campaign fails or the work ends."
     )
     NEVER_LOCK_ABOVE = (
-        "Restart the process. Then fix the code: Go's Mutex waits for every older key under its"
-        " name, so never lock a parent of a name that you hold."
+        f"Restart the process, {RESTART_COST}. Then fix the code: Go's Mutex waits for every older"
+        " key under its name, so never lock a parent of a name that you hold."
     )
     END_NAMED_SESSION = (
         "Revoke the session with the fewest keys and waiters. That releases its locks, and the"
@@ -183,7 +187,8 @@ class Advice(enum.Enum):
     )
     REGISTER_ONCE = (
         "Find the code that registers again without revoking its previous lease, then restart the"
-        " service. Do not revoke the leases by hand: one of them is its live registration."
+        f" service, {RESTART_COST}. Do not revoke the leases by hand: one of them is its live"
+        " registration."
     )
 
 

@@ -93,6 +93,8 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """
     is_declared_job: bool = False
     """Whether a [[lock]] table sets its `max_hold`, which marks it as a job. Set for leaks only."""
+    has_shared_limit: bool = False
+    """Whether its limit is that of a pattern or a [[prefix]]. Set for leaks only."""
     has_kind_in_config: bool = False
     """Whether a table sets its kind, and not only --kind. Set for leaks only."""
     equivalents: Sequence[Lock] = ()

@@ -131,11 +131,19 @@ def rank_likely_locks(locks: Iterable[Lock]) -> Iterator[Lock]:
     ranked = sorted(
         ((lock.layout != _NPM_LAYOUT, len(keys), lock.keys[0].create_revision, lock.name), lock)
         for keys in by_directory.values()
-        if len(keys) <= MAX_KEYS_PER_DIRECTORY
-        for lock in keys
+        for lock in _drop_crowd(keys)
     )
     likeliest = (lock for _, lock in ranked[:MAX_RANKED_KEYS])
     return (lock for lock in likeliest if may_be_unnamed_lock(lock, lock.keys[0]))
+
+
+def _drop_crowd(keys: list[Lock]) -> list[Lock]:
+    """Return the keys of one directory, unless they are so many that they are probably a cache."""
+    # Names without a slash all share one directory. npm's lock yard:gate:north is empty, so it can
+    # still be told from the cache entries yard:price:N.
+    if len(keys) > MAX_KEYS_PER_DIRECTORY:
+        keys = [lock for lock in keys if lock.layout == _NPM_LAYOUT]
+    return keys if len(keys) <= MAX_KEYS_PER_DIRECTORY else []
 
 
 def select_unknown_rows(reports: Iterable[LockReport]) -> tuple[LockReport, ...]:

@@ -25,7 +25,7 @@ from lockdoctor.core.rules.session_context import SessionContext
 def add_program_facts(
     reports: Sequence[LockReport], session_leaks: Collection[bytes], policy: Policy
 ) -> Iterator[LockReport]:
-    """Yield the reports. For leaks, set the fields that `LockReport.may_be_leader` depends on."""
+    """Yield the reports. For leaks, add what the config and similar locks say about them."""
     releases: Counter[tuple[bytes, LockId]] = Counter()
     for report in reports:
         if report.activity.releases and report.verdict.kind is VerdictKind.HEALTHY:
@@ -41,6 +41,7 @@ def add_program_facts(
                 report,
                 family_releases=releases[report.prefix, family] if family else 0,
                 is_declared_job=settings.is_declared_job,
+                has_shared_limit=settings.has_shared_limit,
                 has_kind_in_config=has_kind and report.lock.kind_is_configured,
                 leaks_sessions=report.lock.name in session_leaks,
             )

@@ -87,7 +87,7 @@ class Block(Struct, frozen=True, dict=True):
 
     @cached_property
     def steps(self) -> list[Step]:
-        """Up to three next steps."""
+        """Up to four next steps."""
         return finding_steps(self.finding, self.report)
 
     @cached_property

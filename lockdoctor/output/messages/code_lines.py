@@ -25,7 +25,7 @@ from lockdoctor.core.formatting import (
     shorten_middle,
 )
 from lockdoctor.core.locks.leases import hex_id
-from lockdoctor.core.model.verdict import first_evidence
+from lockdoctor.core.model.verdict import RESTART_COST, first_evidence
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
@@ -72,6 +72,13 @@ def locate_leak(finding: Finding) -> str:
         return ""
     place = answer.helper[0] if isinstance(answer, CodeLead) and answer.helper else answer
     return f"{_format_path(place.file)}:{place.line}"
+
+
+def locate_mentions(finding: Finding) -> str:
+    """Return the lines that mention a lock's name, if --source found nothing better; else ""."""
+    answer = find_code_answer(finding)
+    places = answer.places if isinstance(answer, CodeMentions) else ()
+    return ", ".join(f"{_format_path(place.file)}:{place.line}" for place in places)
 
 
 def find_code_answer(finding: Finding) -> _CodeAnswer | None:
@@ -125,7 +132,7 @@ def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderL
             yield HolderLine(
                 FIX,
                 "when the channel closes, cancel the context or revoke the lease (for a session,"
-                f" call Close), then restart {client.program}.",
+                f" call Close), then restart {client.program}, {RESTART_COST}.",
             )
             return
 
@@ -150,7 +157,7 @@ def _describe_restart(finding: Finding, report: Report) -> str:
     owners = (client for client in merge_clients(report) if leases & client.leases)
     # By default a dump is named after its address, and "restart host:6060" would make no sense.
     program = next((client.program for client in owners if ":" not in client.program), None)
-    text = f" Then restart {program or 'the process'}."
+    text = f" Then restart {program or 'the process'}, {RESTART_COST}."
     trace = finding.lock.holder_trace if finding.lock else None
     if trace and trace.granted_ttl_s:
         text += f" The lock expires within {trace.granted_ttl_s}s of that."

@@ -8,7 +8,7 @@ from collections.abc import Collection, Iterator
 from itertools import takewhile
 
 from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
-from lockdoctor.core.evidence.process_data import LocalProcess, ProcessReport
+from lockdoctor.core.evidence.process_data import LocalProcess, LogLocation, ProcessReport
 from lockdoctor.core.evidence.processes import (
     KeptAliveFrom,
     ProcessSessions,
@@ -22,9 +22,11 @@ from lockdoctor.core.formatting import (
     safe,
 )
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.report.unknown_keys import is_unknown_kind
 from lockdoctor.output.messages.clients import (
     Client,
     HolderLine,
@@ -95,14 +97,23 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         lines.append(HolderLine(HOLDER, recalled + remark))
     if not lines and (claimed := read_holder_name(lock.lock)):
         lines.append(HolderLine(HOLDER, f"{shorten_name(claimed)} (from the key's value)"))
-    return lines or list(_not_found_lines(report, [key.lease_id] if key.has_lease else []))
+    # Most keys of unknown kind are cache entries, which have no holder to find.
+    is_beside_findings = is_unknown_kind(lock) and len(report.flagged_locks) > 1
+    if key.has_lease and not (lines or is_beside_findings):
+        lines += _not_found_lines(report, [key.lease_id])
+    return lines
 
 
 def list_logs(report: Report, lease_id: LeaseId) -> list[str]:
     """Return the log files or `journalctl` commands of a lease's processes, ready to paste."""
     processes = (client.local for client in merge_clients(report) if lease_id in client.leases)
     logs = dict.fromkeys(log for process in processes if process for log in process.logs)
-    return [" ".join(map(quote_word, log)) for log in logs]
+    return [_format_log(log) for log in logs]
+
+
+def _format_log(log: LogLocation) -> str:
+    text = " ".join(map(quote_word, log.words))
+    return f"probably {text}" if log.is_guess else text
 
 
 def _name_holder(client: Client, *, is_by_replies: bool) -> HolderLine:
@@ -116,6 +127,15 @@ def find_holding_client(lock: LockReport, report: Report) -> Client | None:
     key = None if lock.is_released else lock.lock.holder
     clients = merge_clients(report) if key else ()
     return next((client for client in clients if key and key.lease_id in client.leases), None)
+
+
+def map_holder_pids(report: Report) -> dict[LeaseId, int]:
+    """Map each lease that this run traced to a local process to the PID in its Holder line."""
+    pids: dict[LeaseId, int] = {}
+    for client in merge_clients(report):
+        if client.local:
+            pids = dict.fromkeys(client.leases, client.local.pid) | pids
+    return pids
 
 
 def count_waiters_in_holder_process(lock: LockReport, report: Report) -> int:
@@ -172,9 +192,13 @@ def recall_lease_holder(report: Report, lease_id: LeaseId) -> str | None:
         return None
     if seen.exited_at is not None:
         return f"{safe(seen.process)}, which has exited"
+    return f"{name_seen_holder(seen)}, as of {format_past_time(seen.seen_at, report.ended_at)}"
+
+
+def name_seen_holder(seen: SeenHolder) -> str:
+    """Name a stored process with its host: "orders (pid 4711) on web-3"."""
     host = f" on {shorten_name(seen.host)}" if seen.host else ""
-    seen_at = format_past_time(seen.seen_at, report.ended_at)
-    return f"{safe(seen.process)}{host}, as of {seen_at}"
+    return f"{safe(seen.process)}{host}"
 
 
 def has_exited(lock: LockReport, report: Report) -> bool:

@@ -33,11 +33,14 @@ from lockdoctor.output.messages.steps import (
     find_holder,
     find_limit_time,
     find_process,
+    has_queued,
+    inspect_cause,
     inspect_step,
     inspect_waiting_holder,
     is_only_suspect,
     is_short,
     line_steps,
+    release_session,
     release_several,
     release_step,
     release_unproven,
@@ -109,7 +112,13 @@ def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     holds = [block.finding for block in causes if block.situation in RELEASABLE]
     releases = list(filter(None, _release_proven(causes, report)))
     unproven = release_unproven([block.finding for block in causes if block.is_unproven], report)
-    worst, has_revoke = causes[0], bool(releases or unproven)
+    # A worker that has queued for another lock may be over its limit only because of that wait.
+    proven = (block.finding for block in causes if block.leak_sign in PROOFS)
+    inspect_awaited, release_queued = None, None
+    if queued := next(filter(has_queued, proven), None):
+        inspect_awaited = inspect_cause(queued, report, "Inspect the awaited lock")
+        release_queued = release_session(queued, report, is_named=True)
+    worst, has_revoke = causes[0], bool(releases or unproven or release_queued)
     steps: list[Step | None]
     if worst.situation in RELEASABLE or (has_revoke and worst.situation in _COVERED_BY_RELEASES):
         # If an earlier run identified one holder, still suggest how to find the others.
@@ -127,7 +136,7 @@ def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
         steps.append(release_step(deadlocks[0].finding, report))
     elif waiting := _select(blocks, Situation.HOLDER_WAITS):
         steps.append(inspect_waiting_holder(waiting[0].finding, report))
-    steps.append(unproven)
+    steps += (inspect_awaited, unproven or release_queued)
     if has_init := bool(_select(blocks, Situation.POSSIBLE_LEAK)):
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")
         steps.append(Step("If one is healthy", command, ASKS_EACH, purpose=Purpose.DECLARE))
@@ -164,7 +173,8 @@ def _release_proven(blocks: Sequence[Block], report: Report) -> Iterator[Step | 
             step._replace(label="Free what an exited process held") for step in exited.steps
         )
     for sign, proof in PROOFS.items():
-        findings = [block.finding for block in blocks if block.leak_sign is sign]
+        proven = (block.finding for block in blocks if block.leak_sign is sign)
+        findings = [finding for finding in proven if not has_queued(finding)]
         yield release_several(findings, report, proof)
 
 

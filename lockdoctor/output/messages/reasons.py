@@ -22,6 +22,7 @@ from lockdoctor.core.evidence.keys import (
     SessionsIdle,
 )
 from lockdoctor.core.evidence.queue import (
+    Ending,
     EndingDetail,
     HandedOver,
     HoldEnded,
@@ -207,6 +208,8 @@ def _explain_healthy(verdict: Verdict, lock: LockReport, report: Report) -> str:
             alive = "its lease has not expired, and these clients renew it only every few hours"
         case _:
             return explain_reason(reason)
+    if any(end.how.ending is Ending.EXPIRED for end in lock.activity.ended):
+        alive += ". An earlier holder's lease expired during this run"
     # A live lease does not prove that a leader is doing its work.
     is_leader = lock.lock.kind is Kind.ELECTION
     return f"{alive}. {PROGRESS_HINT}".removesuffix(".") if is_leader else alive

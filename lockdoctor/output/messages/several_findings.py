@@ -64,13 +64,14 @@ def _list_lock_blocks(report: Report) -> list[Block]:
 
 
 def explain_findings(
-    blocks: Sequence[Block], *, is_traced: bool, shows_all: bool
+    blocks: Sequence[Block], *, is_traced: bool, shows_all: bool, shows_usual: bool
 ) -> Iterator[Message]:
     """
     Yield what is wrong with the locks, worst first, and then the findings that have no lock.
 
     Args:
         is_traced: Whether `list_traced_locks` already gives the holder and code of each lock.
+        shows_usual: Whether the table has room for its USUAL column.
     """
     groups = _group_by_verdict(blocks)
 
@@ -86,11 +87,15 @@ def explain_findings(
         first = group[0]
         if first.is_long_hold:
             text = _summarize_long_holds(group)
+            explained = group
             if group is unproven:
-                whose = "each" if group[1:] else "the"
-                text += f" A long job looks the same, so check {whose} holder's log for progress."
-            message = _build_message(first, text, list_details(group))
-            yield message._replace(groups=_list_by_explanation(group, shows_all=shows_all))
+                text += f" {_describe_look_alikes(group)}"
+                if shows_usual:
+                    explained = [b for b in group if not _repeats_row(b, shows_all=shows_all)]
+            lists = [*_list_by_explanation(explained), *_list_by_session(group)]
+            shown = lists if shows_all else lists[:MAX_ROWS]
+            lines = [HolderLine(label, name_locks(members)) for label, members in shown]
+            yield _build_message(first, text, list_details(group))._replace(groups=lines)
         elif shows_all or len(group) <= MAX_PARAGRAPHS:
             for block in group:
                 text = block.describe(with_hedge=block is first)
@@ -125,19 +130,35 @@ def _build_message(worst: Block, text: str, lines: Sequence[HolderLine]) -> Mess
     return Message(verdict.severity.name, status.verdict_tone(verdict), text, lines)
 
 
-def _list_by_explanation(blocks: Sequence[Block], *, shows_all: bool) -> list[HolderLine]:
-    """List long holds by explanation, those with evidence first, and then by shared session."""
+def _describe_look_alikes(blocks: Sequence[Block]) -> str:
+    """Say what else unproven holds may be, and how to tell."""
+    locks = (block.finding.lock for block in blocks if block.is_unproven)
+    leader = " or a leader" if any(lock and lock.may_be_leader for lock in locks) else ""
+    whose = "each" if blocks[1:] else "the"
+    return f"A long job{leader} looks the same, so check {whose} holder's log for progress."
+
+
+def _repeats_row(block: Block, *, shows_all: bool) -> bool:
+    """Return whether a hold's explanation would say no more than its USUAL cell."""
+    if block.leak_sign is LeakSign.FAR_LONGER:  # a folded row has no such cell
+        return shows_all or len(block.report.flagged_locks) <= MAX_ROWS
+    return block.is_unproven and block.leak_sign is None
+
+
+def _list_by_explanation(blocks: Sequence[Block]) -> list[tuple[str, list[Block]]]:
+    """Group long holds by explanation, those with evidence first."""
     by_explanation: dict[str, list[Block]] = defaultdict(list)
-    by_lease: dict[object, list[Block]] = defaultdict(list)
     for block in sorted(blocks, key=lambda block: block.leak_sign is None):
         by_explanation[_explain_hold(block)].append(block)
+    return list(by_explanation.items())
+
+
+def _list_by_session(blocks: Sequence[Block]) -> list[tuple[str, list[Block]]]:
+    """Group the long holds that share a session."""
+    by_lease: dict[object, list[Block]] = defaultdict(list)
+    for block in blocks:
         by_lease[find_leaking_lease(block.finding)].append(block)
-    lists = list(by_explanation.items())
-    lists += [
-        ("Held by one session", held) for lease, held in by_lease.items() if lease and held[1:]
-    ]
-    shown = lists if shows_all else lists[:MAX_ROWS]
-    return [HolderLine(label, name_locks(members)) for label, members in shown]
+    return [("Held by one session", held) for lease, held in by_lease.items() if lease and held[1:]]
 
 
 def _summarize_long_holds(blocks: Sequence[Block]) -> str:

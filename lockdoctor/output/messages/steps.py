@@ -26,6 +26,7 @@ from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, Seniority
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
     LOCK_LEAKS,
+    RESTART_COST,
     SESSION_LEAKS,
     Confidence,
     Verdict,
@@ -57,7 +58,6 @@ MAX_STEP_CHARS = 1000
 DEFAULT_WINDOW_S = 60
 
 INSPECT = "Inspect it"
-IF_LEAKED = "If it has leaked"
 ASKS_EACH = "asks about each"
 ON_EACH_HOST = "as root, on each host"
 
@@ -216,8 +216,13 @@ def is_unproven(finding: Finding) -> bool:
     return is_suspected and find_leak_sign(finding) not in PROOFS
 
 
+def has_queued(finding: Finding) -> bool:
+    """Return whether a holder has queued for another lock, which may be why it is late."""
+    return first_evidence([underlying_leak(finding).verdict], HolderWaits) is not None
+
+
 def finding_steps(finding: Finding, report: Report) -> list[Step]:
-    """Return up to three steps for a finding."""
+    """Return up to four steps for a finding."""
     steps = (build(underlying_leak(finding), report) for build in _STEPS[classify_finding(finding)])
     return [step for step in steps if step and is_short(step)]
 
@@ -270,7 +275,7 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
     if not list_unproven(report, [lease_id]):
         command = build({"--local": True, "--source": "." if is_here else None})
         if for_all:  # shortened to fit `scan --all-keys --local` in 80 columns
-            return Step("Find the holders", command, "as root on each host")
+            return Step("Find the holders", command, "as root, per host")
         return Step("Find the holder", command, ON_EACH_HOST)
     # The holder may be on this host, but --local could not prove it and would fail again. Suggest
     # another method.
@@ -312,7 +317,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
         return None
     if finding.verdict.kind in DEADLOCK_VERDICTS:
         return Step("Break it", command, "asks first", purpose=Purpose.REVOKE)
-    return _release_session(finding, report)
+    return release_session(finding, report)
 
 
 def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
@@ -347,16 +352,22 @@ def _keep_releasable(finding: Finding, *same_session: Finding) -> list[Finding]:
     return [finding, *others]
 
 
-def _release_session(first: Finding, report: Report) -> Step | None:
-    """Return the step that frees a finding's lock, and its session's other leaks."""
+def release_session(first: Finding, report: Report, *, is_named: bool = False) -> Step | None:
+    """
+    Return the step that frees a finding's lock, and its session's other leaks.
+
+    Args:
+        is_named: Name the lock in a conditional label, since "it" could be another step's lock.
+    """
     _, *others = findings = _list_session_findings(first, report)
     releasable = _keep_releasable(*findings)
     release = release_group(releasable, report)
     if release is None or len(release.command) > MAX_STEP_CHARS:
         return None
     label = "Free the locks" if others else "Free the lock"
-    if is_unproven(first):
-        label = "If they have leaked" if release.lock_count > 1 else IF_LEAKED
+    if is_unproven(first) or has_queued(first):
+        subject = brief_title(first.lock) if is_named and first.lock else "it"
+        label = "If they have leaked" if release.lock_count > 1 else f"If {subject} has leaked"
     elif release.lock_count < len(findings):
         label = f"Free {release.lock_count:,} of them"
     return _build_release_step(label, release, releasable)
@@ -467,6 +478,14 @@ def healthy_step(finding: Finding, report: Report) -> Step | None:
     return Step("If it is healthy", command, "to stop its warning", purpose=Purpose.DECLARE)
 
 
+def _give_own_limit(finding: Finding, report: Report) -> Step | None:
+    """Suggest `init` if the only proof is a limit for many locks, which may not fit this one."""
+    lock = finding.lock
+    if lock is None or not lock.has_shared_limit or lock.has_own_proof:
+        return None
+    return healthy_step(finding, report)
+
+
 def _declare(finding: Finding, report: Report) -> Step | None:
     step = healthy_step(finding, report)
     return (
@@ -513,16 +532,19 @@ def stop_rewriter(finding: Finding, _: Report) -> Step | None:
     """Say how to free a lock whose key changes too often for a `revoke`."""
     if finding.lock is None or not commands.is_rewritten_often(finding.lock):
         return None
-    return Step("Free the lock", text="stop its process, which keeps rewriting the key.")
+    text = "stop its process, which keeps rewriting the key. That ends its other work too."
+    return Step("Free the lock", text=text)
 
 
-def _inspect_cause(finding: Finding, report: Report) -> Step | None:
+def inspect_cause(
+    finding: Finding, report: Report, label: str = "Inspect that lock"
+) -> Step | None:
     """Suggest inspecting the lock that the holder is waiting for."""
-    waits = first_evidence([finding.verdict], HolderWaits)
+    waits = first_evidence([underlying_leak(finding).verdict], HolderWaits)
     if waits is None or not commands.is_nameable(waits.lock):
         return None
     command = commands.show_name_command(waits.lock, report.user_flags)
-    return Step("Inspect that lock", command, purpose=Purpose.INSPECT_CAUSE)
+    return Step(label, command, purpose=Purpose.INSPECT_CAUSE)
 
 
 def inspect_waiting_holder(finding: Finding, report: Report) -> Step | None:
@@ -540,7 +562,9 @@ def release_waiting_holder(finding: Finding, report: Report) -> Step | None:
         return None
     release = commands.prepare_release(lock, user_flags, verdict, report.notes, may_wait=True)
     command = commands.release_command([release], user_flags) if release else None
-    return Step(IF_LEAKED, command, "asks first", purpose=Purpose.REVOKE) if command else None
+    if command is None:
+        return None
+    return Step("If it has leaked", command, "asks first", purpose=Purpose.REVOKE)
 
 
 def advice_step(finding: Finding, _: Report) -> Step:
@@ -571,21 +595,23 @@ def _close_sessions(finding: Finding, _: Report) -> Step | None:
     """Say how to fix a session leak, unless --source already provides a Fix line."""
     if any(isinstance(fact, LeakingCode | CodeLead) for fact in finding.verdict.evidence):
         return None
-    text = "close every session, then restart the process. Its leases expire."
+    text = f"close every session, then restart the process, {RESTART_COST}. Its leases expire."
     if finding.verdict.confidence is Confidence.POSSIBLE:
         text += " For a pool, raise pile_up at the top of lockdoctor.toml."
     return Step("Fix", text=text, purpose=Purpose.FIX)
 
 
+_LEAK_STEPS = (inspect_cause, find_holder, stop_rewriter, release_step)
+
 _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] = {
     Situation.HOLDER_EXITED: (_free_now,),
     Situation.NOT_KEPT_ALIVE: (find_holder, _free_unrenewed, advice_step),
-    Situation.PRESUMED_LEADER: (_declare, _inspect_cause, find_holder),
-    Situation.HOLDER_WAITS: (_inspect_cause, inspect_waiting_holder, find_holder),
+    Situation.PRESUMED_LEADER: (_declare, inspect_cause, find_holder),
+    Situation.HOLDER_WAITS: (inspect_cause, inspect_waiting_holder, find_holder),
     Situation.MAY_BE_WAITING: (),
     Situation.BEFORE_LIMIT: (find_holder, scan_at_limit),
-    Situation.KNOWN_LEAK: (find_holder, stop_rewriter, release_step),
-    Situation.POSSIBLE_LEAK: (find_holder, stop_rewriter, release_step, healthy_step),
+    Situation.KNOWN_LEAK: (*_LEAK_STEPS, _give_own_limit),
+    Situation.POSSIBLE_LEAK: (*_LEAK_STEPS, healthy_step),
     Situation.SLOW_HOLDER: (find_holder, advice_step),
     Situation.DEADLOCK: (release_step, _declare_cycle, _fix_lock_order),
     Situation.SESSION_LEAK: (find_process, _close_sessions),

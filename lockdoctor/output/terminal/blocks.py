@@ -85,31 +85,51 @@ class StepList(Struct, frozen=True):
     """A renderable list of next steps. Commands are never wrapped, so that they can be pasted."""
 
     steps: Sequence[Step]
-    is_aligned: bool = True
-    """Whether all commands begin in one column. With long labels, that would leave them no room."""
+    is_compact: bool = False
+    """Whether a long label may stay out of line, so that the other commands fit on their lines."""
+
+    def _choose_column(self, width: int) -> int:
+        """Return the column in which the commands begin."""
+        starts = [_measure_label(step) for step in self.steps]
+        if not self.is_compact:
+            return max(starts)
+        # A step that is too long anyway is stacked, and has no say.
+        fitting = [step for step in self.steps if _measure_label(step) + _measure(step) <= width]
+        room = width - max(map(_measure, fitting), default=0)
+        return max((start for start in map(_measure_label, fitting) if start <= room), default=0)
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
         if not self.steps:
             return
         yield Segment.line()
-        longest = max(cell_len(f"{INDENT}{step.label}:") for step in self.steps)
+        column = self._choose_column(options.max_width)
         for step in self.steps:
             label = f"{INDENT}{step.label}:"
-            label_width = (longest if self.is_aligned else cell_len(label)) + GUTTER
+            label_width = max(column, _measure_label(step))
             text_width = options.max_width - label_width
-            note = f"   ({step.note})" if step.note else ""
-            fits = cell_len(step.command + note) <= text_width
             if step.text:
                 # On a narrow terminal, give up the alignment to leave more room for the text.
                 padded = label.ljust(label_width) if text_width >= MIN_TEXT_WIDTH else f"{label} "
                 yield from LabeledText(padded, step.text).__rich_console__(console, options)
-            elif fits:
-                yield Segment(f"{set_cell_size(label, label_width)}{step.command}{note}\n")
-            elif self.is_aligned and cell_len(step.command) <= text_width:
+            elif _measure(step) <= text_width:
+                yield Segment(f"{set_cell_size(label, label_width)}{_join_note(step)}\n")
+            elif not self.is_compact and cell_len(step.command) <= text_width:
                 yield Segment(f"{set_cell_size(label, label_width)}{step.command}\n")
                 yield Segment(f"{' ' * label_width}({step.note})\n")
             else:
                 yield from _render_stacked(step, console, options)
+
+
+def _join_note(step: Step) -> str:
+    return f"{step.command}   ({step.note})" if step.note else step.command
+
+
+def _measure(step: Step) -> int:
+    return cell_len(_join_note(step))
+
+
+def _measure_label(step: Step) -> int:
+    return cell_len(f"{INDENT}{step.label}:") + GUTTER
 
 
 def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> Iterator[Segment]:

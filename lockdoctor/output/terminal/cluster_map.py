@@ -25,7 +25,6 @@ from lockdoctor.output.terminal.table import (
     TONE_STYLES,
     Column,
     PlainTable,
-    elide,
     total_width,
 )
 
@@ -74,12 +73,12 @@ def _wrap_counts(text: str, width: int) -> list[str]:
 
 def render_map(report: Report, *, shows_all: bool = False) -> Iterator[RenderableType]:
     """Yield the cluster map, one row per product instance. Only cluster-wide scans have one."""
-    rows = instance_rows(report)
+    rows = instance_rows(report) if shows_all else instance_rows(report, MAX_LEADER_WIDTH)
     shown = rows if shows_all else rows[:MAX_INSTANCES]
     if not shown:
         return
     has_leaders = any(instance.leaders for instance in report.instances[: len(shown)])
-    leaders = [row.leader if shows_all else elide(row.leader, MAX_LEADER_WIDTH) for row in shown]
+    leaders = [row.leader for row in shown]
     held = [row.held for row in shown]
     styles = [TONE_STYLES[row.tone] for row in shown]
     yield _MapTable(

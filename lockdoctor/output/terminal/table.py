@@ -67,7 +67,10 @@ _FINDING_LAYOUTS = (
 )
 """The layouts for several findings. They drop LEASE, rather than show a part of the ID."""
 
-_PLACED = {"LOCK", "STATUS", "HELD", "USUAL", "WAITERS"}.union(*_LAYOUTS)
+_PID_LAYOUTS = (*_FINDING_LAYOUTS[:2], ("TTL", "TTL HISTORY"), ("TTL HISTORY",), ("HISTORY",))
+"""The layouts beside a PID column. They drop TTL, rather than shorten its history."""
+
+_PLACED = {"LOCK", "STATUS", "HELD", "USUAL", "WAITERS", "PID"}.union(*_LAYOUTS)
 """The columns with a fixed position. Any other, such as HOLDER, is appended if there is room."""
 
 _RESERVED_WIDTHS = {"STATUS": 8, "LEASE": 16, "TTL": 6, "HELD": 4, "WAITERS": 14}
@@ -235,6 +238,11 @@ class LockTable(NamedTable, frozen=True):
 class FindingTable(LockTable, frozen=True):
     """The final table of several findings. It cuts neither a name nor a lease ID."""
 
+    def drops_usual(self, options: ConsoleOptions) -> bool:
+        """Return whether the USUAL column is left out for lack of room."""
+        shown = {column.title for column in self._fit_columns(options.max_width, options.encoding)}
+        return "USUAL" not in shown and any(column.title == "USUAL" for column in self.columns)
+
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
         _, columns = self._compact(width, encoding)
         columns["LEASE"] = next(column for column in self.columns if column.title == "LEASE")
@@ -272,7 +280,7 @@ def _add_optional(shown: list[Column], columns: Mapping[str, Column], width: int
 
 
 def _select(columns: Mapping[str, Column], layout: Sequence[str]) -> list[Column]:
-    titles = "LOCK", "STATUS", *layout, "HELD", "USUAL", "WAITERS"
+    titles = "LOCK", "STATUS", *layout, "HELD", "USUAL", "WAITERS", "PID"
     return [columns[title] for title in titles if title in columns]
 
 
@@ -308,6 +316,7 @@ def lock_table(
     is_folded: bool = False,
     may_have_caption: bool = True,
     compares_findings: bool = False,
+    pids: Sequence[str] = (),
 ) -> LockTable:
     """
     Return the table of locks.
@@ -317,6 +326,7 @@ def lock_table(
         is_folded: There are more locks than rows, so the names vary from frame to frame.
         may_have_caption: A directory that all rows share may be named in a line above the table.
         compares_findings: The table is the final one of a report with several findings.
+        pids: The cells of such a table's PID column.
     """
     statuses = [f"{row.status} (accepted)" if row.is_accepted else row.status for row in rows]
     history = history_column(rows)
@@ -347,7 +357,12 @@ def lock_table(
     if compares_findings:  # it is drawn only once, so the columns need no reserved widths
         if usual := list_usual_cells(rows):
             columns.append(Column("USUAL", usual))
-        layouts = (*_SNAPSHOT_LAYOUTS[:1], ("TTL",), ()) if is_snapshot else _FINDING_LAYOUTS
+        layouts: Sequence[tuple[str, ...]] = _FINDING_LAYOUTS
+        if pids:
+            columns.append(Column("PID", pids))
+            layouts = _PID_LAYOUTS
+        if is_snapshot:
+            layouts = (*_SNAPSHOT_LAYOUTS[:1], ("TTL",), ())
         return FindingTable(columns, layouts=layouts, directories=directories)
     reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})
     reserved["LOCK"] = FOLDED_NAME_WIDTH if is_folded else 0

@@ -17,6 +17,7 @@ from lockdoctor.core.evidence.process_data import Frame, LocalProcess
 from lockdoctor.processes.local import go_binary
 from lockdoctor.processes.local.connections import Connection, IpAddress, Socket
 from lockdoctor.processes.local.liveness import read_process_id
+from lockdoctor.processes.local.logs import find_logs
 from lockdoctor.processes.local.script_name import find_script_name, language_of_program
 from lockdoctor.runtime.system import PROC
 
@@ -125,25 +126,9 @@ def identify(pid: int) -> LocalProcess:
         container=container,
         pod=pod,
         unit=unit,
-        logs=tuple(dict.fromkeys(find_logs(directory, cgroup))),
+        logs=find_logs(directory, container, unit, is_user_unit="/user@" in cgroup),
         process_id=read_process_id(pid),
     )
-
-
-def find_logs(directory: Path, cgroup: str) -> Iterator[tuple[str, ...]]:
-    """Yield the file or `journalctl` command that shows stdout, then stderr. Opens neither."""
-    container, _, unit = parse_cgroup(cgroup)
-    for stream in (directory / "fd" / "1", directory / "fd" / "2"):
-        with contextlib.suppress(OSError):
-            # A path from a container, or of a deleted file, may lead to another file or to none.
-            if stream.is_file() and stream.samefile(path := stream.readlink()):
-                yield (str(path),)
-            # journald gives a service a socket, and Podman forwards a Quadlet's pipe. Any other
-            # pipe, as under cron.service, leads elsewhere, and an empty journal suggests a leak.
-            elif unit and (stream.is_socket() or (container and stream.is_fifo())):
-                # -u matches only system units, and --user-unit only those of the reader.
-                match = (f"_SYSTEMD_USER_UNIT={unit}",) if "/user@" in cgroup else ("-u", unit)
-                yield "journalctl", *match
 
 
 def is_lockdoctor(pid: int) -> bool:

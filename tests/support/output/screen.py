@@ -20,7 +20,9 @@ def report_messages(report):
     yield from alarm_messages(report)
     if report.flagged_locks[1:]:
         is_traced = has_traced_locks(report)
-        yield from explain_findings(list_blocks(report), is_traced=is_traced, shows_all=False)
+        yield from explain_findings(
+            list_blocks(report), is_traced=is_traced, shows_all=False, shows_usual=False
+        )
     else:
         yield from block_messages(list_blocks(report))
     yield from remark_messages(report)

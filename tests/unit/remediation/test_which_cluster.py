@@ -65,7 +65,9 @@ def test_prompt_asks_about_each_such_lock_and_states_the_doubt(incident):
 
     screen = incident.run("revoke -p /l/ --endpoints prod:2379", "2\n\n\n")
 
-    assert screen.count("It may be healthy") == len(incident.cluster.lease_ids) == 2
+    assert (
+        " ".join(screen.split()).count("It may be healthy") == len(incident.cluster.lease_ids) == 2
+    )
 
 
 @pytest.mark.parametrize("endpoint", ["prod", "staging"])

@@ -17,6 +17,7 @@ from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import Kind, Lock
+from lockdoctor.core.model.verdict import RESTART_COST
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.holder import is_holder_known
@@ -24,8 +25,11 @@ from lockdoctor.output.messages.steps import (
     INSPECT,
     ON_EACH_HOST,
     RELEASABLE,
+    Purpose,
+    Situation,
     Step,
     classify_finding,
+    has_queued,
     healthy_step,
     rescan_command,
     unknown_key_step,
@@ -41,6 +45,9 @@ setting a limit.
 """
 
 
+_BRIEF_PURPOSES = (Purpose.INSPECT_CAUSE, Purpose.REVOKE)
+
+
 def find_block(change: Change, message: Message) -> Block | None:
     """Return the details of a changed finding; None if the current check has no verdict for it."""
     finding = change.notification.finding
@@ -54,7 +61,7 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
     If --treat has acted on the lock, the result of that action replaces the steps.
 
     Args:
-        is_brief: Include only the step that frees the lock.
+        is_brief: Include only the steps that free the lock, or lead to the lock that blocks it.
     """
     notification, check = change.notification, message.check
     if check is None or change.event.is_end:
@@ -73,13 +80,14 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return [format_step(step) for step in steps]
     if treated := _describe_treatment(block, check):
         return [*block_lines(block, ()), *treated]
-    steps = [_offer_restart(step, block) for step in block.steps if step.is_revoke or not is_brief]
+    steps = [_offer_restart(step, block) for step in block.steps]
     if is_brief:
-        return block_lines(block, steps)
+        return block_lines(block, [step for step in steps if step.purpose in _BRIEF_PURPOSES])
     lines = []
     recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
     is_recurring = recurrence is not None and recurrence.times >= MIN_RECURRENCES
-    if init and init in steps and is_recurring and not notification.is_outlier:
+    may_be_job = block.situation is not Situation.KNOWN_LEAK and not notification.is_outlier
+    if init and init in steps and is_recurring and may_be_job:
         steps.remove(init)
         lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
     lines += block_lines(block, steps)
@@ -115,12 +123,13 @@ def _offer_restart(step: Step, block: Block) -> Step:
     """
     Suggest restarting the holder before revoking its lease, if its process is known.
 
-    A restart is safer, because a holder may keep running after its lease is revoked.
+    Each has a cost: a holder may keep running after a revoke, and a restart ends its other jobs.
     """
     is_leak = step.is_revoke and classify_finding(block.finding) in RELEASABLE
-    if is_leak and is_holder_known(block.finding, block.report):
+    if is_leak and not has_queued(block.finding) and is_holder_known(block.finding, block.report):
         action = "free the lock" if block.is_unproven else step.label.lower()
-        return step._replace(label=f"If the holder is stuck, restart it, or {action}")
+        label = f"If the holder is stuck, restart it ({RESTART_COST}), or {action}"
+        return step._replace(label=label)
     return step
 
 

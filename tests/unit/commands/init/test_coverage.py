@@ -106,7 +106,7 @@ def test_every_kind_of_freed_lock_is_asked_about_and_its_next_leak_is_mailed(inc
     for name in names:
         free(incident, name, "--kind lock")
 
-    screen = incident.run("init", "5m\n\n" * 3 + "5m\ny\n")
+    screen = incident.run("init", "5m\n\n" * 4 + "y\n")
     leak_all()
 
     assert (screen.count(QUESTION), "[j]" in screen, "not warn" in screen) == (4, False, False)
@@ -190,7 +190,8 @@ def test_one_numbered_lock_is_offered_its_family_and_a_line_for_it(incident):
 
 @pytest.mark.parametrize("config", ["", '[[prefix]]\nprefix = "rx/"\nmax_hold = "1h"\n'])
 @pytest.mark.parametrize(
-    ("typed", "written"), [("5m\ny\n", {"rx/manifest": DECLARED}), ("\ny\n", {}), ("5m\nn\n", {})]
+    ("typed", "written"),
+    [("5m\n\ny\n", {"rx/manifest": DECLARED}), ("\ny\n", {}), ("5m\n\nn\n", {})],
 )
 def test_unrecognized_key_is_declared_or_said_to_be_unchecked(incident, config, typed, written):
     put(incident, "rx/manifest")

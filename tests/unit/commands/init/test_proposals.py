@@ -91,7 +91,9 @@ QUESTIONS = {
     "a job that runs now": (a_family(JOBS, a_suspect(held_s=HOUR_S)), LONG, 120),
     "an open leak among jobs": (a_family(JOBS, SUSPECT), LONG, None),
     "an open leak among brief holds": (a_family(BRIEF, SUSPECT), HELD, None),
-    "a young suspect": (a_family(BRIEF, YOUNG), HELD, 10),
+    "a young suspect": (a_family(jobs(9, 30.0), a_suspect(held_s=50.0)), HELD, 10),
+    "twice the longest hold": (a_family(jobs(9, 30.0), a_suspect(held_s=70.0)), HELD, None),
+    "a young suspect among brief holds": (a_family(BRIEF, YOUNG), HELD, None),
     "session leak": (
         a_family(BRIEF, replace(SUSPECT, leaks_sessions=True)),
         ReasonToAsk.LEAKS_SESSIONS,

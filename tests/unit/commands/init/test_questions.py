@@ -26,7 +26,9 @@ def ask(typed, families):
     file = ConfigFile(path=Path("/etc/lockdoctor.toml"), content=b"")
     dialog = Dialog(io.StringIO(typed), io.StringIO())
     seen = {name: 0.0 for family in families for name in family.names}
-    survey = SimpleNamespace(families=families, policy=Policy(), seen=seen)
+    survey = SimpleNamespace(
+        families=families, policy=Policy(), seen=seen, used_as_locks=set(), flagged=set()
+    )
     return Interview(dialog, survey, file, read_locks=lambda *_: []).ask_for_tables()
 
 

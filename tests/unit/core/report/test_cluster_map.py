@@ -146,6 +146,14 @@ def test_cluster_map_matches_approved_output(shell: Shell, pytestconfig: pytest.
         jsonschema.validate(json.loads(shell(f"{line} -o json")), json.loads(schema_text(name)))
 
 
+def test_long_names_of_two_leaders_are_shortened_separately(shell: Shell) -> None:
+    for name in (b"old-" + b"1" * 32, b"new-" + b"2" * 32):
+        shell.etcd.delete(LEADER)
+        shell.etcd.put(LEADER, name, shell.etcd.session(30))
+
+    assert re.search(r"new-2+\W+2+ \(was old-1+\W+1+\)", shell("scan / --window 0 --no-history"))
+
+
 def test_first_scan_shows_the_previous_leader_unless_compacted(shell: Shell) -> None:
     shell.etcd.delete(LEADER)
     shell.etcd.clock.advance(100)

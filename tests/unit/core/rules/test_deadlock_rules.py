@@ -370,7 +370,9 @@ def test_doubt_about_deadlocks_is_stated_once() -> None:
     pairs = ((1, 2), (2, 1), (3, 4), (4, 3))
     report = a_run(*(a_queue(b"/l/%d" % pair[0], *pair) for pair in pairs))
 
-    messages = explain_findings(list_blocks(report), is_traced=False, shows_all=False)
+    messages = explain_findings(
+        list_blocks(report), is_traced=False, shows_all=False, shows_usual=True
+    )
 
     assert [MAY_BE_NO_DEADLOCK in message.text for message in messages] == [True, False]
 

@@ -209,7 +209,7 @@ def test_code_and_fix_follow_the_holder_with_a_path_from_here(tmp_path, monkeypa
     _, line, fix = lines(with_local(process(1, HELD), report=with_evidence(parked, code)))
 
     assert line == ("Code", "a/orders.go:31: request has returned without closing its session.")
-    assert fix[1].startswith("add `defer s.Close()` after line 34. Then restart orders. The lock")
+    assert fix[1].startswith("add `defer s.Close()` after line 34. Then restart orders, which")
 
 
 @pytest.mark.parametrize(
@@ -226,7 +226,7 @@ def test_an_address_is_never_the_program_to_restart():
 
     fix = lines(replace(with_evidence(leaking_code()), processes=(dump,)))[-1]
 
-    assert "Then restart the process." in fix[1]
+    assert "Then restart the process," in fix[1]
 
 
 def test_grpc_proxy_is_never_the_holder():

@@ -123,8 +123,8 @@ def test_prompt_keeps_each_shared_session_unless_told_otherwise(incident, flags,
 
     assert incident.cluster.key_names == set()
     assert incident.cluster.lease_ids == ({shared} if is_kept else set())
-    assert ("holder is not notified" in screen) == is_kept
-    assert screen.index("restart the old holders") < screen.index("Check the result")
+    assert ("is not notified" in screen) == is_kept
+    assert screen.index("The old holders") < screen.index("Check the result")
 
 
 @pytest.mark.parametrize("is_shared", [True, False])
@@ -154,7 +154,7 @@ def test_restart_is_advised_if_the_key_was_deleted_but_the_lease_stays(incident)
         screen = incident.run(f"{REVOKE} --force --yes")
 
     assert incident.cluster.key_names == {b"/services/shop"}
-    assert "restart the old holder" in screen
+    assert "A restart fixes that" in screen
 
 
 def leak_on_shared_session(incident):

@@ -7,7 +7,7 @@ import pytest
 from lockdoctor.core.locks.leases import FailedSample, NoSampleReason
 from lockdoctor.errors import ClusterTimeoutError
 from lockdoctor.etcd.client import EtcdCluster
-from tests.support.commands.incident import unwrapped
+from tests.support.commands.incident import revoke_steps, unwrapped
 
 SCRIPT = "revoke -p /pay/ --max-hold 10m --how release --yes"
 BY_NAME = "revoke /pay/orders -p /pay/ --max-hold 10m --how release --yes"
@@ -384,3 +384,23 @@ def test_data_under_an_outside_mutex_is_not_downloaded(incident, worker, outside
     run_checks(incident)
 
     assert {key.value for keys in outside_reads for key in keys} == {b""}
+
+
+@pytest.mark.parametrize("command", ["scan", "check --changes"])
+@pytest.mark.parametrize("other_leaks", [0, 1, 4])
+def test_worker_behind_a_hold_with_a_longer_limit_is_only_possibly_leaked(
+    incident, command, other_leaks
+):
+    Path("treat.toml").write_text(TREAT_CONFIG + '[[lock]]\nname = "/stock/eu"\nmax_hold = "9h"\n')
+    incident.lock("/stock/eu")
+    incident.lock("/stock/eu", incident.lock("/pay/orders"))
+    for number in range(other_leaks):
+        incident.lock(f"/pay/leak-{number}")
+    run_checks(incident)
+
+    screen = incident.run(f"{command} --config treat.toml")
+
+    (step,) = (step for step in revoke_steps(screen) if "/pay/orders" in step)
+    assert "/pay/leak" not in step
+    assert "has leaked" in screen.partition(step)[0].rpartition("lockdoctor")[2]
+    assert "lockdoctor show /stock/eu" in screen

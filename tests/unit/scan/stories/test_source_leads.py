@@ -373,5 +373,8 @@ def test_mutex_without_a_variable_leads_to_the_leak_of_its_session():
 
 
 @pytest.mark.parametrize(("code", "is_shared"), [(on_shared("f", DEFERS), True), (RESTOCK, False)])
-def test_interrupted_lock_call_is_named_as_a_cause_only_on_a_shared_session(code, is_shared):
-    assert ("during its transaction" in fact(scan(code), CodeCallers).describe()) is is_shared
+def test_calls_without_a_leak_are_listed_without_a_theory(code, is_shared):
+    callers = fact(scan(code), CodeCallers)
+
+    assert callers.describe().endswith(f"acquired in {callers.callers[0].describe()}.")
+    assert callers.shares_session is is_shared

@@ -133,7 +133,11 @@ def held_by(program, *, is_remembered):
         ("java", "Pay.kt", "Pay.kt:2 mentions this name."),
         ("node", "pay.ts", "pay.ts:2 mentions this name."),
         ("python3.12", "pay.yaml", "pay.yaml:2 mentions this name."),
-        ("billing", "Pay.java", "pay (pay.go:"),  # it may be Go's KeepAliveOnce
+        (
+            "billing",
+            "Pay.java",
+            "a lock of this name is acquired in pay (pay.go:",
+        ),  # it may be Go's KeepAliveOnce
     ],
 )
 def test_line_in_another_language_than_the_holders_is_not_blamed(
@@ -164,13 +168,15 @@ def test_holders_main_class_is_preferred_to_another_that_uses_the_constant(is_re
         (None, False),
     ],
 )
-def test_holder_that_is_stuck_behind_another_lock_is_not_called_hung(wait, is_explained, tmp_path):
+def test_holder_that_is_stuck_behind_another_lock_needs_no_look_at_its_release(
+    wait, is_explained, tmp_path
+):
     go = ANY_NAME.replace('os.Getenv("LOCK")', '"/locks/payouts"')
-    go = go.replace("UNLOCK", "defer m.Unlock(context.Background())")
+    go = go.replace("UNLOCK", "other.Keep(m, s)")
 
     report, _ = scan(tmp_path, {"pay.go": go}, replace(LOCK, waits_for=wait))
 
-    assert code_lines(report)[0].text.endswith("acquires a lock of this name.") is is_explained
+    assert code_lines(report)[0].text.endswith("acquired in pay (pay.go:15).") is is_explained
 
 
 def test_healthy_lock_is_not_searched_for(tmp_path):
@@ -248,7 +254,7 @@ def describe_python_lock(root, name, statement="pass"):
         (b"/locks/report-acme", "report (jobs.py:4) acquires"),
         (b"/locks/report-all", "report (jobs.py:4) may acquire"),
         (b"/own/report-acme", "report (jobs.py:4) may acquire"),
-        (b"/locks/backfill", "backfill (jobs.py:10) acquires"),
+        (b"/locks/backfill", "a lock of this name is acquired in backfill (jobs.py:10)."),
         (b"/locks/old/report-acme", "jobs.py:3 mentions"),
     ],
 )

@@ -8,7 +8,7 @@ import pytest
 
 from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.policy import Scope
-from tests.support.commands.incident import keys_of, put
+from tests.support.commands.incident import keys_of, put, revoke_steps, unwrapped
 
 FILE = Path("lockdoctor.toml")
 CRON_S = 300
@@ -88,7 +88,8 @@ def test_lock_with_a_number_in_its_directory_is_offered_its_neighbors(
     incident.lock("/funds/fy28/audio")
     put(incident, "/funds/fy27/ledger-service")
 
-    assert (listed(screen), subjects()) == (FUNDS if mailed else [], written)
+    assert (listed(screen), subjects()) == ([], written)
+    assert (f"covers {FUNDS[0]}, {FUNDS[1]} and 3 more." in unwrapped(screen)) is bool(mailed)
     assert mailed_leaks(incident, screen) == mailed
 
 
@@ -184,13 +185,21 @@ def test_declared_neighbor_keeps_its_kind_under_the_pattern(incident, kind):
     assert keys_of(incident) == {REGISTRATION}
 
 
-def test_unrecognized_key_beside_only_a_registration_is_offered_no_pattern(incident):
+def test_leaked_key_beside_only_a_registration_is_offered_only_its_directory(incident):
     put(incident, REGISTRATION, value="")
     free_plain_key(incident, busy=())
 
-    screen = incident.run(f"init {WEEKLY}", "5m\ny\ny\n")
+    screen = incident.run(f"init {WEEKLY}", "5m\n2\n\n\ny\n")
 
-    assert (offers(screen), subjects()) == ([], [WEEKLY])
+    assert (set(offers(screen)), listed(screen)) == ({"/mail/send/*"}, [REGISTRATION])
+    assert subjects() == [WEEKLY]  # Enter has declined the pattern
+
+
+@pytest.mark.parametrize(("answer", "offered"), [("k", ["yard:gate:*"]), ("j", [])])
+def test_pattern_without_a_used_sibling_is_offered_only_for_a_leak(incident, answer, offered):
+    put(incident, "yard:gate:north", value="")
+
+    assert offers(incident.run("init yard:gate:north", f"{answer}\n5m\n")) == offered
 
 
 def test_unrecognized_key_gets_no_pattern_whose_matches_cannot_be_read(incident):
@@ -227,7 +236,9 @@ def test_question_about_a_family_lists_the_other_locks_that_its_pattern_matches(
     others = ["/orders/audit", "/orders/backup"]
     free_mutex(incident, "/orders/18", beside=others)
 
-    assert listed(incident.run("init /orders/ --window 0", "5m\n\n\n\n\n")) == others
+    screen = incident.run("init /orders/ --window 0", "5m\n\n\n\n\n")
+
+    assert f"also covers {' and '.join(others)}." in unwrapped(screen)
 
 
 def test_step_after_a_revoke_also_asks_about_the_job_that_was_skipped(incident):
@@ -290,7 +301,7 @@ def test_choice_of_several_names_lists_them(incident):
 def test_skipped_leader_never_gets_the_limit_of_a_pattern(incident, is_freed):
     incident.lock("/jobs/east-1")
     leader = incident.lock("/jobs/leader")
-    command, typed = "init /jobs/", "k\n5m\n/jobs/*\n\n1\ny\n"
+    command, typed = "init /jobs/", "k\n5m\n/jobs/*\ny\n\n1\ny\n"
     if is_freed:
         revoked = incident.run("revoke --prefix /jobs/", "/jobs/east-1\n\n")
         command, typed = re.search(r"lockdoctor init .*", revoked)[0], "\n5m\n/jobs/*\n1\ny\n"
@@ -301,3 +312,80 @@ def test_skipped_leader_never_gets_the_limit_of_a_pattern(incident, is_freed):
 
     assert (subjects(), "which you skipped" in screen) == (["/jobs/east-1"], True)
     assert keys_of(incident) == {f"/jobs/leader/{leader:x}"}
+
+
+@pytest.mark.parametrize(
+    ("scan", "age_s", "written"),
+    [
+        ("scan /bins/", 0, "/bins/north"),
+        ("list /bins/", 400, "/bins/north"),
+        ("list /bins/", 200, "/bins/*"),
+    ],
+    ids=["reported", "over the new limit", "neither"],
+)
+def test_pattern_that_may_limit_an_unasked_job_needs_a_yes(incident, scan, age_s, written):
+    incident.lock("/bins/north")
+    incident.lock("/bins/stocktake")
+    incident.run(scan)
+    incident.cluster.clock.advance(age_s)
+    incident.run("revoke /bins/north --force --yes")
+
+    screen = incident.run("init /bins/north/ --write", "5m\n2\n\n\n")
+
+    assert (listed(screen), subjects()) == (["/bins/stocktake"], [written])
+
+
+def test_reported_hold_that_has_ended_does_not_count_against_the_next_one(incident):
+    incident.lock("/bins/north")
+    job = incident.lock("/bins/stocktake")
+    incident.run("scan /bins/")
+    incident.cluster.revoke(job)
+    incident.lock("/bins/stocktake")
+    incident.run("revoke /bins/north --force --yes")
+
+    assert "Apply this" not in incident.run("init /bins/north/", "5m\n2\ny\n")
+    assert subjects() == ["/bins/*"]
+
+
+def test_end_of_input_declines_a_default_pattern_that_covers_another_suspect(incident):
+    incident.lock("/bins/1")
+    incident.lock("/bins/2")
+
+    incident.run("init /bins/ --write", "k\n5m\n")
+
+    assert subjects() == ["/bins/1"]
+
+
+def test_limits_are_explained_once_and_their_effects_follow_all_tables(incident):
+    for name in ("/a/x", "/b/y", "/c/z"):
+        incident.lock(name)
+
+    screen = unwrapped(incident.run("init", "k\n2m\n\n" * 2 + "j\n12h\n\ny\n"))
+
+    assert (screen.count("Type a limit"), screen.count("With a limit")) == (1, 1)
+    assert screen.rindex("[[lock]]") < screen.index("For /a/x, /b/y: ") < screen.index("For /c/z: ")
+    assert "No check in the history" not in screen
+
+
+@pytest.mark.parametrize("command", ["scan /bins/", "check /bins/ --changes"])
+@pytest.mark.parametrize(
+    ("table", "may_be_healthy"),
+    [
+        ('[[lock]]\npattern = "/bins/*"', True),
+        ('[[prefix]]\nprefix = "/bins/"\nkind = "lock"', True),
+        ('[[lock]]\nname = "/bins/stocktake"', False),
+    ],
+)
+def test_job_over_a_limit_for_many_locks_can_get_its_own(incident, command, table, may_be_healthy):
+    FILE.write_text(f'{table}\nmax_hold = "2m"\n')
+    incident.lock("/bins/stocktake")
+    incident.run("check /bins/")
+    incident.cluster.clock.advance(CRON_S)
+
+    screen = incident.run(command)
+
+    assert revoke_steps(screen)
+    assert ("If it is healthy" in screen) is may_be_healthy
+    incident.run("init /bins/stocktake/ --write", "j\n12h\n\n")
+    incident.run("check /bins/")
+    assert incident.status == 0

@@ -110,3 +110,16 @@ def test_init_step_declares_no_skipped_key_a_lock(incident):
     screen = incident.run("revoke -p /l/ --kind lock", "/l/gate\n\n")
 
     assert re.findall(r"/l/\w+", re.search(r"lockdoctor init .*", screen)[0]) == ["/l/gate"]
+
+
+def test_cautions_for_every_target_come_once_and_each_question_says_if_its_session_ends(incident):
+    incident.lock("/l/b", incident.lock("/l/a"))
+    incident.lock("/l/c")
+    incident.lock("/l/d")
+
+    screen = unwrapped(incident.run("revoke -p /l/", SKIP_ALL))
+
+    introduction, *questions = re.split(r"\[\d/4\]", screen)
+    assert introduction.count("two holders") == screen.count("two holders") == 1
+    assert ["session ends" in question for question in questions] == [False, False, True, True]
+    assert ["--how release" in question for question in questions] == [False, False, True, False]

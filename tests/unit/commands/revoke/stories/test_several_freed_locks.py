@@ -129,5 +129,5 @@ def test_job_beside_short_holds_is_not_said_to_be_usually_short(etcd):
 
     screen = " ".join(run_command(["scan"]).text.split())
 
-    assert f"Far longer than similar holds: {MANIFEST}, {job} " in screen
+    assert re.search(rf"{job} suspect [^+]*\+ 1s ", screen)
     assert "similar locks 1s)?" in free(job)

@@ -11,7 +11,7 @@ from hypothesis import Phase, example, given, settings
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
+from lockdoctor.core.evidence.process_data import LocalProcess, LogLocation, SeenReplies
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
@@ -236,11 +236,13 @@ def test_holds_that_stand_out_are_told_apart_from_possible_jobs():
     short_holds = ShortHolds(holds=9, median_s=0.3, is_own=False)
     stuck = [replace(lock, short_holds=short_holds, is_much_longer=True) for lock in locks[3:]]
 
-    screen = screen_of(a_report(*sorted([*locks[:3], *stuck], key=rank_lock)))
+    report = a_report(*sorted([*locks[:3], *stuck], key=rank_lock))
+    screen, narrow = screen_of(report), screen_of(report, width=40)
 
     names = [lock.lock.name.decode() for lock in locks]
-    assert f"longer than similar holds: {', '.join(names[3:])} A leak" in unwrapped(screen)
-    assert f"a leader: {', '.join(names[:3])} " in unwrapped(screen)
+    assert f"longer than similar holds: {', '.join(names[3:])} A leak" in unwrapped(narrow)
+    assert f"a leader: {', '.join(names[:3])} " in unwrapped(narrow)
+    assert ("USUAL" in narrow, [screen.count(name) for name in names]) == (False, [1] * 5)
     assert ("USUAL" in screen, screen.count("0.3s")) == (True, 2)
     assert "USUAL" not in screen_of(a_report(*locks))
 
@@ -274,12 +276,42 @@ def with_holders(report, pid_of=lambda index: 4_000_000 + index):
 @given(st.integers(2, 16).flatmap(lambda n: st.lists(finding_shapes, min_size=n, max_size=n)))
 @example([(SUSPECT, 1, False)] * 4)
 @example([(SUSPECT, 1, True)] * 16)
-def test_local_shows_every_pid_once(shapes):
+def test_local_shows_every_pid_in_its_details_and_its_row(shapes):
     screen = screen_of(with_holders(crowded_report(shapes)), shows_all=len(shapes) > MAX_ROWS)
 
-    assert sorted(map(int, re.findall(r"4\d{6}\b", screen))) == [
-        4_000_000 + index for index in range(len(shapes))
-    ]
+    pids = [str(4_000_000 + index) for index in range(len(shapes))]
+    details, table, *_ = screen.split("\n\n")
+    assert re.findall(r"4\d{6}\b", details) == re.findall(r"4\d{6}\b", table) == pids
+
+
+@pytest.mark.parametrize(("process_count", "cell"), [(1, "700"), (2, "700, 701"), (3, "several")])
+def test_folded_row_has_the_pids_of_its_holders(process_count, cell):
+    report = crowded_report([(SUSPECT, 0, True)] * 30)
+
+    screen = screen_of(with_holders(report, lambda index: 700 + index % process_count))
+
+    assert re.search(rf"\(24\) .*  {cell}\n", screen)
+    assert "PID" not in screen_of(report)
+
+
+def test_commands_of_the_steps_are_aligned():
+    steps = screen_of(crowded_report([(SUSPECT, 0, False)] * 3), 100).split("\n\n")[-1]
+
+    assert len({line.index("lockdoctor") for line in steps.splitlines()}) == 1
+
+
+@pytest.mark.parametrize(("lock_count", "misses"), [(1, 1), (2, 0)])
+def test_unknown_key_beside_several_findings_has_no_line_for_a_missing_holder(lock_count, misses):
+    key = a_key(b"rx/manifest", lease_id=0x99)
+    lock = a_lock(
+        key.key, holder=key, recipe=Recipe.SINGLE_KEY, kind=Kind.UNKNOWN, layout="single-key-empty"
+    )
+    unknown = a_lock_report(lock, a_verdict(VerdictKind.UNDETERMINED, lock=lock))
+    report = with_holders(crowded_report([(SUSPECT, 1, False)] * lock_count))
+
+    screen = screen_of(replace(report, lock_groups=(*report.lock_groups, unknown)))
+
+    assert screen.count("not found") == misses
 
 
 @pytest.mark.parametrize("width", [60, 80, 160])
@@ -297,10 +329,11 @@ def test_details_come_first_and_are_followed_by_the_plain_report(shows_all):
     report = crowded_report([(SUSPECT, 1, False)] * 3)
     traced = with_holders(report)
 
-    details, *summary, _ = screen_of(traced, shows_all=shows_all).split("\n\n")
+    details, table, *summary, _ = screen_of(traced, shows_all=shows_all).split("\n\n")
 
     assert details.splitlines()[::2] == [lock.lock.name.decode() for lock in report.flagged_locks]
-    assert summary == screen_of(report, shows_all=shows_all).split("\n\n")[:-1]
+    assert table.startswith("LOCK")
+    assert summary == screen_of(report, shows_all=shows_all).split("\n\n")[1:-1]
 
 
 @pytest.mark.parametrize("lock_count", [1, 2])
@@ -308,11 +341,11 @@ def test_log_is_shown_only_under_its_holder_and_can_be_pasted(lock_count):
     report = with_holders(crowded_report([(SUSPECT, 1, False)] * lock_count))
     first, *others = report.local_processes
     path = "/var/log" + "/a directory" * 9
-    logs = (path,), ("journalctl", "-u", "a\x1b[2J")
+    logs = LogLocation((path,)), LogLocation(("journalctl", "-u", "a\x1b[2J"), is_guess=True)
 
     screen = screen_of(replace(report, local_processes=(replace(first, logs=logs), *others)))
 
-    assert re.findall("Log: +(.*)", screen) == [f"'{path}'", r"journalctl -u $'a\033[2J'"]
+    assert re.findall("Log: +(.*)", screen) == [f"'{path}'", r"probably journalctl -u $'a\033[2J'"]
 
 
 def test_search_that_finds_nothing_keeps_the_table_and_says_so_once():
@@ -342,7 +375,7 @@ def test_holder_of_an_unknown_key_stays_beside_lines_of_code(lock_count):
     )
 
     assert re.search(r"\nrx/manifest +unknown ", screen)
-    assert len(re.findall(r"\b777\b", screen)) == 1
+    assert screen.count("pid 777") == 1
 
 
 def test_family_with_several_holders_is_not_attributed_to_the_first():
