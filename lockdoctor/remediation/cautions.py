@@ -75,6 +75,8 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
         yield f"{named}may be {' or '.join(others)}"
     if target.is_session_shared and target.action is Action.RELEASE:
         yield f"is on a shared {name_session([target])}, so only its key is deleted"
+    elif target.replaces_revoke:
+        yield "could not be checked for a shared session in time, so only its key is deleted"
     if Doubt.NAME_ONLY in hold.doubts:
         by_name = "is a lock only by its name, and may be a registration"
         yield by_name if hold.hold.has_lease else "has no lease, and may be data"

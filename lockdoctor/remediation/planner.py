@@ -3,11 +3,12 @@
 from __future__ import annotations
 
 import contextlib
+from collections.abc import Iterator, Sequence
 
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.coverage import CoverageGapReason, Part
-from lockdoctor.core.interfaces import Cluster
+from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
+from lockdoctor.core.interfaces import Cluster, StopRequest
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.alarms import NOSPACE, has_alarm
 from lockdoctor.core.locks.grouping import queue_of_key
@@ -20,6 +21,7 @@ from lockdoctor.core.locks.leases import (
     hex_id,
 )
 from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.locks.recipes.companions import name_companion_key
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.write_policy.reasons import KeysUnseen
 from lockdoctor.errors import AccessDeniedError
@@ -52,6 +54,7 @@ from lockdoctor.remediation.plan.model import (
     Target,
 )
 from lockdoctor.remediation.plan.selection import select_candidates
+from lockdoctor.scan.past.earlier_keys import PLAN_BUDGET, SessionSearch
 from lockdoctor.scan.resolve_target import reject_mistyped_lease
 
 
@@ -73,9 +76,11 @@ async def plan_revocation(
     offered: list[Target] = []
     refused: list[Refusal] = []
     holders = HolderIndex(report, context.recipes)
+    search = SessionSearch(context.cluster, context.clock, PLAN_BUDGET.max_s, StopRequest())
     remaining, room = selected.candidates, selection.max_targets
     while remaining and room:
         batch, remaining = remaining[:room], remaining[room:]
+        batch = [await _search_session(search, report, selection, one) for one in batch]
         leases = await _read_leases(context.cluster, batch)
         for candidate in batch:
             lease = leases.get(candidate.lease_id)
@@ -87,10 +92,6 @@ async def plan_revocation(
                 (offered if candidate.needs_answer else targets).append(planned)
             if isinstance(planned, Target) or len(refused) > MAX_UNCOUNTED_REFUSALS:
                 room -= 1
-    may_end_shared_session = any(
-        target.action is Action.REVOKE and not target.is_session_shared
-        for target in (*targets, *offered)
-    )
     return RevokePlan(
         made_at=context.clock.now(),
         cluster_id=report.cluster.cluster_id,
@@ -110,18 +111,54 @@ async def plan_revocation(
         unclassified=report.unclassified.total(),
         reuse_note=describe_reuse(report.reused) if report.reused else None,
         process_notes=tuple(describe_source_gaps(report)),
-        coverage_gaps=tuple(
-            gap
-            for gap in report.coverage_gaps
-            if gap.why is not CoverageGapReason.NOT_REQUESTED and not is_source_gap(gap)
-            if gap.what is not Part.EARLIER_KEYS or may_end_shared_session
-        ),
+        coverage_gaps=tuple(_list_gaps(report, search, (*targets, *offered))),
         alarms=alarms,
         empty_prefixes=report.empty_prefixes,
         might_refuse_deletes=(
             has_alarm(NOSPACE, alarms) and version is not None and not can_delete_when_full(version)
         ),
     )
+
+
+async def _search_session(
+    search: SessionSearch, report: Report, selection: Selection, candidate: Candidate
+) -> Candidate:
+    """Find out whether a session is shared, if the scan has not, and that would keep its lease."""
+    # The scan has searched for its ten worst findings, but a plan takes the oldest holds.
+    keys = (contender.queued for contender in candidate.contenders)
+    held = [(key.report, key.key) for key in keys if key.key.hold in report.unsearched_holds]
+    if not held or candidate.is_session_shared or selection.asks_to_end_session(candidate.lease_id):
+        return candidate
+    await search.run(held, report.cluster.revision)
+    companions = {name_companion_key(key) for _, key in held}
+    others = {hold.key for lease_id, hold in search.uses if lease_id == candidate.lease_id}
+    return replace(
+        candidate,
+        had_other_keys=bool(others - companions),
+        is_unsearched=not search.searched.issuperset(key.hold for _, key in held),
+    )
+
+
+def _list_gaps(
+    report: Report, search: SessionSearch, targets: Sequence[Target]
+) -> Iterator[CoverageGap]:
+    """Yield what the scan and the planner could not read, as far as it matters to the plan."""
+    in_doubt = {
+        key.hold
+        for target in targets
+        if (target.action is Action.REVOKE or target.replaces_revoke)
+        if not target.is_session_shared
+        for key in target.holds
+    }
+    unsearched = in_doubt & (report.unsearched_holds - search.searched)
+    for gap in report.coverage_gaps:
+        if gap.what is Part.EARLIER_KEYS:
+            why = search.cut_short_by or gap.why
+            affected = unsearched if why is CoverageGapReason.TOO_MANY_LOCKS else in_doubt
+            if affected:
+                yield replace(gap, why=why)
+        elif gap.why is not CoverageGapReason.NOT_REQUESTED and not is_source_gap(gap):
+            yield gap
 
 
 async def _plan_candidate(

@@ -51,6 +51,12 @@ def is_session_shared(lock: LockReport, key: LockKey | None = None) -> bool:
     return any(type(fact) in _SHARING and fact != companion for fact in facts)
 
 
+def has_companion_key(lock: LockReport) -> bool:
+    """Return whether a hold has a second key on its lease, which a release would leave behind."""
+    holder, trace = lock.lock.holder, lock.holder_trace
+    return bool(holder and trace and name_companion_key(holder) in trace.attached_keys)
+
+
 def is_breaker_shared(cycle: WaitCycle, breaker: CheapestBreak) -> bool:
     """
     Return whether to break a deadlock by deleting one key, instead of revoking a session.

@@ -6,7 +6,7 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import NamedTuple
 
-from lockdoctor.core.analysis.shared_sessions import is_session_shared
+from lockdoctor.core.analysis.shared_sessions import has_companion_key, is_session_shared
 from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
 from lockdoctor.core.locks.locks import CONTENDED_KINDS
 from lockdoctor.core.model.hold_lengths import family_pattern
@@ -50,13 +50,16 @@ def release_group(findings: Sequence[Finding], report: Report) -> GroupRelease |
     # - a lock whose name nearly matches a [[lock]] table
     is_protected = any(lock.waits_for for lock, _ in leaks) or find_missed_locks(notes)
     may_use_prefix = may_use_prefix and not is_protected
+    has_shared = any(is_session_shared(lock) for lock, _ in leaks)
+    if has_shared and any(has_companion_key(lock) for lock, _ in leaks):
+        may_use_prefix = False  # no one --how is right for both
     prefix = _find_family_prefix(findings, report) if may_use_prefix else None
     if prefix is None:
         return _release_by_name(releases, report)
     first = next(releases)
     if first is None:
         return None
-    keeps_session = first.keeps_session or any(is_session_shared(lock) for lock, _ in leaks)
+    keeps_session = first.keeps_session or has_shared
     flags = {"--how": "release" if keeps_session else None}
     command = revoke_command(report.user_flags, (), flags, prefixes=[prefix], count=len(leaks))
     return GroupRelease(command, len(leaks), keeps_session)
@@ -77,6 +80,9 @@ def ask_about_each(findings: Sequence[Finding], report: Report) -> str | None:
         or (not lock.is_stored and is_session_shared(lock))
         for lock, _ in holds
     )
+    # The flag would apply to every lock that is asked about, and leave companion keys behind.
+    if keeps_sessions and any(map(has_companion_key, report.flagged_locks)):
+        keeps_sessions = False
     flags = {"--how": "release" if keeps_sessions else None}
     count = count_covered_locks(filter(_may_be_revoked, report.recognized_groups))
     return revoke_command(
@@ -116,6 +122,9 @@ def _release_by_name(releases: Iterator[Release | None], report: Report) -> Grou
         return None
     alike = (other for other in releases if other and other.limits == first.limits)
     named = [first, *islice(alike, DEFAULT_MAX_TARGETS - 1)]
+    # One lock's --how release would leave another's companion key behind.
+    if any(release.has_companion and not release.keeps_session for release in named):
+        named = [release for release in named if release.keeps_session == first.keeps_session]
     command = release_command(named, report.user_flags)
     keeps_session = any(release.keeps_session for release in named)
     return GroupRelease(command, len(named), keeps_session) if command else None

@@ -48,6 +48,10 @@ class Candidate(Struct, frozen=True, kw_only=True):
     """Whether the user must confirm this candidate at its own prompt."""
     has_siblings: bool = False
     """Whether other locks on the lease are candidates of their own."""
+    had_other_keys: bool = False
+    """Whether the planner found another key on the lease in an old revision."""
+    is_unsearched: bool = False
+    """Whether there was no time to look for such a key, so that the session may be shared."""
 
     @property
     def was_seen(self) -> bool:
@@ -57,7 +61,9 @@ class Candidate(Struct, frozen=True, kw_only=True):
     @property
     def is_session_shared(self) -> bool:
         """Return whether the lease is known to serve more than one hold."""
-        return self.has_siblings or any(key.queued.is_session_shared for key in self.contenders)
+        if self.has_siblings or self.had_other_keys:
+            return True
+        return any(key.queued.is_session_shared for key in self.contenders)
 
     def build_refusal(self, *reasons: RefusalReason) -> Refusal:
         if not self.contenders:

@@ -7,7 +7,7 @@ Another key shows that the session is shared, so revoking its lease could break 
 from __future__ import annotations
 
 import asyncio
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from itertools import chain, islice, zip_longest
 from typing import NamedTuple
 
@@ -15,10 +15,9 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.shared_sessions import find_holder_to_trace, mark_reused_leases
 from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
-from lockdoctor.core.interfaces import Cluster
+from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Hold, LockKey, Recipe
-from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import AccessDeniedError, ClusterError
@@ -53,8 +52,12 @@ The search budget for a report. A report suggests commands for at most `max_lock
 It can be small, because each suggested `revoke` searches again and shows a plan before it writes.
 """
 
-_PLAN_BUDGET = _Budget(max_locks=10, max_s=15.0)
-"""The budget for `revoke`: its default maximum of locks, and enough time for a busy machine."""
+PLAN_BUDGET = _Budget(max_locks=10, max_s=15.0)
+"""
+The budget for `revoke`: its default maximum of locks, and enough time for a busy machine.
+
+The planner gets this time again, for any targets that are not among the worst findings.
+"""
 
 
 async def add_earlier_keys(
@@ -63,90 +66,98 @@ async def add_earlier_keys(
     """
     Mark the worst findings whose holder's lease had another key in an old revision.
 
-    Only a sample of the revisions is read. If the search is for `revoke` and is cut short, a
-    coverage gap is added to the report.
+    Only a sample of the revisions is read. If the search is for `revoke` and is cut short, the
+    report gets a coverage gap, and the holds that are left to search.
     """
     is_for_plan = request.mode is ScanMode.REVOKE
-    search = _Search(environment, _PLAN_BUDGET if is_for_plan else _REPORT_BUDGET)
+    budget = PLAN_BUDGET if is_for_plan else _REPORT_BUDGET
+    search = SessionSearch(environment.cluster, environment.clock, budget.max_s, environment.stop)
+    mutexes = (lock for lock in report.lock_groups if lock.lock.recipe is Recipe.GO_MUTEX)
+    held = ((lock, key) for lock in mutexes if (key := find_holder_to_trace(lock, request.policy)))
+    worst = list(islice(held, budget.max_locks))
     try:
-        await search.run(report, request.policy)
-    except ClusterError as error:
-        search.cut_short_by = str(error).rstrip(".")
+        await search.run(worst, report.cluster.revision)
     except asyncio.CancelledError:
         if environment.stop.reason is None:  # not caused by our own stop request
             raise
-    if is_for_plan and search.cut_short_by:
-        gap = CoverageGap(what=Part.EARLIER_KEYS, count=None, why=search.cut_short_by)
-        report = replace(report, coverage_gaps=(*report.coverage_gaps, gap))
+    if is_for_plan:
+        left = frozenset(key.hold for _, key in chain(worst, held)) - search.searched
+        if left or search.cut_short_by:
+            why = search.cut_short_by or CoverageGapReason.TOO_MANY_LOCKS
+            gaps = (*report.coverage_gaps, CoverageGap(what=Part.EARLIER_KEYS, count=None, why=why))
+            report = replace(report, coverage_gaps=gaps, unsearched_holds=left)
     if not search.uses:
         return report
     locks = mark_reused_leases(report.lock_groups, search.uses, request.policy)
     return replace(report, lock_groups=tuple(locks))
 
 
-class _Search:
-    """One run's search of old revisions."""
+class SessionSearch:
+    """A search of old revisions, with one time limit for all of its locks."""
 
-    def __init__(self, environment: ScanEnvironment, budget: _Budget) -> None:
+    def __init__(self, cluster: Cluster, clock: Clock, max_s: float, stop: StopRequest) -> None:
         self.uses: list[tuple[LeaseId, Hold]] = []
         """The other keys that were found, each with its lease."""
+        self.searched: set[Hold] = set()
+        """The holds for which nothing is left to read. Their revisions may have been compacted."""
         self.cut_short_by: CoverageGapReason | str | None = None
-        self._environment = environment
-        self._max_locks = budget.max_locks
-        self._give_up_at = environment.clock.now() + budget.max_s
+        self._cluster = cluster
+        self._clock = clock
+        self._stop = stop
+        self._give_up_at = clock.now() + max_s
 
-    async def run(self, report: Report, policy: Policy) -> None:
-        """Search for other keys on the holder's lease of each of the report's worst findings."""
-        mutexes = (lock for lock in report.lock_groups if lock.lock.recipe is Recipe.GO_MUTEX)
-        held = ((lock, key) for lock in mutexes if (key := find_holder_to_trace(lock, policy)))
-        for lock, holder in islice(held, self._max_locks):
-            if self._should_stop():
-                return
-            await self._search_around(lock, holder, report.cluster.revision)
-        if next(held, None):
-            self.cut_short_by = CoverageGapReason.TOO_MANY_LOCKS
+    async def run(self, held: Iterable[tuple[LockReport, LockKey]], now: int) -> None:
+        """Search the revisions before `now` for other keys on each holder's lease."""
+        try:
+            for lock, holder in held:
+                if not self._should_stop() and await self._search_around(lock, holder, now):
+                    self.searched.add(holder.hold)
+        except ClusterError as error:
+            self.cut_short_by = str(error).rstrip(".")
 
     def _should_stop(self) -> bool:
-        is_late = self._environment.clock.now() >= self._give_up_at
+        is_late = self._clock.now() >= self._give_up_at
         if is_late:
             self.cut_short_by = CoverageGapReason.TOO_SLOW
-        return is_late or self._environment.stop.reason is not None
+        return is_late or self._stop.reason is not None
 
-    async def _search_around(self, lock: LockReport, holder: LockKey, now: int) -> None:
-        """Read the keys near a lock at old revisions, until one is found on the holder's lease."""
-        revisions = choose_revisions(holder.create_revision, now)
-        directory = await self._choose_directory(lock, now) if revisions else None
-        if directory is None:
-            return
+    async def _search_around(self, lock: LockReport, holder: LockKey, now: int) -> bool:
+        """Search the widest range around a lock that is cheap to read. False if time ran out."""
+        if not (revisions := choose_revisions(holder.create_revision, now)):
+            return True
+        queue, is_slow = lock.lock.name + b"/", False
+        ranges = {lock.prefix, lock_directory(lock.lock.name), queue} - WHOLE_CLUSTER_PREFIXES
+        for directory in sorted(ranges, key=len):
+            try:
+                if directory != queue and not await _is_small(self._cluster, directory, now):
+                    continue
+                is_slow = await are_old_reads_slow(self._cluster, directory, now)
+            except AccessDeniedError:
+                continue
+            if not is_slow:
+                return await self._read_revisions(directory, holder, revisions)
+            self.cut_short_by = CoverageGapReason.TOO_SLOW
+        return not is_slow
+
+    async def _read_revisions(
+        self, directory: bytes, holder: LockKey, revisions: list[int]
+    ) -> bool:
+        """Read old revisions until a key is found on the holder's lease. False if time ran out."""
         compacted = 0
         for revision in revisions:
             if revision <= compacted:
                 continue
             if self._should_stop():
-                return
-            snapshot = await self._environment.cluster.oldest_keys(directory, revision, MAX_KEYS)
+                return False
+            snapshot = await self._cluster.oldest_keys(directory, revision, MAX_KEYS)
             if snapshot is None:
                 compacted = revision
                 continue
             own = (key for key in snapshot.keys if key.lease_id == holder.lease_id)
             if others := [(key.lease_id, key.hold) for key in own if key.hold != holder.hold]:
                 self.uses += others
-                return
-
-    async def _choose_directory(self, lock: LockReport, revision: int) -> bytes | None:
-        """Return the widest range that is cheap to read: the prefix, directory or queue."""
-        cluster, name = self._environment.cluster, lock.lock.name
-        candidates = {lock.prefix, lock_directory(name), name + b"/"} - WHOLE_CLUSTER_PREFIXES
-        for directory in sorted(candidates, key=len):
-            try:
-                if directory != name + b"/" and not await _is_small(cluster, directory, revision):
-                    continue
-                if not await are_old_reads_slow(cluster, directory, revision):
-                    return directory
-            except AccessDeniedError:
-                continue
-            self.cut_short_by = CoverageGapReason.TOO_SLOW
-        return None
+                break
+        return True
 
 
 async def _is_small(cluster: Cluster, directory: bytes, revision: int) -> bool:

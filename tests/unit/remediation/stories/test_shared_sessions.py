@@ -195,12 +195,15 @@ def test_failed_search_is_told_if_the_plan_ends_the_session(incident, monkeypatc
     assert (incident.status, UNFINISHED in plan) == (0, is_told)
 
 
-@pytest.mark.parametrize(("locks", "is_told"), [(10, False), (11, True)])
-def test_plan_says_if_it_has_more_locks_than_were_searched(incident, locks, is_told):
+@pytest.mark.parametrize(
+    ("locks", "flags", "is_told"),
+    [(10, "--how revoke", False), (11, "--how revoke", True), (11, "", False)],
+)
+def test_plan_says_if_it_has_more_locks_than_were_searched(incident, locks, flags, is_told):
     for number in range(locks):
         incident.lock(f"/shop/invoice/{number}")
 
-    plan = incident.run("revoke --prefix /shop/ --max-hold 1s --max 20 --dry-run")
+    plan = incident.run(f"revoke --prefix /shop/ --max-hold 1s --max 20 --dry-run {flags}")
 
     assert (UNFINISHED in unwrapped(plan)) is is_told
 
@@ -416,3 +419,76 @@ def test_remembered_sharing_does_not_leave_a_companion_key_behind(incident):
     incident.run("revoke /l/a --kind lock", "/l/a\n")
 
     assert incident.cluster.key_names == set()
+
+
+def test_scan_of_another_prefix_does_not_forget_that_a_session_is_shared(incident):
+    sessions = {name: incident.cluster.session(15) for name in ("/shop/cart", "/mail/queue")}
+    for name, session in sessions.items():
+        incident.job(name, session)
+        incident.lock(name, session)
+        incident.run(f"scan {name}/")
+    incident.cluster.compact()
+
+    incident.run("revoke -p /shop/ -p /mail/ --max-hold 1s --yes")
+
+    assert incident.cluster.key_names == set()
+    assert incident.cluster.lease_ids == set(sessions.values())
+
+
+def leak_eleven(incident, *, is_shared):
+    """Leak eleven locks. The oldest has no waiter, so it is the least urgent. Return its lease."""
+    sessions = [incident.cluster.session(15) for _ in range(11)]
+    for number, session in enumerate(sessions):
+        if is_shared:
+            incident.job(f"/shop/{number}", session)
+        incident.lock(f"/shop/{number}", session)
+        if number:
+            incident.lock(f"/shop/{number}")
+    return sessions[0]
+
+
+@pytest.mark.parametrize(
+    ("is_shared", "is_compacted", "is_kept"),
+    [(True, False, True), (False, False, False), (True, True, False)],
+)
+def test_search_covers_a_target_that_is_not_among_the_worst(
+    incident, is_shared, is_compacted, is_kept
+):
+    oldest = leak_eleven(incident, is_shared=is_shared)
+    if is_compacted:
+        incident.cluster.compact()
+
+    screen = incident.run("revoke -p /shop/ --max-hold 1s --yes")
+
+    assert b"/shop/0/%x" % oldest not in incident.cluster.key_names
+    assert (oldest in incident.cluster.lease_ids, UNFINISHED in screen) == (is_kept, False)
+
+
+@pytest.mark.parametrize(("flags", "is_kept"), [("", True), ("--how revoke", False)])
+def test_script_deletes_only_the_key_of_a_target_that_it_had_no_time_to_search(
+    incident, flags, is_kept
+):
+    leak_eleven(incident, is_shared=False)
+    leases, key_count = incident.cluster.lease_ids, len(incident.cluster.key_names)
+    incident.cluster.latency_s = 2.0
+
+    screen = unwrapped(incident.run(f"revoke -p /shop/ --max-hold 1s --yes {flags}"))
+
+    assert len(incident.cluster.key_names) == key_count - 10
+    assert (incident.cluster.lease_ids == leases) is is_kept
+    assert ("for a shared session in time" in screen, UNFINISHED in screen) == (is_kept, True)
+
+
+@pytest.mark.parametrize("limit", ["", "--max-hold 1s"])
+def test_shared_session_does_not_make_a_step_leave_another_locks_counter(incident, limit):
+    lease, shared = incident.cluster.session(15), incident.cluster.session(15)
+    incident.cluster.put(b"_locks/a", b"web-1:proc:12", lease)
+    incident.cluster.put(b"_locks/a/holders", b"1", lease)
+    incident.job("_locks/b", shared)
+    incident.lock("_locks/b", shared)
+
+    (step,) = revoke_steps(incident.run(f"scan _locks/ --no-history {limit}"))
+    incident.run(step, "_locks/a\n_locks/b\n")
+
+    assert not any(key.startswith(b"_locks/a") for key in incident.cluster.key_names)
+    assert shared in incident.cluster.lease_ids
