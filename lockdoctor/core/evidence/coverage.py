@@ -8,8 +8,10 @@ from typing import TypeAlias
 
 from msgspec import Struct
 
-from lockdoctor.core.formatting import safe
+from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.leases import NoSampleReason
+
+MAX_NAMED_LOCKS = 10
 
 
 @enum.unique
@@ -92,6 +94,8 @@ class CoverageGap(Struct, frozen=True, kw_only=True):
     """The reason. If it is a string, it is an error message, which may quote a server."""
     is_failure: bool = False
     """Whether a failure caused the gap. If so, `check` cannot rule out findings in this part."""
+    locks: tuple[bytes, ...] = ()
+    """For HOLDER_WAITS, the locks whose holders could not be checked."""
 
 
 KEYS_NOT_READ_AGAIN = CoverageGap(
@@ -150,7 +154,11 @@ def reason_text(reason: CoverageGapReason | NoSampleReason | str) -> str:
 
 def gap_text(gap: CoverageGap) -> str:
     """Describe a coverage gap in one line: what was not scanned, and why."""
-    return f"{format_counted_part(gap)}: {reason_text(gap.why)}"
+    names = ", ".join(map(brief_name, gap.locks[:MAX_NAMED_LOCKS]))
+    if more := len(gap.locks[MAX_NAMED_LOCKS:]):
+        names += f" and {more:,} more"
+    which = f" (holding {names})" if names else ""
+    return f"{format_counted_part(gap)}{which}: {reason_text(gap.why)}"
 
 
 def format_counted_part(gap: CoverageGap) -> str:

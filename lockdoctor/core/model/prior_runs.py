@@ -158,7 +158,7 @@ class BlockedHold(NamedTuple):
     """The state of a hold whose holder was seen waiting behind a stuck lock."""
 
     blocker_revision: int
-    """The create revision of the hold that it waited for; negative for a moving queue."""
+    """The create revision of the hold that it waited for, or a marker from grace_period.py."""
     unblocked_at: float | None = None
     """When a run first saw it without that wait, which began its grace period."""
 

@@ -37,7 +37,7 @@ from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
 from lockdoctor.core.report.duplicate_candidates import mark_repeated_value
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.notes import CycleNote
-from lockdoctor.core.rules.holder_waits import TimedQueue, Waits
+from lockdoctor.core.rules.holder_waits import Blockers, TimedQueue, Waits
 from lockdoctor.core.rules.wait_graph import (
     Cycle,
     WaitEdge,
@@ -68,8 +68,7 @@ class WaitAnalysis(NamedTuple):
     """The adjusted reports."""
     blocking: list[BlockedLock]
     notes: list[CycleNote]
-    blockers: dict[LeaseId, list[int]]
-    """For each session, the create revisions of the stuck holds that it has queued behind."""
+    blockers: Blockers
 
 
 def compute_min_wait_age_s(window_s: float, policy: Policy) -> float:
@@ -147,7 +146,7 @@ def analyze_waits(
     tried = recent.waits.map_tried_locks()
     adjusted = [_add_attempts(adjust(report), tried, retried, policy) for report in reports]
     # Not `recent`: to a follow-up run of a tenth of a second, every busy lock looks stuck.
-    return WaitAnalysis(adjusted, rows, notes, analyzer.waits.map_blockers())
+    return WaitAnalysis(adjusted, rows, notes, analyzer.waits.find_blockers())
 
 
 def _add_attempts(

@@ -15,7 +15,7 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Lock, LockId, LockKey
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import LockReport
-from lockdoctor.core.rules.wait_graph import can_deadlock, map_awaited_locks
+from lockdoctor.core.rules.wait_graph import map_awaited_locks
 
 
 class TimedQueue(NamedTuple):
@@ -42,6 +42,15 @@ class TimedQueue(NamedTuple):
         return cls(report.lock, report.held_s, waited_s, sessions, limit_s, report.leak is not None)
 
 
+class Blockers(NamedTuple):
+    """The waits that can earn a grace period."""
+
+    stuck_holds: Mapping[LeaseId, list[int]]
+    """For each session, the create revisions of the stuck holds that it has queued behind."""
+    long_waiters: Collection[LeaseId]
+    """The sessions that have waited for long, even if their queue keeps moving."""
+
+
 class Waits:
     """The waits in some queues, given how long a hold or a wait must last to count."""
 
@@ -61,7 +70,7 @@ class Waits:
 
     def map_lasting_waits(self) -> dict[LockId, HolderWaits]:
         """Map each blocking lock whose holder has long been in another queue to that wait."""
-        locks = [queue.lock for queue in self.queues.values() if can_deadlock(queue.lock)]
+        locks = [queue.lock for queue in self.queues.values()]
         # No single hold blocks a wait in a queue that keeps moving. But such a wait can still
         # explain why the waiting session has held another lock for so long.
         awaited = map_awaited_locks([lock for lock in locks if lock.waiters], self.has_lasted)
@@ -80,15 +89,15 @@ class Waits:
                     tried[session] = attempt
         return tried
 
-    def map_blockers(self) -> dict[LeaseId, list[int]]:
-        """Map each waiting session to the create revisions of any stuck holds ahead of it."""
-        waiting = (session for _, sessions in self._list_long_waits() for session in sessions)
-        blockers: dict[LeaseId, list[int]] = {session: [] for session in waiting}
+    def find_blockers(self) -> Blockers:
+        """Return the sessions that are behind a stuck hold, or have waited for long."""
+        long_waiters = {session for _, sessions in self._list_long_waits() for session in sessions}
+        stuck_holds: dict[LeaseId, list[int]] = {}
         for lock, sessions in self._list_stuck_locks():
             revision = lock.keys[0].create_revision
             for session in sessions:
-                blockers.setdefault(session, []).append(revision)
-        return blockers
+                stuck_holds.setdefault(session, []).append(revision)
+        return Blockers(stuck_holds, long_waiters)
 
     def _list_long_waits(self) -> Iterator[tuple[Lock, set[LeaseId]]]:
         """Yield each lock with the other sessions that have long waited, even in a busy queue."""

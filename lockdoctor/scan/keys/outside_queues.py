@@ -58,9 +58,8 @@ class OutsideQueues:
         """
         may_write = self._request.may_write
         held = [lock for lock in report.lock_groups if lock.age and lock.lock.keys[0].has_lease]
-        stuck = dict.fromkeys(
-            lock.lock.keys[0].lease_id for lock in held if lock.leak and lock.has_finding
-        )
+        flagged = [lock.lock for lock in held if lock.leak and lock.has_finding]
+        stuck = dict.fromkeys(lock.keys[0].lease_id for lock in flagged)
         # A worker needs its grace period even if its wait ends before its hold is a finding.
         others = (lock.lock.keys[0].lease_id for lock in held if lock.lock.kind is Kind.LOCK)
         names = {
@@ -80,13 +79,30 @@ class OutsideQueues:
                         members.setdefault(queue, []).append(key)
                         count += 1
         for (recipe, lock_name), own in members.items():
+            prefix = recipe.queue_prefix(lock_name)
+            is_healthy = len(own) == 1 and own[0].lease_id not in stuck
             try:
-                await self._read_queue(recipe, recipe.queue_prefix(lock_name), own)
-            except AccessDeniedError:  # noqa: PERF203 - the other queues may be readable
+                if not (is_healthy and await self._never_waited(prefix, own[0].key)):
+                    await self._read_queue(recipe, prefix, own)
+            except AccessDeniedError:  # the other queues may be readable
                 self._denied.update(key.lease_id for key in own)
-        if may_write and (denied := len(self._denied.intersection(stuck))):
-            why = CoverageGapReason.WAITS_HIDDEN
-            self.gaps.append(CoverageGap(what=Part.HOLDER_WAITS, count=denied, why=why))
+        if may_write and (denied := self._denied.intersection(stuck)):
+            gap = CoverageGap(
+                what=Part.HOLDER_WAITS,
+                count=len(denied),
+                why=CoverageGapReason.WAITS_HIDDEN,
+                locks=tuple(lock.name for lock in flagged if lock.keys[0].lease_id in denied),
+            )
+            self.gaps.append(gap)
+
+    async def _never_waited(self, prefix: bytes, name: bytes) -> bool:
+        """Return whether a key was the oldest under a prefix from the start; False if unknown."""
+        # To sort a range, etcd loads every value in it, even with keys_only. The holder of the
+        # mutex /catalog may have written 50 MB to /catalog/items/, but none before it locked.
+        for key in await read_single_key(self._cluster, name):
+            then = await self._cluster.oldest_keys(prefix, key.create_revision, keys_only=True)
+            return then is not None and [oldest.key for oldest in then.keys] == [name]
+        return False
 
     async def _list_keys_again(self, leases: Iterable[LeaseId]) -> dict[LeaseId, tuple[bytes, ...]]:
         """Return the current keys of the leases that may have joined a queue since a sample."""

@@ -13,59 +13,67 @@ from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.scan_data import ScanData
-from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.prior_runs import BlockedHold
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Advice, Verdict
 from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.rules.holder_waits import Blockers
 
 _ADVICE_TO_REVOKE = (Advice.FREE_AND_FIX, Advice.REVOKE_AND_FIX, Advice.WAIT_OR_REVOKE)
 
-_MOVING_QUEUE = -1
-"""Stands for the blocker's revision after a long wait that no single hold caused."""
+# These two are stored in place of a blocker's create revision, which is always positive.
+_UNCOUNTED_WAIT = -1
+"""
+A wait in a moving queue, or one that was seen only while the waiter's hold was within its limit.
+
+Healthy workers have such waits. Each must still get a grace period if a leak blocks it later.
+"""
+
+_READERS = 0
+"""A writer's wait for readers. They block it only once, so they need not be told apart."""
 
 
 def track_blocked_holds(
-    reports: Sequence[LockReport], blockers: Mapping[LeaseId, Collection[int]], data: ScanData
+    reports: Sequence[LockReport], blockers: Blockers, data: ScanData
 ) -> dict[Hold, BlockedHold]:
-    """
-    Return the current holds that are blocked behind another lock, or were in an earlier run.
-
-    Args:
-        blockers: For each session, the create revisions of the stuck holds that it queued behind.
-            The list is empty if it has only waited long in a moving queue.
-    """
+    """Return the current holds that are blocked behind another lock, or were in an earlier run."""
     known = data.prior_runs.blocked_holds
-    if not (known or blockers or data.awaited_readers):
+    if not (known or blockers.stuck_holds or blockers.long_waiters or data.awaited_readers):
         return {}
     holders = [report.lock.holder for report in reports if not report.is_released]
     # A cached lock has no report, but its wait begins and ends like any other.
     holders += (key for key, _ in (data.cached.skipped if data.cached else ()))
+    over_limit = {
+        report.lock.holder.hold
+        for report in reports
+        if report.lock.holder and report.held_s > _limit_s(report, data)
+    }
     # Once the leak is freed, a worker may still have to wait for those that queued before it.
     still_waiting = {report.lock.keys[0].hold for report in reports if report.waits_for}
     blocked: dict[Hold, BlockedHold] = {}
     for holder in filter(None, holders):
-        hold, revisions = holder.hold, blockers.get(holder.lease_id, ())
+        hold, revisions = holder.hold, blockers.stuck_holds.get(holder.lease_id, [])
         if hold in data.awaited_readers:
-            revisions = [*revisions, 0]  # readers block a writer only once, so any number will do
-        state = _record_wait(known.get(hold), revisions)
-        if holder.lease_id in blockers:
-            state = state or BlockedHold(_MOVING_QUEUE)
+            revisions = [*revisions, _READERS]
+        state = known.get(hold)
+        if revisions:
+            state = _record_wait(state, revisions, is_over_limit=hold in over_limit)
+        elif holder.lease_id in blockers.long_waiters:
+            state = state or BlockedHold(_UNCOUNTED_WAIT)
         elif state is None:
             continue
-        elif state.unblocked_at is None and not revisions and hold not in still_waiting:
+        elif state.unblocked_at is None and hold not in still_waiting:
             state = state._replace(unblocked_at=data.ended_at)
         blocked[hold] = state
     return blocked
 
 
-def _record_wait(known: BlockedHold | None, revisions: Collection[int]) -> BlockedHold | None:
+def _record_wait(
+    known: BlockedHold | None, revisions: Collection[int], *, is_over_limit: bool
+) -> BlockedHold:
     """Return a hold's state, given the create revisions of the holds that block it now."""
-    if not revisions:
-        return known
-    # A busy queue must not use up the grace period that a worker needs after a leak.
-    if known is None or known.unblocked_at is None or known.blocker_revision == _MOVING_QUEUE:
-        return BlockedHold(min(revisions))
+    if known is None or known.unblocked_at is None or known.blocker_revision == _UNCOUNTED_WAIT:
+        return BlockedHold(min(revisions) if is_over_limit else _UNCOUNTED_WAIT)
     # The first wait never ended. A run such as `check /orders/` just did not read the other lock.
     if known.blocker_revision in revisions:
         return BlockedHold(known.blocker_revision)
@@ -98,5 +106,8 @@ def _is_in_grace_period(report: LockReport, state: BlockedHold, data: ScanData) 
     cannot_finish = report.has_holder_exited or report.verdict.kind in DEADLOCK_VERDICTS
     if state.unblocked_at is None or cannot_finish:
         return False
-    limit_s = data.policy.thresholds_for(report.lock.name).limit_s
-    return data.ended_at < state.unblocked_at + limit_s
+    return data.ended_at < state.unblocked_at + _limit_s(report, data)
+
+
+def _limit_s(report: LockReport, data: ScanData) -> float:
+    return data.policy.thresholds_for(report.lock.name).limit_s

@@ -29,7 +29,8 @@ def awaited(name=b"/stock", *, held_s=0.0, waited_s=0.0, limit_s=None, looks_lea
 def test_wait_counts_if_it_has_lasted_or_the_hold_ahead_is_stuck(queue, blockers):
     waits, attempt = Waits([queue], min_age_s=30), HolderWaits(b"/stock", is_attempt=True)
 
-    assert waits.map_blockers() == blockers
+    stuck_holds, long_waiters = waits.find_blockers()
+    assert {session: [] for session in long_waiters} | stuck_holds == blockers
     assert waits.map_tried_locks() == dict.fromkeys(blockers, attempt)
 
 

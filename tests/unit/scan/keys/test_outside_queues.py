@@ -12,6 +12,7 @@ from tests.support.commands.incident import revoke_steps, unwrapped
 SCRIPT = "revoke -p /pay/ --max-hold 10m --how release --yes"
 BY_NAME = "revoke /pay/orders -p /pay/ --max-hold 10m --how release --yes"
 TREAT = "check --treat --config treat.toml"
+UNCHECKED = "1 lease that may be waiting for another lock (holding /pay/orders)"
 TREAT_CONFIG = """
 [[prefix]]
 prefix = "/pay/"
@@ -216,7 +217,7 @@ def test_worker_that_starts_to_wait_after_its_last_sample_is_spared(incident, wo
 def test_treat_says_that_the_role_could_not_list_the_leases_keys(incident):
     incident.cluster.attached_keys_denied = True
 
-    assert "1 lease that may be waiting for another lock" in unwrapped(incident.run(TREAT))
+    assert UNCHECKED in unwrapped(incident.run(TREAT))
 
 
 @pytest.mark.parametrize("command", [SCRIPT, BY_NAME, BY_NAME.replace("-p /pay/ ", "")])
@@ -225,7 +226,7 @@ def test_plan_says_that_the_role_could_not_check_for_a_wait(incident, blocked, c
     incident.cluster.denied_prefixes |= {b"/stock/eu/", b"/stock/eu/%x" % blocked}
     incident.cluster.attached_keys_denied = hidden != "queue"
 
-    assert "1 lease that may be waiting for another lock" in unwrapped(incident.run(command))
+    assert UNCHECKED in unwrapped(incident.run(command))
 
 
 @pytest.mark.parametrize("command", [SCRIPT, TREAT])
@@ -404,3 +405,89 @@ def test_worker_behind_a_hold_with_a_longer_limit_is_only_possibly_leaked(
     assert "/pay/leak" not in step
     assert "has leaked" in screen.partition(step)[0].rpartition("lockdoctor")[2]
     assert "lockdoctor show /stock/eu" in screen
+
+
+@pytest.mark.parametrize("command", [SCRIPT, TREAT])
+def test_wait_within_the_limit_leaves_one_grace_period_for_a_later_leak(incident, worker, command):
+    def wait_behind_a_hold(checks):
+        holder = incident.lock("/stock/eu")
+        incident.lock("/stock/eu", worker)
+        run_checks(incident, checks)
+        incident.cluster.revoke(holder)
+        incident.unlock("/stock/eu", worker)
+
+    wait_behind_a_hold(checks=2)
+    run_checks(incident, 1)
+    wait_behind_a_hold(checks=4)
+    assert not is_freed(incident, worker, command)
+
+    wait_behind_a_hold(checks=4)
+    assert is_freed(incident, worker, command)
+
+
+@pytest.mark.parametrize("is_waiting", [True, False])
+def test_named_writer_of_an_rwmutex_is_spared_while_it_waits(incident, is_waiting):
+    cluster = incident.cluster
+    writer, key = cluster.session(15), b"/pay/orders/write/1790000000000000001"
+    cluster.put(key, b"", writer)
+    cluster.put(b"/pay/orders/write/1790000000000000002", b"", cluster.session(15))
+    if is_waiting:
+        incident.lock("/stock/eu")
+    incident.lock("/stock/eu", writer)
+    run_checks(incident)
+
+    incident.run(BY_NAME)
+
+    assert (key in cluster.key_names) is is_waiting
+
+
+def test_mail_about_a_treated_lock_says_that_its_wait_could_not_be_read(incident, blocked):
+    incident.cluster.attached_keys_denied = True
+    run_checks(incident)  # until the grace period is over
+
+    assert "may have been waiting" in unwrapped(incident.run(f"{TREAT} --changes"))
+    assert b"/pay/orders/%x" % blocked not in incident.cluster.key_names
+
+
+def test_keys_of_every_lease_are_listed_again(incident):
+    cluster = incident.cluster
+    incident.lock("/stock/eu")
+    workers = {incident.lock(f"/pay/{number}"): number for number in range(2)}
+    for session, number in workers.items():
+        cluster.put(b"/services/pay/%d" % number, b"192.0.2.1:80", session)
+    keys = cluster.key_names
+    cluster.at(cluster.now + 10, lambda: [incident.lock("/stock/eu", lease) for lease in workers])
+
+    incident.run(SCRIPT.replace("10m", "20s"))
+
+    assert keys < cluster.key_names
+
+
+def test_queue_after_a_denied_one_is_still_read(incident, worker):
+    for name in ("/audit/eu", "/stock/eu"):
+        incident.lock(name)
+        incident.lock(name, worker)
+    incident.cluster.denied_prefixes |= {b"/audit/eu/", b"/audit/eu/%x" % worker}
+    run_checks(incident)
+
+    assert not is_freed(incident, worker)
+
+
+@pytest.mark.usefixtures("blocked")
+def test_treat_counts_between_tables_without_it(incident):
+    others = [f'[[prefix]]\nprefix = "/{name}/"\n' for name in ("a", "warehouse")]
+    Path("treat.toml").write_text(TREAT_CONFIG.join(others))
+    incident.cluster.attached_keys_denied = True
+
+    assert UNCHECKED in unwrapped(incident.run(TREAT))
+
+
+def test_healthy_holder_of_an_outside_mutex_does_not_make_etcd_sort_its_data(
+    incident, outside_reads
+):
+    session = incident.lock("/catalog", incident.lock("/pay/orders"))
+    incident.cluster.put(b"/catalog/items/1", b"data")
+
+    run_checks(incident, 2)
+
+    assert {key.key for keys in outside_reads for key in keys} == {b"/catalog/%x" % session}

@@ -18,13 +18,15 @@ from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.cached_verdicts import CachedVerdict, CacheUpdate
 from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS
 from lockdoctor.core.model.verdict import Advice, VerdictKind
+from lockdoctor.core.rules.holder_waits import Blockers
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_trace, a_verdict
 from tests.support.factories.scans import scan_data_of
 
 LIMIT_S = 600.0
 DATA = scan_data_of([], policy=Policy(overrides=Limits(max_hold_s=LIMIT_S)))
 LOCK = a_lock(b"/l/orders")
-WORKER, REPORT = LOCK.holder, a_lock_report(LOCK)
+WORKER, YOUNG = LOCK.holder, a_lock_report(LOCK)
+REPORT = replace(YOUNG, age=replace(YOUNG.age, at_least_s=LIMIT_S + 1))
 WAIT = HolderWaits(b"/l/stock")
 LEAK, LATER_LEAK = 5, 50
 """The create revisions of the holds that the worker waits for."""
@@ -42,7 +44,7 @@ class Runs:
         prior_runs = replace(NO_PRIOR_RUNS, blocked_holds=self.blocked)
         scan = replace(DATA, ended_at=self.now, loaded_prior_runs=prior_runs, **data)
         reports = reports or ([] if scan.cached else [REPORT])
-        blockers = {WORKER.lease_id: behind} if behind else {}
+        blockers = Blockers({WORKER.lease_id: behind} if behind else {}, long_waiters=())
         self.blocked = track_blocked_holds(reports, blockers, scan)
         marked = list(mark_grace_periods(reports, self.blocked, scan))
         self.report = marked[0] if marked else None
@@ -152,3 +154,15 @@ def test_period_replaces_only_the_advice_to_revoke(blocked):
 
     remedies = [verdict.remedy for verdict in blocked.report.verdicts]
     assert remedies == [*[Advice.LET_HOLDER_FINISH] * 3, Advice.SCAN_AGAIN]
+
+
+def test_wait_within_the_limit_earns_a_period_and_leaves_one_more():
+    runs = Runs()
+    runs.run(0, YOUNG, behind=[LEAK])
+    assert runs.has_whole_period_left()
+
+    runs.run(behind=[LATER_LEAK])
+    assert runs.has_whole_period_left()
+
+    runs.run(behind=[LATER_LEAK + 1])
+    assert not runs.run()
