@@ -166,7 +166,7 @@ def mark_reused_leases(
             holds[lease_id].append(hold)
 
     def mark(lock: LockReport, holder: LockKey | None) -> LockReport:
-        if holder is None:
+        if holder is None or holds[holder.lease_id] == [holder.hold]:
             return lock
         own, companion = holder.hold, name_companion_key(holder)
         others = (hold for hold in holds[holder.lease_id] if hold != own and hold.key != companion)

@@ -201,6 +201,12 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         """The locks that have a finding, worst first. Each report covers just one lock."""
         return tuple(lock for lock in self.lock_groups if lock.has_finding)
 
+    @cached_property
+    def evidence_types(self) -> frozenset[type]:
+        """The types of all evidence on locks. Output need not search each lock for any other."""
+        verdicts = (verdict for lock in self.lock_groups for verdict in lock.verdicts)
+        return frozenset(type(fact) for verdict in verdicts for fact in verdict.evidence)
+
     @property
     def ended_at(self) -> float:
         """The time of the run's last response, as a Unix timestamp."""

@@ -43,6 +43,12 @@ _CodeAnswer = LeakingCode | StillRunning | CodeUndecided | _Lead
 _CODE_ANSWER_TYPES = frozenset(get_args(_CodeAnswer))
 
 
+def may_have_code(report: Report) -> bool:
+    """Return False if no lock can have a Code line, as in a run without --source or a process."""
+    types = {*_CODE_ANSWER_TYPES, OpenerParked, OpenerEnded}
+    return bool(report.local_processes) or not types.isdisjoint(report.evidence_types)
+
+
 def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
     """Return a finding's Code and Fix lines, from --source or else from goroutine dumps."""
     if abandoned := list(_abandoned_lease_lines(finding, report)):

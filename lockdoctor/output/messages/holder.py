@@ -49,6 +49,8 @@ MIN_KEYLESS_LEASES = 3
 Name a process only if it keeps at least this many keyless leases alive. One or two are normal.
 """
 
+_ADDRESS_TYPES = frozenset({WrittenFrom, KeptAliveFrom})
+
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
 _ELSEWHERE_HINT = "It may be on another host; see `lockdoctor help processes`."
 _NO_WAIT_HINT = "Without waiting for a keepalive, only Go's sessions can be found."
@@ -97,9 +99,11 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         lines.append(HolderLine(HOLDER, recalled + remark))
     if not lines and (claimed := read_holder_name(lock.lock)):
         lines.append(HolderLine(HOLDER, f"{shorten_name(claimed)} (from the key's value)"))
+    if lines or not has_searched(report):
+        return lines
     # Most keys of unknown kind are cache entries, which have no holder to find.
     is_beside_findings = is_unknown_kind(lock) and len(report.flagged_locks) > 1
-    if key.has_lease and not (lines or is_beside_findings):
+    if key.has_lease and not is_beside_findings:
         lines += _not_found_lines(report, [key.lease_id])
     return lines
 
@@ -156,6 +160,11 @@ def describe_own_waiters(lock: LockReport, report: Report) -> str:
 def has_searched(report: Report) -> bool:
     """Return whether this run inspected any process."""
     return report.local_processes is not None or bool(report.processes)
+
+
+def may_have_found_holders(report: Report) -> bool:
+    """Return False if `is_holder_found` is false for every lock."""
+    return has_searched(report) or not _ADDRESS_TYPES.isdisjoint(report.evidence_types)
 
 
 def is_holder_found(finding: Finding, report: Report) -> bool:
@@ -313,7 +322,7 @@ def _describe_goroutines(dump: ProcessReport | None) -> str:
 
 def _address_lines(finding: Finding) -> Iterator[HolderLine]:
     """Yield the client addresses from a capture or log, and the command that maps one to a PID."""
-    if {WrittenFrom, KeptAliveFrom}.isdisjoint(map(type, list_evidence(finding))):
+    if _ADDRESS_TYPES.isdisjoint(map(type, list_evidence(finding))):
         return  # the usual case, which saves 0.6% of `python -m tests.benchmarks.jobs renewed`
     actions = {fact.address: "wrote the key" for fact in collect_evidence(finding, WrittenFrom)}
     for keepalives in collect_evidence(finding, KeptAliveFrom):

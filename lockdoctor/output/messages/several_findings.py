@@ -29,9 +29,14 @@ from lockdoctor.output import status
 from lockdoctor.output.messages import findings as wording
 from lockdoctor.output.messages.block import ALSO, Block, merge_lines, name_locks
 from lockdoctor.output.messages.clients import HolderLine
-from lockdoctor.output.messages.code_lines import locate_leak, names_leaking_line, names_line
+from lockdoctor.output.messages.code_lines import (
+    locate_leak,
+    may_have_code,
+    names_leaking_line,
+    names_line,
+)
 from lockdoctor.output.messages.findings import find_leaking_lease, underlying_leak
-from lockdoctor.output.messages.holder import is_holder_found
+from lockdoctor.output.messages.holder import is_holder_found, may_have_found_holders
 from lockdoctor.output.messages.reasons import describe_limit
 from lockdoctor.output.messages.run_notes import is_keepalive_remembered
 from lockdoctor.output.messages.steps import LeakSign, Situation
@@ -51,6 +56,10 @@ _SIGN_TEXTS = {
 
 def has_traced_locks(report: Report) -> bool:
     """Return whether this run found a holder or a line of code, so that each lock needs a block."""
+    # Most runs have no such source, and asking each of thousands of findings is slow
+    # (`python -m tests.benchmarks.jobs renewed`).
+    if not (may_have_code(report) or may_have_found_holders(report)):
+        return False
     findings = (block.finding for block in _list_lock_blocks(report))
     return any(names_line(finding) or is_holder_found(finding, report) for finding in findings)
 
@@ -74,15 +83,19 @@ def explain_findings(
         shows_usual: Whether the table has room for its USUAL column.
     """
     groups = _group_by_verdict(blocks)
+    has_code = bool(blocks) and may_have_code(blocks[0].report)
 
     def list_lines(block: Block) -> list[HolderLine]:
-        return ([] if is_traced else block.holder + block.code) + _list_remarks(block)
+        if is_traced:
+            return _list_remarks(block)
+        return [*block.holder, *(block.code if has_code else ()), *_list_remarks(block)]
 
     def list_details(group: Sequence[Block]) -> list[HolderLine]:
         details = ((block, list_lines(block)) for block in group)
         return merge_lines(details, len(group), shows_all=shows_all)
 
-    unproven = next((group for group in groups if any(block.is_unproven for block in group)), None)
+    long_holds = (group for group in groups if group[0].is_long_hold)
+    unproven = next((group for group in long_holds if any(b.is_unproven for b in group)), None)
     for group in groups:
         first = group[0]
         if first.is_long_hold:
