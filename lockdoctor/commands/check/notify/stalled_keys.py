@@ -6,8 +6,7 @@ for an hour. That may be a stuck lock. It may also be the registration of a serv
 out of a crash loop. A check does not watch the keys and cannot tell the two apart, so it sends a
 note instead of reporting a finding.
 
-A cluster can have any number of short-lived keys, so only a limited number are tracked. `python -m
-tests.benchmarks.short_lived` measures the cost.
+A cluster can have any number of short-lived keys, so only a limited number are tracked.
 """
 
 from __future__ import annotations
