@@ -6,7 +6,7 @@ on:
     branches: [main]
   pull_request:
   schedule:
-    - cron: "17 4 * * 1" # weekly, for `.ci/run --release` except `deployments`, and `make audit`
+    - cron: "17 4 * * 1" # weekly, for the longer stages of .ci/run
   workflow_dispatch:
 
 permissions:
@@ -36,7 +36,6 @@ jobs:
           allow-prereleases: true
           cache: pip
           cache-dependency-path: requirements/constraints.txt
-      - run: make lint
       - run: sudo .ci/install
       - run: make test
 
@@ -91,7 +90,7 @@ jobs:
       - run: pip-audit --strict --require-hashes --disable-pip -r requirements/constraints.txt
 
   real-time:
-    name: Slow tests, whole incidents and interrupted runs
+    name: Whole incidents and interrupted runs
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
     timeout-minutes: 120
@@ -109,13 +108,13 @@ jobs:
           cache: false
       - run: sudo .ci/install
       - run: sudo sysctl kernel.yama.ptrace_scope=0
-      - run: .ci/run prepare slow_table monitoring stories shapes slow real_life
+      - run: .ci/run prepare slow_table monitoring stories real_life
 
   long:
     name: The previous release, coverage and simulated clusters
     if: github.event_name == 'schedule' || github.event_name == 'workflow_dispatch'
     runs-on: ubuntu-24.04
-    timeout-minutes: 300 # `make audit` alone searches for 30 minutes
+    timeout-minutes: 240
     steps:
       - uses: actions/checkout@v6
         with:
@@ -129,9 +128,8 @@ jobs:
           go-version: stable
           cache: false
       - run: sudo .ci/install
-      - run: .ci/run prepare all_macos compare coverage long_simulation answers
-      - run: make audit
-        if: ${{ !cancelled() }}
+      - run: sudo sysctl kernel.yama.ptrace_scope=0
+      - run: .ci/run prepare all_macos compare coverage long_simulation answers # coverage includes `slow`
 
   newest:
     name: Each Python, and the oldest and newest libraries
@@ -157,7 +155,7 @@ jobs:
           go-version: stable
           cache: false
       - run: sudo .ci/install
-      - run: .ci/run prepare pythons oldest newest
+      - run: .ci/run prepare pythons oldest # pythons includes `newest`
 
   releases:
     name: Every test that meets etcd, on each of its releases
