@@ -16,6 +16,7 @@ COMMITS = {
     "0.10.0": "7288b80a",
     "0.11.0": "b89c7dae",
     "0.12.0": "56fbfffd",
+    "0.13.0": "f2de818a",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
