@@ -92,7 +92,9 @@ def _describe_change(file: ConfigFile, tables: Sequence[Family]) -> Iterator[str
         lines = [f"  {safe(line)}" for line in list_table_lines(family, file.cluster)]
         if numbers := file.find_limit_lines(family):
             lines[-1] += f"  # changes line {', '.join(map(str, numbers))}"
-        yield from ("", *lines)
+        if family is tables[0]:
+            yield ""
+        yield from lines
     if tables:
         yield from ("", *_describe_effects(tables))
     if any("max_hold_s" in family.table for family in tables):

@@ -271,7 +271,7 @@ def _ask_about(dialog: Dialog, family: Family) -> Family | None:
         return _ask_limit(dialog, family, family.suggested_s)
     if family.limit_s is not None and not family.undeclared:
         return None
-    dialog.explain("With a limit, the next leak that blocks others is CRITICAL.")
+    dialog.explain("With a limit, the next leak is CRITICAL if etcd shows that it blocks others.")
     # How long a leak lasted says nothing about a healthy hold, so nothing is suggested.
     answer = _ask_limit(dialog, family, None)
     reason = "It has leaked before: a longer hold is a leak."

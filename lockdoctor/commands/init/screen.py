@@ -46,10 +46,12 @@ def show_steps(out: TextIO, steps: Sequence[Instruction]) -> None:
     if not all(step.command.isprintable() for step in steps):
         excuse = "Cannot print the settings for cron, because a path is not printable UTF-8."
         steps = [Instruction(f"{excuse} Rename that file or directory, and run init again.")]
-    for sentence, command in steps:
-        show(out, "", sentence)
+    if steps:
+        show(out, "")
+    for number, (sentence, command) in enumerate(steps, start=1):
+        show(out, sentence)
         if command:
-            show(out, f"  {command}")
+            show(out, f"  {command}", *([""] if steps[number:] else []))
 
 
 class Dialog:
@@ -106,7 +108,8 @@ def render_families(
             Column("HOLDS", [f"{family.released:,}" for family in families], is_numeric=True),
             Column("LONGEST", list(map(_format_longest, families)), is_numeric=True),
             Column("PROPOSAL", list(map(_format_proposal, families))),
-        ]
+        ],
+        keeps_names=True,
     )
 
 

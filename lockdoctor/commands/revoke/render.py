@@ -253,6 +253,7 @@ def _build_table(targets: Sequence[Target], plan: RevokePlan) -> _PlanTable:
             Column("WAITERS", waiters, is_numeric=True),
             Column("DELETES", deletes),
         ],
+        keeps_names=True,
         directories=list_shared_directories(lock),
     )
 

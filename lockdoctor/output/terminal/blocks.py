@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import textwrap
 from collections.abc import Iterable, Iterator, Sequence
 
 from msgspec import Struct
@@ -14,6 +15,7 @@ from rich.text import Text
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
+from lockdoctor.output.messages.code_lines import CODE
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
@@ -33,12 +35,18 @@ class LabeledText(Struct, frozen=True):
     text: str | Text
     style: str = "none"
     """The rich style of the label."""
+    keeps_words: bool = False
+    """Whether an overlong word, such as a path and line, is left for the terminal to wrap."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
         indent = cell_len(self.label)
         width = max(MIN_TEXT_WIDTH, options.max_width - indent)
         text = Text(self.text) if isinstance(self.text, str) else self.text
-        for index, line in enumerate(text.wrap(console, width, overflow="fold")):
+        lines = list(text.wrap(console, width, overflow="fold"))
+        if self.keeps_words and any(len(word) > width for word in text.plain.split()):
+            whole = textwrap.wrap(text.plain, width, break_long_words=False, break_on_hyphens=False)
+            lines = list(map(Text, whole))
+        for index, line in enumerate(lines):
             yield Segment(" " * indent) if index else Segment(self.label, Style.parse(self.style))
             yield from line.render(console)
             yield Segment.line()
@@ -78,7 +86,9 @@ def message_parts(messages: Iterable[Message]) -> Iterator[RenderableType]:
 def render_line(line: HolderLine) -> RenderableType:
     """Render an indented Holder, Code or Fix line."""
     label = f"{INDENT}{line.label}: ".ljust(LINE_LABEL_WIDTH)
-    return NoWrapText(label + line.text) if line.is_command else LabeledText(label, line.text)
+    if line.is_command:
+        return NoWrapText(label + line.text)
+    return LabeledText(label, line.text, keeps_words=line.label == CODE)
 
 
 class StepList(Struct, frozen=True):

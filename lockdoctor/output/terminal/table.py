@@ -102,6 +102,8 @@ class PlainTable(Struct, frozen=True):
     columns: Sequence[Column]
     elided_column: int = 0
     """The index of the column whose cells are shortened if the table is too wide."""
+    keeps_names: bool = False
+    """Whether a first cell that does not fit gets a line of its own instead."""
 
     def lines(self, width: int, encoding: str = "utf-8") -> list[Text]:
         """Return the heading and the rows, for callers that place each line themselves."""
@@ -123,6 +125,8 @@ class PlainTable(Struct, frozen=True):
     def _layout_rows(self, width: int, encoding: str) -> Iterator[list[tuple[str, str]]]:
         """Yield the header and then each row, as padded (text, style) pairs."""
         columns = self._fit_columns(width, encoding)
+        if self.keeps_names:
+            return _pad_whole_names(columns, width)
         elastic = columns[self.elided_column]
         max_width = width - total_width(columns) + elastic.width
         max_width = max(max_width, min(MIN_NAME_WIDTH, width // 3), len(elastic.title))
@@ -130,6 +134,19 @@ class PlainTable(Struct, frozen=True):
             cells=[elide(cell, max_width) for cell in elastic.cells]
         )
         return _pad_cells(columns)
+
+
+def _pad_whole_names(columns: Sequence[Column], width: int) -> Iterator[list[tuple[str, str]]]:
+    """Put a name that does not fit on a line of its own, above its other cells, as df does."""
+    names, *others = columns
+    room = width - total_width(others) - GUTTER
+    cells = [name if _display_width(name) <= room else "" for name in names.cells]
+    lines = _pad_cells([names._replace(cells=cells), *others])
+    yield next(lines)
+    for name, cell, line in zip(names.cells, cells, lines, strict=True):
+        if name != cell:
+            yield [(name, "")]
+        yield line
 
 
 def _pad_cells(columns: Sequence[Column]) -> Iterator[list[tuple[str, str]]]:
@@ -258,18 +275,6 @@ class FindingTable(LockTable, frozen=True):
     def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
         return total_width(_select(columns, self.layouts[-1])) <= width
 
-    def _layout_rows(self, width: int, encoding: str) -> Iterator[list[tuple[str, str]]]:
-        """Put a name that does not fit on a line of its own, above its other cells, as df does."""
-        names, *others = self._fit_columns(width, encoding)
-        room = width - total_width(others) - GUTTER
-        cells = [name if _display_width(name) <= room else "" for name in names.cells]
-        lines = _pad_cells([names._replace(cells=cells), *others])
-        yield next(lines)
-        for name, cell, line in zip(names.cells, cells, lines, strict=True):
-            if name != cell:
-                yield [(name, "")]
-            yield line
-
 
 def _add_optional(shown: list[Column], columns: Mapping[str, Column], width: int) -> list[Column]:
     """Append the optional columns that fit. At the end, they shift no others when they appear."""
@@ -363,7 +368,7 @@ def lock_table(
             layouts = _PID_LAYOUTS
         if is_snapshot:
             layouts = (*_SNAPSHOT_LAYOUTS[:1], ("TTL",), ())
-        return FindingTable(columns, layouts=layouts, directories=directories)
+        return FindingTable(columns, keeps_names=True, layouts=layouts, directories=directories)
     reserved = _RESERVED_WIDTHS | ({"WAITERS": 0} if is_snapshot else {})
     reserved["LOCK"] = FOLDED_NAME_WIDTH if is_folded else 0
     return LockTable(

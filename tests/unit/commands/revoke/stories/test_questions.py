@@ -123,3 +123,13 @@ def test_cautions_for_every_target_come_once_and_each_question_says_if_its_sessi
     assert introduction.count("two holders") == screen.count("two holders") == 1
     assert ["session ends" in question for question in questions] == [False, False, True, True]
     assert ["--how release" in question for question in questions] == [False, False, True, False]
+
+
+@pytest.mark.parametrize("command", ["revoke --all-keys --dry-run", "init"])
+def test_table_cuts_no_long_name_on_a_narrow_terminal(incident, monkeypatch, command):
+    monkeypatch.setenv("COLUMNS", "80")
+    names = [f"/{team}/production-europe-west/customer-accounts/export" for team in ("a", "b")]
+    for name in names:
+        incident.lock(name)
+
+    assert set(names) <= set(incident.run(command, SKIP_ALL).splitlines())

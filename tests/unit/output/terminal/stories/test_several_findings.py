@@ -19,8 +19,10 @@ from lockdoctor.core.report.cluster_map import Instance
 from lockdoctor.core.report.findings import rank_lock
 from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.rows import MAX_ROWS
+from lockdoctor.output.terminal.blocks import render_line
 from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.golden.approved import incidents
@@ -436,3 +438,13 @@ def test_leader_without_a_keepalive_that_blocks_a_candidate_gets_its_expiry(inci
         r"expires in (49m5\ds|50m) unless renewed. Until then it blocks 1 waiter", screen
     )
     assert "Scan again" not in screen
+
+
+def test_long_path_stays_on_one_line_with_its_number():
+    place = "src/" * 20 + "Lock.java:26"
+
+    lines = render_lines(
+        [render_line(HolderLine("Code", f"{place} uses it"))], width=80, color=False
+    )
+
+    assert [line.split() for line in lines] == [["Code:", place], ["uses", "it"]]
