@@ -84,36 +84,39 @@ class PythonFile:
             return Sharing.NONE  # such as `lock.lease.ttl`
         while isinstance(user, ast.Attribute | ast.Tuple | ast.List | ast.Dict):
             user = self.parents[user]
-        match user:
-            case ast.Return():
-                return Sharing.MAY_RELEASE
-            case ast.Assign([target, *_]) | ast.AnnAssign(target) if (
-                isinstance(target, ast.Tuple | ast.List)
-                or ast.unparse(target) in self._revoked_fields
-            ):
-                # If the same block releases the lock, the stored lease is only for a shutdown.
-                block = ast.unparse(ast.Module(getattr(self.parents[user], "body", []), []))
-                is_released = f"{ast.unparse(lease.value)}.release(" in block
-                return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
-        return Sharing.BORROWED if self._may_be_returned(user) else Sharing.NONE
+        if not self._hands_on(user):
+            return Sharing.NONE
+        while not isinstance(user, ast.stmt):
+            user = self.parents[user]
+        block = getattr(self.parents[user], "body", [])
+        release = f"{ast.unparse(lease.value)}.release("
+        if isinstance(user, ast.Return):
+            # After a release, the returned ID is only a token, and other paths may still leak.
+            is_token = user in block and any(
+                ast.unparse(line).startswith(release) for line in block
+            )
+            return Sharing.NONE if is_token else Sharing.MAY_RELEASE
+        # If the same block releases the lock, the stored lease is only for a shutdown.
+        is_released = release in ast.unparse(ast.Module(block, []))
+        return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
 
-    def _may_be_returned(self, node: ast.AST) -> bool:
-        """Return whether a value is part of a `return`, as in `Claim(id)`, or its variable is."""
-        match statement := self._find_statement(node):
-            case ast.Assign([ast.Name(name), *_]) | ast.AnnAssign(ast.Name(name)):
-                return (self._find_scope(statement), name) in self._returned_variables
-        return isinstance(statement, ast.Return)
+    def _hands_on(self, user: ast.AST) -> bool:
+        """Return whether the code that uses a lease or its ID leaves it to a caller or a method."""
+        match user:
+            case ast.Assign([ast.Tuple(targets), *_]):
+                return not all(isinstance(target, ast.Name) for target in targets)
+            case ast.Assign([ast.Name(name), *_]):
+                return (self._find_scope(user), name) in self._returned_variables
+            case ast.Assign([target, *_]) | ast.AnnAssign(target):
+                is_item = isinstance(target, ast.Subscript)  # as in `self.leases[name]`
+                return is_item or ast.unparse(target) in self._revoked_fields
+        return isinstance(user, ast.Return | ast.Yield)
 
     @cached_property
     def _returned_variables(self) -> set[tuple[ast.AST, str]]:
-        """The variables that a `return` reads, each with its function."""
-        returns = (node for node in self.parents if isinstance(node, ast.Return))
-        return {(self._find_scope(node), name) for node in returns for name in index_reads(node)}
-
-    def _find_statement(self, node: ast.AST) -> ast.stmt:
-        while not isinstance(node, ast.stmt):
-            node = self.parents[node]
-        return node
+        """Each function with the expressions that it returns, such as `lease_id`."""
+        values = (node.value for node in self.parents if isinstance(node, ast.Return))
+        return {(self._find_scope(value), ast.unparse(value)) for value in values if value}
 
     def _follow(self, lock: ast.expr, *, is_background: bool) -> Sharing:
         """Classify an expression that is a lock or its lease, by the code around it."""
