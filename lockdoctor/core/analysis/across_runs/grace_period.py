@@ -21,13 +21,9 @@ from lockdoctor.core.rules.holder_waits import Blockers
 
 _ADVICE_TO_REVOKE = (Advice.FREE_AND_FIX, Advice.REVOKE_AND_FIX, Advice.WAIT_OR_REVOKE)
 
-# These two are stored in place of a blocker's create revision, which is always positive.
-_UNCOUNTED_WAIT = -1
-"""
-A wait in a moving queue, or one that was seen only while the waiter's hold was within its limit.
-
-Healthy workers have such waits. Each must still get a grace period if a leak blocks it later.
-"""
+# These two are stored in place of a blocker's create revision, which is at least 2.
+_MOVING_QUEUE = -1
+"""A long wait that no single hold caused. Like any negative value, it leaves a later period."""
 
 _READERS = 0
 """A writer's wait for readers. They block it only once, so they need not be told apart."""
@@ -59,7 +55,7 @@ def track_blocked_holds(
         if revisions:
             state = _record_wait(state, revisions, is_over_limit=hold in over_limit)
         elif holder.lease_id in blockers.long_waiters:
-            state = state or BlockedHold(_UNCOUNTED_WAIT)
+            state = state or BlockedHold(_MOVING_QUEUE)
         elif state is None:
             continue
         elif state.unblocked_at is None and hold not in still_waiting:
@@ -72,14 +68,16 @@ def _record_wait(
     known: BlockedHold | None, revisions: Collection[int], *, is_over_limit: bool
 ) -> BlockedHold:
     """Return a hold's state, given the create revisions of the holds that block it now."""
-    if known is None or known.unblocked_at is None or known.blocker_revision == _UNCOUNTED_WAIT:
-        return BlockedHold(min(revisions) if is_over_limit else _UNCOUNTED_WAIT)
-    # The first wait never ended. A run such as `check /orders/` just did not read the other lock.
-    if known.blocker_revision in revisions:
-        return BlockedHold(known.blocker_revision)
-    # A later wait must not restart the period. On a shared session, other goroutines keep waiting
-    # for locks, and would protect a leak forever.
-    return known
+    revision = min(revisions)
+    if known is not None:
+        # A wait for a newer hold must not restart the period. On a shared session, other goroutines
+        # keep waiting for locks, and would protect a leak forever. Any other hold may be one that
+        # has blocked this worker all along: a run such as `check /orders/` just did not read it.
+        if known.has_used_last_period and revision > known.blocker_revision:
+            return known
+        revision = max(revision, abs(known.blocker_revision))
+    # Healthy workers wait within their limit, and must still get a period after a later leak.
+    return BlockedHold(revision if is_over_limit else min(-revision, _MOVING_QUEUE))
 
 
 def mark_grace_periods(

@@ -166,3 +166,16 @@ def test_wait_within_the_limit_earns_a_period_and_leaves_one_more():
 
     runs.run(behind=[LATER_LEAK + 1])
     assert not runs.run()
+
+
+@pytest.mark.parametrize("job", [LEAK - 1, LEAK + 1], ids=["older job", "newer job"])
+def test_wait_for_a_job_between_two_waits_for_one_leak_does_not_use_up_the_period(job):
+    runs = Runs()
+    runs.run(0, YOUNG, behind=[LEAK])
+    runs.run(60)
+    runs.run(LIMIT_S, behind=[job])
+    runs.run(60, behind=[job])
+    runs.run(60)
+    runs.run(LIMIT_S, behind=[LEAK])
+
+    assert runs.has_whole_period_left()
