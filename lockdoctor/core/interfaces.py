@@ -79,8 +79,13 @@ class Cluster(Protocol):
                 plain data. If given, most plain keys are only counted. None returns every key.
         """
 
-    async def count_keys(self, prefix: bytes, *, outside: bool = False) -> int:
-        """Count the keys with this prefix, or all other keys if `outside` is set."""
+    async def count_keys(self, prefix: bytes, *, outside: bool = False, revision: int = 0) -> int:
+        """
+        Count the keys with this prefix, or all other keys if `outside` is set.
+
+        Raises:
+            RevisionCompactedError: `revision` is given, and has been compacted.
+        """
 
     async def read_revision(self, prefix: bytes) -> KeySnapshot:
         """

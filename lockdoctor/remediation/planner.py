@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import contextlib
 from collections.abc import Iterator, Sequence
+from itertools import takewhile
 
 from msgspec.structs import replace
 
@@ -201,8 +202,17 @@ def _name_holder(report: Report, candidate: Candidate) -> str | None:
 
 
 def _count_own_waiters(report: Report, candidate: Candidate) -> int:
-    held = (key.queued.report for key in candidate.contenders if key.queued.is_holder)
-    return sum(count_waiters_in_holder_process(lock, report) for lock in held)
+    held = [key.queued.report for key in candidate.contenders if key.queued.is_holder]
+    if found := sum(count_waiters_in_holder_process(lock, report) for lock in held):
+        return found
+    # The `revoke` that `scan --local` suggests has no --local, so use what that scan found.
+    seen, process = report.seen_processes, report.seen_processes.get(candidate.lease_id)
+    if process is None or candidate.lease_id in report.exited_leases:
+        return 0
+    own = (
+        takewhile(lambda key: seen.get(key.lease_id) == process, lock.lock.waiters) for lock in held
+    )
+    return sum(len(list(waiters)) for waiters in own)
 
 
 async def _read_leases(

@@ -21,7 +21,7 @@ class KnownProcesses:
     def __init__(self, has_exited: Callable[[ProcessId], bool]) -> None:
         self._has_exited = has_exited
         self._holders: dict[LeaseId, SeenHolder] = {}
-        self._processes_by_lease: dict[LeaseId, set[ProcessId]] = {}
+        self.by_lease: dict[LeaseId, set[ProcessId]] = {}
         """A lease can have two processes, while one is taking it over from the other."""
         self.alive_at: dict[LeaseId, float] = {}
         """For each lease, when one of its processes was last seen running."""
@@ -35,10 +35,10 @@ class KnownProcesses:
             self._holders[lease_id] = holder
             self.alive_at[lease_id] = max(holder.seen_at, self.alive_at.get(lease_id, 0.0))
             if holder.process_id is None:
-                self._processes_by_lease.pop(lease_id, None)
+                self.by_lease.pop(lease_id, None)
                 continue
-            if holder.process_id not in self._processes_by_lease.get(lease_id, ()):
-                self._processes_by_lease[lease_id] = {holder.process_id}
+            if holder.process_id not in self.by_lease.get(lease_id, ()):
+                self.by_lease[lease_id] = {holder.process_id}
             if holder.exited_at is not None:
                 self._exited_at[holder.process_id] = holder.exited_at
 
@@ -54,20 +54,20 @@ class KnownProcesses:
 
     def _replace(self, found: Iterable[tuple[ProcessId, Iterable[LeaseId]]], at: float) -> None:
         """Replace the known processes of each lease with the ones that a search found at `at`."""
-        by_lease: dict[LeaseId, set[ProcessId]] = {}
+        owners: dict[LeaseId, set[ProcessId]] = {}
         for process, leases in found:
             for lease_id in leases:
-                by_lease.setdefault(lease_id, set()).add(process)
-        self._processes_by_lease.update(by_lease)
-        self.alive_at.update(dict.fromkeys(by_lease, at))
+                owners.setdefault(lease_id, set()).add(process)
+        self.by_lease.update(owners)
+        self.alive_at.update(dict.fromkeys(owners, at))
 
     def find_exits(self, now: float) -> Mapping[LeaseId, float]:
         """Return the leases whose processes have all exited, with when that was first noticed."""
-        known = set[ProcessId]().union(*self._processes_by_lease.values())
+        known = set[ProcessId]().union(*self.by_lease.values())
         unchecked = known.difference(self._exited_at)
         self._exited_at.update(dict.fromkeys(filter(self._has_exited, unchecked), now))
         exits = {}
-        for lease_id, processes in self._processes_by_lease.items():
+        for lease_id, processes in self.by_lease.items():
             if processes <= self._exited_at.keys():
                 exits[lease_id] = max(self._exited_at[process] for process in processes)
             else:

@@ -211,9 +211,9 @@ class ShiftedCluster:
         """Read keys."""
         return self._shifted(await self._cluster.keys(prefix, may_matter))
 
-    async def count_keys(self, prefix: bytes, *, outside: bool = False) -> int:
+    async def count_keys(self, prefix: bytes, *, outside: bool = False, revision: int = 0) -> int:
         """Count keys."""
-        return await self._cluster.count_keys(prefix, outside=outside)
+        return await self._cluster.count_keys(prefix, outside=outside, revision=revision)
 
     async def read_revision(self, prefix: bytes) -> KeySnapshot:
         """Read the revision."""

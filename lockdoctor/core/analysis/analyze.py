@@ -184,6 +184,7 @@ def _build_report(
             *(key for key, _ in (data.cached.skipped if data.cached else ())),
         ),
         seen_holders=data.current_holders,
+        seen_processes=data.seen_processes,
         exited_leases=data.exited_leases,
         pending=(*locks.losses, *expiring_waiters, *resolver.pending),
         blocked_holds=locks.blocked_holds,

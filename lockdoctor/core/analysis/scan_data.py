@@ -15,7 +15,7 @@ from lockdoctor.core.analysis.unleased_locks import recognize_unleased
 from lockdoctor.core.evidence.cluster_changes import Disruption, DisruptionKind
 from lockdoctor.core.evidence.coverage import CoverageGap
 from lockdoctor.core.evidence.fact import Evidence
-from lockdoctor.core.evidence.process_data import SessionCreator
+from lockdoctor.core.evidence.process_data import ProcessId, SessionCreator
 from lockdoctor.core.inference.earlier_waiters import EarlierWaiters
 from lockdoctor.core.inference.leadership import Leadership
 from lockdoctor.core.inference.sample_schedule import is_overdue
@@ -118,6 +118,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     """The goroutine that created each lease's session, for the processes that were profiled."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process last identified as the holder, for each lease of a hold in the first read."""
+    seen_processes: Mapping[LeaseId, set[ProcessId]] = {}
+    """The processes that recent runs found to keep each lease alive, including waiters' leases."""
     alive_at: Mapping[LeaseId, float] = {}
     """When the process that keeps each lease alive was last seen running."""
     exited_at: Mapping[LeaseId, float] = {}

@@ -44,6 +44,7 @@ if TYPE_CHECKING:
     from lockdoctor.core.evidence.process_data import (
         CounterChanges,
         LocalProcess,
+        ProcessId,
         ProcessReport,
         SessionCreator,
     )
@@ -153,6 +154,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The goroutine that created each lease's session, as far as profiles show."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process that an earlier run identified as keeping each holder's lease alive."""
+    seen_processes: Mapping[LeaseId, set[ProcessId]] = {}
+    """The processes that recent runs found to keep each lease alive, including waiters' leases."""
     exited_leases: frozenset[LeaseId] = frozenset()
     """The leases whose process is proven to have exited. Each trace knows, but is slow to build."""
     session_facts: SessionFacts | None = None

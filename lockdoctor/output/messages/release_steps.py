@@ -80,9 +80,10 @@ def ask_about_each(findings: Sequence[Finding], report: Report) -> str | None:
         or (not lock.is_stored and is_session_shared(lock))
         for lock, _ in holds
     )
-    # The flag would apply to every lock that is asked about, and leave companion keys behind.
+    # With the flag, one lock's companion key would stay behind. Without it, another's shared
+    # session could end. `show` has the right command for each lock.
     if keeps_sessions and any(map(has_companion_key, report.flagged_locks)):
-        keeps_sessions = False
+        return None
     flags = {"--how": "release" if keeps_sessions else None}
     count = count_covered_locks(filter(_may_be_revoked, report.recognized_groups))
     return revoke_command(

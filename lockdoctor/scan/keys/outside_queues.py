@@ -11,6 +11,7 @@ from __future__ import annotations
 import dataclasses
 from bisect import bisect_left
 from collections.abc import Iterable, Sequence
+from contextlib import suppress
 from functools import cached_property
 from operator import attrgetter
 
@@ -27,6 +28,7 @@ from lockdoctor.core.model.prior_runs import RevisionTime
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.holder_waits import TimedQueue
 from lockdoctor.errors import AccessDeniedError, ClusterError
+from lockdoctor.etcd.connection.errors import RevisionCompactedError
 from lockdoctor.scan.keys.lock_chain import read_single_key
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
@@ -96,12 +98,12 @@ class OutsideQueues:
             self.gaps.append(gap)
 
     async def _never_waited(self, prefix: bytes, name: bytes) -> bool:
-        """Return whether a key was the oldest under a prefix from the start; False if unknown."""
+        """Return whether a key was alone under a prefix when it was created; False if unknown."""
         # To sort a range, etcd loads every value in it, even with keys_only. The holder of the
         # mutex /catalog may have written 50 MB to /catalog/items/, but none before it locked.
         for key in await read_single_key(self._cluster, name):
-            then = await self._cluster.oldest_keys(prefix, key.create_revision, keys_only=True)
-            return then is not None and [oldest.key for oldest in then.keys] == [name]
+            with suppress(RevisionCompactedError):
+                return await self._cluster.count_keys(prefix, revision=key.create_revision) == 1
         return False
 
     async def _list_keys_again(self, leases: Iterable[LeaseId]) -> dict[LeaseId, tuple[bytes, ...]]:

@@ -36,6 +36,7 @@ from lockdoctor.core.locks.leases import (
 from lockdoctor.core.locks.locks import KeySnapshot, LockKey
 from lockdoctor.core.locks.plain_keys import MayMatter, PlainKeyFilter
 from lockdoctor.errors import AccessDeniedError, ClusterError, JournalError, WrongClusterError
+from lockdoctor.etcd.connection.errors import RevisionCompactedError
 from lockdoctor.remediation.plan.journal_entry import (
     Entry,
     EntryId,
@@ -234,11 +235,19 @@ class FakeCluster:
             plain_counts=left_out,
         )
 
-    async def count_keys(self, prefix: bytes, *, outside: bool = False) -> int:
+    async def count_keys(self, prefix: bytes, *, outside: bool = False, revision: int = 0) -> int:
         """Count the keys with this prefix."""
         await self._answer()
         self._refuse_denied(b"" if outside else prefix)
-        return sum(name.startswith(prefix) != outside for name in self._keys)
+        if 0 < revision < self._compacted:
+            raise RevisionCompactedError("The revision has been compacted")
+        return sum(key.key.startswith(prefix) != outside for key in self._list_keys_at(revision))
+
+    def _list_keys_at(self, revision: int) -> list[LockKey]:
+        if not revision:
+            return list(self._keys.values())
+        then = {name: key for written_at, name, key in self._log if written_at <= revision}
+        return list(filter(None, then.values()))
 
     async def read_revision(self, prefix: bytes) -> KeySnapshot:
         """Return the current revision without any keys."""
@@ -258,13 +267,11 @@ class FakeCluster:
         """Return the oldest keys at a past revision, or None if it was compacted."""
         asked_at, answered_at = await self._answer()
         self._refuse_denied(prefix)
-        then = self._keys
         if revision:
             self.old_reads += 1
             if revision < self._compacted:
                 return None
-            then = {name: key for written_at, name, key in self._log if written_at <= revision}
-        existing = [key for name, key in then.items() if key and name.startswith(prefix)]
+        existing = [key for key in self._list_keys_at(revision) if key.key.startswith(prefix)]
         oldest = sorted(existing, key=lambda key: key.create_revision)[:limit]
         if keys_only:  # as in etcd 3.7, which leaves out the most
             oldest = [replace(key, value=b"", value_size=0, lease_id=NO_LEASE) for key in oldest]

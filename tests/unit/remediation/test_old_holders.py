@@ -4,7 +4,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.revoke import runner
-from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.evidence.process_data import LocalProcess, ProcessId
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.recent_runs import SeenHolder
 from tests.support.commands.incident import unwrapped
@@ -88,3 +88,12 @@ def test_restart_is_the_main_advice_only_for_the_process_with_the_next_waiter(in
 
     assert advice.startswith("Restart") is not has_other
     assert ("(pid 409) (needs the restart" in advice) is has_other
+
+
+@pytest.mark.parametrize("waiter_pid", [409, 410])
+def test_next_waiter_that_the_last_scan_traced_counts_too(incident, waiter_pid):
+    seen = {incident.lock("/l/a"): {ProcessId("boot", pid, 1)} for pid in (409, waiter_pid)}
+
+    advice = advise(incident, "revoke /l/a", "/l/a\n", seen_processes=seen)
+
+    assert advice.startswith("Restart") is (waiter_pid == 409)

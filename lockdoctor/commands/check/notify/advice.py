@@ -14,7 +14,6 @@ from lockdoctor.commands.check.notify.model import (
     Message,
 )
 from lockdoctor.commands.check.summary import find_recurrence
-from lockdoctor.core.evidence.coverage import reason_text
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import Kind, Lock
@@ -149,13 +148,7 @@ def _describe_treatment(block: Block, check: CheckResult) -> list[str]:
         from lockdoctor.remediation.cautions import describe_client_impact  # noqa: PLC0415
         from lockdoctor.remediation.messages import describe_action_result  # noqa: PLC0415  # only with --treat
 
-        name = block.finding.lock.lock.name
-        for treated in check.remediation.results_for_lock(name):
+        for treated in check.remediation.results_for_lock(block.finding.lock.lock.name):
             result = f"check --treat acted on it: {describe_action_result(treated)}"
-            caveats = (
-                f"Its holder may have been waiting for another lock: {reason_text(gap.why)}."
-                for gap in check.report.coverage_gaps
-                if name in gap.locks
-            )
-            return [result, describe_client_impact(treated.target), *caveats]
+            return [result, describe_client_impact(treated.target)]
     return []

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 import sqlite3
 from contextlib import closing
 from pathlib import Path
@@ -487,7 +488,11 @@ def test_shared_session_does_not_make_a_step_leave_another_locks_counter(inciden
     incident.job("_locks/b", shared)
     incident.lock("_locks/b", shared)
 
-    (step,) = revoke_steps(incident.run(f"scan _locks/ --no-history {limit}"))
+    screen = incident.run(f"scan _locks/ --no-history {limit}")
+    if not limit:  # one question for each suspect would need one --how for all
+        assert revoke_steps(screen) == []
+        screen = incident.run(re.search("lockdoctor show .*", screen)[0])
+    (step,) = revoke_steps(screen)
     incident.run(step, "_locks/a\n_locks/b\n")
 
     assert not any(key.startswith(b"_locks/a") for key in incident.cluster.key_names)

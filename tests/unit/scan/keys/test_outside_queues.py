@@ -279,9 +279,15 @@ def test_grace_period_follows_a_wait_beside_another_in_a_moving_queue(incident, 
     assert not is_freed(incident, worker)
 
 
-def test_grace_period_follows_a_wait_that_ended_before_the_hold_was_a_finding(incident):
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_grace_period_follows_a_wait_that_ended_before_the_hold_was_a_finding(
+    incident, is_compacted
+):
     leak, worker = incident.lock("/stock/eu"), incident.lock("/pay/orders")
     incident.lock("/stock/eu", worker)
+    if is_compacted:
+        incident.cluster.put(b"/other", b"")
+        incident.cluster.compact()
     run_checks(incident, 3)
     incident.cluster.revoke(leak)
 
@@ -441,9 +447,14 @@ def test_named_writer_of_an_rwmutex_is_spared_while_it_waits(incident, is_waitin
     assert (key in cluster.key_names) is is_waiting
 
 
-def test_mail_about_a_treated_lock_says_that_its_wait_could_not_be_read(incident, blocked):
+@pytest.mark.parametrize("was_mailed", [False, True])
+def test_mail_about_a_treated_lock_says_that_its_wait_could_not_be_read(
+    incident, blocked, was_mailed
+):
     incident.cluster.attached_keys_denied = True
     run_checks(incident)  # until the grace period is over
+    if was_mailed:
+        incident.run("check --config treat.toml --changes")
 
     assert "may have been waiting" in unwrapped(incident.run(f"{TREAT} --changes"))
     assert b"/pay/orders/%x" % blocked not in incident.cluster.key_names
