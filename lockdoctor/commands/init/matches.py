@@ -15,6 +15,7 @@ from lockdoctor.core.locks.locks import Kind, Lock
 from lockdoctor.core.locks.plain_keys import is_plain
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 from lockdoctor.output.messages.findings import join_names
 
 
@@ -63,10 +64,11 @@ def find_matches(
 
 def describe_matches(wider: Family, matches: Sequence[Match]) -> Iterator[str]:
     """Yield what else a pattern covers. A match gets its own line only if it needs a look."""
-    limit_s = wider.table.get("max_hold_s", math.inf)
+    # A short limit would report a long hold, and a long limit would end today's warning about it.
+    long_s = min(wider.table.get("max_hold_s", math.inf), BLOCKING_WARNS_AFTER_S)
     listed, rest = [], []
     for match in sorted(matches):
-        if wider.table.get("kind") is Kind.LOCK or match.is_held or match.longest_s > limit_s:
+        if wider.table.get("kind") is Kind.LOCK or match.is_held or match.longest_s > long_s:
             listed.append(match)
         else:
             rest.append(brief_name(match.name))

@@ -48,7 +48,7 @@ class Team:
             for family in families
         }
         checks = a_week_of_checks(time.time(), self.prefix.encode())
-        return records, checks, (), checks[0].lineage
+        return survey._History(records, checks, (), checks[0].lineage)
 
     def held(self, name: str, *lengths_s: float, **fields) -> None:
         lock = LockId(f"{self.prefix}{name}".encode(), Recipe.GO_MUTEX)

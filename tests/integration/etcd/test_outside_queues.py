@@ -55,3 +55,15 @@ def test_listing_of_a_queue_returns_the_oldest_names_without_values(etcd, prefix
     keys = run(list_names())
 
     assert [(key.key, key.value) for key in keys] == [(prefix + b"c", b""), (prefix + b"a", b"")]
+
+
+def test_count_at_the_creation_of_a_key_leaves_out_later_keys(etcd, prefix):
+    async def count_then_and_now():
+        async with writing(etcd.address) as writer, connected(etcd.endpoint) as cluster:
+            for name in (b"lock", b"items/1"):
+                await writer.put(prefix + name, b"")
+            (oldest,) = (await cluster.oldest_keys(prefix, 0)).keys
+            then = await cluster.count_keys(prefix, revision=oldest.create_revision)
+            return then, await cluster.count_keys(prefix)
+
+    assert run(count_then_and_now()) == (1, 2)
