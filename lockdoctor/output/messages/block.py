@@ -43,16 +43,15 @@ from lockdoctor.output.messages.holder import (
     is_holder_known,
     keepalive_process_lines,
 )
-from lockdoctor.output.messages.steps import (
+from lockdoctor.output.messages.situations import (
     PROOFS,
     RELEASABLE,
     LeakSign,
     Situation,
-    Step,
     classify_finding,
     find_leak_sign,
-    finding_steps,
 )
+from lockdoctor.output.messages.steps import Step, finding_steps
 from lockdoctor.output.rows import MAX_ROWS
 from lockdoctor.output.status import main_verdict
 

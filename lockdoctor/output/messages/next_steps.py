@@ -22,18 +22,15 @@ from lockdoctor.output.messages.findings import brief_title, underlying_leak
 from lockdoctor.output.messages.holder import is_holder_known, keepalive_process_lines
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.resolved import list_unused_locks
+from lockdoctor.output.messages.situations import PROOFS, RELEASABLE, Situation, has_queued
 from lockdoctor.output.messages.steps import (
     ASKS_EACH,
     DEFAULT_WINDOW_S,
-    PROOFS,
-    RELEASABLE,
     Purpose,
-    Situation,
     Step,
     find_holder,
     find_limit_time,
     find_process,
-    has_queued,
     inspect_cause,
     inspect_step,
     inspect_waiting_holder,

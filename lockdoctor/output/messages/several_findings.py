@@ -39,7 +39,7 @@ from lockdoctor.output.messages.findings import find_leaking_lease, underlying_l
 from lockdoctor.output.messages.holder import is_holder_found, may_have_found_holders
 from lockdoctor.output.messages.reasons import describe_limit
 from lockdoctor.output.messages.run_notes import is_keepalive_remembered
-from lockdoctor.output.messages.steps import LeakSign, Situation
+from lockdoctor.output.messages.situations import LeakSign, Situation
 from lockdoctor.output.messages.summary import Message, block_messages, list_code_once
 from lockdoctor.output.rows import MAX_ROWS
 

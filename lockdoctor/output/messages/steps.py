@@ -16,20 +16,17 @@ from typing import NamedTuple
 
 from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
-from lockdoctor.core.evidence.holds import FarBeyondPast, FreedBefore, MovesByExpiry
+from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.leads import CodeLead
 from lockdoctor.core.evidence.processes import KeptAliveBy
-from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
+from lockdoctor.core.evidence.queue import HolderWaits, WaitCycle
 from lockdoctor.core.formatting import format_time
 from lockdoctor.core.locks.hand_made import has_leader_word
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock, Seniority
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
-    LOCK_LEAKS,
     RESTART_COST,
-    SESSION_LEAKS,
     Confidence,
-    Verdict,
     VerdictKind,
     first_evidence,
 )
@@ -37,7 +34,7 @@ from lockdoctor.core.report.findings import Finding, LockReport, find_busiest_lo
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
-from lockdoctor.output.messages.code_lines import find_code_answer, names_leaking_line
+from lockdoctor.output.messages.code_lines import find_code_answer
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import brief_title, find_leaking_lease, underlying_leak
 from lockdoctor.output.messages.holder import is_holder_known, list_unproven, name_lease_holder
@@ -49,6 +46,13 @@ from lockdoctor.output.messages.release_steps import (
     release_stopped_session,
 )
 from lockdoctor.output.messages.remedies import remedy_text
+from lockdoctor.output.messages.situations import (
+    RELEASABLE,
+    Situation,
+    classify_finding,
+    has_queued,
+    is_unproven,
+)
 from lockdoctor.output.messages.suggested_commands import Flags
 from lockdoctor.output.status import SUSPECT, headline_status, verdict_status
 
@@ -97,128 +101,6 @@ class Step(NamedTuple):
     @property
     def is_revoke(self) -> bool:
         return self.purpose is Purpose.REVOKE
-
-
-class Situation(enum.Enum):
-    """The category of a finding that determines which next steps are suggested."""
-
-    HOLDER_EXITED = enum.auto()
-    NOT_KEPT_ALIVE = enum.auto()
-    """No recent keepalive was seen. The holder may be gone, paused, or renew rarely or never."""
-    PRESUMED_LEADER = enum.auto()
-    """The lock is named like a leader election. It is freed only after it exceeds a limit."""
-    HOLDER_WAITS = enum.auto()
-    """The holder's session waits for another lock: a blocked worker, or a standby with a leak."""
-    MAY_BE_WAITING = enum.auto()
-    """
-    The key may be a waiter. The steps are for an older key in its directory, the possible holder.
-    """
-    BEFORE_LIMIT = enum.auto()
-    """The lock blocks others, but is not proven to be over its limit."""
-    KNOWN_LEAK = enum.auto()
-    """The hold has one of the `PROOFS`, and its holder is not a leader."""
-    POSSIBLE_LEAK = enum.auto()
-    """The holder may be a leader, or a long job."""
-    SLOW_HOLDER = enum.auto()
-    DEADLOCK = enum.auto()
-    SESSION_LEAK = enum.auto()
-    OTHER = enum.auto()
-
-    __hash__ = object.__hash__  # Enum's own is Python code, and runs for each finding
-
-
-RELEASABLE = frozenset({Situation.KNOWN_LEAK, Situation.POSSIBLE_LEAK})
-"""The situations in which one command may free a lock together with a more severe one."""
-
-
-def classify_finding(finding: Finding) -> Situation:
-    """Return the first situation that applies to a finding."""
-    verdict, lock = underlying_leak(finding)
-    if lock is None:
-        return Situation.SESSION_LEAK if verdict.kind in SESSION_LEAKS else Situation.OTHER
-    if lock.has_holder_exited:
-        return Situation.HOLDER_EXITED
-    if verdict.kind in LOCK_LEAKS:
-        return _classify_leak(verdict, lock)
-    if not isinstance(verdict.reason, MovesByExpiry):
-        is_slow = verdict.kind in {VerdictKind.BLOCKED_QUEUE, VerdictKind.STALLED_HOLDER}
-        if lock.is_not_kept_alive or (is_slow and lock.slow_expiry is not None):
-            return Situation.NOT_KEPT_ALIVE
-        if is_slow:
-            return Situation.SLOW_HOLDER
-    can_break = verdict.kind is VerdictKind.DEADLOCK and first_evidence([verdict], CheapestBreak)
-    return Situation.DEADLOCK if can_break else Situation.OTHER
-
-
-def _classify_leak(verdict: Verdict, lock: LockReport) -> Situation:
-    """Return the first excuse that a leak or suspect has, or else how certain it is."""
-    if lock.is_presumed_leader:
-        return Situation.PRESUMED_LEADER
-    if (wait := first_evidence([verdict], HolderWaits)) and wait.is_likely_cause:
-        return Situation.HOLDER_WAITS
-    if lock.lock.seniority is Seniority.LATER:
-        return Situation.MAY_BE_WAITING
-    if verdict.kind is VerdictKind.SUSPECTED_LEAK and lock.max_hold_s is not None:
-        return Situation.BEFORE_LIMIT
-    finding = Finding(verdict, lock)
-    is_doubtful = verdict.confidence is Confidence.POSSIBLE or lock.may_be_leader
-    if is_doubtful and not (lock.has_own_proof or names_leaking_line(finding)):
-        return Situation.POSSIBLE_LEAK
-    return Situation.POSSIBLE_LEAK if is_unproven(finding) else Situation.KNOWN_LEAK
-
-
-class LeakSign(enum.Enum):
-    """
-    The evidence that a hold has leaked, strongest first.
-
-    Waiters are no such evidence: they show urgency, and queue behind a healthy job too.
-    """
-
-    OVER_LIMIT = enum.auto()
-    RETURNED = enum.auto()
-    """A stack shows that the function that acquired the lock has returned without releasing it."""
-    OPEN_SESSIONS = enum.auto()
-    FAR_LONGER = enum.auto()
-    """Weak evidence: a healthy /jobs/backup is also held far longer than /jobs/poll."""
-    CODE = enum.auto()
-    """Weak evidence: a function that leaks on one path also acquires the locks of healthy jobs."""
-
-
-PROOFS = {
-    LeakSign.OVER_LIMIT: "over the limit",
-    LeakSign.RETURNED: "with a leak in the code",
-    LeakSign.OPEN_SESSIONS: "whose waiters leak sessions",
-}
-"""The evidence that justifies `revoke` without a condition. Each text completes "Free those"."""
-
-
-def find_leak_sign(finding: Finding) -> LeakSign | None:
-    """Return the best evidence that a hold has leaked, ignoring any excuse that it has."""
-    verdict, lock = underlying_leak(finding)
-    if lock is None:
-        return None
-    code, running = find_code_answer(finding), first_evidence([verdict], StillRunning)
-    is_busy = running is not None and not running.parked_in  # so it may just be slow
-    is_unusual = lock.is_much_longer or isinstance(verdict.reason, FarBeyondPast)
-    signs = {
-        LeakSign.OVER_LIMIT: verdict.kind is VerdictKind.LEAKED_LOCK,
-        LeakSign.RETURNED: isinstance(code, LeakingCode) and code.rules_out_normal_use,
-        LeakSign.OPEN_SESSIONS: lock.leaks_sessions and not is_busy,
-        LeakSign.FAR_LONGER: is_unusual and not is_busy,
-        LeakSign.CODE: names_leaking_line(finding),
-    }
-    return next((sign for sign, applies in signs.items() if applies), None)
-
-
-def is_unproven(finding: Finding) -> bool:
-    """Return whether a hold is suspect or blocking, and only the user can tell if it has leaked."""
-    is_suspected = underlying_leak(finding).verdict.kind is VerdictKind.SUSPECTED_LEAK
-    return is_suspected and find_leak_sign(finding) not in PROOFS
-
-
-def has_queued(finding: Finding) -> bool:
-    """Return whether a holder has queued for another lock, which may be why it is late."""
-    return first_evidence([underlying_leak(finding).verdict], HolderWaits) is not None
 
 
 def finding_steps(finding: Finding, report: Report) -> list[Step]:

@@ -21,15 +21,17 @@ from lockdoctor.core.model.verdict import RESTART_COST
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.holder import is_holder_known
+from lockdoctor.output.messages.situations import (
+    RELEASABLE,
+    Situation,
+    classify_finding,
+    has_queued,
+)
 from lockdoctor.output.messages.steps import (
     INSPECT,
     ON_EACH_HOST,
-    RELEASABLE,
     Purpose,
-    Situation,
     Step,
-    classify_finding,
-    has_queued,
     healthy_step,
     rescan_command,
     unknown_key_step,

@@ -18,7 +18,7 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.output.messages.findings import finding_text
 from lockdoctor.output.messages.next_steps import next_steps
-from lockdoctor.output.messages.steps import Situation, classify_finding
+from lockdoctor.output.messages.situations import Situation, classify_finding
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.golden.approved import incidents
 from tests.golden.approved.incidents import LIMIT, NOW, sampled, scanned, take

@@ -15,7 +15,8 @@ from lockdoctor.core.locks.locks import Kind, Seniority
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.output.messages.next_steps import MAX_STEPS, next_steps
-from lockdoctor.output.messages.steps import Situation, classify_finding, finding_steps
+from lockdoctor.output.messages.situations import Situation, classify_finding
+from lockdoctor.output.messages.steps import finding_steps
 from tests.support.factories.offers import (
     NOT_RENEWED,
     SHARED,
