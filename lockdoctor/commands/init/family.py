@@ -127,7 +127,9 @@ class Family(Struct, frozen=True, kw_only=True):
     def long_holds(self) -> list[PastHold]:
         """The ended holds that a person must judge."""
         limit_s = self.limit_s
-        return [hold for hold in self.holds if is_long(hold, limit_s)] if self.is_lock else []
+        # A sibling's hold of 3m counts as brief, but would be over a shared limit of 2m.
+        own = (hold for hold in self.holds if hold.lock.name in self.names)
+        return [hold for hold in own if is_long(hold, limit_s)] if self.is_lock else []
 
     @property
     def released(self) -> int:

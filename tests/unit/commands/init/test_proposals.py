@@ -41,7 +41,10 @@ def reported(*minutes: float, **fields: Any) -> list[PastHold]:
 
 def a_family(holds: Iterable[PastHold], *held: LockReport, history_s: float = 7 * DAY_S) -> Family:
     ordered = tuple(sorted(holds, key=lambda hold: hold.ended_at))
-    return Family(subject=b"/my-lock/orders", holds=ordered, held=held, history_s=history_s)
+    name = b"/my-lock/orders"
+    return Family(
+        subject=name, names=frozenset({name}), holds=ordered, held=held, history_s=history_s
+    )
 
 
 def outcome(family: Family) -> tuple[ReasonToAsk | None, float | None]:

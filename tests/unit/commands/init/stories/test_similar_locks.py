@@ -389,3 +389,16 @@ def test_job_over_a_limit_for_many_locks_can_get_its_own(incident, command, tabl
     incident.run("init /bins/stocktake/ --write", "j\n12h\n\n")
     incident.run("check /bins/")
     assert incident.status == 0
+
+
+def test_job_beside_a_freed_lock_that_outlasted_their_limit_is_asked_about_once(incident):
+    incident.lock("/j/t1")
+    incident.lock("/j/t2")
+    incident.run("scan /j/")
+    incident.cluster.clock.advance(180)
+    incident.run("revoke /j/t1", "/j/t1\n")
+    FILE.write_text('[[lock]]\npattern = "/j/t*"\nmax_hold = "2m"\n')
+
+    screen = incident.run("init /j/t2/ --write", "j\n9h\n\n" * 2)
+
+    assert (screen.count("What is it?"), subjects()) == (1, ["/j/t*", "/j/t2"])
