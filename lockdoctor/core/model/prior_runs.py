@@ -158,18 +158,9 @@ class BlockedHold(NamedTuple):
     """The state of a hold whose holder was seen waiting behind a stuck lock."""
 
     blocker_revision: int
-    """
-    The create revision of the newest hold that it waited for, or a marker from grace_period.py.
-
-    It is negated if the waiter's own hold was within its limit when a run last saw the wait.
-    """
+    """The create revision of the newest hold that it waited for, or a grace_period.py marker."""
     unblocked_at: float | None = None
     """When a run first saw it without that wait, which began its grace period."""
-
-    @property
-    def has_used_last_period(self) -> bool:
-        """Whether a grace period has begun after a wait that went past the hold's limit."""
-        return self.unblocked_at is not None and self.blocker_revision >= 0
 
 
 class PriorRuns(Struct, frozen=True, kw_only=True):

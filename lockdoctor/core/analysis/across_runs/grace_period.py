@@ -23,10 +23,18 @@ _ADVICE_TO_REVOKE = (Advice.FREE_AND_FIX, Advice.REVOKE_AND_FIX, Advice.WAIT_OR_
 
 # These two are stored in place of a blocker's create revision, which is at least 2.
 _MOVING_QUEUE = -1
-"""A long wait that no single hold caused. Like any negative value, it leaves a later period."""
+"""A long wait that no single hold caused. It does not use up the period after a leak."""
 
 _READERS = 0
 """A writer's wait for readers. They block it only once, so they need not be told apart."""
+
+_EARLY_LIMITS = 1.5
+"""
+A period that began before the hold was this many limits old leaves another for a later leak.
+
+Healthy workers wait within their limit. The extra half is for the run that sees the wait end: with
+a limit of 10m and a check every 5m, a wait in the sixth minute is seen to be over just after 10m.
+"""
 
 
 def track_blocked_holds(
@@ -39,11 +47,7 @@ def track_blocked_holds(
     holders = [report.lock.holder for report in reports if not report.is_released]
     # A cached lock has no report, but its wait begins and ends like any other.
     holders += (key for key, _ in (data.cached.skipped if data.cached else ()))
-    over_limit = {
-        report.lock.holder.hold
-        for report in reports
-        if report.lock.holder and report.held_s > _limit_s(report, data)
-    }
+    used_up = set(_list_used_up(reports, data))
     # Once the leak is freed, a worker may still have to wait for those that queued before it.
     still_waiting = {report.lock.keys[0].hold for report in reports if report.waits_for}
     blocked: dict[Hold, BlockedHold] = {}
@@ -53,7 +57,7 @@ def track_blocked_holds(
             revisions = [*revisions, _READERS]
         state = known.get(hold)
         if revisions:
-            state = _record_wait(state, revisions, is_over_limit=hold in over_limit)
+            state = _record_wait(state, revisions, is_used_up=hold in used_up)
         elif holder.lease_id in blockers.long_waiters:
             state = state or BlockedHold(_MOVING_QUEUE)
         elif state is None:
@@ -64,20 +68,30 @@ def track_blocked_holds(
     return blocked
 
 
+def _list_used_up(reports: Iterable[LockReport], data: ScanData) -> Iterator[Hold]:
+    """Yield the holds whose last grace period has begun."""
+    for report in reports:
+        holder = report.lock.holder
+        state = data.prior_runs.blocked_holds.get(holder.hold) if holder else None
+        if holder and state and state.unblocked_at and state.blocker_revision != _MOVING_QUEUE:
+            age_then_s = report.held_s - (data.ended_at - state.unblocked_at)
+            if age_then_s > _EARLY_LIMITS * _limit_s(report, data):
+                yield holder.hold
+
+
 def _record_wait(
-    known: BlockedHold | None, revisions: Collection[int], *, is_over_limit: bool
+    known: BlockedHold | None, revisions: Collection[int], *, is_used_up: bool
 ) -> BlockedHold:
     """Return a hold's state, given the create revisions of the holds that block it now."""
     revision = min(revisions)
-    if known is not None:
-        # A wait for a newer hold must not restart the period. On a shared session, other goroutines
-        # keep waiting for locks, and would protect a leak forever. Any other hold may be one that
-        # has blocked this worker all along: a run such as `check /orders/` just did not read it.
-        if known.has_used_last_period and revision > known.blocker_revision:
-            return known
-        revision = max(revision, abs(known.blocker_revision))
-    # Healthy workers wait within their limit, and must still get a period after a later leak.
-    return BlockedHold(revision if is_over_limit else min(-revision, _MOVING_QUEUE))
+    if known is None:
+        return BlockedHold(revision)
+    # A wait for a newer hold must not restart the period. On a shared session, other goroutines
+    # keep waiting for locks, and would protect a leak forever. Any other hold may have blocked this
+    # worker all along: a run such as `check /orders/` just did not read it.
+    if is_used_up and revision > known.blocker_revision:
+        return known
+    return BlockedHold(max(revision, known.blocker_revision))
 
 
 def mark_grace_periods(

@@ -74,7 +74,7 @@ def test_period_lasts_one_limit_from_the_first_run_without_the_wait(incident):
 
 def test_later_wait_does_not_restart_the_period(incident):
     worker = unblock_worker(incident)
-    incident.run("check")
+    check_after(incident, LIMIT_S / 2)  # too late for an early period
     other = incident.lock("/v/stock")
     incident.lock("/v/stock", worker)
     incident.run("check")

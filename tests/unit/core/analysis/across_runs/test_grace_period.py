@@ -25,8 +25,7 @@ from tests.support.factories.scans import scan_data_of
 LIMIT_S = 600.0
 DATA = scan_data_of([], policy=Policy(overrides=Limits(max_hold_s=LIMIT_S)))
 LOCK = a_lock(b"/l/orders")
-WORKER, YOUNG = LOCK.holder, a_lock_report(LOCK)
-REPORT = replace(YOUNG, age=replace(YOUNG.age, at_least_s=LIMIT_S + 1))
+WORKER, REPORT = LOCK.holder, a_lock_report(LOCK)
 WAIT = HolderWaits(b"/l/stock")
 LEAK, LATER_LEAK = 5, 50
 """The create revisions of the holds that the worker waits for."""
@@ -35,7 +34,8 @@ LEAK, LATER_LEAK = 5, 50
 class Runs:
     """Runs that share a history."""
 
-    def __init__(self):
+    def __init__(self, held_s=2 * LIMIT_S):
+        self.held_since = NOON - held_s
         self.now, self.blocked, self.report = NOON, {}, None
 
     def run(self, after_s=0.0, *reports, behind=(), **data):
@@ -44,6 +44,8 @@ class Runs:
         prior_runs = replace(NO_PRIOR_RUNS, blocked_holds=self.blocked)
         scan = replace(DATA, ended_at=self.now, loaded_prior_runs=prior_runs, **data)
         reports = reports or ([] if scan.cached else [REPORT])
+        age = replace(REPORT.age, at_least_s=self.now - self.held_since)
+        reports = [replace(report, age=age) for report in reports]
         blockers = Blockers({WORKER.lease_id: behind} if behind else {}, long_waiters=())
         self.blocked = track_blocked_holds(reports, blockers, scan)
         marked = list(mark_grace_periods(reports, self.blocked, scan))
@@ -157,8 +159,8 @@ def test_period_replaces_only_the_advice_to_revoke(blocked):
 
 
 def test_wait_within_the_limit_earns_a_period_and_leaves_one_more():
-    runs = Runs()
-    runs.run(0, YOUNG, behind=[LEAK])
+    runs = Runs(held_s=LIMIT_S - 1)
+    runs.run(behind=[LEAK])
     assert runs.has_whole_period_left()
 
     runs.run(behind=[LATER_LEAK])
@@ -170,8 +172,8 @@ def test_wait_within_the_limit_earns_a_period_and_leaves_one_more():
 
 @pytest.mark.parametrize("job", [LEAK - 1, LEAK + 1], ids=["older job", "newer job"])
 def test_wait_for_a_job_between_two_waits_for_one_leak_does_not_use_up_the_period(job):
-    runs = Runs()
-    runs.run(0, YOUNG, behind=[LEAK])
+    runs = Runs(held_s=LIMIT_S - 1)
+    runs.run(behind=[LEAK])
     runs.run(60)
     runs.run(LIMIT_S, behind=[job])
     runs.run(60, behind=[job])
@@ -179,3 +181,17 @@ def test_wait_for_a_job_between_two_waits_for_one_leak_does_not_use_up_the_perio
     runs.run(LIMIT_S, behind=[LEAK])
 
     assert runs.has_whole_period_left()
+
+
+@pytest.mark.parametrize(
+    ("seen_after_s", "has_another"), [(LIMIT_S / 2, True), (LIMIT_S / 2 + 1, False)]
+)
+def test_run_has_half_a_limit_to_see_that_an_early_wait_has_ended(seen_after_s, has_another):
+    runs = Runs(held_s=LIMIT_S)
+    runs.run(behind=[LEAK])
+    runs.run(seen_after_s)
+    assert runs.blocked[WORKER.hold].blocker_revision == LEAK  # which earlier versions read too
+
+    runs.run(LIMIT_S, behind=[LATER_LEAK])
+
+    assert runs.run() is has_another
