@@ -82,41 +82,19 @@ class PythonFile:
         user = self.parents[lease]
         if isinstance(user, ast.Attribute) and user.attr != "id":
             return Sharing.NONE  # such as `lock.lease.ttl`
-        while isinstance(user, ast.Attribute | ast.Tuple | ast.List | ast.Dict):
+        while isinstance(user, ast.Attribute | ast.Tuple):
             user = self.parents[user]
-        if not self._hands_on(user):
-            return Sharing.NONE
-        while not isinstance(user, ast.stmt):
-            user = self.parents[user]
-        block = getattr(self.parents[user], "body", [])
-        release = f"{ast.unparse(lease.value)}.release("
-        if isinstance(user, ast.Return):
-            # After a release, the returned ID is only a token, and other paths may still leak.
-            is_token = user in block and any(
-                ast.unparse(line).startswith(release) for line in block
-            )
-            return Sharing.NONE if is_token else Sharing.MAY_RELEASE
-        # If the same block releases the lock, the stored lease is only for a shutdown.
-        is_released = release in ast.unparse(ast.Module(block, []))
-        return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
-
-    def _hands_on(self, user: ast.AST) -> bool:
-        """Return whether the code that uses a lease or its ID leaves it to a caller or a method."""
         match user:
-            case ast.Assign([ast.Tuple(targets), *_]):
-                return not all(isinstance(target, ast.Name) for target in targets)
-            case ast.Assign([ast.Name(name), *_]):
-                return (self._find_scope(user), name) in self._returned_variables
-            case ast.Assign([target, *_]) | ast.AnnAssign(target):
-                is_item = isinstance(target, ast.Subscript)  # as in `self.leases[name]`
-                return is_item or ast.unparse(target) in self._revoked_fields
-        return isinstance(user, ast.Return | ast.Yield)
-
-    @cached_property
-    def _returned_variables(self) -> set[tuple[ast.AST, str]]:
-        """Each function with the expressions that it returns, such as `lease_id`."""
-        values = (node.value for node in self.parents if isinstance(node, ast.Return))
-        return {(self._find_scope(value), ast.unparse(value)) for value in values if value}
+            case ast.Return():
+                return Sharing.MAY_RELEASE
+            case ast.Assign([target, *_]) | ast.AnnAssign(target) if ast.unparse(
+                target
+            ) in self._revoked_fields or _unpacks_into_fields(target):
+                # If the same block releases the lock, the stored lease is only for a shutdown.
+                block = ast.unparse(ast.Module(getattr(self.parents[user], "body", []), []))
+                is_released = f"{ast.unparse(lease.value)}.release(" in block
+                return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
+        return Sharing.NONE
 
     def _follow(self, lock: ast.expr, *, is_background: bool) -> Sharing:
         """Classify an expression that is a lock or its lease, by the code around it."""
@@ -180,6 +158,12 @@ class PythonFile:
     def _is_called(self, method: ast.Attribute) -> bool:
         parent = self.parents[method]
         return isinstance(parent, ast.Call) and parent.func is method
+
+
+def _unpacks_into_fields(target: ast.expr) -> bool:
+    """Return whether an assignment's target is a tuple such as `self.name, self.lease`."""
+    items = target.elts if isinstance(target, ast.Tuple) else []
+    return not all(isinstance(item, ast.Name) for item in items)
 
 
 def index_reads(function: ast.AST) -> dict[str, list[ast.Name]]:

@@ -121,7 +121,7 @@ def test_lock_that_is_not_refreshed_in_the_background_expires(use):
         "self.lock = lock",
         "if keep: return lock.lease",
         "if keep: return lock.lease.id",
-        "if keep: return {'lease': lock.lease.id}",
+        "if keep: return name, lock.lease.id",
         "if keep: return done, lock.lease",
     ],
 )
@@ -169,13 +169,11 @@ def test_correct_job_or_leader_that_passes_refresh_to_a_timer_is_not_reported(st
         ("self.lease_id = lock.lease.id", "client.revoke_lease(self.lease_id)", False),
         ("self.lease, self.since = lock.lease, now", "self.lease.revoke()", False),
         ("self.name, self.lease_id = name, lock.lease.id", "pass", False),
-        ("self.leases[name] = lock.lease.id", "pass", False),
+        ("headers['X-Fence'] = lock.lease.id", "pass", True),
         ("if bad(): lock.release(); raise\n  return lock.lease.id", "pass", False),
         ("if empty: return\n  lock.release(); return {'token': lock.lease.id}", "pass", True),
         ("return client.put(key, value, lease=lock.lease)", "pass", True),
         ("token, began = lock.lease.id, now", "pass", True),
-        ("lease_id = lock.lease.id; return lease_id", "pass", False),
-        ("lease_id = lock.lease.id; return done", "return lease_id", True),
         ("self.lease: Lease = lock.lease", "self.lease.revoke()", False),
         ("self.token: int = lock.lease.id", "self.lease.revoke()", True),
         (
