@@ -234,6 +234,7 @@ class _Checks:
         record = HoldRecord(tuple(select_kept_holds(self._past))) if self._past else None
         family = Family(
             subject=b"/l",
+            names=frozenset(hold.lock.name for hold in self._past),
             held=(a_lock_report(age=oldest.age_at(check)),) if oldest else (),
             holds=record.holds if record else (),
             history_s=check * CRON_S - record.since_at if record else 0.0,
