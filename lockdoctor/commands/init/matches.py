@@ -75,17 +75,18 @@ def describe_matches(wider: Family, matches: Sequence[Match]) -> Iterator[str]:
     pattern = f"The pattern {brief_name(wider.subject)}"
     if listed:
         yield f"{pattern} also covers these, and any later ones:"
-        yield from list_matches(wider, listed, more=len(rest))
-    elif rest:
-        yield f"{pattern} also covers {join_names(rest)}."
-    else:
+        yield from list_matches(wider, listed)
+    if rest:
+        yield f"{'It' if listed else pattern} also covers {join_names(rest)}."
+    if not matches:
         yield f"{pattern} covers no other lock that a run has seen."
 
 
-def list_matches(wider: Family, matches: Sequence[Match], *, more: int = 0) -> Iterator[str]:
-    """Yield a line for each match, those that are held now first. `more` are only counted."""
+def list_matches(wider: Family, matches: Sequence[Match]) -> Iterator[str]:
+    """Yield a line for each match, those that are held now first."""
     family, limit_s = family_pattern(min(wider.names)), wider.table.get("max_hold_s", math.inf)
     ranked = sorted(matches, key=lambda match: (not match.is_held, -match.longest_s, match.name))
+    more = 0
     for index, match in enumerate(ranked):
         # A key that is held now may be a leader or a registration, so it is never just counted. The
         # exception is the lock's own family within the limit: a busy service holds hundreds.
