@@ -162,8 +162,8 @@ class PythonFile:
 
 def _unpacks_into_fields(target: ast.expr) -> bool:
     """Return whether an assignment's target is a tuple such as `self.name, self.lease`."""
-    items = target.elts if isinstance(target, ast.Tuple) else []
-    return not all(isinstance(item, ast.Name) for item in items)
+    items = ast.walk(target) if isinstance(target, ast.Tuple) else ()
+    return any(isinstance(item, (ast.Attribute, ast.Subscript)) for item in items)
 
 
 def index_reads(function: ast.AST) -> dict[str, list[ast.Name]]:

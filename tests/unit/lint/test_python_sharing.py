@@ -174,6 +174,7 @@ def test_correct_job_or_leader_that_passes_refresh_to_a_timer_is_not_reported(st
         ("if empty: return\n  lock.release(); return {'token': lock.lease.id}", "pass", True),
         ("return client.put(key, value, lease=lock.lease)", "pass", True),
         ("token, began = lock.lease.id, now", "pass", True),
+        ("token, *rest = lock.lease.id, name, now", "pass", True),
         ("self.lease: Lease = lock.lease", "self.lease.revoke()", False),
         ("self.token: int = lock.lease.id", "self.lease.revoke()", True),
         (
