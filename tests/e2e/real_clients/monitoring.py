@@ -131,6 +131,10 @@ class Story:
                 )
                 assert pasted.code == 0, f"the mail's revoke exits with {pasted.code}"
                 continue
+            if " init " in command:  # for a healthy lock, so this person only presses Enter
+                pasted = self.account.paste(command, lambda _: "")
+                assert pasted.code == 0, f"the mail's init exits with {pasted.code}"
+                continue
             is_for_root = "as root" in label
             pasted = (
                 self.account.paste_as_root(command, self.root_home)
