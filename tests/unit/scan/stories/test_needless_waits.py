@@ -7,13 +7,15 @@ from collections.abc import Callable
 from functools import partial
 
 import pytest
-from hypothesis import given
+from hypothesis import example, given
 from hypothesis import strategies as st
 from msgspec.structs import replace
 
+from lockdoctor.core.inference.leadership import TERM_CONFIRM_DELAY_S
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.report import Report
+from lockdoctor.scan.leases.lease_sampler import MAX_PAUSE_S
 from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.single_scan import MAX_CHARTED_UNKNOWN
 from tests.support.effort import examples
@@ -190,6 +192,7 @@ def findings(report: Report) -> list[tuple[VerdictKind, bytes | None]]:
     keys=st.lists(st.sampled_from([b"", b"data", b"{}"]), max_size=3),
     max_hold_s=st.sampled_from([math.inf, 5.0, 40.0]),
 )
+@example(ttls=[4], crashed=[], pool=1, keys=[], max_hold_s=40.0)
 def test_early_finish_has_same_findings_as_full_scan(
     ttls: list[int], crashed: list[int], pool: int, keys: list[bytes], max_hold_s: float
 ) -> None:
@@ -203,4 +206,9 @@ def test_early_finish_has_same_findings_as_full_scan(
     )
 
     assert findings(early) == findings(late)
-    assert early.watched_s <= late.watched_s + IMMEDIATE_S
+    needed_s = late.watched_s
+    if needed_s >= max_hold_s:
+        # If both wait for the limit, either may end first. Each notices the limit when it next
+        # wakes, and has to confirm the raft term only if its last sample showed a renewal.
+        needed_s = max(needed_s, max_hold_s + MAX_PAUSE_S + TERM_CONFIRM_DELAY_S)
+    assert early.watched_s <= needed_s + IMMEDIATE_S
