@@ -86,8 +86,12 @@ class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """When a check last reported a finding with that severity and stage."""
     urgent_count: int = 0
     """How many locks were worse than suspect in the last message."""
+    lock_count: int = 0
+    """The most locks in one message since the last reminder; 0 in a record that 0.14.0 wrote."""
     further_messages: int = 0
-    """How many messages announced that more locks of the family were affected."""
+    """How many messages announced more locks of the family that were worse than suspect."""
+    suspect_messages: int = 0
+    """How many messages announced more locks of the family that were only suspect."""
     outlier_messages: int = 0
     """How many messages since the last reminder were about an unusually long hold."""
     returns: int = 0

@@ -14,7 +14,9 @@ from lockdoctor.commands.check.notify.model import Alert, Change, Event, Message
 from lockdoctor.commands.check.notify.paragraphs import (
     as_sentence,
     describe_family,
+    describe_incident,
     describe_still_open,
+    name_new_locks,
     write_paragraph,
 )
 from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
@@ -192,7 +194,8 @@ def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[lis
     Return the lines to print under an open alert, in a full and a short version.
 
     The full version has the advice and the other locks of the family. The short version has only
-    one next step, the command that frees the lock.
+    one next step, the command that frees the lock. In a mail, both list the new locks that they do
+    not describe. A chat message has no room for that.
     """
     if message.check is None or alert.event.is_end:
         return [], []
@@ -203,10 +206,14 @@ def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[lis
 
     details = [f"  {line}" for line in advise(alert.lead, is_brief=False)]
     details += describe_family(alert, advise)
+    short = [f"  {line}" for line in advise(alert.lead)]
+    if not is_chat:
+        details += name_new_locks(alert.changes[MAX_NAMED_LOCKS:])
+        short += name_new_locks(alert.changes[1:])
     list_them = f"  List them: {rescan_command(message.check.report)}"
     if alert.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
         details.append(list_them)
-    return details, [f"  {line}" for line in advise(alert.lead)]
+    return [*details, *describe_incident(alert)], short
 
 
 def _select_mail_flags(flags: UserFlags) -> UserFlags:

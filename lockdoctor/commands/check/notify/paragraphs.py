@@ -30,6 +30,9 @@ from lockdoctor.output.messages.findings import (
     underlying_leak,
 )
 
+MAX_LISTED_NAMES = 50
+"""How many new locks of a family a mail lists by name, besides those that it describes."""
+
 
 class Paragraph(NamedTuple):
     """The text of one alert."""
@@ -75,7 +78,8 @@ def as_sentence(text: str) -> str:
 
 
 def _format_since(alert: Alert, now: float) -> str:
-    return format_past_time((alert.incident or alert.lead).since_at, now)
+    # The incident can be older than the lock in the headline, if its first lock has been freed.
+    return format_past_time(alert.lead.since_at, now)
 
 
 def _name(notification: Notification) -> str:
@@ -141,7 +145,7 @@ def _list_tags(alert: Alert, now: float) -> Iterator[str]:
             return
     if alert.event is Event.STILL_OPEN:
         yield f"still open since {_format_since(alert, now)}"
-    elif alert.event is Event.ESCALATED:
+    elif Event.ESCALATED in {alert.event, alert.lead.event}:
         yield "escalated"
     # Say "another lock" only if more than one lock is involved. SPREAD also occurs when the same
     # lock gets a second finding, such as a deadlock.
@@ -163,8 +167,17 @@ def _describe_past(change: Change, finding: Finding) -> Iterator[str]:
         yield recurrence.describe_earlier()
 
 
+def name_new_locks(changes: Sequence[Change]) -> list[str]:
+    """Return a line with the names of the newly reported locks among `changes`, if any."""
+    new = (change for change in changes if change.event in {Event.OPENED, Event.CAME_BACK})
+    names = list(dict.fromkeys(_name(change.notification) for change in new))
+    if names[MAX_LISTED_NAMES:]:
+        names[MAX_LISTED_NAMES:] = ["…"]
+    return [f"  Also new: {', '.join(names)}"] if names else []
+
+
 def describe_family(alert: Alert, advise: Callable[[Change], Sequence[str]]) -> Iterator[str]:
-    """Yield lines on the family's other locks: status counts, open findings and ended ones."""
+    """Yield lines on the family's other open findings, and their status counts."""
     if alert.changes[1:]:
         statuses = Counter(change.notification.status for change in alert.changes)
         counts = ", ".join(f"{number:,} {status}" for status, number in statuses.items())
@@ -176,10 +189,15 @@ def describe_family(alert: Alert, advise: Callable[[Change], Sequence[str]]) -> 
                 yield from (f"    {line}" for line in advise(change))
         if unnamed := alert.changes[MAX_NAMED_LOCKS:]:
             yield f"  … and {len(unnamed):,} more"
+
+
+def describe_incident(alert: Alert) -> Iterator[str]:
+    """Yield lines on the family's ended findings, and on its limit of messages once it is hit."""
     yield from _count_ended(alert)
     incident = alert.incident
-    if incident and incident.further_messages >= MAX_FURTHER_MESSAGES:
-        yield "More locks of this family are reported at the next reminder, or once they double."
+    if incident and incident.further_messages + incident.suspect_messages >= MAX_FURTHER_MESSAGES:
+        locks = "locks" if incident.further_messages >= MAX_FURTHER_MESSAGES else "suspect locks"
+        yield f"More {locks} of this family are reported at the next reminder, or once they double."
 
 
 def _count_ended(alert: Alert) -> Iterator[str]:
@@ -212,6 +230,7 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
         if line and incident is None:
             lines.append(f"Its warning may not have arrived: {as_sentence(notification.text)}")
         return Paragraph("RESOLVED", f"{name}{what}", lines, brief)
+    since = format_past_time((incident or lead).since_at, now)
     lines = [f"{count(total, 'finding')} since {since} have ended."]
     # List only the locks that an earlier message named. The others were only counted there, so the
     # reader has never seen their names.

@@ -20,8 +20,9 @@ First, `_advance_findings` gives each finding an event. Webhooks and Alertmanage
 
 Then `_IncidentPlanner` groups the findings into incidents, which are all that mail and chat get. An
 incident opens with the first finding in a lock family, such as /orders/*, and closes when the last
-one ends. One bug can leak thousands of locks, and must not cause thousands of mails. But if an
-incident has only suspect locks and one starts to block waiters, that is sent at once.
+one ends. Another lock of the family is sent at once, but only MAX_FURTHER_MESSAGES times: one bug
+can leak thousands of locks, and must not cause thousands of mails. If the incident as a whole gets
+worse, that is always sent.
 
 An event counts as sent only after `record_notified`. Until then every check repeats it, so no
 message is lost.
@@ -64,19 +65,15 @@ from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
 from lockdoctor.core.model.notifications import AlertRecord, Incident, TrackedFinding
 from lockdoctor.core.model.verdict import VerdictKind
 
-MIN_PAUSE_S = 9 * MINUTE_S
-"""
-The minimum time between two messages that report more locks in the same incident.
-
-With a check every 5m, this allows a message from every second check, despite cron's jitter.
-"""
-
 MAX_FURTHER_MESSAGES = 3
 """
 How many follow-up messages may report more locks in the same incident.
 
 After that, another message is sent only if the number of affected locks doubles, or if a reminder
 is due.
+
+Messages about suspect locks do not count against locks that are blocking or leaked. Otherwise three
+healthy long jobs would silence the next outage in their family.
 """
 
 QUIET_S = HOUR_S
@@ -87,7 +84,7 @@ It is quiet while none of its findings is as severe as its last alert.
 """
 
 MAX_NAMED_LOCKS = 5
-"""How many locks of a family a message names."""
+"""How many locks of a family a message describes."""
 
 _REMEMBERED_NAMES = 4 * MAX_NAMED_LOCKS
 
@@ -381,7 +378,8 @@ class _IncidentPlanner:
         if _has_passed(incident.worst_at, self._at, QUIET_S):
             notified = (change.notified for change in self.present if change.notified)
             rank = max((one.rank for one in notified), default=LOWEST_RANK)
-            return replace(incident, rank=rank, worst_at=self._at, further_messages=0, returns=0)
+            incident = replace(incident, further_messages=0, suspect_messages=0, returns=0)
+            return replace(incident, rank=rank, worst_at=self._at)
         if any(change.notification.rank >= incident.rank for change in self.present):
             return replace(incident, worst_at=self._at)
         return incident
@@ -428,13 +426,22 @@ class _IncidentPlanner:
         has_outlier = any(change.is_new_outlier for change in self.present)
         if has_outlier and self.incident.outlier_messages < MAX_FURTHER_MESSAGES:
             return Event.OUTLASTED
-        has_budget = self.incident.further_messages < MAX_FURTHER_MESSAGES
-        has_doubled = self._count_urgent() >= 2 * self.incident.urgent_count
-        is_paced = _has_passed(self.incident.told_at, self._at, MIN_PAUSE_S)
-        is_urgent = lead.event is not Event.OUTLASTED and lead.notification.rank > LOWEST_RANK
-        if is_urgent and is_paced and (has_budget or has_doubled):
-            return Event.CAME_BACK if lead.outcome else Event.SPREAD
-        return None
+        if lead.event is Event.OUTLASTED or self._is_capped(self.incident, lead):
+            return None
+        return Event.CAME_BACK if lead.outcome else Event.SPREAD
+
+    def _is_capped(self, incident: Incident, change: Change) -> bool:
+        """Return whether a change must wait for a reminder, or for the locks to double."""
+        if change.notification.rank > LOWEST_RANK:
+            sent = incident.further_messages
+            has_doubled = self._count_urgent() >= 2 * incident.urgent_count
+        else:
+            sent = incident.further_messages + incident.suspect_messages
+            has_doubled = self._count_locks() >= 2 * max(incident.lock_count, incident.urgent_count)
+        return sent >= MAX_FURTHER_MESSAGES and not has_doubled
+
+    def _count_locks(self) -> int:
+        return len({change.notification.lock_name for change in self.present})
 
     def _count_urgent(self) -> int:
         urgent = (change for change in self.present if change.notification.rank > LOWEST_RANK)
@@ -456,16 +463,23 @@ class _IncidentPlanner:
             rank=max(change.notification.rank for change in changes),
             worst_at=at,
             urgent_count=self._count_urgent(),
+            lock_count=self._count_locks(),
             named=tuple(dict.fromkeys(filter(None, (*names, *self._named))))[:_REMEMBERED_NAMES],
         )
         if before and self.is_open:
             outliers = before.outlier_messages + (event is Event.OUTLASTED)
+            is_further = event in {Event.SPREAD, Event.CAME_BACK}
+            is_urgent = changes[0].notification.rank > LOWEST_RANK
+            # Only a reminder lowers the count. Otherwise a family that alternates between one
+            # blocking lock and two suspects would escalate or double in every check.
+            most_locks = max(before.lock_count, after.lock_count)
             after = replace(
                 after,
                 outlier_messages=0 if event is Event.STILL_OPEN else outliers,
+                lock_count=after.lock_count if event is Event.STILL_OPEN else most_locks,
                 since_at=before.since_at,
-                further_messages=before.further_messages
-                + (event in {Event.SPREAD, Event.CAME_BACK}),
+                further_messages=before.further_messages + (is_further and is_urgent),
+                suspect_messages=before.suspect_messages + (is_further and not is_urgent),
                 returns=before.returns,
                 ended_count=before.ended_count,
             )

@@ -84,6 +84,11 @@ def track_finding(
         # Keep the link to the hold. If a keepalive is late, a check may report only the blocked
         # queue, and that finding has no hold of its own.
         hold = holder.hold
+    since_at = before.since_at if before else seen.at
+    if seen.audience.is_people and before and before.hold and hold not in {None, before.hold}:
+        # The lock was freed and has leaked again, so "still open since" starts over. For webhooks
+        # and Alertmanager, this is still the same finding.
+        since_at = seen.at
     notified = before.told if before else None
     if notified and notified.stage is None:
         notified = replace(notified, stage=notification.stage.value, hold=hold)
@@ -96,7 +101,7 @@ def track_finding(
         lock_name=notification.lock_name,
         text=notification.text,
         status=notification.status,
-        since_at=before.since_at if before else seen.at,
+        since_at=since_at,
         cluster_id=cluster_id,
         hold=hold,
         held_s=held_s,

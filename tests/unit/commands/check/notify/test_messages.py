@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import re
 import shlex
+import time
 
 import pytest
 from msgspec.structs import replace
@@ -113,6 +114,23 @@ def test_hold_within_a_later_limit_is_not_counted_as_a_leak(cron, limit_s, tag):
     (mail,) = cron.run_for(40).values()
 
     assert mail.splitlines()[0].endswith(tag)
+
+
+def test_lock_that_leaks_again_between_two_checks_is_open_since_its_new_hold(cron):
+    cron.set_limits(JOB, max_hold_s=60.0)
+    leases = cron.cluster.block(JOB)
+    cron.run_for(30)
+    cron.cluster.close_sessions(*leases)
+    cron.cluster.block(JOB)
+    leaked_at = cron.cluster.clock.now()
+    cron.run_for(15)
+    cron.cluster.block(b"/l/wallet")
+
+    (mail,) = cron.run_for(15).values()
+
+    assert re.search(r"Still open since (\S+)", mail)[1] >= time.strftime(
+        "%H:%M", time.gmtime(leaked_at)
+    )
 
 
 def test_every_named_lock_has_its_command_and_no_step_is_a_narrower_scan():

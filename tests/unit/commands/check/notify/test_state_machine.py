@@ -38,7 +38,6 @@ class Inbox:
     """The number of mails about further locks, by family."""
     announced: set = field(default_factory=set)
     """The holders' leases that a mail has named or counted as blocking or leaked."""
-    owed_since: dict = field(default_factory=dict)
     last_holders: dict = field(default_factory=dict)
     """The holder's lease of each lock that the recipient believes to be reported."""
 
@@ -150,7 +149,7 @@ class World:
             assert (
                 self._holder(inbox, name) not in inbox.announced or name not in inbox.last_holders
             )
-        if family in inbox.open_families and not re.search(r"escalated|still open", tags):
+        if family in inbox.open_families and "still open" not in tags:
             inbox.spread_mails[family] = inbox.spread_mails.get(family, 0) + 1
         inbox.open_families.add(family)
         for other, is_urgent in findings.items():
@@ -171,13 +170,11 @@ class World:
     def _require_news(self, inbox, check):
         """Check that nothing is held back for longer than the contract allows."""
         assert inbox.is_failing is (inbox.cron.cluster.unreachable is not None)
-        now, findings = self.clock.now(), self._findings(check)
-        for name, is_urgent in findings.items():
+        for name, is_urgent in self._findings(check).items():
             family, holder = family_pattern(name), self._holder(inbox, name)
             assert family in inbox.open_families
             is_owed = is_urgent and holder not in inbox.announced
-            if is_owed and inbox.spread_mails.get(family, 0) < 3:
-                assert now - inbox.owed_since.setdefault(holder, now) < 900, name
+            assert not is_owed or inbox.spread_mails.get(family, 0) >= 3, name
 
 
 @pytest.mark.parametrize(

@@ -6,6 +6,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.check.notify.messages import format_chat, format_mail
+from lockdoctor.commands.check.notify.paragraphs import MAX_LISTED_NAMES
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from tests.support.factories.checks import (
@@ -40,27 +41,126 @@ def play(rounds, recipient=None, every_s=CRON_S):
     return {number: told for number, told in enumerate(events) if told}
 
 
-def test_blocking_lock_does_not_wait_behind_a_suspect_but_another_suspect_does() -> None:
-    rounds = [[suspect(7)], [suspect(7), suspect(8)], [suspect(7), suspect(8), blocking(3)]]
+def leaked(number):
+    lock = a_lock(b"/my-lock/%d/billing" % number)
+    return a_lock_report(lock, a_verdict(lock=lock, severity=Severity.CRITICAL))
 
-    assert play(rounds) == {0: ["opened"], 2: ["escalated"]}
+
+def cap_suspects(recipient):
+    """Mail four suspects in turn, which reaches the family's limit. Return them."""
+    locks = list(map(suspect, range(4)))
+    assert len(play([locks[:count] for count in (1, 2, 3, 4)], recipient, every_s=1.0)) == 4
+    return locks
+
+
+@pytest.mark.parametrize("first", [suspect, blocking, leaked])
+@pytest.mark.parametrize("second", [suspect, blocking, leaked])
+@pytest.mark.parametrize("is_first_freed", [False, True])
+def test_next_check_mails_another_lock_once(first, second, is_first_freed) -> None:
+    recipient = Recipient()
+    recipient.receive(a_check_result(first(1)))
+    check = a_check_result(*([] if is_first_freed else [first(1)]), second(2))
+
+    assert "/my-lock/2/billing" in format_mail(recipient.receive(check, NOON + 60)).title
+    assert recipient.events(check, 120) == []
+
+
+def test_suspects_do_not_use_up_the_messages_about_blocking_locks() -> None:
+    recipient = Recipient()
+    recipient.receive(a_check_result(blocking(99)))
+    rounds = [*([suspect(n)] for n in range(5)), *([blocking(n)] for n in range(10, 15))]
+
+    assert list(play(rounds, recipient)) == [0, 1, 2, 5, 6, 7, 8]  # 5 is an escalation
+
+
+def test_family_that_alternates_between_suspects_and_a_blocking_lock_is_capped() -> None:
+    pairs = (([blocking(n)], [suspect(n + 1), suspect(n + 2)]) for n in range(0, 60, 3))
+
+    told = play([locks for pair in pairs for locks in pair])
+
+    assert max(told) < 20  # of 40 checks
+
+
+@pytest.mark.parametrize(("make", "locks"), [(suspect, "suspect locks"), (blocking, "locks")])
+def test_last_message_before_the_cap_says_which_locks_must_wait(make, locks) -> None:
+    recipient = Recipient()
+
+    bodies = [format_mail(recipient.receive(a_check_result(make(n)))).body for n in range(4)]
+
+    assert [f"More {locks} of" in body for body in bodies] == [False, False, False, True]
+
+
+def test_mail_names_every_new_lock_of_many_families() -> None:
+    families = [b"/my-lock/%c" % letter for letter in b"ghijklmn"]
+    names = [b"%s/%d/x" % (family, number) for family in families for number in range(9)]
+    locks, recipient = [a_suspect(name, warns=True) for name in names], Recipient()
+    recipient.receive(a_check_result(*locks[::9]))
+
+    title, body, _ = format_mail(recipient.receive(a_check_result(*locks), NOON + CRON_S))
+
+    assert [name for name in names if name.decode() not in title + body] == names[::9]
+
+
+def test_mail_lists_a_limited_number_of_new_locks() -> None:
+    body = format_mail(Recipient().receive(a_check_result(*map(blocking, range(500))))).body
+
+    (line,) = (line for line in body.splitlines() if "Also new" in line)
+    assert line.count("/billing") == MAX_LISTED_NAMES
+    assert "495 more" in body
+
+
+@pytest.mark.parametrize(("make", "events"), [(suspect, ["spread"]), (blocking, [])])
+def test_record_of_0_14_0_repeats_nothing_and_keeps_its_cap(make, events) -> None:
+    """0.14.0 stored no count of suspects, and sent no message about them."""
+    recipient, locks = Recipient(), list(map(make, range(5)))
+    play([locks[:count] for count in (1, 2, 3, 4)], recipient)
+    (incident,) = recipient.record.incidents
+    old = replace(incident, lock_count=0, suspect_messages=0)
+    recipient.record = replace(recipient.record, incidents=(old,))
+
+    assert recipient.events(a_check_result(*locks[:4]), 1200) == []
+    assert recipient.events(a_check_result(*locks), 1500) == events
+
+
+def test_lock_that_was_mailed_as_suspect_is_not_another_lock_when_it_blocks() -> None:
+    recipient = Recipient()
+    play([[blocking(1)], [blocking(1), suspect(2)]], recipient)
+
+    message = recipient.receive(a_check_result(blocking(1), blocking(2)), NOON + 600)
+
+    assert format_mail(message).title.endswith("(escalated)")
+
+
+def test_open_lock_has_its_own_time_and_the_resolved_family_has_the_first() -> None:
+    recipient = Recipient()
+    play([[blocking(1)], [blocking(2)]], recipient)
+    check = a_check_result(blocking(2), a_leak())
+
+    later = format_mail(recipient.receive(check, NOON + 600))
+    reminder = format_mail(recipient.receive(check, NOON + 600 + REPEAT_S))
+    end = format_mail(recipient.receive(a_check_result(a_leak()), NOON + 900 + REPEAT_S))
+
+    assert "Still open since 12:05:00 UTC: /my-lock/2/billing" in later.body
+    assert "/my-lock/2/billing is blocking (still open since 12:05" in reminder.body
+    assert "2 findings since 12:00" in end.body
 
 
 def test_suspect_to_blocking_to_leaked_escalates_twice_at_one_severity() -> None:
-    leaked = a_lock_report(a_lock(b"/my-lock/1/billing"))
-    rounds = [[suspect(1)], [blocking(1)], [suspect(1)], [blocking(1)], [leaked]]
+    leak = a_lock_report(a_lock(b"/my-lock/1/billing"))
+    rounds = [[suspect(1)], [blocking(1)], [suspect(1)], [blocking(1)], [leak]]
 
     assert play(rounds) == {0: ["opened"], 1: ["escalated"], 4: ["escalated"]}
 
 
-def test_further_locks_are_told_three_times_and_then_when_they_double() -> None:
-    rounds = [list(map(blocking, range(count))) for count in range(1, 31)]
+@pytest.mark.parametrize("make", [suspect, blocking])
+def test_further_locks_are_told_three_times_and_then_when_they_double(make) -> None:
+    rounds = [list(map(make, range(count))) for count in range(1, 31)]
 
     told = play(rounds)
 
     assert {number + 1: events for number, events in told.items()} == {
         1: ["opened"],
-        **{count: ["spread"] for count in (3, 5, 7, 14, 28)},
+        **{count: ["spread"] for count in (2, 3, 4, 8, 16)},
     }
 
 
@@ -86,10 +186,13 @@ def test_5000_tenants_that_leak_in_turn_send_a_mail_per_doubling() -> None:
     assert told[len(counts)] == ["ended"]
 
 
+@pytest.mark.parametrize("make", [suspect, blocking])
 @pytest.mark.parametrize("has_pauses", [False, True])
 @pytest.mark.parametrize("tenants", [200, pytest.param(5000, marks=pytest.mark.slow)])
-def test_tenants_that_leak_and_recover_in_turn_send_only_reminders(tenants, has_pauses) -> None:
-    rounds = [locks for n in range(tenants) for locks in ([blocking(n)], *[[]] * has_pauses)]
+def test_tenants_that_leak_and_recover_in_turn_send_only_reminders(
+    tenants, has_pauses, make
+) -> None:
+    rounds = [locks for n in range(tenants) for locks in ([make(n)], *[[]] * has_pauses)]
 
     told = play([*rounds, *[[]] * 14])
 
@@ -118,21 +221,22 @@ def test_blocking_lock_is_told_at_once_when_only_suspects_were_left_for_an_hour(
 
 def test_family_resolves_with_its_last_lock_and_names_no_lock_that_it_only_counted() -> None:
     recipient = Recipient()
-    rounds = [[suspect(1)], [suspect(1), suspect(2)], [suspect(2)]]
-    assert play(rounds, recipient) == {0: ["opened"]}
+    locks = cap_suspects(recipient)
+    assert play([[*locks, suspect(9)], [suspect(9)]], recipient) == {}
 
     title, body, _ = format_mail(recipient.receive(a_check_result(), NOON + HOUR_S / 2))
 
     assert title == "RESOLVED on prod_eu: /my-lock/*/billing"
-    assert "/my-lock/2/" not in body
+    assert "/my-lock/9/" not in body
     assert recipient.record.findings == ()
 
 
 def test_lock_that_no_message_counted_turns_healthy_without_a_word() -> None:
-    recipient, second = Recipient(), suspect(2).lock
-    assert play([[suspect(1)], [suspect(1), suspect(2)]], recipient) == {0: ["opened"]}
+    recipient, fifth = Recipient(), suspect(9).lock
+    locks = cap_suspects(recipient)
+    assert play([[*locks, suspect(9)]], recipient) == {}
 
-    check = a_check_result(suspect(1), a_healthy_lock(second.name), keys=second.keys)
+    check = a_check_result(*locks, a_healthy_lock(fifth.name), keys=fifth.keys)
 
     assert recipient.events(check, 600) == []
 
@@ -141,7 +245,7 @@ def test_names_that_differ_in_an_uppercase_uuid_are_one_incident() -> None:
     ids = (b"9F1C0A1B-ABCD-4EEF-8AAB-32698F1C0A1B", b"ABCDEF01-FEDC-4BBA-9CCD-FFEE00AABBCC", b"eu")
     locks = [a_suspect(b"/my-lock/" + name, warns=True) for name in ids]
 
-    assert play([locks[:1], locks[:2], locks]) == {0: ["opened"], 2: ["opened"]}
+    assert play([locks[:1], locks[:2], locks]) == {0: ["opened"], 1: ["spread"], 2: ["opened"]}
 
 
 def test_long_ttl_does_not_keep_the_incident_of_a_leak_open() -> None:
