@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from itertools import islice
 
 from lockdoctor.commands.check.finding_details import block_lines, format_step, login_lines
 from lockdoctor.commands.check.health import CheckResult
@@ -14,12 +15,13 @@ from lockdoctor.commands.check.notify.model import (
     Message,
 )
 from lockdoctor.commands.check.summary import find_recurrence
+from lockdoctor.core.formatting import brief_name
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import Kind, Lock
-from lockdoctor.core.model.verdict import RESTART_COST
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.findings import MAX_LISTED, join_names
 from lockdoctor.output.messages.holder import is_holder_known
 from lockdoctor.output.messages.situations import (
     RELEASABLE,
@@ -82,7 +84,7 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return [format_step(step) for step in steps]
     if treated := _describe_treatment(block, check):
         return [*block_lines(block, ()), *treated]
-    steps = [_offer_restart(step, block) for step in block.steps]
+    steps = list(_list_steps(block, check))
     if is_brief:
         return block_lines(block, [step for step in steps if step.purpose in _BRIEF_PURPOSES])
     lines = []
@@ -121,18 +123,31 @@ def _show_step(lock: Lock, report: Report) -> Step:
     return Step(f"If its job takes under {limit}", command)
 
 
-def _offer_restart(step: Step, block: Block) -> Step:
+def _list_steps(block: Block, check: CheckResult) -> Iterator[Step]:
     """
-    Suggest restarting the holder before revoking its lease, if its process is known.
+    Yield a finding's steps. If the holder's process is known, a restart follows the revoke.
 
     Each has a cost: a holder may keep running after a revoke, and a restart ends its other jobs.
     """
-    is_leak = step.is_revoke and classify_finding(block.finding) in RELEASABLE
-    if is_leak and not has_queued(block.finding) and is_holder_known(block.finding, block.report):
-        action = "free the lock" if block.is_unproven else step.label.lower()
-        label = f"If the holder is stuck, restart it ({RESTART_COST}), or {action}"
-        return step._replace(label=label)
-    return step
+    finding = block.finding
+    for step in block.steps:
+        yield step
+        is_leak = step.is_revoke and classify_finding(finding) in RELEASABLE
+        if is_leak and not has_queued(finding) and is_holder_known(finding, block.report):
+            yield Step("Or restart the holder", text=_describe_restart_cost(block, check))
+
+
+def _describe_restart_cost(block: Block, check: CheckResult) -> str:
+    """Say that a restart interrupts the holder's other work, and name the locks known for it."""
+    cost = "that interrupts its other work"
+    lock = block.finding.lock.lock if block.finding.lock else None
+    if lock is None or lock.holder is None:
+        return f"{cost}."
+    names = check.holder_locks.find_names(lock.holder.lease_id)
+    others = (brief_name(name) for name in names if name != lock.name)
+    if first := list(islice(others, MAX_LISTED)):
+        cost += f", including {join_names(first, len(names) - (lock.name in names))}"
+    return f"{cost}."
 
 
 def _advise_without_verdict(change: Change, check: CheckResult) -> list[Step]:

@@ -5,6 +5,7 @@ from __future__ import annotations
 import re
 import shlex
 import time
+from itertools import dropwhile
 
 import pytest
 from msgspec.structs import replace
@@ -156,6 +157,49 @@ def test_every_destination_names_a_known_holder():
     for text in (*texts, change["holder"], alert["annotations"]["description"]):
         assert "orders (pid 9414) on web-3" in text
     assert change["revoke_command"] == "lockdoctor revoke /my-lock/orders"
+
+
+def restart_advice(cron, *leases):
+    """Return the mail's lines from the revoke on, once a run has found the leases' process."""
+    for _ in range(4):
+        cron.cluster.clock.advance(300)
+        check = cron.check()
+    hold = check.effective_findings[0].lock.lock.holder.hold
+    seen = SeenHolder(hold=hold, process="orders (pid 9414)", host="web-3", seen_at=NOON)
+    report = replace(check.report, seen_holders=dict.fromkeys(leases, seen))
+    lines = cron.mail(replace(check, report=report)).splitlines()
+    return list(dropwhile(lambda line: "lockdoctor revoke" not in line, lines))
+
+
+@pytest.mark.parametrize(
+    ("job", "is_same_session", "is_same_process", "is_named"),
+    [
+        (JOB, True, True, True),
+        (b"/unscanned/export", True, True, True),
+        (JOB, False, True, True),
+        (JOB, False, False, False),
+    ],
+)
+def test_restart_follows_the_revoke_and_names_the_holders_job(
+    cron, job, is_same_session, is_same_process, is_named
+):
+    cron.set_limits(job, max_hold_s=12 * 3600.0)
+    leak, _ = cron.cluster.block(b"/l/wallet")
+    lease = leak if is_same_session else cron.cluster.session(240)
+    cron.cluster.put(b"%s/%x" % (job, lease), lease_id=lease)
+    cron.cluster.put(b"/l/services/web-3", b"192.0.2.7:80", leak)
+
+    revoke, restart, *_ = restart_advice(cron, leak, *([lease] if is_same_process else []))
+
+    assert "restart" not in revoke
+    assert "restart" in restart
+    assert re.findall(r"/[\w/-]+", restart) == ([job.decode()] if is_named else [])
+
+
+def test_no_restart_is_offered_for_an_unknown_holder(cron):
+    cron.cluster.block(b"/l/wallet")
+
+    assert "restart" not in "".join(restart_advice(cron))
 
 
 def test_keys_of_unknown_kind_are_mentioned_once_even_if_they_return(cron):
