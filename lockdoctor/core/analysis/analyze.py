@@ -56,6 +56,7 @@ from lockdoctor.core.rules.deadlock_rules import (
 )
 from lockdoctor.core.rules.program_facts import add_program_facts, find_locks_that_leak_sessions
 from lockdoctor.core.rules.renewal_evidence import is_renewed
+from lockdoctor.core.rules.session_growth import is_rise_without_grants
 from lockdoctor.core.rules.session_rules import report_session
 
 
@@ -142,6 +143,11 @@ def _build_report(
     renewed_traces = (session.trace for session in live if is_renewed(session.trace))
     resolver = FindingResolver(locks.reports, [*sessions.verdicts, *locks.group_verdicts], data)
     expiring_waiters = recurring.follow_expiring_waiters(locks.reports)
+    previous_count = find_previous_count(
+        data.prior_runs.keyless_counts, data.sessions.first_count, data.ended_at
+    )
+    if previous_count and is_rise_without_grants(previous_count, live, data.prior_runs):
+        previous_count = None
     return Report(
         started_at=data.started_at,
         watched_s=data.watched_s,
@@ -164,9 +170,7 @@ def _build_report(
         session_groups=group_by_origin(renewed_traces, members, data.ended_at),
         session_verdicts=tuple(map(recurring.add_duration, sessions.verdicts)),
         session_facts=sessions.facts,
-        previous_keyless_count=find_previous_count(
-            data.prior_runs.keyless_counts, data.sessions.first_count, data.ended_at
-        ),
+        previous_keyless_count=previous_count,
         coverage_gaps=tuple(gaps),
         instances=_map_cluster(data, locks.reports),
         ownerships=locks.ownerships,

@@ -9,7 +9,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.inference.sessions import MIN_NEW_SESSIONS, Growth, find_growth_over_runs
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.model.prior_runs import PriorRuns
+from lockdoctor.core.model.prior_runs import KeylessCount, PriorRuns
 from lockdoctor.core.model.recent_runs import RecentRun
 from lockdoctor.core.rules.session_context import ScanWindow, SessionContext
 
@@ -38,6 +38,21 @@ def count_unproven(
         context.trace.lease_id in new and context.is_alive and not context.is_idle
         for context in contexts
     )
+
+
+def is_rise_without_grants(
+    before: KeylessCount, contexts: Sequence[SessionContext], prior_runs: PriorRuns
+) -> bool:
+    """
+    Return whether there are more keyless leases than `before` only because old ones lost keys.
+
+    That is no growth. For example, `revoke --how release` leaves a keyless lease for each lock.
+    """
+    later = (listing.new for listing in prior_runs.listings if listing.at > before.at)
+    new = set(chain.from_iterable(later))
+    live = [context for context in contexts if not context.trace.is_gone]
+    granted = sum(context.is_new or context.trace.lease_id in new for context in live)
+    return granted < min(len(live) - before.leases, MIN_NEW_SESSIONS)
 
 
 def _measure_growth_over_runs(

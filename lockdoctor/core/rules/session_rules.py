@@ -47,7 +47,11 @@ from lockdoctor.core.rules.renewal_evidence import (
     is_renewed,
 )
 from lockdoctor.core.rules.session_context import ScanWindow, SessionContext
-from lockdoctor.core.rules.session_growth import count_unproven, measure_growth
+from lockdoctor.core.rules.session_growth import (
+    count_unproven,
+    is_rise_without_grants,
+    measure_growth,
+)
 
 MAX_PLACES = 3
 """
@@ -177,11 +181,12 @@ def _add_counts(
     growth = next((fact for fact in verdict.evidence if isinstance(fact, SessionsGrew)), None)
     before = choose_earlier_count(counts, now, ended_at - growth.watched_s if growth else None)
     added, over_s = now.leases - before.leases, now.at - before.at
+    has_grown = added >= MIN_NEW_SESSIONS and not is_rise_without_grants(before, live, prior_runs)
     leak = SessionLeak(
         count=now.leases,
         before=before.leases,
         over_s=over_s,
-        rate_per_s=added / over_s if added >= MIN_NEW_SESSIONS else 0.0,
+        rate_per_s=added / over_s if has_grown else 0.0,
         locks=find_locks_that_leak_sessions(contexts, prior_runs)[:MAX_PLACES],
         is_partial=window.last_counted_at is None,
     )

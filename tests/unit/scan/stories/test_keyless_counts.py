@@ -61,6 +61,23 @@ def test_not_growing_needs_a_second_count_that_is_no_higher(scenario, added, is_
     assert (leak.is_not_growing, leak.rate_per_s) == (is_not_growing, 0.0)
 
 
+@pytest.mark.parametrize("granted", [0, 2, 3])
+def test_sessions_whose_keys_were_deleted_are_no_growth(scenario, granted):
+    open_sessions(scenario, 60)
+    keys = [scenario.lock(b"/l/%d" % number) for number in range(30)]
+    for _ in range(2):
+        scenario.run(CHECK, after_s=300.0)
+    for key in keys:
+        scenario.cluster.delete(key.key)
+    open_sessions(scenario, granted)
+
+    report = scenario.run(CHECK, after_s=300.0)
+
+    assert leak_of(report).count == 90 + granted
+    assert bool(leak_of(report).rate_per_s) is (granted == 3)
+    assert bool(report.previous_keyless_count) is (granted == 3)
+
+
 def test_one_count_is_neither_growth_nor_its_absence(scenario):
     for _ in range(60):
         scenario.cluster.session(3)
