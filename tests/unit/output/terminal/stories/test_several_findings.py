@@ -215,7 +215,7 @@ def test_limit_that_cannot_decide_names_the_oldest_and_the_scan_that_can(inciden
     screen = incident.run("scan /jobs/ --max-hold 10m")
 
     assert incident.status == 0
-    assert re.search(r"UNKNOWN  /jobs/z: held \S+ of its 10m\. 4 more holds .*\n\n", screen)
+    assert re.search(r"NOTE +/jobs/z: held \S+ of its 10m\. 4 more holds .*\n\n", screen)
     *time, command = re.search(r"Scan again after (..):(..):(..) UTC: +(.*)", screen).groups()
     hours, minutes, seconds = map(int, time)
     wait_s = (hours * 3600 + minutes * 60 + seconds - incident.cluster.clock.now()) % 86400
@@ -253,7 +253,7 @@ def test_limit_that_cannot_decide_says_so_beside_many_findings(incident):
     for name in ("old", *WORDS[:8], *WORDS[:8]):
         incident.lock(f"/jobs/{name}")
 
-    assert "UNKNOWN  /jobs/old" in incident.run("scan /jobs/ --max-hold 10m")
+    assert re.search(r"NOTE +/jobs/old: held", incident.run("scan /jobs/ --max-hold 10m"))
 
 
 def with_holders(report, pid_of=lambda index: 4_000_000 + index):
