@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import gc
 import sys
-from collections.abc import Callable, Sequence
+from collections.abc import AsyncIterator, Callable, Sequence
 from functools import partial
 from itertools import pairwise
 
@@ -299,6 +299,23 @@ def test_outage_is_reported_and_scan_recovers(
     assert live_states[-1].health.restarts == 1
     assert age is not None
     assert min_age_s < age.at_least_s < min_age_s + 8.0
+
+
+def test_failing_lease_requests_are_an_error_although_keys_can_be_read() -> None:
+    async def time_out(*_: object, **__: object) -> AsyncIterator[LeaseSample]:
+        raise ClusterError("TimeToLive timed out")
+        yield
+
+    def fail_lease_requests(cluster: FakeCluster) -> None:
+        leak(cluster)
+        cluster.at(START + 30.0, lambda: setattr(cluster, "read_leases", time_out))
+        cluster.at(START + 90.0, lambda: delattr(cluster, "read_leases"))
+
+    live_states = observed(fail_lease_requests, 120.0)
+    errors = {state.health.error for state in live_states if 45.0 < state.at - START < 90.0}
+
+    assert errors == {"TimeToLive timed out"}
+    assert live_states[-1].health.error is None
 
 
 def test_outage_keeps_latest_report_rather_than_initial_keys() -> None:
