@@ -6,7 +6,7 @@ import ast
 import enum
 from collections import defaultdict
 from dataclasses import dataclass, field
-from functools import cached_property
+from functools import cache, cached_property
 
 from lockdoctor.lint.lock_names.python_names import Variables
 
@@ -42,6 +42,11 @@ class PythonFile:
     _visited: set[tuple[ast.arg, bool]] = field(default_factory=set)
     """The parameters that the current use has reached, and whether in the background."""
 
+    def __post_init__(self) -> None:
+        """Cache the walks of a whole target or block, which each use inside it would repeat."""
+        self._keeps_lease = cache(self._check_target)
+        self._list_released = cache(_list_released)
+
     @cached_property
     def parents(self) -> dict[ast.AST, ast.AST]:
         return {child: node for node in ast.walk(self.tree) for child in ast.iter_child_nodes(node)}
@@ -71,30 +76,35 @@ class PythonFile:
 
     @cached_property
     def _revoked_fields(self) -> set[str]:
-        """The attributes in calls that revoke a lease, such as `self.lease.revoke()`."""
-        calls = (node for node in self.parents if isinstance(node, ast.Call))
-        revokes = (call for call in calls if getattr(call.func, "attr", "") in _REVOKES)
-        nodes = (node for call in revokes for node in ast.walk(call))
+        """The attributes in code that revokes a lease, such as `self.lease.revoke()`."""
+        methods = filter(_names_revoke, self.parents)
+        revokes = (self.parents[m] if isinstance(self.parents[m], ast.Call) else m for m in methods)
+        nodes = (node for revoke in revokes for node in ast.walk(revoke))
         return {ast.unparse(node) for node in nodes if isinstance(node, ast.Attribute)}
 
     def _classify_lease(self, lease: ast.Attribute) -> Sharing:
         """Classify `lock.lease` by whether a caller or another method can revoke it."""
         user = self.parents[lease]
         if isinstance(user, ast.Attribute) and user.attr != "id":
-            return Sharing.NONE  # such as `lock.lease.ttl`
+            # `self.revoke = lock.lease.revoke` hands the release on. `lock.lease.ttl` does not.
+            is_handed_on = _names_revoke(user) and not self._is_called(user)
+            return Sharing.MAY_RELEASE if is_handed_on else Sharing.NONE
         while isinstance(user, ast.Attribute | ast.Tuple):
             user = self.parents[user]
         match user:
             case ast.Return():
                 return Sharing.MAY_RELEASE
-            case ast.Assign([target, *_]) | ast.AnnAssign(target) if ast.unparse(
-                target
-            ) in self._revoked_fields or _unpacks_into_fields(target):
+            case ast.Call(args=[first, *_]) if _names_revoke(first):
+                return Sharing.MAY_RELEASE  # as in `partial(client.revoke_lease, lock.lease.id)`
+            case ast.Assign([target, *_]) | ast.AnnAssign(target) if self._keeps_lease(target):
                 # If the same block releases the lock, the stored lease is only for a shutdown.
-                block = ast.unparse(ast.Module(getattr(self.parents[user], "body", []), []))
-                is_released = f"{ast.unparse(lease.value)}.release(" in block
+                is_released = ast.unparse(lease.value) in self._list_released(self.parents[user])
                 return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
         return Sharing.NONE
+
+    def _check_target(self, target: ast.expr) -> bool:
+        """Return whether assigning a lease to a target may let another method revoke it."""
+        return _unpacks_into_fields(target) or ast.unparse(target) in self._revoked_fields
 
     def _follow(self, lock: ast.expr, *, is_background: bool) -> Sharing:
         """Classify an expression that is a lock or its lease, by the code around it."""
@@ -158,6 +168,18 @@ class PythonFile:
     def _is_called(self, method: ast.Attribute) -> bool:
         parent = self.parents[method]
         return isinstance(parent, ast.Call) and parent.func is method
+
+
+def _names_revoke(node: ast.AST) -> bool:
+    return isinstance(node, ast.Attribute) and node.attr in _REVOKES
+
+
+def _list_released(block: ast.AST) -> set[str]:
+    """Return the expressions whose `release` is called in a statement's body."""
+    nodes = (node for statement in getattr(block, "body", []) for node in ast.walk(statement))
+    called = (node.func for node in nodes if isinstance(node, ast.Call))
+    methods = (method for method in called if isinstance(method, ast.Attribute))
+    return {ast.unparse(method.value) for method in methods if method.attr == "release"}
 
 
 def _unpacks_into_fields(target: ast.expr) -> bool:

@@ -1,5 +1,7 @@
 """A Python lock is followed into a heartbeat, but not into code that may release it."""
 
+import ast
+
 import pytest
 
 from lockdoctor.lint.engine import lint_sources
@@ -190,6 +192,12 @@ def test_correct_job_or_leader_that_passes_refresh_to_a_timer_is_not_reported(st
             False,
         ),
         ("self.token = lock.lease.id", "self.lease.revoke()", True),
+        ("self.revoke = lock.lease.revoke", "self.revoke()", False),
+        ("atexit.register(lock.lease.revoke)", "pass", False),
+        ("self.end = partial(client.revoke_lease, lock.lease.id)", "self.end()", False),
+        ("self.lease = lock.lease", "pool.submit(self.lease.revoke)", False),
+        ("self.log = partial(print, lock.lease.id)", "self.log()", True),
+        ("self.keys = lock.lease.keys", "self.revoke()", True),
         ("self.lease = lock.lease", "print(self.lease.ttl)", True),
     ],
 )
@@ -197,6 +205,20 @@ def test_stored_lease_is_not_followed_if_it_is_left_to_another_method(store, rev
     report = lint(store, f"return\n def stop(self): {revoke}")
 
     assert (bool(report.findings), report.checked_calls) == (is_reported, is_reported)
+
+
+def test_work_for_a_wide_tuple_grows_linearly(monkeypatch):
+    walked = []
+    list_children = ast.iter_child_nodes
+    monkeypatch.setattr(ast, "iter_child_nodes", lambda n: walked.append(n) or list_children(n))
+
+    def count_steps(fields):
+        walked.clear()
+        names = ", ".join(f"field{number}" for number in range(fields))
+        lint(f"{names} = {'lock.lease.id, ' * fields}", EARLY_RETURN)
+        return len(walked)
+
+    assert count_steps(400) < 2 * count_steps(200)
 
 
 def test_job_that_stores_its_lease_for_a_shutdown_and_always_releases_is_checked():
