@@ -15,7 +15,7 @@ from lockdoctor.lint.go.call_sites import OpeningCall, find_session_context
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import strongest_effect
 from lockdoctor.lint.go.edits import find_statement
-from lockdoctor.lint.go.packages import Acquisition, Package
+from lockdoctor.lint.go.packages import Acquisition, Package, find_constructed_type
 from lockdoctor.lint.go.releases import (
     CLOSE_NAME,
     RELEASE_NAME,
@@ -122,6 +122,14 @@ class CriticalSection:
         return self.resource.place
 
     @property
+    def is_followed(self) -> bool:
+        """Whether every handle that can release the lock is known."""
+        # After `NewMutex(s, name).Lock(ctx)` nothing can call Unlock, which leaves the session.
+        is_unnamed = self.acquisition.constructor == get_field(self.call, "function", "operand")
+        has_session = not self.helpers and self.acquisition.session.isidentifier()
+        return bool(self.releases) or (is_unnamed and has_session)
+
+    @property
     def release_name(self) -> str:
         """The name of the method or function that releases the lock; empty if it is unknown."""
         if not self.releases:
@@ -217,7 +225,7 @@ class CriticalSection:
     @cached_property
     def ends(self) -> list[PathEnd]:
         """How each path from the call ends."""
-        if not self.releases:
+        if not self.is_followed:
             return []
         return trace_paths(
             self.package, self.resource, self.handles, {}, is_lenient=not self.must_release
@@ -243,17 +251,19 @@ class CriticalSection:
     def must_release(self) -> bool:
         """Whether the function created the Mutex, so that it leaks even if no path releases it."""
         acquisition, step = self.acquisition, self.resource.step
-        if self.helpers or acquisition.constructor is None or step is None or not self.releases:
+        if self.helpers or step is None or not self.is_followed:
             return False
+        if not self.function.file.etcd_function_name(acquisition.constructor):
+            return False  # a project's own Mutex may have other ways to release the lock
         if self.ends_by_itself:
             return False  # the lock may be meant to last until its context or its TTL ends
         if acquisition.session.isidentifier() and self._is_here(self._session_call):
             return True
         if acquisition.kind == "Election":
             return False  # a leader is meant to keep its key
-        lock = self.releases[0].handle
         return (self._is_here(acquisition.constructor) and not step.exit_kind) or any(
             strongest_effect(self.package, self.function, use, lock.path, "lock") is Effect.CLOSES
+            for lock, _, _ in self.releases
             for use in self.function.find_uses(lock.root)
         )
 
@@ -452,7 +462,7 @@ class CriticalSection:
             [OpeningCall(constructor, self.function)] if constructor else self._find_constructors()
         )
         made = None if constructor else find_defining_call(self.function, self.acquisition.lock)
-        if made is not None and self.function.file.etcd_function_name(made):
+        if made is not None and find_constructed_type(made, self.function, self.package):
             constructors = [OpeningCall(made, self.function)]  # a Mutex that it stores in a field
         answers = {_is_shared(lock) for lock in constructors}
         return answers.pop() if len(answers) == 1 else None

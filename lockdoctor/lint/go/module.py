@@ -9,7 +9,7 @@ from functools import cache
 
 from tree_sitter import Node
 
-from lockdoctor.lint.go.packages import Package
+from lockdoctor.lint.go.packages import COPIED_CONSTRUCTORS, Package
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import called_name, find_call_nodes, get_field, node_text
 from lockdoctor.lint.go.types import TypeResolver, list_types
@@ -187,7 +187,9 @@ class Module:
             if file.can_leak and not file.is_test
         )
         files = self._find_files_calling("Lock") if is_exposed else []
-        return list(dict.fromkeys([*self.lock_packages, *map(self.package_of, files)]))
+        # A package can pass a session to a copy of NewMutex without importing etcd.
+        copying = [file for name in COPIED_CONSTRUCTORS for file in self._find_files_calling(name)]
+        return list(dict.fromkeys([*self.lock_packages, *map(self.package_of, files + copying)]))
 
     def _find_files_calling(self, name: str) -> list[GoFile]:
         if name not in self._files_by_call:

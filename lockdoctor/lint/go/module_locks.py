@@ -97,7 +97,7 @@ def find_module_locks(module: Module) -> ModuleLocks:
 def _find_helper(hold: CriticalSection) -> Helper | None:
     """Return the top-level function around an acquisition as a helper, if it is one."""
     function = hold.function.outermost
-    if RELEASE_NAME.search(function.name) or (hold.releases and not hold.is_kept):
+    if RELEASE_NAME.search(function.name) or (hold.is_followed and not hold.is_kept):
         return None
     if hold.acquisition.kind == "Election" and (hold.helpers or function is not hold.function):
         return None  # leadership is won in the background, and lasts as long as its owner

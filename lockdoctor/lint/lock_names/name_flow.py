@@ -15,9 +15,20 @@ from typing import NamedTuple, TypeAlias
 from tree_sitter import Node
 
 from lockdoctor.lint.go.module import Module
-from lockdoctor.lint.go.packages import LOCK_CONSTRUCTORS, Package
+from lockdoctor.lint.go.packages import (
+    COPIED_CONSTRUCTORS,
+    LOCK_CONSTRUCTORS,
+    Package,
+    find_constructed_type,
+)
 from lockdoctor.lint.go.scopes import Function, GoFile, base_type_name
-from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
+from lockdoctor.lint.go.syntax import (
+    called_name,
+    get_field,
+    list_arguments,
+    list_children,
+    node_text,
+)
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern, constant
 from lockdoctor.lint.lock_names.name_text import (
     Names,
@@ -169,7 +180,7 @@ class NameFlow:
         name = node_text(get_field(call, "function"))
         arguments = list_arguments(call)
         first, last = (arguments[0], arguments[-1]) if arguments else (None, None)
-        if scope.file.etcd_function_name(call) in LOCK_CONSTRUCTORS:
+        if self._is_named_by_argument(call, scope.file):
             yield from self._evaluate_names(last, scope)
         elif name in _KEEPS_NAME or (name in _TRIMS and node_text(last) == '"/"'):
             yield from self._evaluate_names(first, scope)
@@ -187,6 +198,18 @@ class NameFlow:
                 yield from self._read_returns(function, inside, result)
         else:
             yield ANY_NAME
+
+    def _is_named_by_argument(self, call: Node, file: GoFile) -> bool:
+        """Return whether a call creates a lock that is named by its last argument."""
+        if name := file.etcd_function_name(call):
+            return name in LOCK_CONSTRUCTORS
+        caller = file.enclosing_function(call) if called_name(call) in COPIED_CONSTRUCTORS else None
+        if caller is None or not find_constructed_type(call, caller, self.module.package_of(file)):
+            return False
+        # A function that passes the name on to another constructor may add a prefix.
+        callees = self._find_callees(call, file)
+        names = {called_name(inner) for callee in callees for inner in callee.calls}
+        return names.isdisjoint(LOCK_CONSTRUCTORS)
 
     def _read_returns(self, function: Function, scope: _Scope, result: int) -> Iterator[_Value]:
         span = function.node.start_byte, function.node.end_byte

@@ -50,6 +50,8 @@ _RELEASES_OTHERWISE = re.compile(r"\.(Close|Orphan|Revoke|Delete)\(")
 def check_hold(locks: ModuleLocks, hold: CriticalSection) -> Violation | NotAnalyzed | None:
     """Return the finding for a lock that some path leaves held, or why its fate is unknown."""
     function, resource, rule = hold.function, hold.resource, LintRule.LOCK_NOT_RELEASED
+    if not hold.releases and hold.own_session is None:
+        return _explain_gap(locks, hold)  # only its session ends it, which the session rules check
     if hold.helpers and hold.ends_by_itself and _is_canceled_on_return(hold):
         return _explain_gap(locks, hold)  # the helper's session probably ends with that context
     # A leader that returns usually takes its process, or the owner of its session, with it.
@@ -83,7 +85,7 @@ def _explain_gap(locks: ModuleLocks, hold: CriticalSection) -> NotAnalyzed | Non
         if function.outermost in locks.called_helpers:
             return None  # each caller is checked in its turn
         return NotAnalyzed(place, f"{function.name} hands out this lock, and no caller is in sight")
-    if not hold.ends:  # as in `NewMutex(s, name).Lock(ctx)`, where the lock has no variable
+    if not hold.ends:  # as in `lockFor(name).Lock(ctx)`, where the lock has no variable
         return NotAnalyzed(place, "the release of this lock is not followed")
     if hold.is_handed_on:
         return NotAnalyzed(place, "this lock is passed to code that is not followed")

@@ -35,7 +35,7 @@ from lockdoctor.lint.go.edits import find_statement, first_line
 from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.module_locks import ModuleLocks
-from lockdoctor.lint.go.packages import RELEASE_METHODS, Package
+from lockdoctor.lint.go.packages import RELEASE_METHODS, Package, find_constructed_type
 from lockdoctor.lint.go.releases import ReleaseEffect, find_ending, is_acquire_name, writes_keys
 from lockdoctor.lint.go.resources import find_sessions, trace_locks_of
 from lockdoctor.lint.go.scopes import Function, find_defining_call
@@ -106,7 +106,7 @@ def _closes_session(lock: Node, function: Function, package: Package) -> bool:
     made = find_defining_call(function, node_text(lock))
     if made is None:
         return False
-    if not function.file.etcd_function_name(made):
+    if not find_constructed_type(made, function, package):
         # A helper may return the lock together with a cleanup function that closes the session.
         results = list_children(get_field(find_statement(made), "left"))
         return any(function.find_calls(node_text(result)) for result in results)
@@ -202,6 +202,8 @@ def _is_closed_anyway(hold: CriticalSection) -> bool:
 
 def _find_release_contexts(module: Module, hold: CriticalSection) -> Iterator[tuple[Node, Node]]:
     """Yield each call that releases a lock, with the context that etcd's client then gets."""
+    if not hold.releases:
+        return
     function = hold.function
     closers = [end.closed_by or end.step.node for end in hold.ends if end.fate is Fate.CLOSED]
     for call in function.calls:

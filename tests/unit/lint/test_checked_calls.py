@@ -415,22 +415,18 @@ def test_session_on_a_lease_gets_a_deferred_close_if_that_serves_nothing_else(le
     assert format_fix(finding).startswith("Add `defer s.Close()`") is defers
 
 
-def test_lock_without_a_variable_is_not_said_to_be_passed_on():
+def test_lock_without_a_variable_is_checked_by_the_close_of_its_session():
     lock = LOCK.replace("m.Lock", "concurrency.NewMutex(s, x).Lock")
 
-    body = go(
-        """
-        s, err := concurrency.NewSession(c)
-        if err != nil {
-            return err
-        }
-        defer s.Close()
-        $lock
-        return g()
-        """,
-        lock=lock,
-    )
-    (gap,) = lint_method(body).not_followed
+    report = lint_method(go("$open\ndefer s.Close()\n$lock\nreturn g()", open=OPEN, lock=lock))
+
+    assert (report.findings, report.checked_calls) == ((), 1)
+
+
+def test_lock_from_a_function_without_a_variable_is_not_said_to_be_passed_on():
+    body = go("$lock\nreturn g()", lock=LOCK.replace("m.Lock", "find(x).Lock"))
+
+    (gap,) = lint_method(body, "func find(x string) *concurrency.Mutex { return m }").not_followed
 
     assert gap.reason == "the release of this lock is not followed"
 
