@@ -30,6 +30,7 @@ groups:
           description: >-
             Run `lockdoctor {{ if match "^[\\w/][\\w/.:-]*$" $labels.lock }}show {{ $labels.lock }}{{ else }}scan{{ end }}`
             on {{ $labels.instance }} to see the holder and its waiters.
+            Add the service's --config, and its --cluster if it has one.
           runbook_url: "https://example.org/lockdoctor/docs/verdicts.md#{{ $labels.verdict }}"
 
       # For example a suspect or blocking lock, a lock pile-up, or a duplicate registration.
@@ -49,6 +50,7 @@ groups:
           description: >-
             Run `lockdoctor {{ if match "^[\\w/][\\w/.:-]*$" $labels.lock }}show {{ $labels.lock }}{{ else }}scan{{ end }}`
             on {{ $labels.instance }} to see the holder and its waiters.
+            Add the service's --config, and its --cluster if it has one.
           runbook_url: "https://example.org/lockdoctor/docs/verdicts.md#{{ $labels.verdict }}"
 
       # etcd refuses new locks (NOSPACE) or every write (CORRUPT).

@@ -295,7 +295,7 @@ def test_alert_names_the_lock_and_a_command_that_is_safe_to_paste(
         "exp_annotations": {
             "summary": summary,
             "description": f"Run `lockdoctor {command}` on ops-1:9100 to see the holder and its"
-            " waiters.",
+            " waiters. Add the service's --config, and its --cluster if it has one.",
             "runbook_url": "https://example.org/lockdoctor/docs/verdicts.md#leaked-lock",
         },
     }
