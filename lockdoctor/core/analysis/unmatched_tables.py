@@ -8,11 +8,11 @@ empty, or contains a wildcard).
 
 from __future__ import annotations
 
-from collections.abc import Collection, Iterable, Iterator
+from collections.abc import Iterable, Iterator
 
 from lockdoctor.core.analysis.similar_names import NameIndex, are_similar, split_words
 from lockdoctor.core.locks.name_pattern import WILDCARD
-from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
+from lockdoctor.core.locks.policy import ConfigTable, LockSettings, Policy, Scope
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.report.notes import LEASE_ID_SUFFIX, Note, UnmatchedTable
 
@@ -32,7 +32,7 @@ def find_unmatched_tables(names: Iterable[bytes], policy: Policy) -> Iterator[Un
         missed = sorted(
             name
             for name in index.find_similar(meant)
-            if not _is_another_lock(name, table, policy.settings_for(name).lock_tables)
+            if not _is_another_lock(name, table, policy.settings_for(name))
         )
         is_odd_name = table.scope is Scope.NAME and (not meant or WILDCARD in meant)
         if missed or is_odd_name:
@@ -51,8 +51,11 @@ def is_misspelling(written: bytes, actual: bytes) -> bool:
     return not is_sibling and are_similar(split_words(written), split_words(actual))
 
 
-def _is_another_lock(name: bytes, table: ConfigTable, own_tables: Collection[ConfigTable]) -> bool:
+def _is_another_lock(name: bytes, table: ConfigTable, settings: LockSettings) -> bool:
     """Return whether a similar name is clearly not the lock that a table was meant for."""
+    # A warning for /jobs/* says nothing about a mistyped limit for /jobs/export. If it counted, a
+    # script could free that job. It only shows that another warning is no mistake.
+    own_tables = settings.lock_tables if table.only_warns else settings.declaring_tables
     # If the user wrote a separate table for this lock, or a pattern for each spelling, the
     # difference between the names is intentional.
     if any(own.scope is Scope.NAME for own in own_tables):

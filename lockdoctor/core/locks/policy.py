@@ -209,6 +209,11 @@ class ConfigTable(Struct, frozen=True):
         """Whether the table sets a kind, a limit on holds, or unattended remediation."""
         return bool(self.remediation) or any(LIMITS[name].about == "hold" for name in self.limits)
 
+    @property
+    def only_warns(self) -> bool:
+        """Whether the table sets nothing but `suspect_after`."""
+        return self.limits.keys() <= {"suspect_after_s"}
+
 
 class LockSettings(NamedTuple):
     """The tables that match a lock, and the limits that result from them and the flags."""
@@ -229,6 +234,16 @@ class LockSettings(NamedTuple):
     def tables(self) -> tuple[ConfigTable, ...]:
         """All tables that match the lock, least specific first."""
         return (self.prefix_table, *self.lock_tables) if self.prefix_table else self.lock_tables
+
+    @property
+    def declaring_tables(self) -> tuple[ConfigTable, ...]:
+        """
+        The [[lock]] tables that set more than a warning.
+
+        `init` writes a warning for a wide pattern that nobody has reviewed. So the mere existence
+        of such a table must never change what a script may delete.
+        """
+        return tuple(table for table in self.lock_tables if not table.only_warns)
 
     @property
     def declared_limit_s(self) -> float | None:
@@ -322,11 +337,11 @@ class Policy(Struct, frozen=True, kw_only=True, dict=True):
         """
         Return the name under which to look up the settings of a foreign key.
 
-        That is the name of the key's own lock if a [[lock]] table matches it, and otherwise the key
-        itself.
+        That is the name of the key's own lock if a [[lock]] table declares it, and otherwise the
+        key itself.
         """
         name = self.recipes.match_key(key)[1]
-        return name if self.settings_for(name).lock_tables else key.key
+        return name if self.settings_for(name).declaring_tables else key.key
 
     def settings_for(self, name: bytes) -> LockSettings:
         """Return a lock's settings. Locks that match the same tables share one object."""
