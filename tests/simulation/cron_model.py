@@ -16,7 +16,7 @@ from random import Random
 from typing import NamedTuple
 
 from lockdoctor.commands.init.family import Family
-from lockdoctor.commands.init.proposals import propose
+from lockdoctor.commands.init.proposals import propose, suggest_warning_s
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.locks.locks import Hold
@@ -51,9 +51,9 @@ ANSWERS_FROM = 2
 
 
 class Team(enum.Enum):
-    """What a team does about false alarms. Every team restarts a service that is seen to leak."""
+    """What a team does after an alarm. Every team restarts a service that is seen to leak."""
 
-    ANSWERS = "answers `init` with `j` and Enter"
+    ANSWERS = "answers `init` with `j` or `k`, and Enter"
     WRITES = "runs `init --write` once, after a week"
     SILENT = "never runs `init`"
 
@@ -81,7 +81,7 @@ class Seen(NamedTuple):
 
     @property
     def can_warn(self) -> bool:
-        """Whether it lasts as long as the shortest limit."""
+        """Whether it lasts long enough to warn on a lock that has not leaked before."""
         return self.first + _checks_to_prove(subtract_slack(BLOCKING_WARNS_AFTER_S)) <= self.last
 
     def blocking_s(self, check: int) -> float:
@@ -127,10 +127,10 @@ class Prediction(NamedTuple):
 
 
 def predict(
-    lock: LockUse, holds: Sequence[Seen], team: Team, limit_s: float | None = None
+    lock: LockUse, holds: Sequence[Seen], team: Team, settings: Limits | None = None
 ) -> Prediction:
-    """Return what checks and a team make of a lock's holds. It may have a limit from the start."""
-    return _Checks(lock, holds, team, limit_s).run()
+    """Return what checks and a team make of a lock's holds. It may have settings from the start."""
+    return _Checks(lock, holds, team, settings or Limits()).run()
 
 
 class _Step(enum.IntEnum):
@@ -147,14 +147,12 @@ _MUTEX = a_lock()
 class _Checks:
     """The checks of one lock, with its history and its config."""
 
-    def __init__(
-        self, lock: LockUse, holds: Sequence[Seen], team: Team, limit_s: float | None
-    ) -> None:
+    def __init__(self, lock: LockUse, holds: Sequence[Seen], team: Team, settings: Limits) -> None:
         self._lock, self._team = lock, team
         self._open = dict(enumerate(holds))
         """The holds that have not been stored yet, by number."""
         self._past: list[PastHold] = []
-        self._settings = Limits() if limit_s is None else Limits(max_hold_s=limit_s)
+        self._settings = settings.copy()
         self._warned: set[int] = set()
         self._false_alarms = 0
         self._result = Prediction({}, [])
@@ -162,7 +160,7 @@ class _Checks:
         self._agenda += [
             (seen.first + 1, _Step.JUDGE, number)
             for number, seen in enumerate(holds)
-            if seen.can_warn
+            if seen.first < seen.last
         ]
         if team is Team.WRITES:
             self._agenda.append((int(WEEK_S / CRON_S), _Step.INIT, -1))
@@ -195,7 +193,8 @@ class _Checks:
     def _warns(self, seen: Seen, check: int) -> bool:
         age, thresholds = seen.age_at(check), Thresholds(**self._settings)
         blocking_s = seen.blocking_s(check)
-        if not self._settings and blocking_s - READ_S >= subtract_slack(BLOCKING_WARNS_AFTER_S):
+        is_long_blocking = blocking_s - READ_S >= subtract_slack(BLOCKING_WARNS_AFTER_S)
+        if is_long_blocking and thresholds.configured_limit_s is None:
             return True
         if age.at_least_s < compute_suspect_warning_age_s(thresholds, 0.0):
             return False
@@ -226,6 +225,9 @@ class _Checks:
             self._false_alarms += 1
             if self._team is Team.ANSWERS and self._false_alarms >= ANSWERS_FROM:
                 heapq.heappush(self._agenda, (check, _Step.INIT, -1))
+        elif past.was_reported and self._team is Team.ANSWERS and not self._settings:
+            # `k` and Enter. With a limit `init` does not ask, and Enter keeps an earlier warning.
+            self._settings = Limits(suspect_after_s=suggest_warning_s(self._past))
 
     def _run_init(self, check: int) -> None:
         """Write the limit that `init` sets unasked, or that `j` and Enter accept."""
@@ -242,6 +244,8 @@ class _Checks:
         )
         proposed = propose(family, Policy())
         accepted_s = proposed.suggested_s if self._team is Team.ANSWERS else None
+        if self._lock.is_family and "suspect_after_s" in self._settings:
+            return  # Enter limits only the job's own name, which no later hold has
         if limit_s := proposed.table.get("max_hold_s", accepted_s):
-            self._settings = Limits(max_hold_s=limit_s)
+            self._settings = self._settings | Limits(max_hold_s=limit_s)
             self._result.limits_s.append(limit_s)

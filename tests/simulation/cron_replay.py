@@ -35,17 +35,16 @@ CHECK = ScanRequest(
 
 
 def replay(
-    lock: LockUse, wanted_s: float, limit_s: float | None = None
+    lock: LockUse, wanted_s: float, settings: Limits | None = None
 ) -> dict[Use, list[tuple[float, bool]]]:
     """
     Return the time of each check during each hold, and whether it warned.
 
     Args:
         wanted_s: How long after the start of each hold another client first wants the lock.
-        limit_s: Its `max_hold`.
+        settings: Those of its table.
     """
-    limits = Limits() if limit_s is None else Limits(max_hold_s=limit_s)
-    request = replace(CHECK, policy=Policy(overrides=limits, is_alerting=True))
+    request = replace(CHECK, policy=Policy(overrides=settings or Limits(), is_alerting=True))
     with tempfile.TemporaryDirectory(dir=MEMORY if MEMORY.is_dir() else None) as directory:
         return asyncio.run(_Replay(lock, wanted_s, request).run(Path(directory) / "history"))
 

@@ -6,6 +6,7 @@ from typing import NamedTuple
 
 import pytest
 
+from lockdoctor.core.locks.policy import Limits
 from tests.simulation.alarms import format_tables, measure
 from tests.simulation.companies import DAY_S, HOUR_S, MINUTE_S, NEVER, Habits, LockUse, Use, Work
 from tests.simulation.cron_model import Seen, Team, predict
@@ -26,7 +27,7 @@ class Case(NamedTuple):
     """Each hold has its own session."""
     wanted_s: float | None = None
     """The time until the first attempt, if it is not `attempt_s`."""
-    limit_s: float | None = None
+    settings: Limits | None = None
 
 
 def repeat(
@@ -71,7 +72,15 @@ CASES = {
         jobs(2, 30), [13] * 2, attempt_s=NEVER, wanted_s=0.5
     ),
     "a leak after jobs, with a limit": Case(
-        [*jobs(1, 30), *leaks(1, 60, 0, after=45 * MINUTE_S)], [0, 48], limit_s=40 * MINUTE_S
+        [*jobs(1, 30), *leaks(1, 60, 0, after=45 * MINUTE_S)],
+        [0, 48],
+        settings=Limits(max_hold_s=40 * MINUTE_S),
+    ),
+    "a brief job, a long one and a leak, with a warning": Case(
+        [*jobs(1, 6), *repeat(1, 12, 0, Work.JOB, after=900.0), *leaks(1, 20, 0, after=1800.0)],
+        [0, 8, 8],
+        attempt_s=NEVER,
+        settings=Limits(suspect_after_s=2 * MINUTE_S),
     ),
     "a longer job without waiters": Case(
         [*jobs(3, 55), *repeat(1, 80, 0, Work.JOB, after=4 * HOUR_S)], [0] * 4, attempt_s=NEVER
@@ -91,7 +100,7 @@ def build_lock(case: Case) -> LockUse:
 def predict_case(case: Case, team: Team = Team.SILENT, restart_s: float = NEVER):
     """Predict a case in a cluster in which no other lease expires."""
     holds = [Seen(use, case.wanted_s or case.attempt_s, restart_s=restart_s) for use in case.uses]
-    return predict(build_lock(case), holds, team, case.limit_s)
+    return predict(build_lock(case), holds, team, case.settings)
 
 
 def list_minutes(case: Case, warned_at: dict[Use, float]) -> list[int]:
@@ -103,7 +112,7 @@ def list_minutes(case: Case, warned_at: dict[Use, float]) -> list[int]:
 )
 def test_real_checks_warn_when_expected_and_as_predicted(name: str) -> None:
     case = CASES[name]
-    checks = replay(build_lock(case), case.wanted_s or case.attempt_s, case.limit_s)
+    checks = replay(build_lock(case), case.wanted_s or case.attempt_s, case.settings)
     warned_at = {
         use: next(at for at, warns in seen if warns)
         for use, seen in checks.items()
@@ -118,7 +127,8 @@ def test_real_checks_warn_when_expected_and_as_predicted(name: str) -> None:
 @pytest.mark.parametrize("team", list(Team))
 @pytest.mark.parametrize(("attempt_s", "minute"), [(60.0, 13), (NEVER, 63)])
 def test_leak_that_is_restarted_after_each_warning_stays_on_time(team, attempt_s, minute):
-    case = Case(leaks(40, 4 * 60, 4 * HOUR_S), [minute] * 40, attempt_s=attempt_s)
+    later = 8 if team is Team.ANSWERS else minute  # the second check that sees the hold
+    case = Case(leaks(40, 4 * 60, 4 * HOUR_S), [minute] + [later] * 39, attempt_s=attempt_s)
 
     warned_at, limits_s = predict_case(case, team, restart_s=20 * MINUTE_S)
 

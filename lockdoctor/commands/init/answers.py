@@ -35,6 +35,16 @@ def apply_answer(family: Family, limits: Limits) -> Family:
     return replace(family, table=limits, reason="A job: a longer hold is a leak.")
 
 
+def apply_warning(family: Family, limits: Limits) -> Family:
+    """Return a leaked family with its warning, if any. A key that checks skip also gets a kind."""
+    # The kind allows `revoke --yes`, so a key that checks find by its name does not get one.
+    is_unnamed = family.is_plain_key and not is_named_like_lock(family.subject)
+    is_skipped = "kind" not in family.settings and bool(family.undeclared or is_unnamed)
+    if is_skipped and family.scope is Scope.NAME and not may_wait(family):
+        limits = Limits(kind=Kind.LOCK) | limits
+    return replace(family, table=limits, reason="A lock has leaked here before.", has_leaked=True)
+
+
 def may_wait(family: Family) -> bool:
     """Return whether it is a plain key whose random name may be a place in a queue."""
     return family.is_plain_key and possible_queue_of(family.subject) != family.subject

@@ -27,6 +27,15 @@ from lockdoctor.errors import FileRefusedError, OutputError
 from lockdoctor.remediation.cautions import format_names
 from lockdoctor.runtime.terminal import write_output
 
+JOB_EFFECT = (
+    "max_hold replaces the warning after 10m of blocking. A longer hold counts as leaked, and"
+    " `revoke --yes` can free it."
+)
+WARNING_EFFECT = (
+    "suspect_after only warns. Each long job there causes two mails, until `init LOCK --max-hold"
+    " TIME --write` sets a real limit. A lock without keepalives needs that limit to be reported."
+)
+
 
 def comment_out_doubts(families: Sequence[Family], file: ConfigFile, policy: Policy) -> list[str]:
     """Return a commented-out table for each doubt. It is by name unless any answer is safe."""
@@ -90,18 +99,23 @@ def _describe_change(file: ConfigFile, tables: Sequence[Family]) -> Iterator[str
         yield from ("", *(f"  {safe(line)}" for line in format_prefix(prefix).splitlines()))
     for family in tables:
         lines = [f"  {safe(line)}" for line in list_table_lines(family, file.cluster)]
-        if numbers := file.find_limit_lines(family):
+        if numbers := file.find_changed_lines(family):
             lines[-1] += f"  # changes line {', '.join(map(str, numbers))}"
         if family is tables[0]:
             yield ""
         yield from lines
     if tables:
         yield from ("", *_describe_effects(tables))
-    if any("max_hold_s" in family.table for family in tables):
+    limited = [family for family in tables if "max_hold_s" in family.table]
+    if any(family.doubt for family in limited):
+        yield JOB_EFFECT
+    elif limited:
         yield (
             "`revoke --yes` can free a hold over its limit. That counts as leaked: CRITICAL with"
             " waiters."
         )
+    if any("suspect_after_s" in family.table for family in tables):
+        yield WARNING_EFFECT
 
 
 def _describe_effects(tables: Sequence[Family]) -> Iterator[str]:
@@ -133,7 +147,7 @@ def _list_effects(family: Family) -> Iterator[str]:
         yield "`revoke` leaves it alone without --force."
     if "max_hold_s" in family.table:
         yield from _list_limit_effects(family, family.table["max_hold_s"])
-    elif family.deadlocked and kind is not Kind.LOCK:
+    elif family.deadlocked and kind in {Kind.ELECTION, Kind.REGISTRATION}:
         yield "No deadlock through it will be reported, not even a real one."
 
 
@@ -142,11 +156,12 @@ def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:
     if family.limit_s is not None:
         old = format_duration(family.limit_s)
         yield f"The limit will then be {limit}, not {old}."
-    elif max_wait_s is None and limit_s != BLOCKING_WARNS_AFTER_S:
-        old = format_duration(BLOCKING_WARNS_AFTER_S)
-        yield f"A hold that blocks others will then warn after {limit}, not {old}."
-    else:
-        yield f"A hold will then be reported after {limit}, whether or not it blocks others."
+    elif not family.doubt:  # the limits that a person has just typed share JOB_EFFECT
+        if max_wait_s is None and limit_s != BLOCKING_WARNS_AFTER_S:
+            old = format_duration(BLOCKING_WARNS_AFTER_S)
+            yield f"A hold that blocks others will then warn after {limit}, not {old}."
+        else:
+            yield f"A hold will then be reported after {limit}, whether or not it blocks others."
     if any(table.remediation for table in family.tables):
         yield "`check --treat` may free a longer hold, unattended."
     if max_wait_s is not None and max_wait_s < limit_s:
@@ -155,7 +170,7 @@ def _list_limit_effects(family: Family, limit_s: float) -> Iterator[str]:
         yield f"{count(longer, 'earlier hold')} would have counted as leaked."
     if family.held_s >= limit_s:
         yield f"The current hold ({format_hold_time(family.held_s)}) counts as leaked at once."
-    elif family.suspect:
+    elif family.suspect and not family.doubt:
         yield f"The current hold ({format_hold_time(family.held_s)}) is within the limit."
     if family.deadlocked:
         yield "The deadlock is not reported while each hold in it is within its own [[lock]] limit."

@@ -25,7 +25,8 @@ def init(flags: InitFlags) -> int:
 
     Scans once, and asks whether the long holds in the history were jobs, a
     leader or leaks. Locks with only brief holds get a limit without a question.
-    It asks for a limit for each lock that was force-released in the last week.
+    For a leak, or a lock that was force-released in the last week, it asks when
+    to warn about the next one.
     A new file also gets the connection, the history and the prefixes. Without a
     terminal it prints the TOML and changes nothing. The default prefixes are
     those in lockdoctor.toml, or else all keys. For one lock, --max-hold or --kind

@@ -1,5 +1,5 @@
 """
-Change a config file: append tables, or raise the max_hold of one. Every other byte stays.
+Change a config file: append tables, or change a duration in one. Every other byte stays.
 
 Nothing is written unless the config reader accepts the result and finds the new settings in effect.
 """
@@ -33,7 +33,7 @@ from lockdoctor.runtime.system import lock_file
 MIN_ROOM_BYTES = 4 * KIB
 """A file with less room under the size limit is refused before any question is asked."""
 
-_MAX_HOLD = re.compile(rb"""^(\s*max_hold\s*=\s*)(?:"[^"]*"|'[^']*')""")
+_DURATION = re.compile(rb"""^(\s*(?:max_hold|suspect_after)\s*=\s*)(?:"[^"]*"|'[^']*')""")
 _LINE_END = re.compile(rb"\r\n|\r|\n")
 
 
@@ -99,10 +99,14 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
             limit = format_size(CONFIG.max_bytes)
             raise self._refusal(f"it would exceed the limit of {limit}", "Shorten it")
 
-    def find_limit_lines(self, family: Family) -> list[int]:
-        """Return the lines whose max_hold a family's new table replaces; none to append it."""
-        own = self._find_own_tables(family) if "max_hold_s" in family.table else []
-        return [find_line(self.text, (*t.path, "max_hold")) for t in own if "max_hold" in t.content]
+    def find_changed_lines(self, family: Family) -> dict[int, str]:
+        """Return the lines whose duration a family's new table replaces, each with its setting."""
+        return {
+            find_line(self.text, (*own.path, key)): f"{key}_s"
+            for own in self._find_own_tables(family)
+            for key in ("max_hold", "suspect_after")
+            if key in own.content and f"{key}_s" in family.table
+        }
 
     def _find_own_tables(self, family: Family) -> list[TomlTable]:
         is_there = family.has_own_table  # spares a search for each new table
@@ -123,13 +127,13 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         blocks = [self.beginning] if self.beginning else []
         blocks += map(format_prefix, self.added_prefixes)
         for family in tables:
-            numbers = self.find_limit_lines(family)
-            for number in numbers:
-                value = format_duration(family.table["max_hold_s"]).encode()
-                lines[number - 1] = _MAX_HOLD.sub(rb'\1"%b"' % value, lines[number - 1])
-            rest = family.table.copy()
-            if numbers:
-                del rest["max_hold_s"]
+            changed = self.find_changed_lines(family)
+            for number, setting in changed.items():
+                value = format_duration(family.table[setting]).encode()
+                lines[number - 1] = _DURATION.sub(rb'\1"%b"' % value, lines[number - 1])
+            rest = {
+                key: value for key, value in family.table.items() if key not in changed.values()
+            }
             if rest:
                 blocks.append(format_table(replace(family, table=rest), self.cluster))
         addition = "\n".join((*blocks, *comments))

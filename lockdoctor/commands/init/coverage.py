@@ -119,13 +119,18 @@ def describe_last_checks(
                 yield f"No check in the history has read {name}."
 
 
-def list_silent_leaks(families: Sequence[Family], policy: Policy) -> Iterator[str]:
+def list_silent_leaks(
+    families: Sequence[Family], tables: Sequence[Family], policy: Policy
+) -> Iterator[str]:
     """
     Yield a warning for each force-released family whose next leak cron may never report.
 
     Args:
+        tables: This run's answers. The effects of a warning have said which locks need a limit.
         policy: That of the cron line, with the config file as `init` has left it.
     """
+    warnings = [table for table in tables if "suspect_after_s" in table.table]
+    warned = {name for table in warnings for name in (*table.names, *table.also_matches)}
     for family in families:
         locks = [build_released_lock(QueueId(*lock.id), policy) for lock in family.freed]
         single_keys = (lock.name for lock in locks if lock.kind is Kind.LOCK and not lock.has_queue)
@@ -133,5 +138,5 @@ def list_silent_leaks(families: Sequence[Family], policy: Policy) -> Iterator[st
         if any(lock.kind is Kind.UNKNOWN for lock in locks):
             yield f"Cron will not warn about {name}: it is not declared as a lock."
         # Checks see the waiters of a queue. A single key shows none, and may never be renewed.
-        elif not all(map(policy.has_limit, single_keys)):
+        elif not all(key in warned or policy.has_limit(key) for key in single_keys):
             yield f"Cron may not warn about {name} without a limit: its lease can expire first."

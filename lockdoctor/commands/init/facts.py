@@ -20,6 +20,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.durations import DAY_S, MINUTE_S, format_duration
 from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 
 MIN_SHOWN_S = 0.1
@@ -28,13 +29,13 @@ MAX_LISTED_HOLDS = 6
 _ODD_ENDINGS = {Ending.EXPIRED: "expired", Ending.FORCE_RELEASED: "force-released"}
 
 
-def list_facts(family: Family) -> Iterator[str]:
-    """Yield the sentences that a person needs to resolve a doubt."""
+def list_facts(family: Family, *, is_comment: bool = False) -> Iterator[str]:
+    """Yield the sentences that a person needs to resolve a doubt, at a prompt or in the file."""
     name, long_holds = brief_name(family.subject), family.long_holds
     if family.freed and family.doubt is ReasonToAsk.FORCE_RELEASED:
         which = f"{count(len(family.freed), 'lock')} like {name} were"
         which = which if family.freed[1:] else f"{brief_name(family.freed[0].name)} was"
-        yield f"{which} force-released in the last week."
+        yield f"{which} force-released{' in the last week' if is_comment else ''}."
     elif long_holds:
         yield f"{name} {_describe_long_holds(family)}."
     elif family.is_singled_out and family.limit_s is not None:
@@ -49,11 +50,10 @@ def list_facts(family: Family) -> Iterator[str]:
     if usual and not (long_holds and usual.at_least_s >= BLOCKING_WARNS_AFTER_S):  # or just said
         has_others = any(hold.lock.name != family.subject for hold in family.holds)
         yield replace(usual, has_other_locks=has_others).sentence()
-    if family.held_s >= 1 or family.suspect:
-        oldest = family.held[0].lock.name
-        which = "It" if oldest == family.subject else brief_name(oldest)
-        age = format_hold_time(family.held_s)
-        yield f"{which} is held now, for {age}{_describe_queue(family)}."
+    held = family.in_question
+    if held and (held.held_s >= 1 or held.leak):
+        which = "It" if held.lock.name == family.subject else brief_name(held.lock.name)
+        yield f"{which} is held now, for {format_hold_time(held.held_s)}{_describe_queue(held)}."
     yield from _list_suspicions(family)
 
 
@@ -70,10 +70,10 @@ def _list_suspicions(family: Family) -> Iterator[str]:
         yield f"The pattern {pattern} also matches {other}."
 
 
-def _describe_queue(family: Family) -> str:
-    if gave_up := family.held[0].gave_up_count:
+def _describe_queue(held: LockReport) -> str:
+    if gave_up := held.gave_up_count:
         return f" ({gave_up:,}+ gave up)"
-    waiters = len(family.held[0].lock.waiters)
+    waiters = len(held.lock.waiters)
     return f" ({count(waiters, 'waiter')})" if waiters else ""
 
 

@@ -31,7 +31,7 @@ class ReasonToAsk(enum.Enum):
     HELD_LONGER = "may be leaked"
     """It has been released before, but its current hold is suspect."""
     FORCE_RELEASED = "was force-released"
-    """Whoever freed it has called it a leak, so the only question is its limit."""
+    """Whoever freed it has called it a leak, so the only question is when to warn."""
     COVERS_OTHERS = "matches other locks"
     """Its pattern also matches a lock of another family that has no table."""
     OTHER_CLUSTER = "maybe another cluster"
@@ -73,7 +73,7 @@ class Family(Struct, frozen=True, kw_only=True):
     also_matches: tuple[bytes, ...] = ()
     """The locks of other families that its pattern reaches."""
     has_leaked: bool = False
-    """Whether a person has called it a leak, by an answer or by force-releasing it."""
+    """Whether its table answers a leak: a person has called it one, or has force-released it."""
     is_widened: bool = False
     """Whether a person chose its pattern, which then answers for the families that it covers."""
     table: Limits = field(default_factory=Limits)
@@ -149,6 +149,11 @@ class Family(Struct, frozen=True, kw_only=True):
     def suspect(self) -> LockReport | None:
         """The oldest of its locks that the scan suspects of a leak."""
         return next((lock for lock in self.held if lock.leak), None)
+
+    @property
+    def in_question(self) -> LockReport | None:
+        """The current hold that a question describes. An older one may be healthy."""
+        return self.suspect or next(iter(self.deadlocked or self.held), None)
 
     @property
     def deadlocked(self) -> list[LockReport]:

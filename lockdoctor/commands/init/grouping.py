@@ -67,7 +67,7 @@ def find_families(
         is_flagged_key = has_flag and is_one_key and not policy.kind_of(name)
         if is_named_key or is_freed_key or is_flagged_key or lock.basis.is_hint:
             plain.add(name)
-        if lock.kind is Kind.LOCK or name in plain or has_flag or settings.lock_tables:
+        if lock.kind is Kind.LOCK or name in plain or has_flag or settings.declaring_tables:
             only = name if name == answered or _may_need_own_table(seen, prefix, settings) else None
             groups[prefix, _find_pattern(name, prefix, settings), only, id(settings)].append(name)
 

@@ -25,7 +25,7 @@ _FILLER = b"\x00\xff"
 
 
 def find_overridden_table(family: Family, policy: Policy) -> ConfigTable | None:
-    """Return a table of other locks whose kind or limit the family's new table would change."""
+    """Return a table of other locks whose kind, limit or warning the new table would change."""
     if family.scope is not Scope.PATTERN:
         return None
     own = policy.settings_for(min(family.names)).tables  # these are meant to lose
@@ -35,7 +35,10 @@ def find_overridden_table(family: Family, policy: Policy) -> ConfigTable | None:
             name = _build_example(family.subject, table)
             before, after = policy.settings_for(name), extended.thresholds_for(name)
             old = before.thresholds.kind, before.thresholds.configured_limit_s
-            if table in before.tables and old != (after.kind, after.configured_limit_s):
+            is_changed = old != (after.kind, after.configured_limit_s)
+            if "suspect_after_s" in table.limits and after.configured_limit_s is None:
+                is_changed |= before.thresholds.suspect_after_s != after.suspect_after_s
+            if table in before.tables and is_changed:
                 return table
     return None
 
@@ -68,6 +71,21 @@ def split_by_name(family: Family) -> Iterator[Family]:
     names.update(lock.name for lock in family.freed)
     for name in sorted(names & family.names):
         yield replace(narrow(family, {name}), subject=name, scope=Scope.NAME)
+
+
+def list_named_locks(family: Family, *, is_one_hold: bool) -> list[Family]:
+    """
+    Return the locks that an answer is about, each as a family of its own.
+
+    Args:
+        is_one_hold: If the question named a suspect hold, return only its lock. Another suspect of
+            the family may be a job beside a leak.
+    """
+    locks = list(split_by_name(family)) if family.scope is Scope.PATTERN else [family]
+    if is_one_hold and family.suspect:
+        return [one for one in locks if one.suspect is family.suspect]
+    in_doubt = [one for one in locks if one.suspect or (one.long_holds and not one.freed)]
+    return in_doubt or [one for one in locks if one.freed] or locks
 
 
 def narrow(family: Family, names: set[bytes]) -> Family:
@@ -105,6 +123,26 @@ def list_patterns(name: bytes) -> list[bytes]:
         directory = directory.rpartition(b"/")[0]
     patterns = [re.sub(rb"\*+", WILDCARD, pattern) + name[len(stem) :] for pattern in patterns]
     return [pattern for pattern in dict.fromkeys(patterns) if pattern != name]
+
+
+def build_warning_pattern(name: bytes) -> bytes:
+    """
+    Return the pattern that a lock's next leak probably matches, or the name if it has one part.
+
+    The last part gets a *, and so do the parts with IDs directly before it. So /bins/north gives
+    /bins/*, and /docks/d-17/c2 gives /docks/*/*. The first part stays, as in `list_patterns`.
+    """
+    parts = list(re.finditer(rb"[^/:]+", name))[1:]
+    for part in reversed(parts):
+        if part is not parts[-1] and family_pattern(part[0]) == part[0]:
+            break
+        name = name[: part.start()] + WILDCARD + name[part.end() :]
+    return name
+
+
+def is_shared_by_cluster(pattern: bytes) -> bool:
+    """Return whether a pattern covers all of /locks/ or /lock/, which every team may use."""
+    return pattern.strip(b"/:*") in {b"lock", b"locks"}
 
 
 def build_sibling_pattern(name: bytes) -> bytes:

@@ -18,7 +18,7 @@ from lockdoctor.commands.init.patterns import find_overridden_table
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.durations import DAY_S, HOUR_S, MINUTE_S, format_duration
 from lockdoctor.core.locks.name_pattern import compile_name_pattern
-from lockdoctor.core.locks.policy import Limits, Policy, Scope, Thresholds
+from lockdoctor.core.locks.policy import DEFAULT_SUSPECT_AFTER_S, Limits, Policy, Scope, Thresholds
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS, PastHold
 from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 
@@ -33,6 +33,7 @@ JOB_FACTOR = 2
 OUTLIER_FACTOR = 4
 """A hold that is this many times longer than every other one may be a leak among jobs."""
 
+_ROUND_WARNINGS_S = tuple(minutes * MINUTE_S for minutes in (2, 5, 10, 15, 20, 30, 40))
 _ROUND_LIMITS_S = (
     *(minutes * MINUTE_S for minutes in (10, 15, 20, 25, 30, 40, 50, 60, 75, 90, 120, 150)),
     *(hours * HOUR_S for hours in (3, 4, 5, 6, 8, 12, 18)),
@@ -164,6 +165,14 @@ def suggest_limit_s(holds: Iterable[PastHold], current_s: float | None = None) -
         return None  # brief holds that may all have been cut short say nothing about a job
     limit_s = _round_up(JOB_FACTOR * estimate_s(jobs[-1]))
     return limit_s if limit_s > (current_s or 0.0) else None
+
+
+def suggest_warning_s(holds: Iterable[PastHold]) -> float:
+    """Return when to warn after a leak: above the healthy holds, but no later than by default."""
+    # Only the proven length counts. A hold that one check saw may have lasted a millisecond.
+    longest_s = max((hold.at_least_s for hold in holds if hold.is_healthy), default=0.0)
+    fitting = (after_s for after_s in _ROUND_WARNINGS_S if after_s >= JOB_FACTOR * longest_s)
+    return next(fitting, DEFAULT_SUSPECT_AFTER_S)
 
 
 def _round_up(seconds: float) -> float:

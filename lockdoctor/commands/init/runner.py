@@ -84,13 +84,16 @@ def run_init(flags: InitFlags) -> ExitStatus:
     survey = build_survey(run, report, setup, is_other=is_other)
     families = survey.families
     notes = [*_list_scan_notes(run, report), *_list_file_notes(families, file, is_other=is_other)]
-    show(
-        out, *render_families(families, report, survey.history_s), *(f"\n{note}" for note in notes)
-    )
-
     is_doubted = find_cluster_doubt(run, report).refusal is not None
     # An answer would change the other cluster's alarms, and no check of this one would read it.
     is_foreign = is_other and is_doubted
+
+    # Each question repeats the facts of its row.
+    asks_about_all = is_interactive and not is_foreign and all(family.doubt for family in families)
+    if not (families and asks_about_all):
+        show(out, *render_families(families, report, survey.history_s))
+    if notes:
+        show(out, *(f"\n{note}" for note in notes))
     if is_foreign and survey.answered:
         raise FileRefusedError(f"{file.path} is for another cluster. {OWN_FILE}")
     if is_foreign and setup.prompts:
@@ -158,7 +161,7 @@ def _set_up(
     setup = replace(setup, saved=cron_line.list_file_prefixes(config))
     flags = _choose_line_limits(run.flags, setup, out, is_answer=survey.answered is not None)
     policy = clusters.select_cluster(config, flags, os.environ).build_policy(flags.limits())
-    if warnings := list(coverage.list_silent_leaks(survey.families, policy)):
+    if warnings := list(coverage.list_silent_leaks(survey.families, tables, policy)):
         show(out, "", *warnings)
     run = dataclasses.replace(run, flags=flags, whole_config=config)
     show_steps(out, list(_list_cron_steps(run, setup, access, connection, secret_steps)))

@@ -72,12 +72,12 @@ class Dialog:
             self._explained.add(text)
             self.say(text)
 
-    def confirm(self, question: str) -> bool:
+    def confirm(self, question: str, *, default: bool = False) -> bool:
         """Ask a question that takes yes or no."""
-        while True:
-            answer = self.read(f"{question} [y/N] ").lower()
-            if answer in {"y", "yes", "n", "no", ""}:
+        while answer := self.read(f"{question} [{'Y/n' if default else 'y/N'}] ").lower():
+            if answer in {"y", "yes", "n", "no"}:
                 return answer.startswith("y")
+        return default
 
     def read(self, prompt: str) -> str:
         """Return a line without its spaces; "" once the input has ended."""

@@ -53,6 +53,8 @@ class Survey(NamedTuple):
     """The holds that this run or an earlier one reported as leaked, suspect or blocking."""
     used_as_locks: set[LockId]
     """The keys that had a short hold or were force-released, unlike a registration."""
+    freed: set[bytes]
+    """The locks that were force-released, even outside this scan."""
     answered: Family | None
     """The lock that --max-hold or --kind is about, with its new table."""
     setup: Setup
@@ -98,7 +100,7 @@ def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other:
         has_freed_locks=bool(freed),
         had_all_keys=(EVERY_KEY,) in init_scopes or check_scopes == {(EVERY_KEY,)},
     )
-    holds = (hold for record in records.values() for hold in record.holds)
+    holds = [hold for record in records.values() for hold in record.holds]
     used = {h.lock for h in holds if h.is_short_hold or h.ending is Ending.FORCE_RELEASED}
     suspects = (lock.lock for lock in report.flagged_locks if lock.leak)
     return Survey(
@@ -109,6 +111,7 @@ def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other:
         ages_s=measure_holds(report, sightings),
         flagged=flagged.union(key.hold for lock in suspects for key in lock.owners),
         used_as_locks=used,
+        freed={hold.lock.name for hold in holds if hold.ending is Ending.FORCE_RELEASED},
         answered=next(iter(answered), None),
         setup=setup,
         checks=checks,

@@ -43,7 +43,7 @@ def format_doubt(family: Family, cluster: str | None, text: str) -> str:
     if family.suggested_s:
         settings += f"# {format_settings({'max_hold': family.suggested_s})[0]}  # a job\n"
         advice = "Uncomment one setting if it fits."
-    comment = _format_comment(" ".join((*list_facts(family), advice)))
+    comment = _format_comment(" ".join((*list_facts(family, is_comment=True), advice)))
     return "\n".join((*comment, heading + settings))
 
 

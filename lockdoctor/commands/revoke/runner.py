@@ -513,7 +513,7 @@ def _list_unmonitored_locks(
     """Return the freed holds and then the skipped ones, unless the config gives them a limit."""
     configured = run.setup.config.build_policy({})
     freed = [result.target for result in report.results if result.result is Result.DONE]
-    # A skipped lock may be a long job. Unless `init` asks about it, a leak's pattern limits it.
+    # A skipped lock may be a long job. Unless `init` asks about it, a leak's warning covers it.
     # But a skipped key may also be a registration, which --kind would declare a lock.
     has_kind_flag = "kind" in run.setup.policy.overrides
     targets = [*freed, *offered] if freed and not has_kind_flag else freed

@@ -38,7 +38,7 @@ FIRST, SIBLING, OTHER = "acme", "globex", "initech"
 """The tenants. The first two leak their locks in turn."""
 READER, WRITER, SERVICE, PASSWORD = "lockdoctor", "oncall", "service", "not-a-secret"
 
-LIMIT_S = 15
+WARNING_S = 15
 CRON_S = 22
 """Stands for cron's five minutes. Like those, it is longer than any client's keepalive interval."""
 
@@ -83,12 +83,14 @@ class Story:
         checks, mail = 0, ""
         while not mail:
             checks += 1
-            assert checks * CRON_S <= LIMIT_S + 2 * CRON_S, "the second leak was not mailed in time"
+            assert checks * CRON_S <= WARNING_S + 2 * CRON_S, (
+                "the second leak was not mailed in time"
+            )
             time.sleep(CRON_S)  # from the end of a check, which a busy machine can delay by seconds
             mail = self.account.run_from_cron(cron_line).stdout
         mailed_after_s = time.monotonic() - leaked_at
         subject = mail.partition("\n")[0]
-        assert f"{self.name_lock(SIBLING)} is leaked" in subject, "the mail is not about the leak"
+        assert f"{self.name_lock(SIBLING)} is suspect" in subject, "the mail is not about the leak"
         assert self.registration not in mail, "the registration raises an alarm"
 
         self._follow_mail(mail, holder_pid)
@@ -108,10 +110,12 @@ class Story:
         """Follow the suggested `init` and its steps, and return the command of its cron line."""
         screen = self.account.paste(_require_step(revoked, "init"), self._answer).stdout
         assert "not warn" not in screen, "init says that cron will miss the next leak"
-        assert f"  {self.registration}, held now" in screen, "the registration is not listed"
-        # Beside a queue, a single key is no lock whatever its limit. Elsewhere it would become one.
+        step = "init KEY --kind registration --write"
+        if 'kind = "lock"' in screen:
+            assert f"  {self.registration}, held now" in screen, "the registration is not listed"
+            assert step in screen, "init does not say how to exempt the registration"
+        # Beside a queue, a single key is no lock. Elsewhere its name or the new kind makes it one.
         if self.client in SINGLE_KEY_CLIENTS:
-            (step,) = re.findall(r"`(init KEY .*)`", screen)
             exempted = self.account.paste(f"lockdoctor {step.replace('KEY', self.registration)}")
             assert exempted.code == 0, "the registration cannot be exempted"
         (save_password,) = re.findall(r"^  (\(umask .*)", screen, re.MULTILINE)
@@ -141,8 +145,7 @@ class Story:
                 if is_for_root
                 else self.account.paste(command)
             )
-            # Without the cron user's history, the hold would be too young to count as leaked.
-            assert re.search(r"Status: +leaked", pasted.stdout), f"`{command}` shows no leak"
+            assert re.search(r"Status: +suspect", pasted.stdout), f"`{command}` shows no suspect"
             if is_for_root:
                 assert "/lockdoctor revoke" in pasted.stdout, "root's revoke lacks the path"
             if "--local" in command:
@@ -155,8 +158,8 @@ class Story:
         prompt = screen.splitlines()[-1]
         if "assword" in prompt:
             return PASSWORD
-        if "how long" in prompt:
-            return f"{LIMIT_S}s"
+        if "Warn about the next one" in prompt:
+            return f"{WARNING_S}s"
         if "own pattern" in prompt:
             return f"{self.client.prefix}*"
         if prompt.endswith("[y/N] "):

@@ -79,20 +79,20 @@ def test_cron_keeps_its_login_and_mails_the_second_leak_once(etcdctl):
         screen = type_in(["scan", "--prefix", "/my-lock/", "--user", "root"])
         screen = type_in(find_step(screen, "lockdoctor revoke"), {b"confirm": b"/my-lock/\n"})
 
-    screen = type_in(find_step(screen, "lockdoctor init"), {b"[skip] ": b"1s\n", b"/N] ": b"y\n"})
+    screen = type_in(find_step(screen, "lockdoctor init"), {b"[2m] ": b"1s\n", b"/N] ": b"y\n"})
     assert not re.search(r"\*/5|umask|--user", screen)
     assert "This check skips /my-lock/" in run_cron()
     grant = find_step(screen.replace("ROLE", "cron"), "etcdctl role")
     subprocess.run([*etcdctl, *grant], check=True)
-    answers = {b"/S] ": b"k\n", b"prefix? ": b"y\n", b".toml? ": b"y\n"}
+    answers = {b"[keep 1s] ": b"\n", b"prefix? ": b"y\n", b".toml? ": b"y\n"}
     type_in(find_step(screen, "lockdoctor init"), answers)
     assert run_cron() == ""
 
     with leaked_lock(etcdctl):
-        type_in(["scan", "/my-lock/"])  # returns once the hold is over its limit
+        type_in(["scan", "/my-lock/"])  # returns once the hold is older than its warning time
         mails = [mail for mail in (run_cron() for _ in range(3)) if mail]
 
-    assert ["/my-lock/ is leaked" in mail for mail in mails] == [True]
+    assert ["/my-lock/ is suspect" in mail for mail in mails] == [True]
 
 
 def add_team(etcdctl: list[str]) -> list[str]:
@@ -108,7 +108,7 @@ def add_team(etcdctl: list[str]) -> list[str]:
 
 
 def test_team_gets_a_line_with_its_user_after_a_revoke_and_root_does_not(etcdctl):
-    init, skip = ["init", "/my-", *add_team(etcdctl)], {b"[skip] ": b"\n"}
+    init, skip = ["init", "/my-", *add_team(etcdctl)], {b"[2m] ": b"s\n"}
     with leaked_lock(etcdctl):
         type_in(["revoke", "/my-lock/", "--user", "root"], {b"confirm": b"/my-lock/\n"})
 

@@ -206,7 +206,7 @@ def test_question_names_a_lock_under_the_same_prefix_that_the_pattern_matches_to
 
 
 @pytest.mark.parametrize("lock", ["", "report/acme/"], ids=["by prefix", "by name"])
-@pytest.mark.parametrize(("answer", "limit_s"), [("2", 2 * HOUR_S), ("", None)])
+@pytest.mark.parametrize(("answer", "limit_s"), [("n\n2", 2 * HOUR_S), ("", None)])
 def test_answer_covers_the_other_tenants_only_if_chosen(team, lock, answer, limit_s):
     for tenant in ("acme", "globex"):
         team.held(f"report/{tenant}", *JOBS_S, was_reported=True)
@@ -230,7 +230,7 @@ def test_pattern_is_not_offered_if_it_overrides_another_table(team):
     for tenant in ("acme", "globex"):
         team.held(f"report/{tenant}", *JOBS_S, was_reported=True)
 
-    team.init("--write", typed="j\n\n2\n/answers/report/*\n")
+    team.init("--write", typed="j\n\nn\n/answers/report/*\n\n")
 
     limits_s = [team.limits(f"report/{name}").max_hold_s for name in ("acme", "globex", "yearly")]
     assert limits_s == [2 * HOUR_S, None, 6 * HOUR_S]
@@ -240,7 +240,7 @@ def test_offer_marks_a_neighbor_that_the_limit_would_accuse(team):
     team.held("report/acme", *JOBS_S, was_reported=True)
     team.held("report/globex", 3 * HOUR_S, was_reported=True)
 
-    assert "3h+, which is over this limit" in team.init(lock="report/acme/", typed="j\n\n2\n")
+    assert "3h+, which is over this limit" in team.init(lock="report/acme/", typed="j\n\nn\n2\n")
 
 
 def test_enter_keeps_the_limit_of_a_job_from_its_neighbors(team):

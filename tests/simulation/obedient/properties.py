@@ -67,7 +67,7 @@ class Referee:
         self._first_mails: dict[KeyLife, tuple[CronLine, Sequence[str]]] = {}
         """The line that announced each leak, with its arguments at that time."""
         self.limits: dict[str, int] = {}
-        """The limits that the user has set. Nothing else may postpone a warning."""
+        """The limits and warning times that the user has set. Nothing else may postpone a mail."""
 
     def judge_writes(self) -> Iterator[tuple[Violation, str]]:
         """Judge the writes since the last call."""

@@ -79,7 +79,7 @@ class SetupStory:
         self.shift.run_script(self._site)
 
     def _handle_incident(self, service: Service) -> None:
-        """Maybe look around. Then free a lock and give it a limit, in one of the usual ways."""
+        """Maybe look around. Then free a lock and run `init` for it, in one of the usual ways."""
         kind = ["--kind", "lock"] if service.layout is Layout.SINGLE else []
         scope = self._random.choice(([], ["--all-keys"], ["--prefix", service.key_prefix]))
         if scope:

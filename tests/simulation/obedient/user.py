@@ -50,7 +50,8 @@ class InitAnswers:
         self._services = cluster.services
         self._subject: Service | None = None
         self.limits: dict[str, int] = {}
-        """The limit that was typed for each lock, in seconds."""
+        """The limit or the warning time that each lock was given, in seconds."""
+        self._is_warning = False
         if "--write" in words and "--max-hold" in words:
             limit = words[words.index("--max-hold") + 1]
             self.limits[words[1].rstrip("/")] = int(parse_duration(limit))
@@ -59,20 +60,29 @@ class InitAnswers:
         """Answer by the numbered choices, or by those in brackets at the end of the prompt."""
         prompt = screen.splitlines()[-1]
         if patterns := re.findall(r"^  (\d)  (\S*\*\S*)", screen, re.MULTILINE):
+            if self._is_warning:
+                return ""  # a warning harms no neighbor
             fitting = (number for number, pattern in patterns if not self._reaches_others(pattern))
             return next(fitting, "1")
         brackets = re.search(r"\[([^\[]+)\] $", prompt)
         assert brackets, f"The prompt has no choices:\n{screen}"
         choices = brackets[1].lower().split("/")
         question = screen.rpartition("\n\n")[2]
-        if "j" in choices or "force-released in the last week" in " ".join(question.split()):
+        if "j" in choices or "force-released." in " ".join(question.split()):
             self._subject = next(iter(find_named(question, self._services)), None)
+            self._is_warning = False
         if "j" in choices:
             return self._kind if self._kind in choices else ""
+        if pattern := re.search(r"Apply this to (\S+)\?", prompt):
+            return "n" if self._reaches_others(pattern[1]) else "y"
         if "y" in choices:
             return "y"
         if self._subject is None or self._subject.is_leader:
-            return ""  # no limit for a freed key that guards no job
+            return "s"  # no setting for a freed key that guards no job
+        self._is_warning = "Warn about the next one" in prompt
+        if self._is_warning:
+            self.limits[self._subject.lock] = int(parse_duration(brackets[1].removeprefix("keep ")))
+            return ""
         limit_s = max(MIN_LIMIT_S, int(self._subject.job_s * 1.2))
         self.limits[self._subject.lock] = limit_s
         return f"{limit_s}s"

@@ -171,7 +171,7 @@ def deadlock(incident):
     ("typed", "written"),
     [
         ("l\nl\ny\n", {"/locks/a": LEADER, "/locks/b": LEADER}),
-        ("j\n90m\n2\nj\n90m\n2\ny\n", {"/locks/*": JOB}),
+        ("j\n90m\nn\n2\nj\n90m\nn\n2\ny\n", {"/locks/*": JOB}),
         ("k\nk\n90m\ny\n", {}),
         ("j\n\n\ny\n", {}),
     ],

@@ -13,7 +13,8 @@ from lockdoctor.core.locks.policy import Scope
 from tests.support.commands.incident import keys_of, put, unwrapped
 
 FILE = Path("lockdoctor.toml")
-LIMIT, DECLARED = {"max_hold_s": 300.0}, {"kind": Kind.LOCK, "max_hold_s": 300.0}
+WARNING = {"suspect_after_s": 300.0}
+DECLARED = {"kind": Kind.LOCK, **WARNING}
 QUESTION = "after how long?"
 CRON_S, DAY_S = 300, 86_400
 UUID = b"9b1deb4d3b7d4bad"
@@ -106,12 +107,12 @@ def test_every_kind_of_freed_lock_is_asked_about_and_its_next_leak_is_mailed(inc
     for name in names:
         free(incident, name, "--kind lock")
 
-    screen = incident.run("init", "5m\n\n" * 4 + "y\n")
+    screen = incident.run("init", "\n\n" * 4 + "y\ny\n")
     leak_all()
 
     assert (screen.count(QUESTION), "[j]" in screen, "not warn" in screen) == (4, False, False)
     mails = run_cron(incident, check_of(screen))
-    assert [name for name in names if f"{name} is leaked" in mails] == names
+    assert [name for name in names if f"{name} is suspect" in mails] == names
 
 
 @pytest.mark.parametrize(("days", "questions"), [(6, 1), (8, 0)])
@@ -146,7 +147,7 @@ def test_lock_that_its_client_released_is_not_asked_about(incident):
     assert QUESTION not in incident.run("init", "\n")
 
 
-def test_reported_hold_that_was_freed_needs_only_the_question_about_its_limit(incident):
+def test_reported_hold_that_was_freed_needs_only_the_question_about_a_warning(incident):
     incident.lock("/jobs/a")
     for _ in range(15):
         incident.cluster.clock.advance(CRON_S)
@@ -154,21 +155,26 @@ def test_reported_hold_that_was_freed_needs_only_the_question_about_its_limit(in
     free(incident, "/jobs/a")
 
     assert "[j]" not in incident.run("init /jobs/", "5m\n\ny\n")
-    assert tables() == {"/jobs/a": LIMIT}
+    assert tables() == {"/jobs/*": WARNING}
 
 
 def test_family_gets_one_question(incident):
     leak_and_free(incident, "/orders/17", "/orders/18")
 
     assert incident.run("init", "5m\n\ny\n").count(QUESTION) == 1
-    assert tables() == {"/orders/*": LIMIT}
+    assert tables() == {"/orders/*": WARNING}
 
 
 @pytest.mark.parametrize(
     ("answer", "subjects"),
-    [("", ["jobs/17", "jobs/18"]), ("2\n\n", ["jobs/17", "jobs/18"]), ("2\ny", ["jobs/*"])],
+    [
+        ("1\ny", ["jobs/17", "jobs/18"]),
+        ("\n\n\ny", ["jobs/17", "jobs/18"]),
+        ("\n\n\n", []),
+        ("\ny", ["jobs/*"]),
+    ],
 )
-def test_unrecognized_keys_of_one_family_get_a_pattern_only_after_a_yes(incident, answer, subjects):
+def test_unrecognized_keys_of_one_family_become_locks_only_after_a_yes(incident, answer, subjects):
     for name in ("jobs/17", "jobs/18"):
         put(incident, name)
         free(incident, name, "--kind lock")
@@ -176,7 +182,7 @@ def test_unrecognized_keys_of_one_family_get_a_pattern_only_after_a_yes(incident
     screen = incident.run("init", f"5m\n{answer}\ny\n")
 
     assert (screen.count(QUESTION), tables()) == (1, dict.fromkeys(subjects, DECLARED))
-    assert ("Checks skip such keys" in unwrapped(screen)) is bool(answer)
+    assert ("Checks skip such keys" in unwrapped(screen)) is answer.startswith("\n")
 
 
 def test_one_numbered_lock_is_offered_its_family_and_a_line_for_it(incident):
@@ -185,13 +191,22 @@ def test_one_numbered_lock_is_offered_its_family_and_a_line_for_it(incident):
     screen = incident.run("init /orders/17/", "5m\n2\ny\n")
     incident.lock("/orders/18")
 
-    assert "/orders/18 is leaked" in run_cron(incident, check_of(screen))
+    assert "/orders/18 is suspect" in run_cron(incident, check_of(screen))
 
 
-@pytest.mark.parametrize("config", ["", '[[prefix]]\nprefix = "rx/"\nmax_hold = "1h"\n'])
+LIMITED = '[[prefix]]\nprefix = "rx/"\nmax_hold = "1h"\n'
+
+
 @pytest.mark.parametrize(
-    ("typed", "written"),
-    [("5m\n\ny\n", {"rx/manifest": DECLARED}), ("\ny\n", {}), ("5m\n\nn\n", {})],
+    ("config", "typed", "written"),
+    [
+        ("", "5m\n1\ny\ny\n", {"rx/manifest": DECLARED}),
+        ("", "5m\n1\n\ny\n", {}),
+        ("", "s\ny\n", {}),
+        ("", "5m\n1\ny\nn\n", {}),
+        (LIMITED, "1\ny\ny\n", {"rx/manifest": {"kind": Kind.LOCK}}),
+        (LIMITED, "1\n\n", {}),
+    ],
 )
 def test_unrecognized_key_is_declared_or_said_to_be_unchecked(incident, config, typed, written):
     put(incident, "rx/manifest")
@@ -201,16 +216,17 @@ def test_unrecognized_key_is_declared_or_said_to_be_unchecked(incident, config, 
     screen = incident.run("init rx/manifest --kind lock", typed)
 
     assert (tables(), "Cron will not warn about rx/manifest" in screen) == (written, not written)
+    assert (QUESTION in screen) is (config != LIMITED)
     assert "--kind" not in check_of(screen)
-    assert ("Not saved" in screen) is typed.startswith("\n")
+    assert ("Not saved" in screen) is ("1\ny" not in typed)
 
 
-def test_enter_warns_about_a_single_key_but_not_about_a_queue(incident):
+def test_skip_warns_about_a_single_key_but_not_about_a_queue(incident):
     leak_and_free(incident, "/jobs/a")
     put(incident, "/my-lock/job")
     free(incident, "/my-lock/job", "--kind lock")
 
-    screen = incident.run("init", "\n\ny\n")
+    screen = incident.run("init", "s\ns\ny\n")
 
     assert (tables(), re.findall(r"not warn about (\S+)", screen)) == ({}, ["/my-lock/job"])
 
@@ -319,7 +335,7 @@ def test_prefix_that_the_role_cannot_read_is_not_added(incident):
 
     screen = incident.run("init /orders/17/", "5m\n2\ny\n")
 
-    assert (prefixes(), tables()) == (["/other/"], {"/orders/*": LIMIT})
+    assert (prefixes(), tables()) == (["/other/"], {"/orders/*": WARNING})
     assert "Cron will not check /orders/:" in unwrapped(screen)
 
 
@@ -356,13 +372,13 @@ def test_lock_that_no_check_reads_gets_a_line_of_its_own(incident, config):
     incident.run("scan --all-keys --window 0")
     leak_and_free(incident, "/jobs/a")
 
-    screen = incident.run("init /jobs/a/", "5m\n\ny\ny\n")
+    screen = incident.run("init /jobs/a/", "5m\n1\ny\ny\n")
     incident.lock("/jobs/a")
 
     assert "No check in the history has read /jobs/a." in screen
     assert ("is needed only if" in unwrapped(screen)) is bool(prefixes())
     assert re.match("check /jobs/a/ --config .* --no-sessions", check_of(screen))
-    assert "/jobs/a is leaked" in run_cron(incident, check_of(screen))
+    assert "/jobs/a is suspect" in run_cron(incident, check_of(screen))
     again = incident.run("init /jobs/a/ --max-hold 1h --write")
     assert ("A check read /jobs/a at" in again, "*/5" in again) == (True, False)
 
@@ -373,7 +389,7 @@ def test_bare_scan_still_finds_other_locks_after_the_init_for_a_freed_one(incide
     incident.lock("/pay/settle")
 
     assert "/pay/settle" in incident.run("scan")
-    assert (incident.status, tables()) == (1, {"/jobs/export": LIMIT})
+    assert (incident.status, tables()) == (1, {"/jobs/*": WARNING})
 
 
 def test_freed_lock_is_offered_a_pattern_however_long_its_leak_lasted(incident):
@@ -387,7 +403,7 @@ def test_freed_lock_is_offered_a_pattern_however_long_its_leak_lasted(incident):
 
     incident.run("init /locks/roster/north", "5m\n2\ny\n")
 
-    assert tables() == {"/locks/roster/*": LIMIT}
+    assert tables() == {"/locks/roster/*": WARNING}
 
 
 def test_second_bare_init_of_a_script_prints_the_same_line(incident):
@@ -413,7 +429,7 @@ def test_login_of_a_run_after_a_revoke_gets_into_the_line_only_after_a_yes(
     Path("password").write_text("secret")
     FILE.write_text('[connection]\nuser = "cron"\npassword_file = "password"\n')
 
-    screen = incident.run(f"init {arguments}", f"\n{answer}\n")
+    screen = incident.run(f"init {arguments}", f"s\n{answer}\n")
 
     assert ("Should cron log in" in screen) is is_asked
     assert re.findall(r"--user (\w+)", check_of(screen)) == users

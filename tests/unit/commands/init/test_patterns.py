@@ -1,5 +1,6 @@
 """The patterns for a lock match it, and none overrides another table unnoticed."""
 
+import math
 from itertools import product
 
 import pytest
@@ -7,7 +8,11 @@ from hypothesis import given
 from hypothesis import strategies as st
 
 from lockdoctor.commands.init.family import Family
-from lockdoctor.commands.init.patterns import find_overridden_table, list_patterns
+from lockdoctor.commands.init.patterns import (
+    build_warning_pattern,
+    find_overridden_table,
+    list_patterns,
+)
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.locks.name_pattern import compile_name_pattern
 from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
@@ -44,6 +49,22 @@ def test_table_is_overridden_unless_it_wins_or_lies_elsewhere(table, is_overridd
     found = find_overridden_table(family, Policy(tables=(table,)))
 
     assert found == (table if is_overridden else None)
+
+
+@pytest.mark.parametrize(
+    ("limits", "is_overridden"),
+    [({"suspect_after_s": math.inf}, True), (LONG, False), ({"max_wait_s": 60.0}, False)],
+)
+def test_warning_overrides_only_another_warning(limits, is_overridden):
+    family = a_family(pattern(b"/locks/*", {"suspect_after_s": 120.0}), b"/locks/17")
+    table = ConfigTable(b"/locks/export", limits)
+
+    assert (find_overridden_table(family, Policy(tables=(table,))) is table) is is_overridden
+
+
+@given(st.text("a1/:-.", max_size=12).map(str.encode))
+def test_pattern_for_a_warning_matches_its_lock(name):
+    assert compile_name_pattern(build_warning_pattern(name)).fullmatch(name)
 
 
 NAMES = [bytes(name) for size in range(1, 6) for name in product(b"ab/", repeat=size)]

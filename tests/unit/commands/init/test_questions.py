@@ -27,7 +27,12 @@ def ask(typed, families):
     dialog = Dialog(io.StringIO(typed), io.StringIO())
     seen = {name: 0.0 for family in families for name in family.names}
     survey = SimpleNamespace(
-        families=families, policy=Policy(), seen=seen, used_as_locks=set(), flagged=set()
+        families=families,
+        policy=Policy(),
+        seen=seen,
+        used_as_locks=set(),
+        flagged=set(),
+        freed=set(),
     )
     return Interview(dialog, survey, file, read_locks=lambda *_: []).ask_for_tables()
 
@@ -43,8 +48,11 @@ def a_question(name):
         ("y\n Leader \n", [LEADER]),
         ("j\n\n", [Limits(max_hold_s=3600.0)]),
         ("j\n90\n0\n90m\n", [Limits(max_hold_s=5400.0)]),
-        ("leaks\n2m\n", [Limits(max_hold_s=120.0)]),
-        ("k\n\n", []),
+        ("leaks\n2m\n", [Limits(suspect_after_s=120.0)]),
+        ("k\n\n", [Limits(suspect_after_s=120.0)]),
+        ("k\nsoon\n0\n5m\n", [Limits(suspect_after_s=300.0)]),
+        ("k\ns\n", []),
+        ("k\n", []),
         ("s\n", []),
         ("\n", []),
         ("", []),
@@ -66,7 +74,7 @@ def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Lim
     assert [family.table for family in tables] == limits
 
 
-@pytest.mark.parametrize("first", ["k\n\n", "s\n"], ids=["a leak", "not sure"])
+@pytest.mark.parametrize("first", ["k\ns\n", "s\n"], ids=["a leak", "not sure"])
 @pytest.mark.parametrize("choice", ["3", "/app/*/*"])
 @pytest.mark.parametrize(
     ("skipped", "subject"), [(b"/app/a/x", b"/app/b/x"), (b"/api/a/x", b"/app/*/*")]
@@ -74,7 +82,7 @@ def test_without_a_suggestion_enter_accepts_nothing(typed: str, limits: list[Lim
 def test_pattern_is_refused_if_it_would_silence_a_lock_that_was_left_to_warn(
     first: str, choice: str, skipped: bytes, subject: bytes
 ) -> None:
-    tables = ask(f"{first}j\n9h\n{choice}\n\n", [a_question(skipped), a_question(b"/app/b/x")])
+    tables = ask(f"{first}j\n9h\nn\n{choice}\n\n", [a_question(skipped), a_question(b"/app/b/x")])
 
     assert [family.subject for family in tables] == [subject]
 
@@ -90,7 +98,7 @@ def test_pattern_that_has_an_answer_is_not_offered_for_a_second_one() -> None:
     names = frozenset({b"/app/1", b"/app/2"})
     numbered = replace(QUESTION, subject=b"/app/*", scope=Scope.PATTERN, names=names)
 
-    tables = ask("j\n90m\nj\n5m\n2\n", [numbered, a_question(b"/app/export")])
+    tables = ask("j\n90m\nj\n5m\nn\n2\n", [numbered, a_question(b"/app/export")])
 
     assert [family.subject for family in tables] == [b"/app/*", b"/app/export"]
 
@@ -99,7 +107,7 @@ def test_pattern_that_has_an_answer_is_not_offered_for_a_second_one() -> None:
     "mistake", ["0", "9", "y", "/app/*", "/api/*/*", "/*/*/*", "*", "/app/b/\x1b*", "\udcff*"]
 )
 def test_choice_that_misses_the_lock_or_reaches_every_team_is_asked_again(mistake: str) -> None:
-    tables = ask(f"j\n9h\n{mistake}\n/app/*/x\n", [a_question(b"/app/b/x")])
+    tables = ask(f"j\n9h\nn\n{mistake}\n/app/*/x\n", [a_question(b"/app/b/x")])
 
     assert [family.subject for family in tables] == [b"/app/*/x"]
 
@@ -108,7 +116,7 @@ def test_choice_that_misses_the_lock_or_reaches_every_team_is_asked_again(mistak
 def test_chosen_pattern_replaces_the_proposals_that_it_covers(choice, subjects) -> None:
     proposal = replace(a_question(b"/app/a"), doubt=None, table=Limits(max_hold_s=600.0))
 
-    tables = ask(f"j\n9h\n{choice}\n", [a_question(b"/app/b"), proposal])
+    tables = ask(f"j\n9h\nn\n{choice}\n", [a_question(b"/app/b"), proposal])
 
     assert [family.subject for family in tables] == subjects
 

@@ -206,7 +206,7 @@ def test_answer_to_init_decides_whether_a_key_is_a_lock(incident, key, typed, st
 def test_limit_from_init_lets_no_script_delete_a_possible_waiter(incident, keys, widens):
     put(incident, *keys)
     incident.run("scan /lock/")
-    incident.run(f"init {keys[1]}", f"j\n10m\n{widens}\ny\ny\n")
+    incident.run(f"init {keys[1]}", f"j\n10m\nn\n{widens}\ny\ny\n")
     check_for(incident, 15, "check /lock/")
     assert incident.status == 1
 

@@ -1,4 +1,4 @@
-"""`init` asks which locks get a limit, and lists the keys that the chosen pattern covers."""
+"""`init` asks which locks get a limit or a warning, and lists the keys that a limit covers."""
 
 import re
 from functools import partial
@@ -6,6 +6,7 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.commands.init.changes import JOB_EFFECT, WARNING_EFFECT
 from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.policy import Scope
 from tests.support.commands.incident import keys_of, put, revoke_steps, unwrapped
@@ -32,7 +33,7 @@ def listed(screen):
 
 
 def mailed_leaks(incident, screen):
-    """Run the printed cron line for longer than a limit of 5m, and return the locks it reports."""
+    """Run the printed cron line for longer than 5m, and return the locks it reports."""
     (line,) = re.findall(r"\*/5 .*? (check .*)", screen)
     mails = ""
     for _ in range(3):
@@ -44,11 +45,16 @@ def mailed_leaks(incident, screen):
 def free_mutex(incident, name, beside):
     """Scan a leaked mutex while others are held, release those, and free the leak."""
     incident.lock(name)
-    leases = {other: incident.lock(other) for other in beside}
-    incident.run("scan --all-keys --window 0")
-    for other, lease in leases.items():
-        incident.unlock(other, lease)
+    see_briefly(incident, *beside)
     incident.run(f"revoke {name} --force --yes")
+
+
+def see_briefly(incident, *names):
+    """Let one scan see each lock held, and then release it."""
+    leases = {name: incident.lock(name) for name in names}
+    incident.run("scan --all-keys --window 0")
+    for name, lease in leases.items():
+        incident.unlock(name, lease)
 
 
 def free_plain_key(incident, busy=(DAILY, HOURLY)):
@@ -74,9 +80,9 @@ def free_plain_key(incident, busy=(DAILY, HOURLY)):
     [
         ("3\n", ["/funds/fy27/*"], {FUNDS[0]}),
         ("4\n", ["/funds/*/*"], {FUNDS[0], "/funds/fy28/audio"}),
-        ("\n", [AUDIO], set()),
+        ("1\n", [AUDIO], set()),
     ],
-    ids=["the directory", "all directories", "Enter"],
+    ids=["the directory", "all directories", "the name"],
 )
 def test_lock_with_a_number_in_its_directory_is_offered_its_neighbors(
     incident, answers, written, mailed
@@ -89,7 +95,6 @@ def test_lock_with_a_number_in_its_directory_is_offered_its_neighbors(
     put(incident, "/funds/fy27/ledger-service")
 
     assert (listed(screen), subjects()) == ([], written)
-    assert (f"covers {FUNDS[0]}, {FUNDS[1]} and 3 more." in unwrapped(screen)) is bool(mailed)
     assert mailed_leaks(incident, screen) == mailed
 
 
@@ -107,8 +112,8 @@ def test_chosen_pattern_gets_a_leak_in_a_neighboring_directory_mailed(incident, 
     assert (subjects(), mailed_leaks(incident, screen)) == ([pattern], {neighbor})
 
 
-@pytest.mark.parametrize(("name", "choices"), [("/a", 0), ("/a/b", 2), ("/a/b/c/d/e/f/g", 5)])
-def test_question_has_two_to_five_choices(incident, name, choices):
+@pytest.mark.parametrize(("name", "choices"), [("/a", 0), ("/a/b", 2), ("/a/b/c/d/e/f/g", 4)])
+def test_question_has_two_to_four_choices(incident, name, choices):
     free_mutex(incident, name, beside=[])
 
     screen = incident.run(f"init {name}/", "5m\n")
@@ -134,9 +139,9 @@ def test_job_among_brief_siblings_can_get_a_limit_of_its_own(incident, choice, s
 @pytest.mark.parametrize(
     ("job", "leak", "typed"),
     [
-        ("/tracks/a", "/tracks/b", "j\n10h\n1\n5m\n2\n"),
-        ("/tracks/b", "/tracks/a", "j\n10h\n1\n5m\n2\n"),
-        ("/tracks/1", "/tracks/2", "j\n10h\n1\n5m\n2\n"),
+        ("/tracks/a", "/tracks/b", "j\n10h\n\n5m\n2\n"),
+        ("/tracks/b", "/tracks/a", "j\n10h\n\n5m\n2\n"),
+        ("/tracks/1", "/tracks/2", "j\n10h\n\n5m\n2\n"),
     ],
     ids=["job first", "leak first", "one family"],
 )
@@ -153,7 +158,7 @@ def test_running_job_keeps_its_own_limit_under_the_pattern_of_a_leak(incident, j
 
 @pytest.mark.parametrize(
     ("answer", "written", "reported"),
-    [("y", "/mail/send/*", {DAILY, REGISTRATION}), ("\n", WEEKLY, set())],
+    [("y", "/mail/send/*", {DAILY, REGISTRATION}), ("\n\ny", WEEKLY, set())],
 )
 def test_unrecognized_keys_become_locks_only_after_a_yes_to_their_list(
     incident, answer, written, reported
@@ -162,12 +167,12 @@ def test_unrecognized_keys_become_locks_only_after_a_yes_to_their_list(
     put(incident, REGISTRATION)  # no scan has seen it
     incident.cluster.put(b"/mail/send/template", b"data")
 
-    screen = incident.run(f"init {WEEKLY} --kind lock", f"5m\n2\n{answer}\ny\n")
+    screen = incident.run(f"init {WEEKLY} --kind lock", f"\n\n{answer}\ny\n")
     put(incident, DAILY, value="")
 
     assert (listed(screen), subjects()) == ([REGISTRATION, DAILY, HOURLY], [written])
     assert mailed_leaks(incident, screen) == reported
-    incident.run("revoke --prefix /mail/ --yes")
+    incident.run("revoke --prefix /mail/ --max-hold 5m --yes")
     assert keys_of(incident) == {DAILY, REGISTRATION, "/mail/send/template"} - reported
 
 
@@ -181,7 +186,7 @@ def test_declared_neighbor_keeps_its_kind_under_the_pattern(incident, kind):
     put(incident, DAILY, value="")
 
     assert (REGISTRATION in screen, mailed_leaks(incident, screen)) == (False, {DAILY})
-    incident.run("revoke --prefix /mail/ --yes")
+    incident.run("revoke --prefix /mail/ --max-hold 5m --yes")
     assert keys_of(incident) == {REGISTRATION}
 
 
@@ -189,7 +194,7 @@ def test_leaked_key_beside_only_a_registration_is_offered_only_its_directory(inc
     put(incident, REGISTRATION, value="")
     free_plain_key(incident, busy=())
 
-    screen = incident.run(f"init {WEEKLY}", "5m\n2\n\n\ny\n")
+    screen = incident.run(f"init {WEEKLY}", "5m\n2\n\n\ny\ny\n")
 
     assert (set(offers(screen)), listed(screen)) == ({"/mail/send/*"}, [REGISTRATION])
     assert subjects() == [WEEKLY]  # Enter has declined the pattern
@@ -199,14 +204,14 @@ def test_leaked_key_beside_only_a_registration_is_offered_only_its_directory(inc
 def test_pattern_without_a_used_sibling_is_offered_only_for_a_leak(incident, answer, offered):
     put(incident, "yard:gate:north", value="")
 
-    assert offers(incident.run("init yard:gate:north", f"{answer}\n5m\n")) == offered
+    assert offers(incident.run("init yard:gate:north", f"{answer}\n5m\n1\n")) == offered
 
 
 def test_unrecognized_key_gets_no_pattern_whose_matches_cannot_be_read(incident):
     free_plain_key(incident)
     incident.cluster.denied_prefixes.add(b"/mail/send/")
 
-    incident.run(f"init {WEEKLY}", "5m\n2\ny\n\ny\n")
+    incident.run(f"init {WEEKLY}", "5m\n2\n\ny\ny\n")
 
     assert subjects() == [WEEKLY]
 
@@ -221,24 +226,24 @@ def test_write_declares_only_the_named_key(incident, typed):
 
 
 def test_every_held_lock_is_listed_except_those_of_the_same_family(incident):
-    free_mutex(incident, "/orders/17", beside=[])
+    FILE.write_text("# no prefixes\n")
+    incident.lock("/orders/17")
     leaders = [f"/orders/leader-{letter}" for letter in "abcdefghijkl"]
     for name in (*leaders, *(f"/orders/{number}" for number in range(100, 130))):
         incident.lock(name)
 
-    screen = incident.run("init /orders/17/", "5m\n2\n\n")
+    screen = incident.run("init /orders/17/", "j\n5m\nn\n2\n\n")
 
     assert (listed(screen)[10:], "and 20 more" in screen) == (leaders, True)
 
 
 def test_question_about_a_family_lists_the_other_locks_that_its_pattern_matches(incident):
-    free_mutex(incident, "/orders/17", beside=[])
-    others = ["/orders/audit", "/orders/backup"]
-    free_mutex(incident, "/orders/18", beside=others)
+    incident.lock("/orders/17")
+    see_briefly(incident, "/orders/18", "/orders/audit", "/orders/backup")
 
-    screen = incident.run("init /orders/ --window 0", "5m\n\n\n\n\n")
+    screen = incident.run("init /orders/", "j\n5m\n\n")
 
-    assert f"also covers {' and '.join(others)}." in unwrapped(screen)
+    assert "also covers /orders/18, /orders/audit and 1 more." in unwrapped(screen)
 
 
 def test_step_after_a_revoke_also_asks_about_the_job_that_was_skipped(incident):
@@ -246,7 +251,7 @@ def test_step_after_a_revoke_also_asks_about_the_job_that_was_skipped(incident):
     incident.lock("/tracks/b")
     revoked = incident.run("revoke --prefix /tracks/", "/tracks/a\n\n")
 
-    screen = incident.run(re.search(r"lockdoctor init .*", revoked)[0], "j\n10h\n1\n5m\n2\ny\n")
+    screen = incident.run(re.search(r"lockdoctor init .*", revoked)[0], "j\n10h\n\n5m\n2\ny\n")
     incident.lock("/tracks/next")
 
     assert [table.prefix for table in read_config(FILE).tables] == [b"/tracks/b", b"/tracks/*"]
@@ -268,7 +273,7 @@ def test_first_choice_is_only_the_hold_that_the_question_named(incident, about_j
     leak_beside_jobs(incident, ["/g/t-2"])
     keys = keys_of(incident)
 
-    screen = incident.run("init /g/", f"k\n20s\n1\n{about_job}y\n")
+    screen = incident.run("init /g/", f"j\n20s\n1\n{about_job}y\n")
     incident.run("revoke --prefix /g/ --yes")
 
     assert re.findall(r"(\S+)\sis\sheld\snow", screen) == ["/g/t-1", "/g/t-2"]
@@ -279,7 +284,7 @@ def test_first_choice_is_only_the_hold_that_the_question_named(incident, about_j
 def test_pattern_lists_every_held_sibling_that_is_over_the_limit(incident):
     leak_beside_jobs(incident, jobs := [f"/g/t-{number}" for number in range(20, 32)])
 
-    screen = incident.run("init /g/", "k\n20s\n\n\n")
+    screen = incident.run("init /g/", "j\n20s\n\n\n")
 
     assert sorted(re.findall(r"(\S+), held now.*over this limit", screen)) == jobs
 
@@ -291,26 +296,33 @@ def test_question_counts_only_the_waiters_of_the_hold_that_it_names(incident):
 
 
 def test_choice_of_several_names_lists_them(incident):
-    for name in (names := ["/orders/17", "/orders/18"]):
-        free_mutex(incident, name, beside=[])
+    leases = {name: incident.lock(name) for name in ("/orders/17", "/orders/18")}
+    for _ in range(15):
+        incident.cluster.clock.advance(CRON_S)
+        incident.run("check /orders/")
+    for name, lease in leases.items():
+        incident.unlock(name, lease)
 
-    assert listed(incident.run("init /orders/", "5m\n1\n\n")) == names
+    assert listed(incident.run("init /orders/", "j\n\n1\n\n")) == list(leases)
 
 
-@pytest.mark.parametrize("is_freed", [True, False], ids=["skip first", "pattern first"])
-def test_skipped_leader_never_gets_the_limit_of_a_pattern(incident, is_freed):
-    incident.lock("/jobs/east-1")
+@pytest.mark.parametrize(
+    ("job", "typed"),
+    [
+        ("/jobs/west-1", "\nj\n5m\nn\n/jobs/*\n1\ny\n"),
+        ("/jobs/east-1", "j\n5m\nn\n/jobs/*\ny\n\n\ny\n"),
+    ],
+    ids=["skip first", "pattern first"],
+)
+def test_skipped_leader_never_gets_the_limit_of_a_pattern(incident, job, typed):
+    incident.lock(job)
     leader = incident.lock("/jobs/leader")
-    command, typed = "init /jobs/", "k\n5m\n/jobs/*\ny\n\n1\ny\n"
-    if is_freed:
-        revoked = incident.run("revoke --prefix /jobs/", "/jobs/east-1\n\n")
-        command, typed = re.search(r"lockdoctor init .*", revoked)[0], "\n5m\n/jobs/*\n1\ny\n"
 
-    screen = incident.run(command, typed)
+    screen = incident.run("init /jobs/", typed)
     incident.cluster.clock.advance(600)
     incident.run("revoke --prefix /jobs/ --yes")
 
-    assert (subjects(), "which you skipped" in screen) == (["/jobs/east-1"], True)
+    assert (subjects(), "which you skipped" in screen) == ([job], True)
     assert keys_of(incident) == {f"/jobs/leader/{leader:x}"}
 
 
@@ -328,11 +340,35 @@ def test_pattern_that_may_limit_an_unasked_job_needs_a_yes(incident, scan, age_s
     incident.lock("/bins/stocktake")
     incident.run(scan)
     incident.cluster.clock.advance(age_s)
-    incident.run("revoke /bins/north --force --yes")
 
-    screen = incident.run("init /bins/north/ --write", "5m\n2\n\n\n")
+    screen = incident.run("init /bins/north/ --write", "j\n5m\nn\n2\n\n\n")
 
     assert (listed(screen), subjects()) == (["/bins/stocktake"], [written])
+
+
+def test_idle_neighbor_does_not_remove_the_question_about_a_running_job(incident):
+    see_briefly(incident, "/bins/idle")
+    incident.lock("/bins/north")
+    incident.lock("/bins/stocktake")
+    incident.run("scan /bins/")
+
+    screen = incident.run("init /bins/north/ --write", "j\n5m\nn\n2\n\n\n")
+
+    assert "also covers /bins/idle" in screen
+    assert ("Apply this to /bins/*?" in screen, subjects()) == (True, ["/bins/north"])
+
+
+def test_pattern_that_limits_a_job_that_cron_reported_as_blocking_needs_a_yes(incident):
+    for name in ("/bins/north", "/bins/stocktake", "/bins/stocktake"):
+        incident.lock(name)
+    for _ in range(4):
+        mail = incident.run("check /bins/")
+        incident.cluster.clock.advance(CRON_S)
+    assert "/bins/stocktake is blocking" in mail
+
+    screen = incident.run("init /bins/north/ --write", "j\n2h\nn\n2\n\n\n")
+
+    assert ("Apply this to /bins/*?" in screen, subjects()) == (True, ["/bins/north"])
 
 
 def test_reported_hold_that_has_ended_does_not_count_against_the_next_one(incident):
@@ -341,29 +377,39 @@ def test_reported_hold_that_has_ended_does_not_count_against_the_next_one(incide
     incident.run("scan /bins/")
     incident.cluster.revoke(job)
     incident.lock("/bins/stocktake")
-    incident.run("revoke /bins/north --force --yes")
 
-    assert "Apply this" not in incident.run("init /bins/north/", "5m\n2\ny\n")
+    assert "Apply this" not in incident.run("init /bins/north/", "j\n5m\nn\n2\ny\n")
     assert subjects() == ["/bins/*"]
+
+
+def test_question_describes_the_suspect_and_not_an_older_hold_with_a_long_ttl(incident):
+    incident.lock("/tracks/1", incident.cluster.session(3600))
+    incident.run("check /tracks/")
+    incident.cluster.clock.advance(30)
+    incident.lock("/tracks/2")
+
+    screen = incident.run("init /tracks/", "j\n2h\n1\ny\n")
+
+    assert re.findall(r"(\S+)\sis\sheld\snow", screen)[:1] == subjects() == ["/tracks/2"]
 
 
 def test_end_of_input_declines_a_default_pattern_that_covers_another_suspect(incident):
     incident.lock("/bins/1")
     incident.lock("/bins/2")
 
-    incident.run("init /bins/ --write", "k\n5m\n")
+    incident.run("init /bins/ --write", "j\n5m\n")
 
     assert subjects() == ["/bins/1"]
 
 
-def test_limits_are_explained_once_and_their_effects_follow_all_tables(incident):
-    for name in ("/a/x", "/b/y", "/c/z"):
+def test_effects_follow_all_tables_with_one_paragraph_for_jobs_and_one_for_warnings(incident):
+    for name in ("/a/x", "/b/y", "/c/z", "/d/z"):
         incident.lock(name)
 
-    screen = unwrapped(incident.run("init", "k\n2m\n\n" * 2 + "j\n12h\n\ny\n"))
+    screen = unwrapped(incident.run("init", "k\n\n\n" * 2 + "j\n12h\n\nj\n9h\n\ny\n"))
 
-    assert (screen.count("Type a limit"), screen.count("With a limit")) == (1, 1)
-    assert screen.rindex("[[lock]]") < screen.index("For /a/x, /b/y: ") < screen.index("For /c/z: ")
+    assert screen.count("Type a limit") == 1
+    assert f'max_hold = "9h" {JOB_EFFECT} {WARNING_EFFECT} Create' in screen
     assert "No check in the history" not in screen
 
 

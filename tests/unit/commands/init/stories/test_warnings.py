@@ -1,0 +1,242 @@
+"""After a leak, Enter sets a warning for its neighbors. No job and no script is affected."""
+
+import math
+import re
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.config.file import read_config
+from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.core.locks.policy import ConfigTable, Policy, Scope
+from tests.support.commands.incident import keys_of, put
+
+FILE = Path("lockdoctor.toml")
+CRON_S = 300
+QUESTION = "Warn about the next one"
+WARNING, JOB = {"suspect_after_s": 120.0}, {"max_hold_s": 36_000.0}
+WARNING_TABLE = '[[lock]]\npattern = "/bins/*"\nsuspect_after = "2m"\n'
+
+
+def tables():
+    locks = (table for table in read_config(FILE).tables if table.scope is not Scope.PREFIX)
+    return {table.prefix.decode(): table.limits for table in locks}
+
+
+def leak_and_free(incident, *names):
+    for name in names:
+        incident.lock(name)
+        incident.run(f"revoke {name} --force --yes")
+
+
+@pytest.mark.parametrize(
+    ("name", "subject"),
+    [
+        ("/bins/north", "/bins/*"),
+        ("/docks/d-17/c2", "/docks/*/*"),
+        ("/docks/d-17/east/c2", "/docks/d-17/east/*"),
+        ("/docks/a-b-c-d-e-f", "/docks/*"),
+        ("yard:gate:north", "yard:gate:*"),
+        ("yard:g-17:north", "yard:*:*"),
+        ("/locks/export-acme", "/locks/export-*"),
+        ("/locks/export", "/locks/export"),
+        ("/lock/17", "/lock/17"),
+        ("/locks/17/export", "/locks/17/*"),
+        ("/my-lock", "/my-lock"),
+    ],
+)
+def test_enter_chooses_the_pattern_of_the_next_leak_but_never_all_locks(incident, name, subject):
+    leak_and_free(incident, name)
+
+    screen = incident.run(f"init {name}/ --write", "\n\n")
+
+    assert (tables(), "[y/N]" in screen) == ({subject: WARNING}, False)
+
+
+def test_second_check_mails_the_next_leak_but_not_the_job_beside_it(incident):
+    incident.lock("/bins/stocktake")
+    leak_and_free(incident, "/bins/north")
+    screen = incident.run("init /bins/", "j\n10h\n\n" + "\n\n" + "y\n")
+    (line,) = re.findall(r"\*/5 .*? (check .*)", screen)
+    incident.lock("/bins/south")
+
+    first = incident.run(line)
+    incident.cluster.clock.advance(CRON_S)
+    second = incident.run(line)
+
+    assert tables() == {"/bins/stocktake": JOB, "/bins/*": WARNING}
+    assert (first, re.findall(r"(/\S+) is (\w+) \(", second)) == ("", [("/bins/south", "suspect")])
+
+
+@pytest.mark.parametrize(("held_s", "after_s"), [(30, 120), (200, 600), (2400, 3600)])
+def test_default_is_above_the_healthy_holds(incident, held_s, after_s):
+    lease = incident.cluster.session(15)
+    incident.run("check /bins/")
+    incident.lock("/bins/north", lease)
+    incident.run("check /bins/")
+    incident.cluster.clock.advance(held_s)
+    incident.run("check /bins/")
+    incident.unlock("/bins/north", lease)
+    incident.run("check /bins/")
+    leak_and_free(incident, "/bins/north")
+
+    # A hold of 40m is long enough for the question about what it was.
+    incident.run("init /bins/ --write", "k\n\n\n" if held_s > 600 else "\n\n")
+
+    assert tables() == {"/bins/*": {"suspect_after_s": after_s}}
+
+
+def test_one_warning_answers_for_all_freed_locks_that_it_covers(incident):
+    leak_and_free(incident, "/bins/north", "/bins/south")
+
+    screen = incident.run("init /bins/ --write", "\n\n" * 2)
+
+    assert (screen.count(QUESTION), tables()) == (1, {"/bins/*": WARNING})
+
+
+@pytest.mark.parametrize("job", ["/bins/t-2", "/bins/upkeep"], ids=["one family", "two families"])
+@pytest.mark.parametrize(("typed", "is_declared"), [("j\n10h\n\n", True), ("\n", False)])
+def test_warning_leaves_the_question_about_a_job_open_and_survives_a_skip(
+    incident, job, typed, is_declared
+):
+    incident.lock("/bins/t-1")
+    incident.lock(job)
+
+    incident.run("init /bins/ --write", f"k\n\n\n{typed}")
+
+    assert tables() == {"/bins/*": WARNING, **({job: JOB} if is_declared else {})}
+
+
+@pytest.mark.parametrize(("written", "after_s"), [("off", math.inf), ("20m", 1200.0)])
+@pytest.mark.parametrize("subject", ['name = "/bins/north"', 'pattern = "/bins/*"'])
+def test_enter_keeps_the_users_warning_and_a_typed_time_changes_it(
+    incident, written, after_s, subject
+):
+    leak_and_free(incident, "/bins/north")
+    FILE.write_text(text := f'[[lock]]\n{subject}\nsuspect_after = "{written}"\n')
+
+    incident.run("init /bins/ --write", "\n\n")
+    assert list(tables().values()) == [{"suspect_after_s": after_s}]
+
+    incident.run("init /bins/ --write", "5m\n1\n" if "name" in subject else "5m\n\n")
+    assert FILE.read_text() == text.replace(written, "5m")
+
+
+def test_leak_under_a_limit_gets_no_question(incident):
+    FILE.write_text('[[lock]]\npattern = "/bins/*"\nmax_hold = "2m"\n')
+    incident.lock("/bins/north")
+    incident.run("check /bins/")
+    incident.cluster.clock.advance(CRON_S)
+
+    screen = incident.run("init /bins/north/ --write", "k\n\n\n")
+
+    assert ("What is it?" in screen, QUESTION in screen) == (True, False)
+
+
+@pytest.mark.parametrize(
+    ("neighbor", "subject"),
+    [("healthy", "/bins/t-*"), ("freed", "/bins/t-1"), ("has a warning", "/bins/t-1")],
+)
+def test_enter_gives_a_job_no_pattern_that_would_hide_a_leak(incident, neighbor, subject):
+    incident.lock("/bins/t-1")
+    lease = incident.lock("/bins/t-2")
+    incident.run("check /bins/")
+    if neighbor == "freed":
+        incident.run("revoke /bins/t-2 --force --yes")
+    else:
+        incident.unlock("/bins/t-2", lease)
+    if neighbor == "has a warning":
+        FILE.write_text(WARNING_TABLE)
+
+    incident.run("init /bins/ --write", "j\n10h\n\n")
+
+    assert [name for name, limits in tables().items() if limits == JOB] == [subject]
+
+
+def test_later_leak_takes_back_the_pattern_of_a_job(incident):
+    incident.lock("/bins/a")
+    incident.lock("/bins/b")
+
+    incident.run("init /bins/ --write", "j\n10h\nn\n2\ny\n" + "k\n" + "\n" + "\n\n")
+
+    assert tables() == {"/bins/a": JOB, "/bins/*": WARNING}
+
+
+def test_enter_alone_never_makes_a_key_a_lock(incident):
+    put(incident, "yard:gate:north")
+    incident.run("revoke yard:gate:north --kind lock --force --yes")
+
+    incident.run("init yard:gate:north --write", "\n" * 9)
+
+    assert tables() == {}
+
+
+def test_key_that_checks_find_by_its_name_gets_no_kind(incident):
+    put(incident, "/my-lock/job")
+
+    incident.run("init /my-lock/job --write", "k\n\n1\n")
+
+    assert tables() == {"/my-lock/job": WARNING}
+
+
+@pytest.mark.parametrize(
+    ("mistyped", "own"),
+    [
+        ('pattern = "/bin/*"', 'pattern = "/bins/*"'),
+        ('name = "/bins/stocktak"', 'name = "/bins/stocktake"'),
+    ],
+)
+@pytest.mark.parametrize(
+    ("setting", "is_spared"), [('suspect_after = "2m"', True), ('max_hold = "2m"', False)]
+)
+def test_warning_does_not_let_a_script_free_a_job_with_a_mistyped_table(
+    incident, mistyped, own, setting, is_spared
+):
+    FILE.write_text(f'[[lock]]\n{mistyped}\nmax_hold = "10h"\n[[lock]]\n{own}\n{setting}\n')
+    incident.lock("/bins/stocktake")
+    incident.run("check /bins/")
+    incident.cluster.clock.advance(CRON_S)
+
+    incident.run("revoke --prefix /bins/ --max-hold 1m --yes")
+
+    assert bool(keys_of(incident)) is is_spared
+
+
+def test_two_similar_warnings_do_not_stop_a_script_from_freeing_a_leak(incident):
+    FILE.write_text(WARNING_TABLE + WARNING_TABLE.replace("bins", "bin"))
+    incident.lock("/bins/north")
+    incident.run("check /bins/")
+    incident.cluster.clock.advance(CRON_S)
+
+    incident.run("revoke --prefix /bins/ --max-hold 1m --yes")
+
+    assert keys_of(incident) == set()
+
+
+@pytest.mark.parametrize(("limits", "name"), [(WARNING, b"/bins/a/b/7"), (JOB, b"/bins/a/b")])
+def test_warning_does_not_take_a_foreign_key_away_from_its_own_limit(limits, name):
+    policy = Policy(tables=(ConfigTable(b"/bins/*/*", limits, scope=Scope.PATTERN),))
+    key = LockKey(
+        key=b"/bins/a/b/7", value=b"", lease_id=7, create_revision=2, mod_revision=2, version=1
+    )
+
+    assert policy.name_for_key(key) == name
+
+
+@pytest.mark.parametrize(
+    ("line", "typed", "has_table"),
+    [
+        ("init /bins/north/", "s\n", False),
+        ("init /bins/", "s\n", True),
+        ("init /bins/north/", None, True),
+    ],
+    ids=["only questions", "also a healthy lock", "no terminal"],
+)
+def test_table_of_families_is_left_out_if_the_questions_repeat_it(incident, line, typed, has_table):
+    lease = incident.lock("/bins/south")
+    incident.run("check /bins/")
+    incident.unlock("/bins/south", lease)
+    incident.run("check /bins/")
+    leak_and_free(incident, "/bins/north")
+
+    assert ("PROPOSAL" in incident.run(line, typed)) is has_table
