@@ -47,6 +47,7 @@ from lockdoctor.core.rules.renewal_evidence import (
     SLOW_EXPIRY_S,
     describe_missing_renewal,
     describe_renewals,
+    explain_unconfirmed_increases,
 )
 from lockdoctor.core.rules.undetermined_rules import explain_undetermined
 
@@ -212,14 +213,13 @@ def detect_expiring(context: LockContext) -> Verdict | None:
         return None
     else:
         evidence = [*context.renewal_evidence(), *context.queue_evidence()]
+    # Use `trace` here too: the first holder's lease may have seen an election, and this one not.
+    if change := explain_unconfirmed_increases(trace):
+        evidence.append(change)
     return context.build_verdict(
         VerdictKind.EXPIRING,
         Severity.OK,
-        [
-            describe_missing_renewal(trace, trace.last.granted_ttl_s),
-            *evidence,
-            *context.leader_change_evidence(),
-        ],
+        [describe_missing_renewal(trace, trace.last.granted_ttl_s), *evidence],
         remedy,
         confidence=confidence,
         key=last_end.key if last_end else None,
