@@ -45,10 +45,15 @@ def _list_log_files(directory: Path) -> list[LogLocation]:
         with contextlib.suppress(OSError):  # closed meanwhile
             # The link's own permissions show how the file was opened; see proc_pid_fd(5).
             is_written = descriptor.lstat().st_mode & stat.S_IWUSR
-            is_log = is_written and descriptor.readlink().name.endswith(".log")
+            is_log = is_written and _is_log_name(descriptor.readlink())
             if is_log and (file := _locate_file(descriptor)):
                 is_empty[file] = descriptor.stat().st_size == 0
     return sorted(is_empty, key=lambda file: is_empty[file])
+
+
+def _is_log_name(path: Path) -> bool:
+    """Return whether a file is named like a log. LevelDB keeps its data in `000003.log`."""
+    return path.suffix == ".log" and not path.stem.isdigit()
 
 
 def _locate_file(descriptor: Path) -> LogLocation | None:

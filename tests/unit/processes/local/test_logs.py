@@ -67,6 +67,11 @@ def test_journal_is_listed_only_if_the_output_can_reach_it(cgroup, is_socket, lo
         ("empty.out", {"empty.log": "a"}, ["empty.log"]),
         ("app.out", {"app.log": "r+"}, ["app.out", "app.log"]),
         ("app.log", {"app.log": "a"}, ["app.log"]),
+        (
+            "empty.out",
+            dict.fromkeys(["gc.log", "000003.log", "app-2.log"], "a"),
+            ["gc.log", "app-2.log"],
+        ),
         ("empty.out", {"input.log": "r", "export.csv": "a"}, ["empty.out"]),
         (
             "empty.out",
