@@ -37,7 +37,7 @@ def identify_cluster(
     protection of its table whenever somebody has ETCDCTL_ENDPOINTS set. A file can list the same
     endpoints under several names, such as one for each etcd user.
     """
-    if flags.cluster is not None and not _has_address(settings_from_flags(flags)):
+    if flags.cluster is not None and not has_address(settings_from_flags(flags)):
         return [flags.cluster]
     used = merge_connection(config, flags, environ)
     names = [name for name, values in config.clusters.items() if _share_a_member(used, values)]
@@ -53,7 +53,7 @@ def find_table_scope(
     """Return the `cluster` of a table that is made for this run; None if there is no other."""
     name, default = identify_cluster(config, flags, environ)[0], config.connection
     has_unnamed = name == UNNAMED_CLUSTER or (
-        _has_address(default)
+        has_address(default)
         and not any(_share_a_member(default, values) for values in config.clusters.values())
     )
     return name if len(config.clusters) + has_unnamed > 1 else None
@@ -63,7 +63,7 @@ def is_other_cluster(config: Config, flags: ConnectionFlags, environ: Mapping[st
     """Return whether a run would share its tables with a [connection] that has other endpoints."""
     return (
         identify_cluster(config, flags, environ) == [UNNAMED_CLUSTER]
-        and _has_address(config.connection)
+        and has_address(config.connection)
         and not _share_a_member(merge_connection(config, flags, environ), config.connection)
     )
 
@@ -93,10 +93,10 @@ def find_file_doubt(
         is_reused: Whether the history has another cluster ID at the run's address.
     """
     is_named = flags.config or environ.get("LOCKDOCTOR_CONFIG")
-    if is_named or not any(map(_has_address, (config.connection, *config.clusters.values()))):
+    if is_named or not any(map(has_address, (config.connection, *config.clusters.values()))):
         return None
     is_unknown = is_unknown_address(config, flags, environ)
-    if is_unknown and any(map(_has_address, aliases)):  # whatever a forwarded port led to before
+    if is_unknown and any(map(has_address, aliases)):  # whatever a forwarded port led to before
         return None
     if is_reused:
         return FileDoubt.REUSED_ADDRESS
@@ -105,7 +105,7 @@ def find_file_doubt(
 
 def list_undoubted_tables(config: Config, doubt: FileDoubt) -> tuple[ConfigTable, ...]:
     """Return the tables of a doubted file that are meant for any cluster that it does not name."""
-    if doubt is FileDoubt.REUSED_ADDRESS or _has_address(config.connection):
+    if doubt is FileDoubt.REUSED_ADDRESS or has_address(config.connection):
         return ()
     return config.cluster_tables.get(UNNAMED_CLUSTER, ())
 
@@ -113,13 +113,13 @@ def list_undoubted_tables(config: Config, doubt: FileDoubt) -> tuple[ConfigTable
 def is_unknown_address(config: Config, flags: ConnectionFlags, environ: Mapping[str, str]) -> bool:
     """Return whether a run may read any of the file's clusters, as through a port-forward."""
     is_unnamed = identify_cluster(config, flags, environ) == [UNNAMED_CLUSTER]
-    is_default = _has_address(config.connection) and not is_other_cluster(config, flags, environ)
+    is_default = has_address(config.connection) and not is_other_cluster(config, flags, environ)
     return is_unnamed and not is_default
 
 
 def with_address(values: ConnectionValues) -> ConnectionValues:
     """Return a connection with the default endpoint spelled out, if it has no other address."""
-    if _has_address(values):
+    if has_address(values):
         return values
     return {"endpoints": tuple(list_addresses(values)), **values}
 
@@ -142,7 +142,7 @@ def rank_sources(
     return [given, config.cluster(cluster), inherited]
 
 
-def _has_address(values: ConnectionValues) -> bool:
+def has_address(values: Mapping[str, object]) -> bool:
     return "endpoints" in values or "discovery_srv" in values
 
 

@@ -14,7 +14,13 @@ from typing import Generic, TypeVar
 
 from msgspec.structs import replace
 
-from lockdoctor.config.clusters import find_file_doubt, list_addresses, rank_sources, select_cluster
+from lockdoctor.config.clusters import (
+    find_file_doubt,
+    has_address,
+    list_addresses,
+    rank_sources,
+    select_cluster,
+)
 from lockdoctor.config.connection import (
     ConnectionValues,
     build_connection_settings,
@@ -324,6 +330,8 @@ def resolve_connection_settings(
     settings = build_connection_settings(sources, read_password if on_terminal else None)
     if settings.insecure_skip_tls_verify:
         warn("The certificate is not verified (--insecure-skip-tls-verify). Prefer --cacert.")
+    if flags.cluster is None and not has_address(settings.configured):
+        return dataclasses.replace(settings, unselected_clusters=tuple(config.clusters))
     return settings
 
 

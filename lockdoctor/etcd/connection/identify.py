@@ -12,6 +12,7 @@ from __future__ import annotations
 
 import asyncio
 import re
+import shlex
 from collections.abc import Awaitable, Callable, Iterator, Sequence
 from typing import Any, NamedTuple
 
@@ -199,6 +200,9 @@ async def no_member_error(
     remedy = "Check etcd's health, the network, and the address."
     if settings.identity.cluster_id:  # it responded earlier, so the endpoints are right
         remedy = "It stopped responding during this run. Check etcd's health, and the network."
+    elif settings.unselected_clusters:
+        flags = (f"`--cluster {shlex.quote(name)}`" for name in settings.unselected_clusters)
+        remedy = f"That is the default endpoint. For a cluster of the config: {' or '.join(flags)}"
     elif settings.endpoints == ConnectionSettings().endpoints:
         remedy = (
             "That is the default endpoint. To use another: `export ETCDCTL_ENDPOINTS=HOST:2379`"

@@ -17,12 +17,15 @@ from rich.text import Text
 
 from lockdoctor import __version__
 from lockdoctor.cli.main import COMMANDS, load_command, main
+from lockdoctor.config.file import read_config
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.etcd.connection.identify import no_member_error
 from lockdoctor.etcd.connection.settings import ConnectionSettings
+from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.parsers import CONNECTION_HEADING
 from lockdoctor.options.topics import TOPICS
 from lockdoctor.output.terminal.layout import write_renderables
+from lockdoctor.scan.prepare import resolve_connection_settings
 from tests.support.commands.process import run_process
 from tests.support.commands.scan import PROGRAM
 from tests.support.factories.history import a_run, stored
@@ -538,3 +541,21 @@ def test_connection_error_says_how_to_set_the_endpoint(
     error = asyncio.run(no_member_error((), None, settings))
 
     assert str(error).endswith(f" {remedy}")
+
+
+@pytest.mark.parametrize(
+    ("environ", "cluster", "is_suggested"),
+    [({}, None, True), ({}, "local", False), ({"ETCDCTL_ENDPOINTS": "a:1"}, None, False)],
+)
+def test_connection_error_suggests_the_clusters_if_nothing_chose_an_address(
+    tmp_path: Path, environ: dict[str, str], cluster: str | None, *, is_suggested: bool
+) -> None:
+    file = tmp_path / "lockdoctor.toml"
+    file.write_text('[clusters.prod]\nendpoints = ["prod:1"]\n[clusters.local]\n')
+    flags = ConnectionFlags(cluster=cluster)
+    settings = resolve_connection_settings(flags, read_config(file), environ)
+
+    error = asyncio.run(no_member_error((), None, settings))
+
+    assert ("`--cluster prod` or `--cluster local`" in str(error)) is is_suggested
+    assert "prod:1" not in settings.endpoints
