@@ -43,14 +43,16 @@ class InputKind(Struct, frozen=True):
     """Whether the name `-` means standard input."""
     errors: str = "strict"
     """What to do with bytes that are not text, as in `bytes.decode`."""
+    is_reread: bool = False
+    """Whether a run reads it again, for a new connection or a reload. See `read_bytes`."""
 
 
 CONFIG = InputKind("config file", 4 * MIB)
-WEB_CONFIG = InputKind("web config", 1 * MIB)
-PASSWORD = InputKind("password file", 64 * KIB)
-TOKEN = InputKind("token file", 64 * KIB)
-CERTIFICATE = InputKind("certificate", 16 * MIB, errors="replace")
-PRIVATE_KEY = InputKind("private key", 1 * MIB)
+WEB_CONFIG = InputKind("web config", 1 * MIB, is_reread=True)
+PASSWORD = InputKind("password file", 64 * KIB, is_reread=True)
+TOKEN = InputKind("token file", 64 * KIB, is_reread=True)
+CERTIFICATE = InputKind("certificate", 16 * MIB, errors="replace", is_reread=True)
+PRIVATE_KEY = InputKind("private key", 1 * MIB, is_reread=True)
 PLAN = InputKind("plan", 256 * MIB)
 GUARD_BASELINE = InputKind("guard baseline", 64 * MIB)
 LINT_BASELINE = InputKind("lint baseline", 256 * MIB)
@@ -64,6 +66,9 @@ ETCD_LOG = InputKind(
     "etcd log", 1 * MIB, per="line", allows_gzip=True, allows_stdin=True, errors="replace"
 )
 CAPTURE = InputKind("packet capture", 16 * MIB, per="packet", allows_gzip=True, allows_stdin=True)
+
+_piped: dict[tuple[str, int], bytes] = {}
+"""What each pipe of a kind that is reread gave last, by its name and inode."""
 
 
 def read_text(file: FileName, kind: InputKind) -> str:
@@ -88,10 +93,60 @@ def read_bytes(file: FileName, kind: InputKind) -> bytes:
 
     A regular file over the limit is refused unread. A pipe or device is read up to the limit.
 
+    A pipe, as in `--key <(sops -d client.key)`, gives its content only once. For a kind that is
+    reread, later calls return that content, unless a writer offers a newer one.
+
     Raises:
         InputError: The file is missing, unreadable or too large.
     """
-    with open_input(file, kind) as opened, _as_input_error(file, kind):
+    pipe = _identify_pipe(file) if kind.is_reread else None
+    if pipe is None:
+        return _read_whole(open_input(file, kind), file, kind)
+    if pipe not in _piped:
+        _piped[pipe] = _read_whole(open_input(file, kind), file, kind)
+    else:
+        with _as_input_error(file, kind):
+            # A blocking open of a FIFO would wait for a writer that may never come again.
+            descriptor = os.open(file, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+        os.set_blocking(descriptor, True)
+        _piped[pipe] = _read_whole(os.fdopen(descriptor, "rb"), file, kind) or _piped[pipe]
+    return _piped[pipe]
+
+
+@contextlib.contextmanager
+def provide_path(file: FileName, kind: InputKind) -> Iterator[str]:
+    """
+    Yield a path that gives a file's content once, for a library that opens only paths.
+
+    Raises:
+        InputError: The file is missing, unreadable or too large.
+    """
+    content = read_bytes(file, kind)  # for a regular file, this only applies the limit
+    if _identify_pipe(file) is None:
+        yield os.fspath(file)
+        return
+    # Use a new pipe, because a key that was piped in must not reach the disk.
+    reader, writer = os.pipe()
+    with os.fdopen(reader, "rb"):
+        with os.fdopen(writer, "wb"):
+            os.set_blocking(writer, False)
+            if os.write(writer, content) < len(content):
+                raise InputError(kind.name, file, "it is too large for a pipe", "Use a file.")
+        yield f"/dev/fd/{reader}"
+
+
+def _identify_pipe(file: FileName) -> tuple[str, int] | None:
+    """Return a pipe's name and inode; None for another file, or if reading it will fail anyway."""
+    try:
+        status = os.stat(file)  # noqa: PTH116  # takes any FileName
+    except OSError:
+        return None
+    return (os.fspath(file), status.st_ino) if stat.S_ISFIFO(status.st_mode) else None
+
+
+def _read_whole(opened: io.BufferedReader, file: FileName, kind: InputKind) -> bytes:
+    """Read an open file up to its kind's limit, and close it."""
+    with opened, _as_input_error(file, kind):
         status = os.fstat(opened.fileno())
         if stat.S_ISREG(status.st_mode) and status.st_size > kind.max_bytes:
             raise _too_large_error(file, kind)

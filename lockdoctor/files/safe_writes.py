@@ -175,7 +175,8 @@ def require_own_file(path: Path, kind: FileKind) -> Path:
     """
     target = resolve_links(path)
     try:
-        _require_regular(path, kind, target.stat().st_mode)
+        # The /dev/fd/63 of `<(command)` exists, but resolves to a name that does not.
+        _require_regular(path, kind, (path if path.exists() else target).stat().st_mode)
         descriptor = os.open(target, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
     except (FileNotFoundError, NotADirectoryError):
         return target

@@ -18,7 +18,7 @@ from typing import NamedTuple
 
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.config.connection import ConnectionValues, find_differences, with_absolute_paths
-from lockdoctor.config.file import Config
+from lockdoctor.config.file import Config, is_pipe
 from lockdoctor.config.user_flags import format_flags, format_limit_flags
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.locks import outermost_prefixes
@@ -47,6 +47,8 @@ _SECRETS = (
 )
 """Each secret setting, the setting of its file, its variable, and its name for people."""
 
+_TLS_FILES = {"cacert": "CA certificate", "cert": "client certificate", "key": "client key"}
+
 
 class Instruction(NamedTuple):
     """What a person must do, and the text to paste for it, if any."""
@@ -73,9 +75,18 @@ def replace_secrets(
         values[file_setting] = str(path)
         is_in_environ = value is not None and environ.get(variable) == value
         waits = "" if is_in_environ else " (this waits for it)"
-        command = _build_save_command(path, variable if is_in_environ else None)
+        command = _build_save_command(
+            path, f"printenv {variable}" if is_in_environ else "head -n 1"
+        )
         whose = f" of {safe(values['user'])}" if is_prompted else ""
         preparations.append(Instruction(f"First save the {noun}{whose} for cron{waits}:", command))
+    for setting, noun in _TLS_FILES.items():
+        file = values.get(setting, "")
+        if is_descriptor_path(file) or is_pipe(Path(file)):
+            path = _name_state_file(f"etcd-{setting}", _identify_login(values), environ)
+            values[setting] = str(path)
+            sentence = f"First save the {noun} for cron (replace FILE with its `<(...)`):"
+            preparations.append(Instruction(sentence, _build_save_command(path, "cat FILE")))
     return with_absolute_paths(values), preparations
 
 
@@ -109,7 +120,7 @@ def list_cron_instructions(
     # Debian's cron copies the crontab's variables into each mail, so the URL is read from a file.
     url_file = _name_state_file("notify", (*_identify_login(connection), *scope), environ)
     if has_url := environ.get(NOTIFY_VARIABLE):
-        save = _build_save_command(url_file, NOTIFY_VARIABLE)
+        save = _build_save_command(url_file, f"printenv {NOTIFY_VARIABLE}")
         yield Instruction("First save the notification URL for cron:", save)
     if has_url or os.access(url_file, os.R_OK):
         assignment = f'{NOTIFY_VARIABLE}="$(cat {shlex.quote(str(url_file))})"'
@@ -189,9 +200,8 @@ def _identify_login(values: ConnectionValues) -> list[str]:
     return [*(values.get(name, "") for name in names), *sorted(values.get("endpoints", ()))]
 
 
-def _build_save_command(path: Path, variable: str | None) -> str:
-    """Return the command that saves a variable, or else a typed line, in a file with mode 0600."""
-    source = f"printenv {variable}" if variable else "head -n 1"
+def _build_save_command(path: Path, source: str) -> str:
+    """Return the command that saves another command's output in a file with mode 0600."""
     directory, target = shlex.quote(str(path.parent)), shlex.quote(str(path))
     return f"(umask 077; mkdir -p {directory}; {source} > {target})"
 

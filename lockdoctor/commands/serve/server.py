@@ -26,7 +26,8 @@ from lockdoctor.commands.serve.reload import Reloader
 from lockdoctor.commands.serve.web_config import TlsConfig, WebConfig, tls_context
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.interfaces import Clock, StopRequest
-from lockdoctor.errors import ConfigError, LockdoctorError
+from lockdoctor.errors import ConfigError, InputError, LockdoctorError
+from lockdoctor.etcd.connection.tls import load_key_pair
 
 logger = logging.getLogger(__name__)
 
@@ -152,8 +153,8 @@ class _Server(uvicorn.Server):
         self._access.web = web
         if web.tls and self._tls:
             try:
-                self._tls.load_cert_chain(web.tls.cert_file, web.tls.key_file, password=lambda: "")
-            except OSError as error:  # the files changed again after they were validated
+                load_key_pair(self._tls, web.tls.cert_file, web.tls.key_file)
+            except (OSError, InputError) as error:  # the files changed since their validation
                 return f"Cannot load the new certificate: {error}"
         if _fixed_settings(web.tls) != _fixed_settings(self._initial_tls):
             return (

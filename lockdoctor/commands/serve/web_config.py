@@ -16,7 +16,8 @@ import yaml
 from msgspec import Struct
 
 from lockdoctor.errors import ConfigError
-from lockdoctor.files.inputs import CERTIFICATE, PRIVATE_KEY, WEB_CONFIG, read_bytes, read_text
+from lockdoctor.etcd.connection.tls import load_key_pair
+from lockdoctor.files.inputs import CERTIFICATE, WEB_CONFIG, provide_path, read_bytes, read_text
 
 CLIENT_AUTH = {
     "NoClientCert": ssl.CERT_NONE,
@@ -157,18 +158,15 @@ def tls_context(tls: TlsConfig) -> ssl.SSLContext:
     Raises:
         ConfigError: A file cannot be read, or the certificate and the key do not match.
     """
-    # OpenSSL opens the files by path, so read them here first to apply our input limits.
-    read_bytes(tls.cert_file, CERTIFICATE)
-    read_bytes(tls.key_file, PRIVATE_KEY)
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_SERVER)
     context.minimum_version, context.maximum_version = tls.min_version, tls.max_version
     try:
         if tls.ciphers:
             context.set_ciphers(tls.ciphers)
-        # The empty password keeps OpenSSL from prompting for an encrypted key.
-        context.load_cert_chain(tls.cert_file, tls.key_file, password=lambda: "")
+        load_key_pair(context, tls.cert_file, tls.key_file)
         if tls.client_ca_file:
-            context.load_verify_locations(tls.client_ca_file)
+            with provide_path(tls.client_ca_file, CERTIFICATE) as path:
+                context.load_verify_locations(path)
     except (OSError, ValueError) as error:  # SSLError is an OSError
         raise ConfigError(
             f"Cannot use the certificate {tls.cert_file} with the key {tls.key_file}:"

@@ -11,7 +11,7 @@ from msgspec.structs import replace
 
 from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.connection.certificate import Validity, read_validity
-from lockdoctor.files.inputs import CERTIFICATE, PRIVATE_KEY, read_bytes, read_text
+from lockdoctor.files.inputs import CERTIFICATE, PRIVATE_KEY, provide_path, read_bytes, read_text
 
 PathName: TypeAlias = str | os.PathLike[str]
 
@@ -121,13 +121,25 @@ class TlsSettings(Struct, frozen=True, kw_only=True):
 
     def _load_client_certificate(self, context: ssl.SSLContext) -> None:
         try:
-            # Without a password callback, OpenSSL would prompt for an encrypted key's password.
-            context.load_cert_chain(str(self.cert), str(self.key), password=lambda: b"")
-        except ssl.SSLError as error:
+            load_key_pair(context, str(self.cert), str(self.key))
+        except OSError as error:  # SSLError is one
             raise ConfigError(
                 f"{self.cert} and {self.key} are not a PEM certificate and its unencrypted "
                 "key. Check --cert and --key."
             ) from error
+
+
+def load_key_pair(context: ssl.SSLContext, cert: PathName, key: PathName) -> None:
+    """
+    Load a certificate and its key, from files or pipes.
+
+    Raises:
+        InputError: One of them cannot be read.
+        OSError: They are not a PEM certificate and its unencrypted key.
+    """
+    with provide_path(cert, CERTIFICATE) as cert_path, provide_path(key, PRIVATE_KEY) as key_path:
+        # Without a password callback, OpenSSL would prompt for an encrypted key's password.
+        context.load_cert_chain(cert_path, key_path, password=lambda: b"")
 
 
 def _read_pem(file: PathName) -> bytes:

@@ -183,3 +183,13 @@ def test_line_is_printed_only_if_its_paths_can_be(name, is_printed):
     show_steps(out, list(list_cron_instructions(InitFlags(), FILE, {}, history, (), {})))
 
     assert ("*/5" in out.getvalue()) is is_printed
+
+
+def test_piped_key_is_replaced_by_a_file_that_cron_can_read() -> None:
+    connection = {"endpoints": ("a:1",), "cert": "/etc/client.pem", "key": "/dev/fd/63"}
+
+    values, (preparation,) = replace_secrets(connection, {"XDG_STATE_HOME": "/state"})
+
+    assert values["cert"] == "/etc/client.pem"
+    assert values["key"].startswith("/state/")
+    assert preparation.command.endswith(f"cat FILE > {values['key']})")
