@@ -33,6 +33,10 @@ _DECLARED = re.compile(
 _MEMBER = re.compile(rb".*\b([A-Z]\w+) (?:= (?:Object\.freeze\()?)?\{[^{}]*\b(\w+) ?[:=] ?.$")
 """`LOCKS = { books: "books" }` or `enum Kind { Books = "books" }`, which are used with a dot."""
 
+_GROUPED = re.compile(rb"\t(\w+) +(?:\w+ +)?= (?:[\w.]+ \+ )*[\"`]")
+"""A line of Go's `const ( ... )`, as gofmt writes it."""
+_MAX_GROUP_LINES = 500
+
 _OWNER = re.compile(rb"\b(?:class|enum|interface|object) (\w+)|\b(\w+) = (?:Object\.freeze\()?\{")
 """The start of a type or an object that can contain constants."""
 _QUALIFIER = re.compile(rb"([\w)\]]+)(?:\??\.|::|->)$")
@@ -100,6 +104,14 @@ class Statement(NamedTuple):
         return match[1] if match and match[1] not in {b"self", b"this", b"cls"} else b""
 
 
+def find_grouped_constant(lines: Sequence[bytes], index: int) -> bytes:
+    """Return the name that a line defines in Go's `const ( ... )` or `var ( ... )`; else empty."""
+    match = _GROUPED.match(lines[index])
+    above = reversed(lines[max(0, index - _MAX_GROUP_LINES) : index]) if match else ()
+    opening = next((line for line in above if line[:1].strip()), b"")
+    return match[1] if match and opening.startswith((b"const (", b"var (")) else b""
+
+
 def count_definitions(content: bytes, constant: bytes) -> int:
     """Return how often a file gives a value to a constant, or to the object that contains it."""
     name = re.escape(constant.partition(b".")[0])
@@ -114,10 +126,13 @@ def find_owner(content: bytes, line: int) -> bytes:
 
 
 def list_aliases(content: bytes, module: bytes) -> list[bytes]:
-    """Return the other names under which a Python or JavaScript file imports a whole module."""
+    """Return the other names under which a Go, Python or JavaScript file imports a whole module."""
     name = rb"(?<![\w-])%s(?![\w-])" % re.escape(module)
     python = re.findall(name + rb" as (\w+)", content)
-    return python + re.findall(rb"\b(\w+)(?: from | = require\()[\"'][^\"'\n]*" + name, content)
+    go = re.findall(rb'(?m)^(?:import |\t)(\w+) "[^"\n]*' + name + b'"', content)
+    return (
+        python + go + re.findall(rb"\b(\w+)(?: from | = require\()[\"'][^\"'\n]*" + name, content)
+    )
 
 
 def list_uses(content: bytes, constant: bytes, owners: Collection[bytes]) -> dict[int, Statement]:

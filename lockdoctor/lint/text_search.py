@@ -22,12 +22,15 @@ from typing import NamedTuple
 from lockdoctor.core.evidence.code import MAX_CANDIDATES
 from lockdoctor.core.evidence.leads import CodeMentions, Mention
 from lockdoctor.core.locks.locks import LockId
+from lockdoctor.core.report.code_list import MAX_PLACES
 from lockdoctor.errors import InputError
 from lockdoctor.files.inputs import SEARCHED, read_bytes
+from lockdoctor.lint.quoting import QUOTED
 from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file, may_belong_to
 from lockdoctor.lint.statements import (
     Statement,
     count_definitions,
+    find_grouped_constant,
     find_owner,
     list_aliases,
     list_uses,
@@ -58,8 +61,6 @@ _TOOZ_NAMESPACES = re.compile(rb"(/tooz/locks)([a-z]+-)?")
 _ONLY_SAYS_LOCK = re.compile(rb"(?i)(?:/tooz)?\W*locks?\W*")
 """A part such as `/locks/`, which all of a program's locks share even if the scan sees only one."""
 
-_QUOTED = re.compile(rb"""["'`]([^"'`\n\\{$%#]+)""")
-"""The constant start of a string: up to its end, or to a placeholder such as `%s` or `${id}`."""
 _UNQUOTED = re.compile(rb"""(/(?<=[\s=:>]/)[^\s"'`\\{}<$%#;]+)""")
 """A value in YAML or a properties file, or a word of a shell script. Only a path is that rare."""
 _ELEMENT = re.compile(rb">([^<>\n{$]+)(?=</|\$\{)")
@@ -70,6 +71,8 @@ _DEFAULT = re.compile(rb"\$\{[\w.-]+:[-=]?([^\n{}$]+)")
 _WORD_END = re.compile(rb"(?<![A-Za-z0-9\x80-\xff])|(?![A-Za-z0-9\x80-\xff])|(?<=\D)(?=\d)")
 _LETTER_OR_DIGIT = re.compile(rb"[A-Za-z0-9\x80-\xff]")
 _LETTER = re.compile(rb"[A-Za-z\x80-\xff]")
+
+_GO_PACKAGE = re.compile(rb"^package (\w+)", re.MULTILINE)
 
 _FOREIGN_DIRECTORIES = SKIPPED_DIRECTORIES | {"site-packages", "venv", "target", "build", "dist"}
 """Vendored code, and the output of builds."""
@@ -136,6 +139,8 @@ class _Part(NamedTuple):
     hits: list[_Hit]
     is_last: bool
     """Whether it reaches the end of the name."""
+    more_hits: Sequence[_Hit] = ()
+    """The lines after the best, for a long list."""
 
     @property
     def is_constant(self) -> bool:
@@ -191,7 +196,7 @@ def find_mentions(
     mentions = {}
     for lock, holder in locks.items():
         parts = [
-            _Part(way, hits, is_last=way.end == len(lock.name))
+            _Part(way, hits[:MAX_CANDIDATES], way.end == len(lock.name), hits[MAX_CANDIDATES:])
             for way in spellings[lock]
             if (hits := list_hits(way.text, holder))
         ]
@@ -204,6 +209,14 @@ def find_mentions(
             missing_language=holder.language if is_missing else "",
         )
     return mentions
+
+
+def read_program_files(root: Path) -> Iterator[tuple[str, bytes]]:
+    """Yield the text files under `root`, without tests and vendored code, until time runs out."""
+    search = _Search(set(), ())
+    for path, is_secondary in takewhile(lambda _: search.has_time(), search.walk(root)):
+        if not is_secondary and (content := read_text(path)):
+            yield path, content
 
 
 def _measure_shared_bytes(name: bytes, names: Sequence[bytes]) -> int:
@@ -244,6 +257,8 @@ def _select_places(parts: Sequence[_Part], shared_bytes: int) -> tuple[Mention, 
     """
     Return the lines with the most of a name: first the program's, then those of the rest.
 
+    The first MAX_CANDIDATES are the best of each part. The program's other lines follow.
+
     Args:
         parts: Those that reach farthest into the name come first.
         shared_bytes: The length of the beginning that most of the scanned locks share.
@@ -262,7 +277,14 @@ def _select_places(parts: Sequence[_Part], shared_bytes: int) -> tuple[Mention, 
     # A test may spell out a name that the program puts together, and must not hide that line.
     for part in [part for part in parts if not (own and part.spelling.start)][:1]:
         lines += [(part, hit) for hit in part.hits if hit.is_secondary]
-    return tuple(_to_mention(part, hit) for part, hit in lines[:MAX_CANDIDATES])
+    lines[MAX_CANDIDATES:] = []
+    for part in chosen:
+        listed = {(hit.file, hit.line) for _, hit in lines}
+        # After `lock("site")`, a line such as `row["site"]` is only noise.
+        rest = [hit for hit in (*part.hits, *part.more_hits) if not hit.is_secondary]
+        rest = [hit for hit in rest if hit.is_about_locks] or rest
+        lines += [(part, hit) for hit in rest if (hit.file, hit.line) not in listed]
+    return tuple(_to_mention(part, hit) for part, hit in lines[:MAX_PLACES])
 
 
 def _choose_parts(parts: Sequence[_Part], shared_bytes: int) -> list[_Part]:
@@ -313,7 +335,7 @@ class _Constant:
 
     @cached_property
     def module(self) -> bytes:
-        return _name_module(self.definition.file)
+        return _name_module(self.definition.file, read_text(self.definition.file) or b"")
 
     def find_uses(self, path: str, content: bytes) -> dict[_Hit, bytes]:
         """Return the lines of a file that use it, each with its qualifier."""
@@ -334,7 +356,7 @@ class _Constant:
         if path == self.definition.file or name.partition(b".")[0] not in content:
             return
         if count_definitions(content, name):
-            self.rival_modules.add(_name_module(path))
+            self.rival_modules.add(_name_module(path, content))
         elif self.module in content:
             self.imported_uses |= self.find_uses(path, content)
 
@@ -373,18 +395,20 @@ class _Search:
 
     def run(self, root: Path) -> None:
         """Search every file for the texts, and then the program for the constants with them."""
-        for path, is_secondary in self._walk(root):
-            if not self._has_time():
+        for path, is_secondary in self.walk(root):
+            if not self.has_time():
                 return
             self._search_file(path, is_secondary=is_secondary)
-        found = (hit for groups in self.hits.values() for hits in groups.values() for hit in hits)
+        best = (hits[:MAX_CANDIDATES] for groups in self.hits.values() for hits in groups.values())
+        found = chain.from_iterable(best)
         self._find_uses({hit for hit in found if hit.constant and not hit.is_secondary})
 
-    def _has_time(self) -> bool:
+    def has_time(self) -> bool:
+        """Return whether the search may go on, and note if it was cut short."""
         self.is_cut_short = time.monotonic() > self._deadline
         return not self.is_cut_short
 
-    def _walk(self, root: Path) -> Iterator[tuple[str, bool]]:
+    def walk(self, root: Path) -> Iterator[tuple[str, bool]]:
         """Yield each regular file, vendored ones last, and whether it is outside the program."""
         top = os.path.normpath(root)
         if not root.is_dir():
@@ -417,7 +441,7 @@ class _Search:
         """Search one file, or count it as skipped."""
         language = language_of_file(path)
         self.languages.add(language)
-        content = _read_text(path)
+        content = read_text(path)
         if content is None:
             self.skipped_files += 1
             return
@@ -433,7 +457,7 @@ class _Search:
     def _find_lines(
         self, content: bytes, path: str, *, is_secondary: bool
     ) -> Iterator[tuple[bytes, _Hit]]:
-        for pattern in (_QUOTED, _ELEMENT, _DEFAULT, _UNQUOTED):
+        for pattern in (QUOTED, _ELEMENT, _DEFAULT, _UNQUOTED):
             if self.texts.isdisjoint(pattern.findall(content)):
                 continue
             lines = content.split(b"\n")
@@ -441,14 +465,16 @@ class _Search:
                 spans = {match[1]: match.span(1) for match in pattern.finditer(line)}
                 for text in self.texts.intersection(spans):
                     statement = Statement.around(lines, index, *spans[text])
+                    grouped = find_grouped_constant(lines, index) if path.endswith(".go") else b""
                     hit = _Hit(
                         path,
                         index + 1,
                         is_about_locks=statement.is_about_locks,
                         is_secondary=is_secondary,
-                        is_unquoted=pattern is not _QUOTED,
+                        is_unquoted=pattern is not QUOTED,
                         is_list=statement.is_list,
-                        constant=statement.find_constant(is_code=bool(language_of_file(path))),
+                        constant=grouped
+                        or statement.find_constant(is_code=bool(language_of_file(path))),
                     )
                     yield text, hit
 
@@ -456,7 +482,7 @@ class _Search:
         """Find each constant's uses in its own file, or else in the program's other files."""
         exported: list[_Constant] = []
         for hit in definitions:
-            content = (_read_text(hit.file) if self._has_time() else None) or b""
+            content = (read_text(hit.file) if self.has_time() else None) or b""
             if count_definitions(content, hit.constant) > 1:
                 continue
             constant = _Constant(hit, find_owner(content, hit.line))
@@ -469,10 +495,10 @@ class _Search:
             else:
                 exported.append(constant)
         for path in self.program_files:
-            if not (exported and self._has_time()):
+            if not (exported and self.has_time()):
                 break
             usable = [it for it in exported if _can_import(path, it.definition.file)]
-            content = (_read_text(path) if usable else None) or b""
+            content = (read_text(path) if usable else None) or b""
             for constant in usable:
                 constant.search_other_file(path, content)
         self.uses |= {it.definition: it.list_certain_uses() for it in exported}
@@ -481,18 +507,18 @@ class _Search:
         """Return the best lines for a text in a holder's language, with constants followed."""
         if text not in self.hits:
             return []
-        hits = []
-        for hit in _keep_best(chain.from_iterable(self.hits[text].values()), holder):
+        hits, found = [], _keep_best(chain.from_iterable(self.hits[text].values()), holder)
+        for hit in found[:MAX_CANDIDATES]:
             uses = _keep_best(self.uses.get(hit, ()), holder)[:_MAX_USES]
             best = [use for use in uses if use.rank(holder) == uses[0].rank(holder)]
             hits += [
                 use._replace(is_about_locks=use.is_about_locks or hit.is_about_locks)
                 for use in best
             ] or [hit]
-        return _keep_best(hits, holder)
+        return [*_keep_best(hits, holder), *found[MAX_CANDIDATES:]]
 
 
-def _read_text(path: str) -> bytes | None:
+def read_text(path: str) -> bytes | None:
     """Return a file's content as UTF-8; None if it is unreadable, too large or binary."""
     try:
         content = read_bytes(path, SEARCHED)
@@ -510,16 +536,18 @@ def _can_import(path: str, definition: str) -> bool:
     return path.rpartition(".")[2] == definition.rpartition(".")[2]
 
 
-def _name_module(path: str) -> bytes:
-    """Return the name by which other files import a file."""
+def _name_module(path: str, content: bytes) -> bytes:
+    """Return the name by which other files import a file. In Go, that is its package's."""
+    if path.endswith(".go") and (clause := _GO_PACKAGE.search(content)):
+        return clause[1]
     file = Path(path).absolute()
     return os.fsencode(file.parent.name if file.stem in {"__init__", "index"} else file.stem)
 
 
 def _keep_best(hits: Iterable[_Hit], holder: Holder) -> list[_Hit]:
-    """Return as many hits as a report lists, each on a line of its own."""
+    """Return as many hits as `show` lists, each on a line of its own."""
     by_line: dict[tuple[str, int], _Hit] = {}
     for hit in sorted(hits, key=lambda hit: (hit.rank(holder), hit.file, hit.line)):
         if may_belong_to(hit.file, holder.language):
             by_line.setdefault((hit.file, hit.line), hit)
-    return list(by_line.values())[:MAX_CANDIDATES]
+    return list(by_line.values())[:MAX_PLACES]

@@ -35,7 +35,7 @@ MAX_ANSWER_LENGTH = 60
 """The longest name that the user is asked to type. Beyond it, a lease ID or a number is used."""
 
 NOTHING_CHANGED = "Nothing was changed."
-HOW_TO_TELL = "To tell a job from a leak, check the holder's log for progress."
+HOW_TO_TELL = "Check the holder's log for progress, though a job can be quiet."
 
 
 class Answer(enum.Enum):

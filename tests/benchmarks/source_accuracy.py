@@ -17,15 +17,15 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.code import MAX_CANDIDATES
 from lockdoctor.core.locks.locks import Recipe
-from lockdoctor.scan.lint_evidence import load_source
+from lockdoctor.scan.source_evidence import load_source
 from tests.benchmarks.lint_accuracy import interval, rows
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
 from tests.support.output.screen import code_lines
 
-_PLACE = re.compile(r"(?<!constant \()(?<![\w./-])([\w./-]+\.\w+):(\d+)")
-"""A line that a report points to, but not the definition of a constant that it uses."""
+_PLACE = re.compile(r"^(\S+):(\d+) ", re.MULTILINE)
 _LAYOUTS = {"/tooz/locks": "tooz", "/locks/": "etcd3gw"}
 
 
@@ -53,7 +53,7 @@ def main(checkouts: Path, part: str) -> None:
     for row in rows("lock_names"):
         if row["part"] == part:
             code = describe_code(checkouts / row["repository"], row["name"])
-            places = _PLACE.findall(code)
+            places = _PLACE.findall(code)[:MAX_CANDIDATES]
             hits = [is_in_function(file, int(line), row["functions"]) for file, line in places]
             results.append(hits)
             sys.stdout.write(f"{row['name']} {hits}\n  {code}\n")

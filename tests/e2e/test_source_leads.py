@@ -64,9 +64,10 @@ def test_source_alone_names_the_line_and_its_fix_ends_the_leak(private_etcd, tmp
 
     for text in (scanned, shown):
         assert (
-            f"Code: Reserve ({STOCK}:{line_of('// Reserve')}) acquires a lock of this name, and can"
-            f" return at line {line_of('return errSoldOut')} without Release. 1 other caller"
+            f"Code: {STOCK}:{line_of('// Reserve')} Reserve can return at line"
+            f" {line_of('return errSoldOut')} without Release {STOCK}:"
         ) in text
+        assert "Restock release is deferred Fix: in Reserve, " in text
     apply_fix(source / STOCK, re.search("Fix: (.*?) restart", scanned)[1])
 
     with serving(source, private_etcd, "/fixed") as address, ThreadPoolExecutor() as pool:
@@ -86,6 +87,6 @@ def test_profile_confirms_the_caller_outside_the_helper(godebug, private_etcd, m
         text = screen(private_etcd.endpoint, "scan", "/shop/", *flags)
 
     assert (
-        f"Code: {STOCK}:{line_of('// Reserve')}: Reserve has returned without calling Release"
+        f"Code: {STOCK}:{line_of('// Reserve')} Reserve has returned without calling Release"
         f" (see line {line_of('return errSoldOut')})"
     ) in text

@@ -2,6 +2,7 @@
 
 import contextlib
 import json
+import re
 import shutil
 import sys
 
@@ -98,7 +99,9 @@ def test_each_lock_of_one_process_is_traced_to_its_own_function(server, tmp_path
     assert answers(both)["tenant-a"]["line"] == line_of(source / "main.go", "// leakTenant")
     assert answers(both)["leader"]["may_be_for_life"]
     assert list_likely_leaks(both) == []  # three functions could have leaked the keyless sessions
-    assert f"main.go:{line_of(source / 'main.go', 'job() // withLock')}) is still running" in job
+    code, _, stack = job.partition("Stack: ")
+    assert "withLock release is deferred" in code
+    assert re.findall(r"(\w+) \(main.go:", stack) == ["sleep", "descend", "descend", "descend"]
     assert "Fix:" not in job
 
     assert set(outcomes(no_stacks).values()) == {"no-stack"}
@@ -142,7 +145,7 @@ def test_reference_leak_gets_its_fix_without_pprof(server, monkeypatch):
         text = screen(server.endpoint, "scan", LOCK, NO_WINDOW, "--local", f"--source={source}")
 
     assert text.count("Code:") == 1
-    assert f"probably reference/main.go:{line_of(source / 'main.go', 'mutex.Lock')}: main" in text
+    assert f"reference/main.go:{line_of(source / 'main.go', 'mutex.Lock')} main is probably" in text
     after_line = line_of(source / "main.go", "select {}") - 1
     assert f"add `session.Close()` after line {after_line}." in text
     assert "Then restart reference" in text
@@ -157,6 +160,6 @@ def test_parked_holder_gets_one_code_line_and_keeps_its_status(program, server):
         text = screen(server.endpoint, "scan", LOCK, *flags)
 
     line = line_of(source / "main.go", "check(mutex.Lock")
-    assert f"main.go:{line}: leak is parked forever" in text
+    assert f"main.go:{line} leak is parked forever" in text
     assert (text.count("Code:"), text.count("Fix:")) == (1, 1)
     assert "leaked" not in text.replace("has leaked", "")

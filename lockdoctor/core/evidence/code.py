@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import enum
-from collections.abc import Callable, Sequence
+from collections.abc import Sequence
 
 from msgspec import Struct
 
@@ -13,9 +13,6 @@ from lockdoctor.core.formatting import count, safe
 MAX_CANDIDATES = 3
 """The maximum number of calls to list when it is unclear which one is responsible."""
 
-FormatPath = Callable[[str], str]
-"""Turns the path of a source file into the text to print."""
-
 
 class CodePlace(Struct, frozen=True):
     """A line in the source code that was given with --source."""
@@ -24,14 +21,14 @@ class CodePlace(Struct, frozen=True):
     line: int
     function: str
 
-    def describe(self, format_path: FormatPath = safe) -> str:
+    def describe(self) -> str:
         """Return the place for a sentence: `withLock (main.go:71)`."""
-        return f"{safe(self.function)} ({format_path(self.file)}:{self.line})"
+        return f"{safe(self.function)} ({safe(self.file)}:{self.line})"
 
 
-def list_places(places: Sequence[CodePlace], total: int, format_path: FormatPath) -> str:
+def list_places(places: Sequence[CodePlace], total: int) -> str:
     """Format `places` for a sentence, adding "and N more" if `total` is larger."""
-    text = ", ".join(place.describe(format_path) for place in places)
+    text = ", ".join(place.describe() for place in places)
     return f"{text} and {total - len(places):,} more" if total > len(places) else text
 
 
@@ -101,7 +98,13 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
         return self.creator is CreatorState.RETURNED and not self.may_be_for_life
 
     @property
-    def _problem(self) -> str:
+    def is_guess(self) -> bool:
+        """Whether no stack shows the call, and it is only the one that fits."""
+        return self.creator is CreatorState.UNKNOWN
+
+    @property
+    def problem(self) -> str:
+        """What the function has done wrong, as the rest of a sentence."""
         if self.release and self.creator is not CreatorState.PARKED:
             lines = " or ".join(str(place.line) for place in self.exits)
             problem = f"{_SKIPS[self.creator]} {safe(self.release)}"
@@ -110,13 +113,13 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
             self.rule, "can return without closing its session"
         )
 
-    def describe(self, format_path: FormatPath = safe) -> str:
+    def describe(self) -> str:
         """Say where the call is and what is wrong with it, without the fix."""
-        hedge = "probably " if self.creator is CreatorState.UNKNOWN else ""
+        hedge = "probably " if self.is_guess else ""
         subject = safe(self.function)
         if self.is_in_literal:
             subject = f"a function literal in {subject}" if subject else "a function literal"
-        text = f"{hedge}{format_path(self.file)}:{self.line}: {subject} {self._problem}."
+        text = f"{hedge}{safe(self.file)}:{self.line}: {subject} {self.problem}."
         if self.other_sessions:
             return f"{text} It has leaked {count(self.other_sessions, 'other session')}."
         return f"{text} A deliberate singleton looks the same." if self.may_be_for_life else text
@@ -137,20 +140,21 @@ class StillRunning(Evidence, frozen=True, tag="still-running"):
     is_shared: bool = False
     """Whether other code also has access to the session or its lock."""
 
-    def describe(self, format_path: FormatPath = safe) -> str:
-        """Describe where the function is, and note that this does not prove a leak."""
-        place = CodePlace(self.file, self.line, self.function).describe(format_path)
+    @property
+    def state(self) -> str:
+        """What the function is doing, and that it proves no leak, as the rest of a sentence."""
         if self.parked_in:
             return (
-                f"{place} has not returned, and is parked forever in {safe(self.parked_in)}."
-                " A deliberate singleton looks the same."
+                f"has not returned, and is parked forever in {safe(self.parked_in)}."
+                " A deliberate singleton looks the same"
             )
         if self.is_shared:
-            return f"{place} is still running, and shares the session with other code."
-        return f"{place} is still running. It may be working, or hung."
+            return "is still running, and shares the session with other code"
+        return "is still running. It may be working, or hung"
 
     def sentence(self) -> str:
-        return f"The function {self.describe()}"
+        place = CodePlace(self.file, self.line, self.function).describe()
+        return f"The function {place} {self.state}."
 
 
 class CodeDoubt(str, enum.Enum):
@@ -165,6 +169,21 @@ class CodeDoubt(str, enum.Enum):
     NO_CALL = "no-call"
 
 
+class DumpUse(str, enum.Enum):
+    """What the goroutine dumps of a run showed about a lease."""
+
+    NONE = "none"
+    OTHER_PROCESS = "other-process"
+    INCONCLUSIVE = "inconclusive"
+
+
+_DUMP_ADVICE = {
+    DumpUse.NONE: "Add --pprof with the address of its net/http/pprof endpoint.",
+    DumpUse.OTHER_PROCESS: "The goroutine dump is of another process. Point --pprof at the holder.",
+    DumpUse.INCONCLUSIVE: (
+        "The goroutine dump shows too little. That takes a whole debug=2 dump from Go 1.22+."
+    ),
+}
 _DOUBTS = {
     CodeDoubt.OTHER_SOURCE: (
         "the source does not match the running program. Check out the version that is deployed."
@@ -173,10 +192,7 @@ _DOUBTS = {
         "nothing shows that the process runs this source. Include its main package in --source,"
         " and use both --local and --pprof."
     ),
-    CodeDoubt.NO_STACK: (
-        "no stack shows which function created the session. Add --pprof with the address of its"
-        " net/http/pprof endpoint."
-    ),
+    CodeDoubt.NO_STACK: ("no stack shows which function created the session. {dump}"),
     CodeDoubt.HANDED_ON: "other code may be using the session, handed on by {handed_on}.",
     CodeDoubt.EARLIER_CALL: (
         "the goroutine that created the session has several open, so this one may belong to the"
@@ -200,19 +216,21 @@ class CodeUndecided(Evidence, frozen=True, tag="code-undecided"):
     """
     The caller that received the session, taken from the stack that created it; empty if unknown.
     """
+    dump: DumpUse = DumpUse.NONE
+    """Why no dump gave a stack, if `why` is NO_STACK."""
 
-    def describe_doubt(self, format_path: FormatPath = safe) -> str:
+    def describe_doubt(self) -> str:
         """Explain why no call was identified, without listing the candidates."""
-        handed_on = " or ".join(place.describe(format_path) for place in self.handed_on)
-        handed_on += "".join(f" to {place.describe(format_path)}" for place in self.handed_to)
-        return _DOUBTS[self.why].format(handed_on=handed_on)
+        handed_on = " or ".join(place.describe() for place in self.handed_on)
+        handed_on += "".join(f" to {place.describe()}" for place in self.handed_to)
+        return _DOUBTS[self.why].format(handed_on=handed_on, dump=_DUMP_ADVICE[self.dump])
 
-    def describe(self, format_path: FormatPath = safe) -> str:
+    def describe(self) -> str:
         """Explain why no call was identified, and list the candidates."""
-        text = self.describe_doubt(format_path)
+        text = self.describe_doubt()
         if not self.candidates:
             return text
-        places = list_places(self.candidates, self.candidate_count, format_path)
+        places = list_places(self.candidates, self.candidate_count)
         if self.why is CodeDoubt.SEVERAL_CALLS:
             return f"{text} It is one of {places}. GODEBUG=tracebackancestors=1 would show which."
         return f"{text} If it has leaked, look at {places}."

@@ -7,7 +7,7 @@ from itertools import groupby
 
 from msgspec import Struct
 
-from lockdoctor.core.evidence.code import CodePlace, FormatPath, list_places
+from lockdoctor.core.evidence.code import CodePlace, list_places
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.formatting import count, safe
 
@@ -59,10 +59,10 @@ class CodeLead(Evidence, frozen=True, kw_only=True, tag="code-lead"):
     """The first few other matching calls that can leak."""
     candidate_count: int = 0
 
-    def describe(self, format_path: FormatPath = safe) -> str:
+    def describe(self) -> str:
         """Describe where the call is, why it matches, and what is wrong, without the fix."""
-        place = CodePlace(self.file, self.line, self.function).describe(format_path)
-        culprit = "".join(f"{helper.describe(format_path)} " for helper in self.helper)
+        place = CodePlace(self.file, self.line, self.function).describe()
+        culprit = "".join(f"{helper.describe()} " for helper in self.helper)
         sentences = [f"{place} {_FITS[self.fit]}, and {culprit}{safe(self.problem)}."]
         if self.may_be_for_life:
             sentences.append("A deliberate singleton looks the same.")
@@ -70,7 +70,7 @@ class CodeLead(Evidence, frozen=True, kw_only=True, tag="code-lead"):
             verb = "releases" if self.releasing_count == 1 else "release"
             sentences.append(f"{count(self.releasing_count, 'other caller')} {verb} it.")
         if self.candidates:
-            places = list_places(self.candidates, self.candidate_count, format_path)
+            places = list_places(self.candidates, self.candidate_count)
             sentences.append(f"Also look at {places}.")
         return " ".join(sentences)
 
@@ -93,13 +93,13 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
     is_holder_waiting: bool = False
     """Whether the holder is stuck behind another lock, which explains the hold."""
 
-    def describe(self, format_path: FormatPath = safe) -> str:
+    def describe(self) -> str:
         """List the calls. A clean lint result is left out, since lint misses many leaks."""
         lines: dict[tuple[str, str], list[str]] = {}
         for call in self.callers:
             lines.setdefault((call.function, call.file), []).append(str(call.line))
         places = [
-            f"{safe(function)} ({format_path(file)}:{', '.join(numbers)})"
+            f"{safe(function)} ({safe(file)}:{', '.join(numbers)})"
             for (function, file), numbers in lines.items()
         ]
         if self.caller_count > len(self.callers):
@@ -130,11 +130,11 @@ class Mention(Struct, frozen=True):
     """The file that has the text, if this line only uses a constant."""
     constant_line: int | None = None
 
-    def describe_constant(self, format_path: FormatPath) -> str:
+    def describe_constant(self) -> str:
         """Say where the constant that this line uses is defined; "" if it uses none."""
         if self.constant_line is None:
             return ""
-        file = "line " if self.constant_file == self.file else f"{format_path(self.constant_file)}:"
+        file = "line " if self.constant_file == self.file else f"{safe(self.constant_file)}:"
         return f"a constant ({file}{self.constant_line})"
 
     def describe_part(self) -> str:
@@ -158,7 +158,7 @@ class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
     missing_language: str = ""
     """The holder's language, such as Java, if the source contains no files in that language."""
 
-    def describe(self, format_path: FormatPath = safe) -> str:
+    def describe(self) -> str:
         """List the lines, or else say how much was searched."""
         if self.missing_language and not self.places:
             return f"the holder is not in this source, which has no {self.missing_language} files."
@@ -166,9 +166,9 @@ class CodeMentions(Evidence, frozen=True, kw_only=True, tag="code-mentions"):
             return f"found no mention of this name. {self._describe_coverage()}"
         clauses = []
         for (constant, part), same in groupby(
-            self.places, key=lambda at: (at.describe_constant(format_path), at.describe_part())
+            self.places, key=lambda at: (at.describe_constant(), at.describe_part())
         ):
-            lines = [f"{format_path(place.file)}:{place.line}" for place in same]
+            lines = [f"{safe(place.file)}:{place.line}" for place in same]
             verb, what = ("use", f"{constant} with {part}") if constant else ("mention", part)
             clauses.append(f"{', '.join(lines)} {verb if lines[1:] else verb + 's'} {what}")
         return f"{'; '.join(clauses)}."

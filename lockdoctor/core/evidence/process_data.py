@@ -10,6 +10,11 @@ from msgspec import Struct
 from lockdoctor.core.evidence.processes import CountComparison
 from lockdoctor.core.locks.leases import LeaseId
 
+MIN_KEYLESS_LEASES = 3
+"""
+Name a process only if it keeps at least this many keyless leases alive. One or two are normal.
+"""
+
 
 class Frame(NamedTuple):
     """One call on a stack."""

@@ -50,7 +50,7 @@ if TYPE_CHECKING:
     )
     from lockdoctor.core.locks.alarms import ClusterAlarm
     from lockdoctor.core.locks.leases import LeaseId
-    from lockdoctor.core.locks.locks import Hold, LockKey
+    from lockdoctor.core.locks.locks import Hold, LockId, LockKey
     from lockdoctor.core.model.hold_lengths import PastHold
     from lockdoctor.core.model.prior_runs import (
         BlockedHold,
@@ -60,6 +60,7 @@ if TYPE_CHECKING:
     )
     from lockdoctor.core.model.recent_runs import SeenHolder, SessionFacts
     from lockdoctor.core.report.blocking_tree import BlockedLock
+    from lockdoctor.core.report.code_list import CodeList
     from lockdoctor.core.report.findings import CachedLocks
     from lockdoctor.core.report.notes import Note
 
@@ -152,6 +153,8 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The processes on this host that were inspected; None without --pid or --local."""
     creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each lease's session, as far as profiles show."""
+    code_lists: Mapping[LockId | None, CodeList] = {}
+    """The places in --source for each lock, and under None for the keyless leases."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process that an earlier run identified as keeping each holder's lease alive."""
     seen_processes: Mapping[LeaseId, set[ProcessId]] = {}

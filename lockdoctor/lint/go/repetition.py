@@ -55,6 +55,18 @@ def _is_called_repeatedly(module: Module, function: Function, depth: int) -> boo
     return False
 
 
+def may_repeat(module: Module, function: Function, call: Node, depth: int = 0) -> bool:
+    """Return whether a call is in a handler or in any loop, even a retry, or is called from one."""
+    if function.serves_request or find_loop(call, function.outermost):
+        return True
+    callers = module.find_callers(function.outermost) if depth < _MAX_CALLS else ()
+    return any(
+        may_repeat(module, caller, outer, depth + 1)
+        for caller, outer in callers
+        if not caller.file.is_test
+    )
+
+
 def starts_goroutine(node: Node | None) -> bool:
     """Return whether code has a `go` statement, or gives work to an errgroup or a worker pool."""
     return any(

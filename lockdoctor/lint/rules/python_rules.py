@@ -20,6 +20,7 @@ from lockdoctor.lint.lock_names.python_names import (
     find_name_parameter,
 )
 from lockdoctor.lint.python_sharing import PythonFile, Sharing, has_decorator, index_reads
+from lockdoctor.lint.release_facts import HANDED_ON, NO_FACT, NOT_RELEASED, Handling, ReleaseFact
 
 _IMPORTS_CLIENT = re.compile(
     rb"(?:^|[;:])[ \t]*(?:from\s+|import\s+(?:[\w.]+(?: +as +\w+)? *,[\s\\]*)*)etcd3(?:gw)?\b",
@@ -37,6 +38,7 @@ _HEARTBEAT_CALL = re.compile(r".*(Thread|Timer|\.(start|set|cancel|join|submit|c
 _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _EXITS = (ast.Return, ast.Raise)
 _JUMPS = (*_EXITS, ast.Continue, ast.Break)
+_RELEASED_BY_WITH = ReleaseFact(Handling.DEFERRED, "a `with` block releases it")
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
 
 
@@ -51,6 +53,7 @@ class PythonLock(Struct, frozen=True, kw_only=True):
     """The `acquire` call at which a leak of this lock is reported, if there is one."""
     parameter: NameParameter | None
     """The parameter that is the name, if the function is a helper such as `held(name)`."""
+    release_fact: ReleaseFact
 
 
 def uses_etcd(source: bytes) -> bool:
@@ -82,6 +85,7 @@ def check_python(
     findings: list[Violation] = []
     locks: list[PythonLock] = []
     followed = {node.context_expr for node in ast.walk(tree) if isinstance(node, ast.withitem)}
+    facts = dict.fromkeys(followed, _RELEASED_BY_WITH)
     file = PythonFile(tree, Variables(tree))
     for function in ast.walk(tree):
         if isinstance(function, _FUNCTIONS):
@@ -92,6 +96,7 @@ def check_python(
             for name, assigned in _find_lock_variables(function, constructors).items():
                 tracker = _LockTracker(scope, uses, name)
                 findings += tracker.analyze()
+                facts[assigned[-1]] = tracker.describe_release()
                 if tracker.acquire_call is not None:
                     followed.add(assigned[-1])  # the tracker takes a variable for a single lock
                     acquired_at |= dict.fromkeys(assigned, scope.locate(tracker.acquire_call))
@@ -103,6 +108,7 @@ def check_python(
                     name=find_lock_name(call, variables),
                     acquired_at=acquired_at.get(call),
                     parameter=find_name_parameter(call, function),
+                    release_fact=facts.get(call, NO_FACT),
                 )
                 for call in _walk_body(function.body)
                 if isinstance(call, ast.Call) and call in constructors
@@ -301,6 +307,25 @@ class _LockTracker:
             rule, severity = LintRule.LOCK_NOT_RELEASED, Severity.WARNING
             why = Cause.REFRESHED if self._heartbeat_uses else Cause.EXPIRES
             yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks.items())
+
+    def describe_release(self) -> ReleaseFact:
+        """Return the one fact about the release, after `analyze`; NO_FACT unless one is certain."""
+        if any(isinstance(self.uses.file.parents[use], ast.withitem) for use in self._sharing):
+            return _RELEASED_BY_WITH
+        methods = {method for method, _ in self.uses.method_calls[self.name]}
+        if "acquire" not in methods:
+            return NO_FACT
+        if any(
+            isinstance(node, ast.Try) and self._releases(node.finalbody) for node in self._calls_in
+        ):
+            return ReleaseFact(Handling.DEFERRED, "a `finally` block releases it")
+        if Sharing.MAY_RELEASE in self._sharing.values():
+            return HANDED_ON
+        if "release" not in methods:
+            return NOT_RELEASED
+        if Role.RAISES in self.leaks.values():
+            return ReleaseFact(Handling.NOT_DEFERRED, "an exception skips its release")
+        return NO_FACT
 
     @cached_property
     def _sharing(self) -> dict[ast.Name, Sharing]:

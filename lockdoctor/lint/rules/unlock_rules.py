@@ -148,6 +148,13 @@ def check_release_context(
             yield NotAnalyzed(hold.place, reason)
 
 
+def find_release_with_callers_context(module: Module, hold: CriticalSection) -> Node | None:
+    """Return a release that the caller's context can make fail, if no Close makes up for it."""
+    releases = () if _is_closed_anyway(hold) else _find_release_contexts(module, hold)
+    calls = (call for call, context in releases if _find_parameter(module, context, hold))
+    return next(calls, None)
+
+
 def _report(
     function: Function, call: Node, why: Cause, origin: Origin, context: Node | None = None
 ) -> Violation:

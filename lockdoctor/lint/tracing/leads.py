@@ -6,7 +6,7 @@ Nothing here shows that the holder runs this source, or which path it took, so t
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -20,7 +20,9 @@ from lockdoctor.lint.messages import format_fix
 from lockdoctor.lint.tracing.session_map import CallerSite, LockLeak, SessionSite
 
 
-class _Match(NamedTuple):
+class Match(NamedTuple):
+    """A call that can acquire a lock of a given name."""
+
     site: CallerSite
     known_chars: int
     """How much of the lock's name is constant in the source."""
@@ -35,17 +37,30 @@ class NameMatches:
         self, sites: Sequence[CallerSite], name: str, *, has_namespaces: bool = True
     ) -> None:
         """Select the calls. Only if none fits is a namespace assumed before the name."""
+        self._name = name
         patterns = {pattern for site in sites for pattern in site.names}
         fitting = {pattern for pattern in patterns if pattern.matches(name)}
         self._is_namespaced = has_namespaces and not fitting
         if self._is_namespaced:
             fitting = {p for p in patterns if _add_namespace(p).matches(name)}
         matches = [
-            _Match(site, max(p.known_chars for p in found), len(found) == len(site.names))
+            Match(site, max(p.known_chars for p in found), len(found) == len(site.names))
             for site in sites
             if (found := fitting.intersection(site.names))
         ]
         self._matches = sorted(matches, key=lambda match: -match.known_chars)
+
+    def __iter__(self) -> Iterator[Match]:
+        return iter(self._matches)
+
+    def measure_fit(self, patterns: Iterable[NamePattern]) -> int | None:
+        """Return how much of the name the best of some patterns spells; None if none fits."""
+        fitting = (
+            pattern.known_chars
+            for pattern in patterns
+            if (_add_namespace(pattern) if self._is_namespaced else pattern).matches(self._name)
+        )
+        return max(fitting, default=None)
 
     @property
     def is_name_spelled(self) -> bool:
@@ -88,8 +103,8 @@ class NameMatches:
         never_releases = not site.is_released or leak.cause.cause is Cause.PARKS
         is_once = leak.fixed_by.cause in {Cause.RETURNS, Cause.PARKS} and not leak.is_in_helper
         return replace(
-            _make_lead(_place_of(site), leak.fixed_by, _describe_lock_leak(leak, site.release)),
-            fit=Fit.NAME if self._is_certain(best) else Fit.POSSIBLE_NAME,
+            _make_lead(_place_of(site), leak.fixed_by, describe_lock_leak(leak, site.release)),
+            fit=Fit.NAME if self.is_certain(best) else Fit.POSSIBLE_NAME,
             helper=(_place_of(leak.cause),) if leak.is_in_helper else (),
             may_be_for_life=never_releases and is_once and not is_leaking,
             releasing_count=releasing_count,
@@ -112,30 +127,31 @@ class NameMatches:
         return CodeCallers(
             callers=list_places(sites),
             caller_count=len(sites),
-            is_certain=bool(sites) and all(map(self._is_certain, self._matches)),
+            is_certain=bool(sites) and all(map(self.is_certain, self._matches)),
             handed_on=list_places([site for site in sites if not site.is_checked]),
             shares_session=any(site.shares_session for site in sites),
         )
 
-    def _is_best(self, match: _Match) -> bool:
+    def _is_best(self, match: Match) -> bool:
         return match.known_chars == self._matches[0].known_chars
 
-    def _is_certain(self, match: _Match) -> bool:
-        is_spelled_out = self._is_best(match) and match.known_chars > 0 and match.is_only_name
+    def is_best_spelled(self, match: Match) -> bool:
+        """Return whether a call has a constant part of the name, and no other call has more."""
+        return self._is_best(match) and match.known_chars > 0
+
+    def is_certain(self, match: Match) -> bool:
+        """Return whether a call acquires etcd's lock of this name whenever it runs."""
+        is_spelled_out = self.is_best_spelled(match) and match.is_only_name
         return is_spelled_out and not (match.site.has_other_backends or self._is_namespaced)
 
 
 def find_session_lead(leaks: Iterable[Violation]) -> CodeLead | None:
-    """Name the call that can leave sessions open; first one that does so again and again."""
-    repeated = {LintRule.REPEATED_SESSION, LintRule.LOCK_ERROR_LEAVES_SESSION}
-    fitting = sorted(
-        (leak for leak in leaks if leak.rule is not LintRule.LOCK_NOT_RELEASED),
-        key=lambda leak: leak.rule not in repeated,
-    )
+    """Name the first call that can leave a keyless session open."""
+    fitting = [leak for leak in leaks if leak.rule is not LintRule.LOCK_NOT_RELEASED]
     if not fitting:
         return None
     leak, *others = fitting
-    lead = _make_lead(_place_of(leak), leak, _describe_session_leak(leak))
+    lead = _make_lead(_place_of(leak), leak, describe_session_leak(leak))
     return replace(lead, candidates=list_places(others), candidate_count=len(others))
 
 
@@ -159,7 +175,7 @@ def _make_lead(place: CodePlace, leak: Violation, problem: str) -> CodeLead:
     )
 
 
-def _describe_lock_leak(leak: LockLeak, release: str) -> str:
+def describe_lock_leak(leak: LockLeak, release: str) -> str:
     """Say how a function leaves its lock held, as the rest of a sentence."""
     finding = leak.cause
     if finding.rule is LintRule.CANCELED_RELEASE:
@@ -181,7 +197,7 @@ def _describe_lock_leak(leak: LockLeak, release: str) -> str:
     return problems.get(finding.cause, f"can {leaves} without {release}")
 
 
-def _describe_session_leak(leak: Violation) -> str:
+def describe_session_leak(leak: Violation) -> str:
     """Say how a function leaves its session open, as the rest of a sentence."""
     if leak.rule is LintRule.LOCK_ERROR_LEAVES_SESSION:
         return "leaves it open if Lock fails"

@@ -33,6 +33,7 @@ class Program:
     callers: tuple[CallerSite, ...]
     other_leaks: tuple[Violation, ...]
     files: Mapping[str, FileOutline]
+    go_paths: Sequence[str] = ()
     _sites_by_frame: dict[Frame, list[SessionSite]] = field(default_factory=dict)
 
     def find_open_sites(
@@ -74,6 +75,24 @@ class Program:
         nearest = sorted(_select_nearest(set(functions), frame))
         unknown = CodePlace(frame.file, frame.line, frame.function.rpartition("/")[2])
         return functions[nearest[0]] if nearest else unknown
+
+    def list_own_frames(self, stack: Iterable[Frame]) -> list[CodePlace]:
+        """Return the calls on a stack that are in this source, and not in a dependency."""
+        return [
+            CodePlace(path, frame.line, _shorten_name(frame.function))
+            for frame in stack
+            if (path := self._find_path(frame))
+        ]
+
+    def _find_path(self, frame: Frame) -> str:
+        """Return the source file of a frame; "" if it has none."""
+        if (place := self.locate(frame)).file in self.files:
+            return place.file
+        # A package that has nothing to do with locks was not parsed, so only its path can tell.
+        if "@" in frame.directory or "/vendor/" in frame.directory:
+            return ""
+        paths = (path for path in self.go_paths if path.rpartition("/")[2] == frame.file)
+        return next((path for path in paths if _count_common_suffix(dirname(path), frame)), "")
 
     def _find_sites_in_function(self, frame: Frame) -> list[SessionSite]:
         if frame not in self._sites_by_frame:
@@ -127,6 +146,7 @@ def _select_program(source: SessionMap, directories: set[str]) -> Program:
         tuple(site for site in source.callers if site.place.file in paths),
         tuple(leak for leak in source.other_leaks if leak.place.file in paths),
         source.files,
+        source.go_paths,
     )
 
 
@@ -182,6 +202,12 @@ def _split_name(function: str) -> list[str]:
     """Split `example.com/api.(*Server[int]).handle` into the names after its package."""
     plain = re.sub(r"\[.*\]", "", function).rpartition("/")[2]
     return re.findall(r"\w+", plain.partition(".")[2]) or [""]
+
+
+def _shorten_name(function: str) -> str:
+    """Shorten `example.com/api.(*Server).handle.func1` to `handle.func1`."""
+    plain = re.sub(r"\[.*\]", "", function).rpartition("/")[2].partition(".")[2]
+    return re.sub(r"^\(\*?\w+\)\.", "", plain)
 
 
 def _select_nearest(directories: set[str], frame: Frame) -> set[str]:

@@ -9,6 +9,7 @@ from msgspec import Struct
 
 from lockdoctor.lint.findings import Place, Violation
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern
+from lockdoctor.lint.release_facts import NO_FACT, ReleaseFact
 
 
 class SessionSite(Struct, frozen=True, kw_only=True):
@@ -52,6 +53,15 @@ class LockLeak(NamedTuple):
     is_in_helper: bool = False
 
 
+class NameSource(NamedTuple):
+    """A call that passes a lock's name to a function such as `Do(ctx, name, work)`."""
+
+    place: Place
+    function: str
+    callee: str
+    names: tuple[NamePattern, ...]
+
+
 class CallerSite(Struct, frozen=True, kw_only=True):
     """A call that acquires a lock, directly or through helpers, outside any helper."""
 
@@ -73,6 +83,9 @@ class CallerSite(Struct, frozen=True, kw_only=True):
     shares_session: bool = False
     """Whether the program locks on the same session repeatedly."""
     leak: LockLeak | None = None
+    release_fact: ReleaseFact = NO_FACT
+    name_sources: tuple[NameSource, ...] = ()
+    """The function's callers, if it gets the lock's name from them."""
 
 
 class FunctionSpan(NamedTuple):
@@ -98,6 +111,8 @@ class SessionMap(Struct, frozen=True, kw_only=True):
     other_leaks: tuple[Violation, ...] = ()
     """Findings in functions that create no session, such as a lock on a shared session."""
     leaks: tuple[Violation, ...] = ()
-    """All the findings that can explain an open session."""
+    """All the findings that can explain an open session, those that can repeat first."""
     files: Mapping[str, FileOutline] = {}
     """By path: the files of every `package main`, and of those that use sessions or locks."""
+    go_paths: tuple[str, ...] = ()
+    """The paths of all Go files."""

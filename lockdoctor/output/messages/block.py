@@ -14,7 +14,6 @@ from itertools import islice
 
 from msgspec import Struct
 
-from lockdoctor.core.evidence.code import StillRunning
 from lockdoctor.core.formatting import ALL_FLAG_HINT, and_more
 from lockdoctor.core.model.verdict import LOCK_LEAKS, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport, count_covered_locks
@@ -25,6 +24,7 @@ from lockdoctor.output.messages.code_lines import (
     Fixable,
     code_lines,
     find_code_answer,
+    list_lines,
 )
 from lockdoctor.output.messages.findings import (
     brief_title,
@@ -81,7 +81,7 @@ class Block(Struct, frozen=True, dict=True):
 
     @cached_property
     def code(self) -> list[HolderLine]:
-        """The Code and Fix lines."""
+        """The Code, Stack and Fix lines."""
         return code_lines(underlying_leak(self.finding), self.report, is_brief=self.is_brief)
 
     @cached_property
@@ -125,10 +125,9 @@ class Block(Struct, frozen=True, dict=True):
         """
         Whether to add that the holder may be a long job or a leader.
 
-        That is unnecessary if the Code line names the leak, or says that the holder is still
-        running.
+        That is unnecessary if the Code line names the leak.
         """
-        return not isinstance(find_code_answer(self.finding), Fixable | StillRunning)
+        return not isinstance(find_code_answer(self.finding), Fixable)
 
     @property
     def _lesser_findings(self) -> list[Finding]:
@@ -189,21 +188,26 @@ def merge_lines(
         if len(blocks) == lock_count or line.is_command or line.label == ALSO:
             merged.append(line)
         else:
-            merged.append(line._replace(text=f"{name_locks(blocks)}: {line.text}"))
+            merged.append(line.about(name_locks(blocks)))
     if more := len(by_line) - len(merged):
         merged.append(HolderLine(ALSO, and_more(more, "more line", ALL_FLAG_HINT)))
     return merged
 
 
-def unflagged_lines(report: Report) -> list[HolderLine]:
-    """Return the Holder and Code lines for locks without a finding, then any source failures."""
+def unflagged_lines(report: Report, *, with_keyless: bool = True) -> list[HolderLine]:
+    """
+    Return the Holder and Code lines for what has no finding, then any source failures.
+
+    Args:
+        with_keyless: False if `list_traced_locks` already gives the owners of keyless leases.
+    """
     lines: list[HolderLine] = []
     for block in islice(_list_unflagged_blocks(report), MAX_UNFOLDED):
         first, *rest = *block.holder, *block.code
         if block.finding.lock and report.lock_count > 1:
-            first = first._replace(text=f"{brief_title(block.finding.lock)}: {first.text}")
+            first = first.about(brief_title(block.finding.lock))
         lines += first, *rest
-    return lines + source_lines(report)
+    return lines + (source_lines(report) if with_keyless else _list_unread(report))
 
 
 def unknown_key_lines(report: Report) -> list[HolderLine]:
@@ -237,9 +241,19 @@ def _list_unflagged_blocks(report: Report) -> Iterator[Block]:
 
 def source_lines(report: Report) -> list[HolderLine]:
     """Return lines that name the owners of unflagged keyless leases, and any unreadable sources."""
-    lines = []
-    if not any(verdict.is_finding for verdict in report.session_verdicts):
-        keyless = [session.trace.lease_id for session in report.sessions]
-        is_only = len(keyless) == 1 and not report.lock_groups  # as with `show LEASE`
-        lines = keepalive_process_lines(report, keyless, is_leak=is_only)
-    return lines + [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]
+    return keyless_lines(report) + _list_unread(report)
+
+
+def keyless_lines(report: Report) -> list[HolderLine]:
+    """Return the Holder and Code lines for keyless leases that are not a finding."""
+    if any(verdict.is_finding for verdict in report.session_verdicts):
+        return []
+    keyless = [session.trace.lease_id for session in report.sessions]
+    is_only = len(keyless) == 1 and not report.lock_groups  # as with `show LEASE`
+    lines = keepalive_process_lines(report, keyless, is_leak=is_only)
+    listed = report.code_lists.get(None)
+    return lines + list_lines(listed) if lines and listed else lines
+
+
+def _list_unread(report: Report) -> list[HolderLine]:
+    return [HolderLine(NOT_READ, problem) for problem in describe_source_gaps(report)]

@@ -13,6 +13,7 @@ from lockdoctor.core.formatting import (
     shorten_middle,
 )
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.report.code_list import ListedPlace
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 
@@ -26,6 +27,18 @@ class HolderLine(NamedTuple):
     """The label, without a trailing colon."""
     text: str
     is_command: bool = False
+    places: tuple[ListedPlace, ...] = ()
+    """For a Code line: its list, which a terminal lays out instead of `text`, with the quotes."""
+    remark: str = ""
+    """The sentence after that list."""
+    subject: str = ""
+    """The locks that the list is about, unless that is clear."""
+
+    def about(self, subject: str) -> HolderLine:
+        """Return the line with the names of its locks before it."""
+        if self.places:
+            return self._replace(text=f"{subject}:\n{self.text}", subject=subject)
+        return self._replace(text=f"{subject}: {self.text}")
 
 
 class Client(NamedTuple):

@@ -1,14 +1,17 @@
-"""The Code and Fix lines: where a lock or a session leaks, and the fix."""
+"""The Code, Stack and Fix lines: where a lock or a session may leak, and the fix."""
 
 from __future__ import annotations
 
 import os
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterator, Sequence
 from typing import get_args
+
+from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import (
     CodeDoubt,
+    CodePlace,
     CodeUndecided,
     CreatorState,
     LeakingCode,
@@ -21,11 +24,13 @@ from lockdoctor.core.evidence.processes import (
     OpenerParked,
 )
 from lockdoctor.core.formatting import (
+    count,
     safe,
     shorten_middle,
 )
 from lockdoctor.core.locks.leases import hex_id
-from lockdoctor.core.model.verdict import RESTART_COST, first_evidence
+from lockdoctor.core.model.verdict import RESTART_COST, SESSION_LEAKS, first_evidence
+from lockdoctor.core.report.code_list import MAX_PLACES, CodeList, ListedPlace
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
@@ -35,7 +40,9 @@ from lockdoctor.output.messages.clients import (
     merge_clients,
 )
 
-CODE, FIX = "Code", "Fix"
+CODE, STACK, FIX = "Code", "Stack", "Fix"
+
+_NO_CODE = CodeList()
 
 _Lead = CodeLead | CodeCallers | CodeMentions
 Fixable = LeakingCode | CodeLead
@@ -50,41 +57,76 @@ def may_have_code(report: Report) -> bool:
 
 
 def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
-    """Return a finding's Code and Fix lines, from --source or else from goroutine dumps."""
+    """Return a finding's Code, Stack and Fix lines, from --source or else from goroutine dumps."""
     if abandoned := list(_abandoned_lease_lines(finding, report)):
         return abandoned
     answer = find_code_answer(finding)
-    if answer is None:
-        return list(_creator_lines(finding))
-    # A call whose lock name is not a constant could match any lock, so also list the source lines
-    # that mention this lock's name.
-    mentions = (fact for fact in collect_evidence(finding, CodeMentions) if fact is not answer)
-    also = "".join(f" {fact.describe(_format_path)}" for fact in mentions)
-    code = answer.describe(_format_path) + _doubt(finding, answer, is_brief=is_brief) + also
-    if not isinstance(answer, Fixable):
-        return [HolderLine(CODE, code)]
-    fix = safe(answer.fix[:1].lower() + answer.fix[1:])
-    if answer.may_be_for_life and not fix.startswith("if "):
-        fix = f"if it is not one, {fix}"
-    if not is_brief:
-        fix += _describe_restart(finding, report)
-    return [HolderLine(CODE, code), HolderLine(FIX, fix)]
+    listed = find_code_list(finding, report)
+    if not listed.places:
+        if isinstance(answer, CodeUndecided | CodeMentions):
+            return [HolderLine(CODE, answer.describe()), *list_lines(listed)]
+        return list_lines(listed) or list(_creator_lines(finding))
+    restart = _describe_restart(finding, report) if listed.fix and not is_brief else ""
+    return list_lines(listed, _doubt(finding, listed, is_brief=is_brief), restart)
 
 
-def locate_leak(finding: Finding) -> str:
-    """Return the file and line that can leak a finding's lock; "" if --source names none."""
-    answer = find_code_answer(finding)
-    if not isinstance(answer, Fixable):
+def find_code_list(finding: Finding, report: Report) -> CodeList:
+    """Return the places in --source for a finding's lock, or for its leaked sessions."""
+    if finding.lock is None and finding.verdict.kind not in SESSION_LEAKS:
+        return _NO_CODE
+    return report.code_lists.get(finding.lock.lock.id if finding.lock else None, _NO_CODE)
+
+
+def list_lines(listed: CodeList, remark: str = "", restart: str = "") -> list[HolderLine]:
+    """
+    Return the lines for a list of places.
+
+    Args:
+        remark: A sentence to put after the places.
+        restart: Sentences to put after the fix, with a leading space.
+    """
+    places = tuple(
+        replace(place, file=_format_path(place.file, listed.root))
+        for place in listed.places[:MAX_PLACES]
+    )
+    hidden = listed.places[MAX_PLACES:]
+    rows = (" ".join(filter(None, format_place(place))) for place in places)
+    text = "\n".join(filter(None, [*rows, count_places(hidden), remark]))
+    lines = [HolderLine(CODE, text, places=(*places, *hidden), remark=remark)] if places else []
+    if listed.stack:
+        lines.append(HolderLine(STACK, " < ".join(map(_format_frame, listed.stack))))
+    if listed.fix:
+        where = f"in {listed.fixed_function}, " if listed.places[1:] else ""
+        lines.append(HolderLine(FIX, safe(where + listed.fix) + restart))
+    return lines
+
+
+def format_place(place: ListedPlace) -> tuple[str, str, str]:
+    """Return a place's FILE:LINE, function and fact, safe to print and without its quote."""
+    return f"{safe(place.file)}:{place.line}", safe(place.function), safe(place.fact)
+
+
+def count_places(places: Sequence[ListedPlace]) -> str:
+    """Count the places that a list has no room for; "" if there are none."""
+    if not places:
         return ""
-    place = answer.helper[0] if isinstance(answer, CodeLead) and answer.helper else answer
-    return f"{_format_path(place.file)}:{place.line}"
+    text = count(len(places), "more place")
+    if all(place.is_deferred for place in places):
+        text += ", which defer their release" if places[1:] else ", which defers its release"
+    return text
 
 
-def locate_mentions(finding: Finding) -> str:
-    """Return the lines that mention a lock's name, if --source found nothing better; else ""."""
+def _format_frame(frame: CodePlace) -> str:
+    return replace(frame, file=frame.file.rpartition("/")[2]).describe()
+
+
+def locate_leak(finding: Finding) -> tuple[str, int] | None:
+    """Return the file and line that can leak a finding's lock, if --source names one."""
     answer = find_code_answer(finding)
-    places = answer.places if isinstance(answer, CodeMentions) else ()
-    return ", ".join(f"{_format_path(place.file)}:{place.line}" for place in places)
+    if not isinstance(answer, Fixable):
+        return None
+    place = answer.helper[0] if isinstance(answer, CodeLead) and answer.helper else answer
+    return place.file, place.line
 
 
 def find_code_answer(finding: Finding) -> _CodeAnswer | None:
@@ -97,14 +139,6 @@ def find_code_answer(finding: Finding) -> _CodeAnswer | None:
     # Prefer a lead, which is a call that was found from the source alone. A verdict has a lead only
     # if it adds to what the holder's process showed.
     return min(answers, key=lambda answer: not isinstance(answer, _Lead), default=None)
-
-
-def names_line(finding: Finding) -> bool:
-    """Return whether --source found at least one line of code for a finding."""
-    answer = find_code_answer(finding)
-    if isinstance(answer, CodeMentions):
-        return bool(answer.places)
-    return answer is not None and not isinstance(answer, CodeUndecided)
 
 
 def names_leaking_line(finding: Finding) -> bool:
@@ -143,18 +177,23 @@ def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderL
             return
 
 
-def _doubt(finding: Finding, answer: _CodeAnswer, *, is_brief: bool) -> str:
-    """Return a sentence, with a leading space, on why the process did not confirm a lead's call."""
+def _doubt(finding: Finding, listed: CodeList, *, is_brief: bool) -> str:
+    """Say why the holder's process confirmed none of the places; "" if that does not help."""
     undecided = first_evidence([finding.verdict], CodeUndecided)
-    is_shared = first_evidence([finding.verdict], SharedSession) is not None
-    if not isinstance(answer, CodeLead | CodeCallers) or undecided is None or is_shared:
+    if undecided is None or listed.stack:
         return ""
+    if undecided.why is CodeDoubt.OTHER_SOURCE:
+        return f"Not confirmed: {undecided.describe_doubt()}"
+    if undecided.why is CodeDoubt.NO_CALL or first_evidence([finding.verdict], SharedSession):
+        return ""
+    if undecided.why is CodeDoubt.SEVERAL_CALLS:
+        return "The function has returned; GODEBUG=tracebackancestors=1 would show which it was."
+    if undecided.why is CodeDoubt.HANDED_ON:
+        # That is true of every program with a lock helper, so it matters only before a fix.
+        return "Not confirmed: other code may be using the session." if listed.fix else ""
     if is_brief and undecided.why is CodeDoubt.NO_STACK:
         return ""  # without --pprof, this is true of every Go process
-    if undecided.why is CodeDoubt.SEVERAL_CALLS:
-        return " The function has returned; GODEBUG=tracebackancestors=1 would show which it was."
-    doubt = undecided.describe_doubt(_format_path)
-    return "" if undecided.why is CodeDoubt.NO_CALL else f" Not confirmed: {doubt}"
+    return f"Not confirmed: {undecided.describe_doubt()}"
 
 
 def _describe_restart(finding: Finding, report: Report) -> str:
@@ -170,12 +209,13 @@ def _describe_restart(finding: Finding, report: Report) -> str:
     return text
 
 
-def _format_path(path: str) -> str:
-    """Return a path relative to the current directory, or unchanged if that is not possible."""
+def _format_path(path: str, root: str) -> str:
+    """Return a path relative to the current directory, or to `root` if that would need `../`."""
     try:
-        return safe(os.path.relpath(path))
-    except (OSError, ValueError):
-        return safe(path)
+        relative = os.path.relpath(path)
+        return os.path.relpath(path, root) if relative.startswith("../") else relative
+    except (OSError, ValueError):  # the current directory has been deleted
+        return path
 
 
 def _creator_lines(finding: Finding) -> Iterator[HolderLine]:

@@ -83,7 +83,8 @@ MAY_HAVE_WAITED = (
 JUST_UNBLOCKED = "Its holder was stuck behind another lock until recently, and may be finishing."
 MAY_BE_WAITING = "It may be waiting behind an older key in its directory."
 
-HOW_TO_TELL = "Check the holder's log for progress."
+FOR_PROGRESS = "for progress, though a job can be quiet."
+HOW_TO_TELL = f"Check the holder's log {FOR_PROGRESS}"
 WORKER_OR_STANDBY = "It may be a blocked worker, or a standby that has leaked this lock."
 
 MAY_BE_NO_DEADLOCK = "Leaders or long jobs on shared sessions look the same."

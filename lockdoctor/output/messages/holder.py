@@ -8,7 +8,12 @@ from collections.abc import Collection, Iterator
 from itertools import takewhile
 
 from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
-from lockdoctor.core.evidence.process_data import LocalProcess, LogLocation, ProcessReport
+from lockdoctor.core.evidence.process_data import (
+    MIN_KEYLESS_LEASES,
+    LocalProcess,
+    LogLocation,
+    ProcessReport,
+)
 from lockdoctor.core.evidence.processes import (
     KeptAliveFrom,
     ProcessSessions,
@@ -43,11 +48,6 @@ CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
 
 MAX_LISTED = 3
 """The maximum number of processes, addresses or code locations to list. JSON lists all."""
-
-MIN_KEYLESS_LEASES = 3
-"""
-Name a process only if it keeps at least this many keyless leases alive. One or two are normal.
-"""
 
 _ADDRESS_TYPES = frozenset({WrittenFrom, KeptAliveFrom})
 
@@ -394,9 +394,10 @@ def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[Ho
     ]
     if proxy := _find_proxy(report, leases):
         name = "etcd's gRPC proxy" if proxy.leases else shorten_name(proxy.program)
+        # A proxy can have sessions of its own, as etcd's does with --experimental-leasing-prefix.
         yield HolderLine(
             HOLDER,
-            f"a client of {name} (pid {proxy.pid}), which only passes its keepalives on."
+            f"a client of {name} (pid {proxy.pid}), or the proxy itself."
             " Use --local on the hosts of the proxy's clients.",
         )
     elif searched:

@@ -17,9 +17,10 @@ from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
-from lockdoctor.output.messages.block import Block, list_blocks, unflagged_lines
+from lockdoctor.output.messages.block import Block, list_blocks
+from lockdoctor.output.messages.code_lines import find_code_answer
 from lockdoctor.output.messages.findings import brief_title, underlying_leak
-from lockdoctor.output.messages.holder import is_holder_known, keepalive_process_lines
+from lockdoctor.output.messages.holder import has_searched, is_holder_known, keepalive_process_lines
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.resolved import list_unused_locks
 from lockdoctor.output.messages.situations import PROOFS, RELEASABLE, Situation, has_queued
@@ -28,6 +29,7 @@ from lockdoctor.output.messages.steps import (
     DEFAULT_WINDOW_S,
     Purpose,
     Step,
+    find_code,
     find_holder,
     find_limit_time,
     find_process,
@@ -36,7 +38,6 @@ from lockdoctor.output.messages.steps import (
     inspect_waiting_holder,
     is_only_suspect,
     is_short,
-    line_steps,
     release_session,
     release_several,
     release_step,
@@ -90,7 +91,19 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
             steps += filter(None, [find_process(None, report)])
     # Without the step that follows it, an unproven `revoke` would look like the only choice.
     healthy = (step for step in steps[MAX_STEPS : MAX_STEPS + 1] if step.purpose is Purpose.DECLARE)
-    return [*line_steps(unflagged_lines(report)), *steps[:MAX_STEPS], *healthy]
+    steps = [*steps[:MAX_STEPS], *healthy]
+    if _needs_source_hint(report, blocks, steps):
+        steps.insert(0, find_code(rescan_command(report, {"--source": "."}), report))
+    return list(filter(is_short, steps))
+
+
+def _needs_source_hint(report: Report, blocks: Sequence[Block], steps: Sequence[Step]) -> bool:
+    """Return whether this run found a leak's process, and nothing points to --source yet."""
+    if not has_searched(report) or any(step.purpose is Purpose.FIND_CODE for step in steps):
+        return False
+    leaks = [it for it in blocks if it.is_long_hold or it.situation is Situation.SESSION_LEAK]
+    has_code = report.code_lists or any(find_code_answer(block.finding) for block in leaks)
+    return not has_code and any(is_holder_known(block.finding, report) for block in leaks)
 
 
 def _wait_for_next_use(report: Report) -> Step:

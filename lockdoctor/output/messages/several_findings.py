@@ -27,13 +27,13 @@ from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages import findings as wording
-from lockdoctor.output.messages.block import ALSO, Block, merge_lines, name_locks
+from lockdoctor.output.messages.block import ALSO, Block, keyless_lines, merge_lines, name_locks
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import (
+    find_code_list,
     locate_leak,
     may_have_code,
     names_leaking_line,
-    names_line,
 )
 from lockdoctor.output.messages.findings import find_leaking_lease, underlying_leak
 from lockdoctor.output.messages.holder import is_holder_found, may_have_found_holders
@@ -48,7 +48,7 @@ MAX_PARAGRAPHS = 2
 
 _SIGN_TEXTS = {
     LeakSign.RETURNED: "A leak in the code",
-    LeakSign.CODE: "A leak in the code",
+    LeakSign.CODE: "The code can leak",
     LeakSign.FAR_LONGER: "Far longer than similar holds",
     LeakSign.OPEN_SESSIONS: "Its waiters leak sessions",
 }
@@ -61,7 +61,7 @@ def has_traced_locks(report: Report) -> bool:
     if not (may_have_code(report) or may_have_found_holders(report)):
         return False
     findings = (block.finding for block in _list_lock_blocks(report))
-    return any(names_line(finding) or is_holder_found(finding, report) for finding in findings)
+    return any(find_code_list(it, report).places or is_holder_found(it, report) for it in findings)
 
 
 def _list_lock_blocks(report: Report) -> list[Block]:
@@ -148,7 +148,9 @@ def _describe_look_alikes(blocks: Sequence[Block]) -> str:
     locks = (block.finding.lock for block in blocks if block.is_unproven)
     leader = " or a leader" if any(lock and lock.may_be_leader for lock in locks) else ""
     whose = "each" if blocks[1:] else "the"
-    return f"A long job{leader} looks the same, so check {whose} holder's log for progress."
+    return (
+        f"A long job{leader} looks the same, so check {whose} holder's log {wording.FOR_PROGRESS}"
+    )
 
 
 def _repeats_row(block: Block, *, shows_all: bool) -> bool:
@@ -257,6 +259,8 @@ def list_traced_locks(report: Report, *, shows_all: bool) -> Iterator[tuple[str,
             yield lock_title(block.finding.lock.lock), [*block.holder, *code, *also]
     if more := len(blocks) - sum(map(len, groups)):
         yield and_more(more, "more lock", ALL_FLAG_HINT), []
+    if lines := keyless_lines(report):
+        yield "Keyless leases", lines
 
 
 def _select_groups(blocks: Sequence[Block]) -> list[list[Block]]:
@@ -268,7 +272,7 @@ def _select_groups(blocks: Sequence[Block]) -> list[list[Block]]:
         by_cause[family, tuple(block.holder + block.code)].append(block)
     groups = list(by_cause.values())
     findings = [group[0].finding for group in groups]
-    first_by_line: dict[str, int] = {}
+    first_by_line: dict[tuple[str, int] | None, int] = {}
     for index, finding in enumerate(findings):
         first_by_line.setdefault(locate_leak(finding), index)
     # Each leaking line gets a block before any gets a second, so that one bug cannot hide another.

@@ -17,7 +17,6 @@ from typing import NamedTuple
 from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import FreedBefore
-from lockdoctor.core.evidence.leads import CodeLead
 from lockdoctor.core.evidence.processes import KeptAliveBy
 from lockdoctor.core.evidence.queue import HolderWaits, WaitCycle
 from lockdoctor.core.formatting import format_time
@@ -34,7 +33,7 @@ from lockdoctor.core.report.findings import Finding, LockReport, find_busiest_lo
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
-from lockdoctor.output.messages.code_lines import find_code_answer
+from lockdoctor.output.messages.code_lines import find_code_answer, find_code_list
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import brief_title, find_leaking_lease, underlying_leak
 from lockdoctor.output.messages.holder import is_holder_known, list_unproven, name_lease_holder
@@ -78,6 +77,8 @@ class Purpose(enum.Enum):
     """Run `show` on the finding's own lock."""
     INSPECT_CAUSE = enum.auto()
     """Run `show` on the lock that the holder waits for."""
+    FIND_CODE = enum.auto()
+    """Run a command with --source."""
     FIX = enum.auto()
     OTHER = enum.auto()
 
@@ -149,16 +150,17 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
             return None
         is_go = collect_evidence(finding, KeptAliveBy) and not for_all  # others may not be Go
         where = "in its Go module" if is_go else "in its source"
-        return Step("Find the code", build({"--source": "."}), "" if is_here else where)
+        return find_code(build({"--source": "."}), report, where)
     if report.local_processes is not None and (lock.is_not_kept_alive or lock.slow_expiry):
         return None  # all other methods also need a keepalive
     # If no local process showed any trace of the lease, the holder is on another host or could not
     # be read.
     if not list_unproven(report, [lease_id]):
         command = build({"--local": True, "--source": "." if is_here else None})
+        purpose = Purpose.FIND_CODE if is_here else Purpose.OTHER
         if for_all:  # shortened to fit `scan --all-keys --local` in 80 columns
-            return Step("Find the holders", command, "as root, per host")
-        return Step("Find the holder", command, ON_EACH_HOST)
+            return Step("Find the holders", command, "as root, per host", purpose=purpose)
+        return Step("Find the holder", command, ON_EACH_HOST, purpose=purpose)
     # The holder may be on this host, but --local could not prove it and would fail again. Suggest
     # another method.
     label = "Find the holder"
@@ -172,6 +174,12 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
     capture = f"sudo tcpdump -i any -U -w - 'tcp dst port {port}'"
     command = f"{capture} | {build(flags)}"
     return Step(label, command, "on its host or an etcd member")
+
+
+def find_code(command: str, report: Report, where: str = "in its source") -> Step:
+    """Return the step for a command with `--source .`, and where to run it unless that is here."""
+    is_here = report.user_flags.is_in_project and not report.user_flags.is_portable
+    return Step("Find the code", command, "" if is_here else where, purpose=Purpose.FIND_CODE)
 
 
 def find_process(finding: Finding | None, report: Report) -> Step | None:
@@ -473,9 +481,9 @@ def _fix_lock_order(finding: Finding, _: Report) -> Step:
     return Step("Fix", text=text, purpose=Purpose.FIX)
 
 
-def _close_sessions(finding: Finding, _: Report) -> Step | None:
+def _close_sessions(finding: Finding, report: Report) -> Step | None:
     """Say how to fix a session leak, unless --source already provides a Fix line."""
-    if any(isinstance(fact, LeakingCode | CodeLead) for fact in finding.verdict.evidence):
+    if find_code_list(finding, report).fix:
         return None
     text = f"close every session, then restart the process, {RESTART_COST}. Its leases expire."
     if finding.verdict.confidence is Confidence.POSSIBLE:

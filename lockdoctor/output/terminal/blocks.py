@@ -12,10 +12,12 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
+from lockdoctor.core.formatting import safe
+from lockdoctor.core.report.code_list import MAX_SCAN_PLACES
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
-from lockdoctor.output.messages.code_lines import CODE
+from lockdoctor.output.messages.code_lines import CODE, count_places, format_place
 from lockdoctor.output.messages.steps import Step
 from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
@@ -24,6 +26,8 @@ from lockdoctor.output.terminal.table import GUTTER, TONE_STYLES
 
 INDENT = "  "
 MIN_TEXT_WIDTH = 20
+MIN_FACT_WIDTH = 40
+"""If a place leaves less room, its fact goes on the next line."""
 LINE_LABEL_WIDTH = len("  Holder:  ")
 
 
@@ -52,6 +56,62 @@ class LabeledText(Struct, frozen=True):
             yield Segment.line()
 
 
+class PlaceList(Struct, frozen=True):
+    """A Code line's places, one per line, with their functions and facts aligned."""
+
+    label: str
+    """The label, including its padding."""
+    line: HolderLine
+    max_places: int
+    style: str = "none"
+
+    def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
+        label = self.label
+        for head, text in self._lay_out(options.max_width - cell_len(label)):
+            yield Segment(label, Style.parse(self.style))
+            label = " " * cell_len(label)
+            # Only the text wraps. An editor can open FILE:LINE only if it is in one piece.
+            room = max(MIN_TEXT_WIDTH, options.max_width - cell_len(label + head))
+            first, *others = Text(text).wrap(console, room, overflow="fold")
+            yield Segment(f"{head}{first.plain}\n")
+            yield from (Segment(f"{label}{' ' * cell_len(head)}{it.plain}\n") for it in others)
+
+    def _lay_out(self, width: int) -> Iterator[tuple[str, str]]:
+        """Yield each line as the start that must stay whole, and the text after it."""
+        line, shown = self.line, self.line.places[: self.max_places]
+        rows = [
+            (location, function, safe(place.quote) or fact)
+            for place in shown
+            for location, function, fact in [format_place(place)]
+        ]
+        location_width = max(cell_len(location) for location, _, _ in rows) + GUTTER
+        function_width = max(cell_len(function) for _, function, _ in rows) + GUTTER
+        heads = [
+            set_cell_size(location, location_width)
+            + (set_cell_size(function, function_width) if function else "")
+            for location, function, _ in rows
+        ]
+        # A sentence can wrap in its column, but wrapped code is hard to read.
+        needed = (
+            cell_len(text) if place.quote else min(cell_len(text), MIN_FACT_WIDTH)
+            for place, (_, _, text) in zip(shown, rows, strict=True)
+        )
+        is_narrow = any(
+            cell_len(head) + need > width for head, need in zip(heads, needed, strict=True)
+        )
+        if line.subject:
+            yield "", f"{line.subject}:"
+        for head, (location, function, text) in zip(heads, rows, strict=True):
+            if not is_narrow:
+                yield head, text
+                continue
+            yield f"{location}{' ' * GUTTER}{function}", ""
+            if text:
+                yield INDENT, text
+        for text in filter(None, [count_places(line.places[len(shown) :]), line.remark]):
+            yield "", text
+
+
 class _Groups(Struct, frozen=True):
     """Lists of locks after aligned labels, or under their labels if a name would not fit."""
 
@@ -68,7 +128,9 @@ class _Groups(Struct, frozen=True):
                 yield LabeledText(INDENT * 2, group.text)
 
 
-def message_parts(messages: Iterable[Message]) -> Iterator[RenderableType]:
+def message_parts(
+    messages: Iterable[Message], max_places: int = MAX_SCAN_PLACES
+) -> Iterator[RenderableType]:
     """Yield the messages with their colored labels aligned."""
     messages = list(messages)
     if messages:
@@ -78,14 +140,21 @@ def message_parts(messages: Iterable[Message]) -> Iterator[RenderableType]:
         yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
         if message.groups:
             yield _Groups(message.groups)
-        yield from map(render_line, message.lines)
+        yield from (render_line(line, max_places) for line in message.lines)
         if message.lines and message is not messages[-1]:
             yield Text("")
 
 
-def render_line(line: HolderLine) -> RenderableType:
+def line_parts(lines: Sequence[HolderLine], max_places: int) -> list[RenderableType]:
+    """Render Holder and Code lines that belong to no message, as a paragraph."""
+    return [Text(""), *(render_line(line, max_places) for line in lines)] if lines else []
+
+
+def render_line(line: HolderLine, max_places: int = MAX_SCAN_PLACES) -> RenderableType:
     """Render an indented Holder, Code or Fix line."""
     label = f"{INDENT}{line.label}: ".ljust(LINE_LABEL_WIDTH)
+    if line.places:
+        return PlaceList(label, line, max_places)
     if line.is_command:
         return NoWrapText(label + line.text)
     return LabeledText(label, line.text, keeps_words=line.label == CODE)

@@ -69,7 +69,7 @@ def test_tutorial_finds_the_leak_and_confirms_the_fix(
             assert {f["verdict"] for f in findings} == {"suspected-leak"}
 
             locate[locate.index("--pprof") + 1] = pprof_address(leaky.pid)
-            for command, pattern in ((lead, "Code: .*? restart"), (locate, r"Code: .*?\)\.")):
+            for command, pattern in ((lead, "Code: .*? restart"), (locate, r"Code: .*?\)")):
                 assert main(command) == 1
                 (answer,) = re.findall(pattern, " ".join(capsys.readouterr().out.split()))
                 assert answer in " ".join(TUTORIAL.path.read_text().split())

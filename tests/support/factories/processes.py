@@ -11,6 +11,7 @@ from lockdoctor.core.evidence.code import (
     CodePlace,
     CodeUndecided,
     CreatorState,
+    DumpUse,
     LeakingCode,
     StillRunning,
 )
@@ -45,7 +46,11 @@ from lockdoctor.core.evidence.processes import (
     WrittenFrom,
 )
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.locks.locks import LockId
+from lockdoctor.core.report.code_list import CodeList, ListedPlace
 from lockdoctor.core.report.report import Report
+from lockdoctor.lint.tracing.leads import NameMatches
+from lockdoctor.lint.tracing.places import list_lock_code
 from lockdoctor.processes.server_metrics.counters import combine_member_changes
 
 
@@ -90,6 +95,20 @@ def code_lead(**changes: Any) -> CodeLead:
     return replace(lead, **changes)
 
 
+def with_code_lists(report: Report) -> Report:
+    """Add the list that --source builds for each lock whose last evidence names one place."""
+    lists: dict[LockId | None, CodeList] = {}
+    for lock in report.lock_groups:
+        match lock.verdict.evidence[-1:]:
+            case [CodeLead() as lead]:
+                place = ListedPlace(lead.file, lead.line, lead.function, lead.problem)
+                lists[lock.lock.id] = CodeList(places=(place,), fix=lead.fix)
+            case [LeakingCode() | StillRunning() as answer]:
+                leak = answer if isinstance(answer, LeakingCode) else None
+                lists[lock.lock.id] = list_lock_code(NameMatches((), ""), answer, (), (), leak)
+    return replace(report, code_lists=lists)
+
+
 _HELPER = (CodePlace("a/lock.go", 9, "Acquire"),)
 
 PROCESS_EVIDENCE: tuple[Evidence, ...] = (
@@ -125,6 +144,8 @@ PROCESS_EVIDENCE: tuple[Evidence, ...] = (
     CodeUndecided(CodeDoubt.HANDED_ON, handed_on=(CodePlace("a/lock.go", 9, "acquire"),)),
     CodeUndecided(CodeDoubt.SEVERAL_CALLS, (), (CodePlace("a/orders.go", 31, "request"),), 2),
     CodeUndecided(CodeDoubt.NO_STACK, (), (CodePlace("a/orders.go", 31, "request"),), 1),
+    CodeUndecided(CodeDoubt.NO_STACK, dump=DumpUse.OTHER_PROCESS),
+    CodeUndecided(CodeDoubt.NO_STACK, dump=DumpUse.INCONCLUSIVE),
     CodeUndecided(CodeDoubt.OTHER_SOURCE),
     CodeUndecided(CodeDoubt.NOT_COMPARED),
     CodeUndecided(CodeDoubt.EARLIER_CALL),

@@ -37,4 +37,4 @@ def holder_lines(report):
 
 
 def code_lines(report):
-    return [line for line in holder_lines(report) if line.label in {"Code", "Fix"}]
+    return [line for line in holder_lines(report) if line.label in {"Code", "Stack", "Fix"}]

@@ -105,8 +105,8 @@ def test_name_is_found_without_the_namespace_that_its_client_adds(name, line, pa
 @pytest.mark.parametrize(
     ("beginning", "ending", "files"),
     [
-        ('name = "/shop/stock/" + sku', 'skus = ["sku42"]', "abb"),
-        ('namespace("/shop/stock/")', 'lock("sku42")', "bba"),
+        ('name = "/shop/stock/" + sku', 'skus = ["sku42"]', "abbb"),
+        ('namespace("/shop/stock/")', 'lock("sku42")', "bbab"),
     ],
 )
 def test_ending_hides_no_beginning_and_leads_only_on_a_line_about_locks(
@@ -154,10 +154,10 @@ def test_whole_name_in_a_test_does_not_hide_the_programs_beginning(tmp_path):
     assert search(tmp_path, files, STOCK) == [("stock.go", 1, "/shop/stock/"), ("a_test.go", 1, "")]
 
 
-def test_at_most_three_places_are_given_and_a_string_precedes_a_comment(tmp_path):
-    files = {"a": "// the lock /locks/payouts\n" * 3, "b": ACQUIRES}
+def test_at_most_twenty_places_are_given_and_a_string_precedes_a_comment(tmp_path):
+    files = {"a": "// the lock /locks/payouts\n" * 30, "b": ACQUIRES}
 
-    assert search(tmp_path, files) == [("b", 1, ""), ("a", 1, ""), ("a", 2, "")]
+    assert search(tmp_path, files) == [("b", 1, ""), *(("a", line, "") for line in range(1, 20))]
 
 
 @pytest.mark.parametrize("line", ["<lock>payouts</lock>", "${job.lock:payouts}"])

@@ -16,6 +16,7 @@ from lockdoctor.processes.correlate import add_local_evidence
 from lockdoctor.processes.source_types import ProcessData
 from tests.golden.approved import incidents
 from tests.support.factories.output import page
+from tests.support.factories.processes import with_code_lists
 
 
 def a_lead(file, fit=Fit.NAME):
@@ -52,7 +53,8 @@ def traced(*answers):
         )
         for pid, lock in enumerate(locks, 1)
     )
-    return add_local_evidence(replace(report, lock_groups=locks), ProcessData(local=processes))
+    report = with_code_lists(replace(report, lock_groups=locks))
+    return add_local_evidence(report, ProcessData(local=processes))
 
 
 INCIDENT = a_lead("refund.go"), a_lead("run.go"), StillRunning("job.go", 9, "settle")
@@ -82,7 +84,7 @@ def test_lines_that_can_leak_choose_no_lock():
 def test_call_that_may_acquire_another_lock_ends_no_doubt():
     report = traced(INCIDENT[0], a_lead("run.go", Fit.POSSIBLE_NAME), INCIDENT[2])
 
-    assert re.findall("A leak in the code: +(.*)", page(scan_parts(report), 80)) == [
+    assert re.findall("The code can leak: +(.*)", page(scan_parts(report), 80)) == [
         "/shop/wallet/1042"
     ]
 

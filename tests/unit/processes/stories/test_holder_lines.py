@@ -21,10 +21,16 @@ from lockdoctor.output.messages.holder import (
     is_holder_known,
     name_lease_holder,
 )
+from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.processes.awaited_replies import find_awaited_replies
 from lockdoctor.processes.correlate import add_local_evidence, find_live_leases
 from lockdoctor.processes.source_types import ProcessData
-from tests.support.factories.processes import a_process, goroutine_counts, leaking_code
+from tests.support.factories.processes import (
+    a_process,
+    goroutine_counts,
+    leaking_code,
+    with_code_lists,
+)
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import (
     a_key,
@@ -206,9 +212,11 @@ def test_code_and_fix_follow_the_holder_with_a_path_from_here(tmp_path, monkeypa
     parked = OpenerParked("orders", "select {}", "main.main", "main.go:128")
     code = leaking_code(file=str(tmp_path / "a" / "orders.go"))
 
-    _, line, fix = lines(with_local(process(1, HELD), report=with_evidence(parked, code)))
+    _, line, fix = lines(
+        with_local(process(1, HELD), report=with_code_lists(with_evidence(parked, code)))
+    )
 
-    assert line == ("Code", "a/orders.go:31: request has returned without closing its session.")
+    assert line == ("Code", "a/orders.go:31 request has returned without closing its session")
     assert fix[1].startswith("add `defer s.Close()` after line 34. Then restart orders, which")
 
 
@@ -216,15 +224,16 @@ def test_code_and_fix_follow_the_holder_with_a_path_from_here(tmp_path, monkeypa
     "answer", [StillRunning("a.go", 71, "withLock"), CodeUndecided(CodeDoubt.OTHER_SOURCE)]
 )
 def test_no_fix_and_no_request_for_source_once_the_source_has_answered(answer):
-    report = with_local(process(1, HELD), report=with_evidence(answer))
+    report = with_local(process(1, HELD), report=with_code_lists(with_evidence(answer)))
 
-    assert lines(report)[1:] == [("Code", answer.describe())]
+    assert [label for label, _ in lines(report)] == ["Holder", "Code"]
+    assert not any("--source" in step.command for step in next_steps(report))
 
 
 def test_an_address_is_never_the_program_to_restart():
     dump = a_process(name="127.0.0.1:6060", counts=goroutine_counts(argument_values={HELD}))
 
-    fix = lines(replace(with_evidence(leaking_code()), processes=(dump,)))[-1]
+    fix = lines(replace(with_code_lists(with_evidence(leaking_code())), processes=(dump,)))[-1]
 
     assert "Then restart the process," in fix[1]
 
@@ -234,7 +243,7 @@ def test_grpc_proxy_is_never_the_holder():
     alone, with_client = with_local(proxy), with_local(process(1, HELD), proxy)
 
     assert (name_lease_holder(alone, HELD), is_known(alone)) == (None, False)
-    assert "gRPC proxy (pid 2)" in lines(alone)[0][1]
+    assert "gRPC proxy (pid 2), or the proxy itself" in lines(alone)[0][1]
     assert name_lease_holder(with_client, HELD) == "orders (pid 1)"
     assert "proxy" not in str(lines(with_client))
 

@@ -334,11 +334,12 @@ def test_creator_of_a_shared_session_does_not_displace_the_lead():
     assert screen(scan(code, creator=exited())).startswith(screen(scan(code)).partition(" Fix:")[0])
 
 
-def test_source_of_another_version_gives_no_lead():
+def test_source_of_another_version_keeps_its_places_but_gives_no_lead():
     report = scan(RESERVE, creator=exited(), main=Frame("main.main", "main.go:900", "/build/cmd"))
 
     assert "does not match the running program" in screen(report)
-    assert "reserve" not in screen(report)
+    assert ("reserve" in screen(report), "Fix:" in screen(report)) == (True, False)
+    assert fact(report, CodeLead) is None
 
 
 @pytest.mark.parametrize(

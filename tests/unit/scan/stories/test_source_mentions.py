@@ -17,8 +17,9 @@ from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.recent_runs import SeenHolder
+from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.errors import ConfigError
-from lockdoctor.scan.lint_evidence import load_source
+from lockdoctor.scan.source_evidence import load_source
 from tests.support.factories.report_examples import a_healthy_lock, a_leak
 from tests.support.factories.reports import a_report
 from tests.support.lint.go_source import HEAD
@@ -68,10 +69,10 @@ def added(report):
 
 
 @pytest.mark.parametrize("path", [".", "Settlement.java"])
-def test_java_gets_a_line_without_its_text_and_no_other_verdict(path, tmp_path):
+def test_java_gets_a_line_and_no_other_verdict(path, tmp_path):
     report, warnings = scan(tmp_path, {"Settlement.java": JAVA}, path=path)
 
-    assert [line.text for line in code_lines(report)] == ["Settlement.java:2 mentions this name."]
+    assert [line.text for line in code_lines(report)] == ["Settlement.java:2 mentions this name"]
     verdict = report.all_locks[0].verdict
     assert (replace(verdict, evidence=verdict.evidence[:-1]), warnings) == (LOCK.verdict, [])
 
@@ -130,14 +131,10 @@ def held_by(program, *, is_remembered):
     ("program", "other_file", "expected"),
     [
         ("java", "go.mod", "the holder is not in this source, which has no Java files."),
-        ("java", "Pay.kt", "Pay.kt:2 mentions this name."),
-        ("node", "pay.ts", "pay.ts:2 mentions this name."),
-        ("python3.12", "pay.yaml", "pay.yaml:2 mentions this name."),
-        (
-            "billing",
-            "Pay.java",
-            "a lock of this name is acquired in pay (pay.go:",
-        ),  # it may be Go's KeepAliveOnce
+        ("java", "Pay.kt", "Pay.kt:2 mentions this name"),
+        ("node", "pay.ts", "pay.ts:2 mentions this name"),
+        ("python3.12", "pay.yaml", "pay.yaml:2 mentions this name"),
+        ("billing", "Pay.java", "pay.go:15 pay "),  # it may be Go's KeepAliveOnce
     ],
 )
 def test_line_in_another_language_than_the_holders_is_not_blamed(
@@ -157,7 +154,10 @@ def test_holders_main_class_is_preferred_to_another_that_uses_the_constant(is_re
 
     report, _ = scan(tmp_path, files, **held_by("java", is_remembered=is_remembered))
 
-    assert code_lines(report)[0].text == "Pay.java:2 uses a constant (Names.java:1) with this name."
+    assert [(place.file, place.line) for place in code_lines(report)[0].places] == [
+        ("Pay.java", 2),
+        ("Names.java", 1),
+    ]
 
 
 @pytest.mark.parametrize(
@@ -176,7 +176,8 @@ def test_holder_that_is_stuck_behind_another_lock_needs_no_look_at_its_release(
 
     report, _ = scan(tmp_path, {"pay.go": go}, replace(LOCK, waits_for=wait))
 
-    assert code_lines(report)[0].text.endswith("acquired in pay (pay.go:15).") is is_explained
+    calls = first_evidence(report.all_locks[0].verdicts, CodeCallers)
+    assert calls.describe().endswith("pay.go:15).") is is_explained
 
 
 def test_healthy_lock_is_not_searched_for(tmp_path):
@@ -251,10 +252,13 @@ def describe_python_lock(root, name, statement="pass"):
 @pytest.mark.parametrize(
     ("name", "beginning"),
     [
-        (b"/locks/report-acme", "report (jobs.py:4) acquires"),
-        (b"/locks/report-all", "report (jobs.py:4) may acquire"),
-        (b"/own/report-acme", "report (jobs.py:4) may acquire"),
-        (b"/locks/backfill", "a lock of this name is acquired in backfill (jobs.py:10)."),
+        (b"/locks/report-acme", "jobs.py:4 report can raise"),
+        (
+            b"/locks/report-all",
+            "jobs.py:10 backfill a `with` block releases it\njobs.py:4 report may",
+        ),
+        (b"/own/report-acme", "jobs.py:4 report may acquire"),
+        (b"/locks/backfill", "jobs.py:10 backfill"),
         (b"/locks/old/report-acme", "jobs.py:3 mentions"),
     ],
 )

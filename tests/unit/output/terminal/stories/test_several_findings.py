@@ -16,10 +16,11 @@ from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.locks import Kind, Recipe
 from lockdoctor.core.model.verdict import Severity, VerdictKind
 from lockdoctor.core.report.cluster_map import Instance
+from lockdoctor.core.report.code_list import CodeList, ListedPlace
 from lockdoctor.core.report.findings import rank_lock
 from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.user_flags import UserFlags
-from lockdoctor.output.messages.clients import HolderLine
+from lockdoctor.output.messages.code_lines import list_lines
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.rows import MAX_ROWS
 from lockdoctor.output.terminal.blocks import render_line
@@ -27,7 +28,7 @@ from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.summary import View, scan_parts
 from tests.golden.approved import incidents
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
-from tests.support.factories.processes import code_lead
+from tests.support.factories.processes import code_lead, with_code_lists
 from tests.support.factories.report_examples import a_healthy_lock, leaked_sessions
 from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report, a_verdict
 
@@ -405,7 +406,7 @@ def with_leads(report, line_of):
         if line := line_of(index):
             verdict = lock.verdict.with_evidence(code_lead(file="pay.go", line=line))
             locks[index] = replace(lock, verdicts=(verdict,))
-    return replace(report, lock_groups=tuple(locks))
+    return with_code_lists(replace(report, lock_groups=tuple(locks)))
 
 
 @pytest.mark.parametrize("is_in_family", [False, True])
@@ -423,7 +424,7 @@ def test_source_describes_each_line_once_among_sixteen_findings(line_of, lines, 
 
     screen = screen_of(with_leads(crowded_report(shapes), line_of))
 
-    assert list(map(int, re.findall(r"\(pay\.go:(\d+)\)", screen))) == lines
+    assert list(map(int, re.findall(r"pay\.go:(\d+)", screen))) == lines
 
 
 def test_leader_without_a_keepalive_that_blocks_a_candidate_gets_its_expiry(incident):
@@ -441,10 +442,9 @@ def test_leader_without_a_keepalive_that_blocks_a_candidate_gets_its_expiry(inci
 
 
 def test_long_path_stays_on_one_line_with_its_number():
-    place = "src/" * 20 + "Lock.java:26"
+    path = "src/" * 20 + "Lock.java"
+    listed = CodeList(places=(ListedPlace(path, 26, fact="mentions it"),))
 
-    lines = render_lines(
-        [render_line(HolderLine("Code", f"{place} uses it"))], width=80, color=False
-    )
+    lines = render_lines(map(render_line, list_lines(listed)), width=80, color=False)
 
-    assert [line.split() for line in lines] == [["Code:", place], ["uses", "it"]]
+    assert [line.split() for line in lines] == [["Code:", f"{path}:26"], ["mentions", "it"]]

@@ -1,0 +1,65 @@
+"""
+The places in --source to look at for one lock, or for the keyless leases.
+
+The list is only for display. It is no evidence, so it changes no status, and is never stored.
+"""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.code import CodePlace
+
+MAX_PLACES = 20
+"""How many places `show` and --details list."""
+
+MAX_SCAN_PLACES = 4
+"""How many places a scan lists."""
+
+
+class ListedPlace(Struct, frozen=True):
+    """A line that acquires a lock or mentions its name, and what is known about it."""
+
+    file: str
+    line: int
+    function: str = ""
+    """Empty for a text match."""
+    fact: str = ""
+    """What the code does, such as `release is deferred`; empty if no fact is certain."""
+    is_finding: bool = False
+    """Whether the fact is a lint finding."""
+    is_deferred: bool = False
+    """Whether the fact is only that the release always runs, so that a count can replace it."""
+    quote: str = ""
+    """For a text match: the masked line. Only the text report may print it."""
+
+
+class CodeList(Struct, frozen=True, kw_only=True):
+    """The places for one lock or for the keyless leases, most likely first."""
+
+    places: tuple[ListedPlace, ...] = ()
+    fix: str = ""
+    """The fix for one of the findings, as the rest of a sentence."""
+    fixed_function: str = ""
+    """The function that has that finding."""
+    stack: tuple[CodePlace, ...] = ()
+    """Where the goroutine that created the holder's session is now, innermost call first."""
+    root: str = "."
+    """The directory of --source."""
+
+    def with_places(self, places: Iterable[ListedPlace]) -> CodeList:
+        """Return the list with other places. Of several on one line, the first is kept."""
+        by_line: dict[tuple[str, int], ListedPlace] = {}
+        for place in places:
+            by_line.setdefault((place.file, place.line), place)
+        return replace(self, places=tuple(by_line.values()))
+
+
+def put_callers_first(
+    callers: Sequence[ListedPlace], helpers: Sequence[ListedPlace]
+) -> list[ListedPlace]:
+    """Put a helper after its callers, but early enough for a scan to show it: it may leak."""
+    return [*callers[: MAX_SCAN_PLACES - 1], *helpers, *callers[MAX_SCAN_PLACES - 1 :]]

@@ -1,0 +1,196 @@
+"""Turns what lint and a process show about a lock or a session leak into a list of places."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Iterator, Sequence
+
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.code import CodePlace, CodeUndecided, LeakingCode, StillRunning
+from lockdoctor.core.evidence.fact import Evidence
+from lockdoctor.core.evidence.leads import CodeLead
+from lockdoctor.core.report.code_list import (
+    MAX_SCAN_PLACES,
+    CodeList,
+    ListedPlace,
+    put_callers_first,
+)
+from lockdoctor.lint.findings import LintRule, Violation
+from lockdoctor.lint.release_facts import Handling
+from lockdoctor.lint.tracing.leads import (
+    Match,
+    NameMatches,
+    describe_lock_leak,
+    describe_session_leak,
+)
+from lockdoctor.lint.tracing.session_map import LockLeak
+from lockdoctor.lint.tracing.trace import CodeAnswer
+
+MAX_FRAMES = 4
+"""How many calls of a stack are shown."""
+
+_SINGLETON = "a deliberate singleton looks the same"
+
+
+def list_lock_code(
+    matches: NameMatches,
+    answer: CodeAnswer | None,
+    stack: Sequence[CodePlace],
+    leaks: Iterable[Violation],
+    leak: LeakingCode | CodeLead | None,
+) -> CodeList:
+    """
+    Return the places for a held lock. Its process only adds places, and moves some to the top.
+
+    Args:
+        answer: What the holder's process showed, if it was found.
+        stack: Where the goroutine that created the holder's own session is now.
+        leaks: All the findings that can explain an open session.
+        leak: The finding whose fix to show.
+    """
+    running = {(frame.file, frame.function.partition(".")[0]) for frame in stack}
+    places = sorted(list_lock_places(matches), key=lambda it: (it.file, it.function) not in running)
+    if isinstance(answer, CodeUndecided) and not matches.is_name_spelled:
+        places += _list_doubted_places(answer, leaks)
+    is_in_stack = isinstance(answer, StillRunning) and stack and not answer.parked_in
+    traced = _list_traced_places(answer) if answer and not is_in_stack else []
+    return replace(_build_list(traced, places, leak), stack=tuple(stack[:MAX_FRAMES]))
+
+
+def list_session_code(facts: Sequence[Evidence], leaks: Sequence[Violation]) -> CodeList:
+    """Return the places for keyless leases, given the evidence on them and lint's findings."""
+    answers = [fact for fact in facts if isinstance(fact, CodeAnswer)]
+    traced = [place for answer in answers for place in _list_traced_places(answer)]
+    doubts = (answer for answer in answers if isinstance(answer, CodeUndecided) and not leaks)
+    doubted = (place for doubt in doubts for place in _list_doubted_places(doubt, ()))
+    leak = next((fact for fact in facts if isinstance(fact, LeakingCode | CodeLead)), None)
+    return _build_list(traced, [*_list_findings(leaks), *doubted], leak)
+
+
+def list_lock_places(matches: NameMatches) -> list[ListedPlace]:
+    """List the calls that can acquire a lock: by how well the name fits, then by their release."""
+
+    def rank(match: Match) -> tuple[int, bool, bool, Handling]:
+        leak = match.site.leak
+        # A leak in a helper is the same for all its callers, so that of a caller says more.
+        is_in_helper = leak is not None and leak.is_in_helper
+        return -match.known_chars, not leak, is_in_helper, match.site.release_fact.handling
+
+    return [place for match in sorted(matches, key=rank) for place in _list_call(match, matches)]
+
+
+def _list_call(match: Match, matches: NameMatches) -> list[ListedPlace]:
+    """List one call, with the callers that pass it the name and a helper that leaks."""
+    site, leak = match.site, match.site.leak
+    handling, fact = site.release_fact
+    if leak is not None and not leak.is_in_helper:
+        fact = describe_lock_leak(leak, site.release)
+    # A finding comes with a fix, so any doubt about the name counts.
+    if not (matches.is_certain(match) if leak else matches.is_best_spelled(match)):
+        fact = "; ".join(filter(None, ["may acquire it", fact]))
+    place = site.place
+    places = [
+        ListedPlace(
+            place.file,
+            place.line,
+            site.function,
+            fact,
+            is_finding=leak is not None and not leak.is_in_helper,
+            is_deferred=leak is None and handling is Handling.DEFERRED,
+        )
+    ]
+    if leak is not None and leak.is_in_helper:
+        place, fact = leak.cause.place, describe_lock_leak(leak, site.release)
+        helper = ListedPlace(place.file, place.line, leak.cause.function, fact, is_finding=True)
+        # A bug in the helper's release cannot be why a caller that never releases has the lock.
+        places = [*places, helper] if handling is Handling.NOT_RELEASED else [helper, *places]
+    callers = list(_list_name_sources(match, matches))
+    return [*places, *callers] if leak else put_callers_first(callers, places)
+
+
+def _list_name_sources(match: Match, matches: NameMatches) -> Iterator[ListedPlace]:
+    """Yield the callers that pass a call a fitting name, those that spell out the most first."""
+    fits = ((matches.measure_fit(source.names), source) for source in match.site.name_sources)
+    fitting = [(known_chars, source) for known_chars, source in fits if known_chars is not None]
+    for known_chars, source in sorted(fitting, key=lambda pair: (-pair[0], pair[1].place)):
+        verb = "passes" if known_chars and known_chars == match.known_chars else "may pass"
+        fact = f"{verb} the name to {source.callee}"
+        yield ListedPlace(source.place.file, source.place.line, source.function, fact)
+
+
+def _list_findings(leaks: Iterable[Violation]) -> Iterator[ListedPlace]:
+    """Yield a place for each lint finding that can leave a session open."""
+    for leak in leaks:
+        fact = f"creates a session, and {describe_session_leak(leak)}"
+        if leak.rule is LintRule.LOCK_NOT_RELEASED:
+            fact = describe_lock_leak(LockLeak(leak, leak), "releasing its lock")
+        yield ListedPlace(leak.place.file, leak.place.line, leak.function, fact, is_finding=True)
+
+
+def _list_traced_places(answer: CodeAnswer) -> list[ListedPlace]:
+    """List what a process shows for certain or for likely. These places go before all others."""
+    if isinstance(answer, CodeUndecided):
+        return [_list(place, "created the session") for place in answer.handed_to]
+    place = CodePlace(answer.file, answer.line, answer.function)
+    if isinstance(answer, StillRunning):
+        return [_list(place, answer.state)]
+    fact = (
+        f"has a function literal that {answer.problem}" if answer.is_in_literal else answer.problem
+    )
+    if answer.is_guess:
+        fact = f"is probably the leak: it {fact}"
+    if answer.other_sessions:
+        fact += f"; it has leaked {answer.other_sessions:,} other sessions"
+    elif answer.may_be_for_life:
+        fact += f"; {_SINGLETON}"
+    return [replace(_list(place, fact), is_finding=True)]
+
+
+def _list_doubted_places(answer: CodeUndecided, leaks: Iterable[Violation]) -> list[ListedPlace]:
+    """List the calls that may have the session, if a process cannot tell which."""
+    candidates = {(place.file, place.line) for place in answer.candidates}
+    found = _list_findings(
+        leak for leak in leaks if (leak.place.file, leak.place.line) in candidates
+    )
+    return [
+        *found,
+        *(_list(place, "hands its session to other code") for place in answer.handed_on),
+    ]
+
+
+def _build_list(
+    traced: Sequence[ListedPlace],
+    others: Iterable[ListedPlace],
+    leak: LeakingCode | CodeLead | None,
+) -> CodeList:
+    """
+    Join the places from a process with those from the source alone.
+
+    Args:
+        leak: The finding whose fix to show.
+    """
+    # A process may name a function's session, and the source the lock on it. That is one leak.
+    named = {(place.file, place.function) for place in traced if place.is_finding}
+    unnamed = (it for it in others if not (it.is_finding and (it.file, it.function) in named))
+    listed = CodeList().with_places([*traced, *unnamed])
+    if leak is None:
+        return listed
+    fix = leak.fix[:1].lower() + leak.fix[1:]
+    if leak.may_be_for_life and not fix.startswith("if "):
+        fix = f"if it is not one, {fix}"
+    culprit = leak.helper[0] if isinstance(leak, CodeLead) and leak.helper else leak
+    if isinstance(leak, CodeLead) and leak.may_be_for_life:
+        listed = listed.with_places(
+            replace(place, fact=f"{place.fact}; {_SINGLETON}")
+            if (place.file, place.line) == (leak.file, leak.line)
+            else place
+            for place in listed.places
+        )
+    # Better matches of the name may come first, but a scan must show the place that the fix is for.
+    first, rest = listed.places[: MAX_SCAN_PLACES - 1], listed.places[MAX_SCAN_PLACES - 1 :]
+    later = sorted(rest, key=lambda place: (place.file, place.line) != (culprit.file, culprit.line))
+    return replace(listed, places=(*first, *later), fix=fix, fixed_function=culprit.function)
+
+
+def _list(place: CodePlace, fact: str) -> ListedPlace:
+    return ListedPlace(place.file, place.line, place.function, fact)
