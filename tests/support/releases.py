@@ -17,6 +17,7 @@ COMMITS = {
     "0.11.0": "b89c7dae",
     "0.12.0": "56fbfffd",
     "0.13.0": "f2de818a",
+    "0.14.0": "316f3049",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
