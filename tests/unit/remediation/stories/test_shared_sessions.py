@@ -8,6 +8,7 @@ from contextlib import closing
 from pathlib import Path
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.errors import ClusterError
 from lockdoctor.etcd.client import EtcdCluster
@@ -478,6 +479,27 @@ def test_script_deletes_only_the_key_of_a_target_that_it_had_no_time_to_search(
     assert len(incident.cluster.key_names) == key_count - 10
     assert (incident.cluster.lease_ids == leases) is is_kept
     assert ("for a shared session in time" in screen, UNFINISHED in screen) == (is_kept, True)
+
+
+@pytest.mark.parametrize(("extra_s", "is_kept"), [(0.0, False), (0.5, True)])
+def test_script_deletes_only_the_key_if_old_revisions_are_too_slow_to_search(
+    incident, extra_s, is_kept
+):
+    cluster = incident.cluster
+    incident.job("/shop/stock", cluster.session(15))  # gives the search some revisions to read
+    session = incident.lock(LOCK)
+
+    async def read_slowly(_, prefix, revision, limit=1):
+        snapshot = await cluster.oldest_keys(prefix, revision, limit)
+        await cluster.clock.sleep(extra_s)
+        return replace(snapshot, answered_at=cluster.clock.now())
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EtcdCluster, "oldest_keys", read_slowly)
+        incident.run("revoke -p /shop/ --max-hold 1s --yes")
+
+    assert cluster.key_names == set()
+    assert (session in cluster.lease_ids) is is_kept
 
 
 @pytest.mark.parametrize("limit", ["", "--max-hold 1s"])

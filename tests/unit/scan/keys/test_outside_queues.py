@@ -502,3 +502,17 @@ def test_healthy_holder_of_an_outside_mutex_does_not_make_etcd_sort_its_data(
     run_checks(incident, 2)
 
     assert {key.key for keys in outside_reads for key in keys} == {b"/catalog/%x" % session}
+
+
+@pytest.mark.parametrize("first_holds", [False, True])
+def test_second_worker_in_an_outside_queue_gets_a_grace_period(incident, first_holds):
+    first, second = incident.lock("/pay/first"), incident.lock("/pay/orders")
+    holder = incident.lock("/stock/eu", first if first_holds else None)
+    for session in (first, second):
+        incident.lock("/stock/eu", session)
+    run_checks(incident, 3)  # no hold is a finding yet
+    for session in (holder, first):
+        incident.unlock("/stock/eu", session)
+
+    assert not is_freed(incident, second)
+    assert (b"/pay/first/%x" % first in incident.cluster.key_names) is not first_holds
