@@ -135,7 +135,7 @@ class _SpecialCases:
         self._leases.update(*(queue.sessions for queue in data.outside_queues))
         # So does a lock whose holder waited in an earlier run, since it may be in its grace period.
         with_past = {hold for hold, facts in data.recent_facts.items() if facts.gave_up}
-        with_past.update(prior_runs.blocked_holds)
+        with_past.update(prior_runs.blocked_holds, data.waiting_holds)
         with_past.update(prior_runs.shared)  # or its neighbors would count as shared too
         keys = (key for prefix in data.prefixes for key in prefix.latest.keys if with_past)
         self._leases.update(key.lease_id for key in keys if key.hold in with_past)

@@ -136,6 +136,8 @@ class ScanData(Struct, frozen=True, kw_only=True, dict=True):
     """For each writer of go-etcd-lock that waits for readers, the oldest reader's key."""
     outside_queues: Sequence[TimedQueue] = ()
     """The locks outside the prefixes for which the sessions of scanned holders are queued."""
+    waiting_holds: frozenset[Hold] = frozenset()
+    """The holds that were blocked behind another lock earlier in this run."""
     previous_leaders: Mapping[LockId, LockKey] = {}
     """For some elections, the key of a previous leader in etcd's old revisions."""
 

@@ -15,15 +15,19 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.prior_runs import BlockedHold
-from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Advice, Verdict
+from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Advice, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.rules.holder_waits import Blockers
 
 _ADVICE_TO_REVOKE = (Advice.FREE_AND_FIX, Advice.REVOKE_AND_FIX, Advice.WAIT_OR_REVOKE)
 
 # These two are stored in place of a blocker's create revision, which is at least 2.
-_MOVING_QUEUE = -1
-"""A long wait that no single hold caused. It does not use up the period after a leak."""
+_UNKNOWN_BLOCKER = -1
+"""
+A long wait that no single hold caused, or one that only a run in progress saw.
+
+It does not use up the period after a leak.
+"""
 
 _READERS = 0
 """A writer's wait for readers. They block it only once, so they need not be told apart."""
@@ -40,8 +44,8 @@ a limit of 10m and a check every 5m, a wait in the sixth minute is seen to be ov
 def track_blocked_holds(
     reports: Sequence[LockReport], blockers: Blockers, data: ScanData
 ) -> dict[Hold, BlockedHold]:
-    """Return the current holds that are blocked behind another lock, or were in an earlier run."""
-    known = data.prior_runs.blocked_holds
+    """Return the current holds that are blocked behind another lock, or were earlier."""
+    known = {**dict(_list_waits_during_run(reports, data)), **data.prior_runs.blocked_holds}
     if not (known or blockers.stuck_holds or blockers.long_waiters or data.awaited_readers):
         return {}
     holders = [report.lock.holder for report in reports if not report.is_released]
@@ -59,7 +63,7 @@ def track_blocked_holds(
         if revisions:
             state = _record_wait(state, revisions, is_used_up=hold in used_up)
         elif holder.lease_id in blockers.long_waiters:
-            state = state or BlockedHold(_MOVING_QUEUE)
+            state = state or BlockedHold(_UNKNOWN_BLOCKER)
         elif state is None:
             continue
         elif state.unblocked_at is None and hold not in still_waiting:
@@ -68,12 +72,24 @@ def track_blocked_holds(
     return blocked
 
 
+def _list_waits_during_run(
+    reports: Iterable[LockReport], data: ScanData
+) -> Iterator[tuple[Hold, BlockedHold]]:
+    """Yield the holds that were blocked earlier in this run, and are now over their limit."""
+    # A hold within its limit needs no period yet, and must keep its first one for a later wait.
+    for report in reports if data.waiting_holds else ():
+        holder, leak = report.lock.holder, report.leak
+        is_leaked = leak is not None and leak.kind is VerdictKind.LEAKED_LOCK
+        if is_leaked and holder and holder.hold in data.waiting_holds:
+            yield holder.hold, BlockedHold(_UNKNOWN_BLOCKER)
+
+
 def _list_used_up(reports: Iterable[LockReport], data: ScanData) -> Iterator[Hold]:
     """Yield the holds whose last grace period has begun."""
     for report in reports:
         holder = report.lock.holder
         state = data.prior_runs.blocked_holds.get(holder.hold) if holder else None
-        if holder and state and state.unblocked_at and state.blocker_revision != _MOVING_QUEUE:
+        if holder and state and state.unblocked_at and state.blocker_revision != _UNKNOWN_BLOCKER:
             age_then_s = report.held_s - (data.ended_at - state.unblocked_at)
             if age_then_s > _EARLY_LIMITS * _limit_s(report, data):
                 yield holder.hold

@@ -206,3 +206,73 @@ def test_command_for_a_family_omits_the_hold_in_its_period(incident, position):
     assert steps
     for step in steps:
         assert names[position] not in incident.run(f"{step} --dry-run")
+
+
+SHORT_LIMIT_S = 40
+FIRST_RUN = f"revoke -p /v/ --max-hold {SHORT_LIMIT_S}s --how release --yes"
+AWAITED = pytest.mark.parametrize("awaited", ["/v/stock", "/outside/stock"])
+
+
+def wait_during_run(incident, awaited, wait_s):
+    """Queue the holder of /v/orders for another lock, which it acquires after `wait_s`."""
+    cluster, job = incident.cluster, incident.lock(awaited)
+    worker = incident.lock(awaited, incident.lock("/v/orders"))
+    cluster.at(cluster.now + wait_s - 3, lambda: cluster.put(b"/other"))  # the watch lags behind
+    cluster.at(cluster.now + wait_s, lambda: cluster.revoke(job))
+    cluster.at(cluster.now + wait_s + 1, lambda: incident.unlock(awaited, worker))
+    return worker
+
+
+@AWAITED
+@pytest.mark.parametrize("first", [FIRST_RUN, f"scan /v/ --max-hold {SHORT_LIMIT_S}s"])
+def test_wait_that_ends_during_the_first_run_earns_one_period(incident, awaited, first):
+    wait_during_run(incident, awaited, wait_s=33)
+
+    assert not is_freed_by(incident, first)
+    incident.cluster.clock.advance(SHORT_LIMIT_S - 20)
+    assert not is_freed_by(incident, FIRST_RUN)
+    incident.cluster.clock.advance(20)
+    assert is_freed_by(incident, FIRST_RUN)
+
+
+@AWAITED
+def test_wait_during_the_run_spares_only_the_worker_among_identical_holds(incident, awaited):
+    incident.lock("/v/mail")
+    worker = wait_during_run(incident, awaited, wait_s=33)
+    incident.lock("/v/sync")
+
+    incident.run(f"{FIRST_RUN} --no-history")
+
+    assert keys_of(incident) == {f"/v/orders/{worker:x}", "/other"}
+
+
+@AWAITED
+def test_wait_that_ends_too_soon_to_count_earns_no_period(incident, awaited):
+    wait_during_run(incident, awaited, wait_s=27)
+
+    assert is_freed_by(incident, FIRST_RUN)
+
+
+@AWAITED
+def test_wait_that_begins_late_in_a_long_run_earns_a_period(incident, awaited):
+    cluster, job, worker = incident.cluster, incident.lock(awaited), incident.lock("/v/orders")
+    cluster.at(cluster.now + 40, lambda: incident.lock(awaited, worker))
+    cluster.at(cluster.now + 75, lambda: cluster.revoke(job))
+
+    assert not is_freed_by(incident, "revoke -p /v/ --max-hold 80s --window 2m --how release --yes")
+
+
+@AWAITED
+def test_leak_whose_session_keeps_queuing_for_a_busy_lock_is_freed(incident, awaited):
+    cluster, session = incident.cluster, incident.lock("/v/orders")
+
+    def queue_behind_a_short_job():
+        job = incident.lock(awaited)
+        incident.lock(awaited, session)
+        cluster.at(cluster.now + 3, lambda: cluster.revoke(job))
+        cluster.at(cluster.now + 3.5, lambda: incident.unlock(awaited, session))
+        cluster.at(cluster.now + 4, queue_behind_a_short_job)
+
+    queue_behind_a_short_job()
+
+    assert is_freed_by(incident, FIRST_RUN)

@@ -195,3 +195,28 @@ def test_run_has_half_a_limit_to_see_that_an_early_wait_has_ended(seen_after_s, 
     runs.run(LIMIT_S, behind=[LATER_LEAK])
 
     assert runs.run() is has_another
+
+
+def test_new_wait_does_not_hide_that_the_old_leak_still_blocks_the_worker(blocked):
+    blocked.run(60)  # it did not read the blocker
+    blocked.run(LIMIT_S, behind=[LEAK, LATER_LEAK])
+
+    assert blocked.has_whole_period_left()
+
+
+@pytest.mark.parametrize(
+    ("kind", "is_stored"), [(VerdictKind.LEAKED_LOCK, True), (VerdictKind.HEALTHY, False)]
+)
+def test_wait_during_the_run_is_stored_only_for_a_hold_over_its_limit(kind, is_stored):
+    runs, report = Runs(), a_lock_report(LOCK, a_verdict(kind, lock=LOCK))
+
+    runs.run(0, report, waiting_holds=frozenset({WORKER.hold}))
+
+    assert (WORKER.hold in runs.blocked) is is_stored
+
+
+def test_wait_during_the_run_does_not_restart_a_period(blocked):
+    report = a_lock_report(LOCK, a_verdict(VerdictKind.LEAKED_LOCK, lock=LOCK))
+    blocked.run(60)
+
+    assert not blocked.run(LIMIT_S, report, waiting_holds=frozenset({WORKER.hold}))
