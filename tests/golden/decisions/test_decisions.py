@@ -12,32 +12,32 @@ A line gives a command, who runs it, and the result:
 
 from __future__ import annotations
 
-import functools
 import re
 import tempfile
 from pathlib import Path
 
 import pytest
 
-from lockdoctor.cli import main
 from lockdoctor.commands.revoke import runner
-from lockdoctor.history.sqlite_store import open_history
 from lockdoctor.remediation import prompt
 from lockdoctor.remediation.plan.serialization import plan_to_json
+from tests.golden.decisions.commands import (
+    CHECK_INTERVAL_S,
+    CHECKS,
+    DOUBTFUL,
+    REPEAT_INTERVAL_S,
+    build_config,
+    fill_in,
+    read_empty_history,
+)
 from tests.golden.decisions.scenes import SCENES, SESSION_SCENES, Clients
 from tests.golden.decisions.sequences import SEQUENCES
 from tests.support.approval import Approval
 from tests.support.commands.incident import open_incident
-from tests.support.factories.history import a_clock
-from tests.support.fakes import cluster as fakes
 from tests.support.fakes.key_writer import FakeKeyWriter
 
 pytestmark = pytest.mark.slow
 
-TREAT = 'treat = "revoke"\ntreat_min_held = {}\ntreat_min_runs = 2\ntreat_max_per_run = 9\n'
-CHECKS = 4
-CHECK_INTERVAL_S = 20
-DOUBTFUL = "--verdict suspect --verdict blocking --verdict no-lease"
 ASKED, SAVED = ("prompt", "--yes"), ("prompt", "--yes", "--plan")
 LOCK_COMMANDS = {
     "revoke NAME": SAVED,
@@ -80,23 +80,6 @@ REPEATED_COMMANDS = (
 )
 """The action, for --how or `treat`, and the command of each sequence."""
 REPEATS = 8
-REPEAT_INTERVAL_S = 180
-
-
-@pytest.fixture(autouse=True)
-def _fast(monkeypatch):
-    """Spare the 2,000 commands the CPU time that decides nothing."""
-    monkeypatch.setattr(fakes, "POLL_S", 0.25)
-    monkeypatch.setattr(main, "load_command", functools.cache(main.load_command))
-
-
-@functools.cache
-def read_empty_history():
-    """Return the bytes of a new history. Creating one takes a third of a command's time."""
-    with tempfile.TemporaryDirectory() as directory:
-        with open_history(Path(directory, "history"), a_clock()):
-            pass
-        return Path(directory, "history").read_bytes()
 
 
 def decide(directory, capfd, scene, command, who):
@@ -104,10 +87,7 @@ def decide(directory, capfd, scene, command, who):
     plans, writes = [], []
     with open_incident(directory, capfd) as incident, pytest.MonkeyPatch.context() as patch:
         clients, cluster = Clients(incident.cluster), incident.cluster
-        limit = re.match(r"max_hold = (.*)", scene.settings)
-        treat = TREAT.format(limit[1] if limit else '"3s"') if who == "--treat" else ""
-        table = f'[[prefix]]\nprefix = "{scene.prefix}"\n{treat}'
-        Path("lockdoctor.toml").write_text(table + scene.settings)
+        Path("lockdoctor.toml").write_text(build_config(scene, treats=who == "--treat"))
         Path("history.sqlite3").write_bytes(read_empty_history())
         scene.start(clients)
         if scene.is_scanned_first:
@@ -185,15 +165,6 @@ def describe_plan(plan):
 
 def name_target(target):
     return target.holds[0].key.decode() if target.holds else f"{target.lease_id:016x}"
-
-
-def fill_in(command, scene, clients):
-    lease = f"{next(iter(clients.letters), 0x694DA2B1945DBCFF):016x}"
-    for word, value in (("NAME", scene.name), ("KEY", scene.key), ("PREFIX", scene.prefix)):
-        command = command.replace(word, value)
-    for lease_id, letter in list(clients.letters.items())[:3]:
-        command = re.sub(rf"/{letter}\b", f"/{lease_id:016x}", command)
-    return command.replace("LEASE", lease)
 
 
 def with_letters(text, clients):

@@ -1,0 +1,216 @@
+"""
+A neighbor never widens a write.
+
+A script runs in a scene alone, and then beside a neighbor: a second scene that shares no name,
+lease or queue with it, and whose tables and arguments match only its own locks. What the script
+spared in the first scene alone, it must also spare beside the neighbor.
+
+Each seed always draws the same case. To try others, raise the end of SEEDS.
+"""
+
+from __future__ import annotations
+
+import itertools
+import random
+import re
+import tempfile
+from pathlib import Path
+from typing import NamedTuple
+
+import pytest
+
+from tests.golden.decisions.commands import (
+    CHECK_INTERVAL_S,
+    CHECKS,
+    DOUBTFUL,
+    REPEAT_INTERVAL_S,
+    build_config,
+    fill_in,
+    read_empty_history,
+)
+from tests.golden.decisions.scenes import OVER, SCENES, SESSION_SCENES, Clients, Scene
+from tests.golden.decisions.sequences import SEQUENCES
+from tests.support.commands.incident import open_incident
+from tests.support.fakes.key_writer import FakeKeyWriter
+
+SEEDS = range(200)
+QUICK_SEEDS = range(12)
+NEIGHBOR_IDS = 1 << 20
+"""Added to each of the neighbor's lease IDs."""
+
+
+def crowd(clients):
+    """Eleven shared sessions each leak a lock with a waiter: more than a scan searches."""
+    for number in range(11):
+        name, session = f"/l/job{number or ''}", clients.session()
+        clients.lock(name, session)
+        clients.cluster.delete(f"{name}/{session:016x}".encode())
+        clients.lock(name, session)
+        clients.lock(name)
+
+
+FIRSTS = {**SCENES, **SESSION_SCENES, **SEQUENCES, "crowd": Scene(crowd, OVER)}
+# Flags apply to both scenes, so a neighbor must do without its own, as a pool of sessions can.
+NEIGHBORS = [
+    name
+    for name, scene in FIRSTS.items()
+    if not scene.flags or (name in SESSION_SCENES and not scene.settings)
+]
+OPTIONS = ("", "--how release", "--how revoke", "--kind lock", "--force", DOUBTFUL)
+SCRIPTS = (
+    *(f"revoke -p PREFIX {option}" for option in (*OPTIONS, "--whole-prefix")),
+    *(f"revoke {target} {option}" for target in ("NAME", "LEASE") for option in OPTIONS),
+)
+TREAT_SHARE = 0.2
+UNTREATABLE = {"declared_registration", "stalled", "keys_not_listed"}
+"""Scenes in which `check --treat` is UNKNOWN, because of their config or their etcd role."""
+CHANGES_WITH_TIME = {"abandoned_sessions"}
+"""A neighbor can prolong the run, and here every 2s of it prove another session to be leaked."""
+SESSION_SCRIPTS = ("revoke --sessions", "revoke LEASE")
+
+
+class Case(NamedTuple):
+    """A scene, a script, and a neighbor."""
+
+    scene: str
+    script: str
+    neighbor: str
+    is_neighbor_older: bool
+    named_as: str = "NAME"
+    """How a script that names its target also names the neighbor's: NAME or LEASE."""
+
+
+def draw_case(seed):
+    rng = random.Random(seed)  # noqa: S311
+    scene = rng.choice(sorted(FIRSTS.keys() - CHANGES_WITH_TIME))
+    neighbor = rng.choice(sorted(NEIGHBORS))
+    if scene in SESSION_SCENES:
+        script = rng.choice(SESSION_SCRIPTS)
+    elif UNTREATABLE.isdisjoint([scene, neighbor]) and rng.random() < TREAT_SHARE:
+        script = "check --treat"
+    else:
+        script = rng.choice(SCRIPTS)
+    return Case(scene, script, neighbor, rng.choice([True, False]), rng.choice(["NAME", "LEASE"]))
+
+
+class NeighborView:
+    """The cluster as the neighbor uses it: with keys under `root`, and lease IDs of its own."""
+
+    def __init__(self, cluster, root):
+        self._cluster, self._root = cluster, root.encode()
+        self._new_ids = itertools.count(0x1000)
+        self.leases = set()
+
+    def __getattr__(self, name):
+        return getattr(self._cluster, name)
+
+    def grant(self, ttl_s, lease_id=None):
+        lease = self._cluster.grant(ttl_s, NEIGHBOR_IDS + (lease_id or next(self._new_ids)))
+        self.leases.add(lease)
+        return lease
+
+    def put(self, key, value, lease):
+        self._cluster.put(self._root + key, value, lease)
+
+    def delete(self, key):
+        self._cluster.delete(self._root + key)
+
+    @property
+    def key_names(self):
+        return {key.removeprefix(self._root) for key in self._cluster.key_names}
+
+
+def move_scene(scene, root):
+    """Return a scene whose tables and arguments match only the keys under `root`."""
+    settings = scene.settings.replace('"/', f'"{root}/')
+    return scene._replace(settings=settings, name=root + scene.name, prefix=root + scene.prefix)
+
+
+def record_losses(patch, lost):
+    """Add each key that lockdoctor deletes and each lease that it revokes to `lost`."""
+    act = FakeKeyWriter._act
+
+    def record(writer, step, action):
+        keys, leases = writer._cluster.key_names, writer._cluster.lease_ids
+        effect = act(writer, step, action)
+        lost.update(keys - writer._cluster.key_names, leases - writer._cluster.lease_ids)
+        return effect
+
+    patch.setattr(FakeKeyWriter, "_act", record)
+
+
+def run_script(directory, capfd, case, *, has_neighbor):
+    """Return the first scene's keys and leases that the script deletes."""
+    # The older scene's names also sort first.
+    root = "/a" if case.is_neighbor_older else "/z"
+    scene, neighbor = FIRSTS[case.scene], move_scene(FIRSTS[case.neighbor], root)
+    treats, lost = "--treat" in case.script, set()
+    with (
+        open_incident(tempfile.mkdtemp(dir=directory), capfd) as incident,
+        pytest.MonkeyPatch.context() as patch,
+    ):
+        cluster = incident.cluster
+        clients, others = Clients(cluster), Clients(NeighborView(cluster, root))
+        if has_neighbor and case.is_neighbor_older:
+            neighbor.start(others)
+        scene.start(clients)
+        if has_neighbor and not case.is_neighbor_older:
+            neighbor.start(others)
+
+        config = build_config(scene, treats=treats)
+        line = fill_in(f"{case.script} {scene.flags}", scene, clients)
+        if treats:
+            line = re.sub(r"--window \S+", "", line)
+        scanned = scene.prefix
+        if has_neighbor:
+            config += build_config(neighbor, treats=treats)
+            scanned += f" {neighbor.prefix}"
+            if "-p " in line:
+                line += f" -p {neighbor.prefix}"
+            elif not treats:
+                line += " " + fill_in(case.named_as, neighbor, others)
+        Path("lockdoctor.toml").write_text(config)
+        Path("history.sqlite3").write_bytes(read_empty_history())
+
+        if scene.is_scanned_first:
+            incident.run(f"scan {scanned}")
+        record_losses(patch, lost)
+        is_sequence = case.scene in SEQUENCES
+        for _ in range(CHECKS if treats or is_sequence else 1):
+            screen = incident.run(line if treats else f"{line} --yes --max 100")
+            assert incident.status != (3 if treats else 2), screen
+            interval_s = REPEAT_INTERVAL_S if is_sequence else CHECK_INTERVAL_S
+            cluster.clock.advance(interval_s)
+    theirs = {key for key in lost if isinstance(key, bytes) and key.startswith(root.encode())}
+    return lost - theirs - others.cluster.leases
+
+
+def find_extra_losses(directory, capfd, case):
+    """Return what the first scene loses only beside its neighbor."""
+    alone = run_script(directory, capfd, case, has_neighbor=False)
+    return run_script(directory, capfd, case, has_neighbor=True) - alone
+
+
+@pytest.mark.parametrize(
+    "seed",
+    [pytest.param(seed, marks=[] if seed in QUICK_SEEDS else [pytest.mark.slow]) for seed in SEEDS],
+)
+def test_random_neighbor_does_not_widen_a_write(seed, tmp_path, capfd):
+    case = draw_case(seed)
+
+    assert not find_extra_losses(tmp_path, capfd, case), case
+
+
+@pytest.mark.parametrize(
+    "case",
+    [
+        Case("shared_earlier", "revoke -p PREFIX", "crowd", is_neighbor_older=True),
+        Case("shared_earlier", "revoke NAME", "leaked", is_neighbor_older=False, named_as="LEASE"),
+    ],
+    ids=["more leaks than a scan searches", "neighbor named by its lease"],
+)
+def test_neighbor_does_not_end_a_shared_session(case, tmp_path, capfd):
+    alone = run_script(tmp_path, capfd, case, has_neighbor=False)
+
+    assert [type(lost) for lost in alone] == [bytes], "the script frees the lock, and only that"
+    assert run_script(tmp_path, capfd, case, has_neighbor=True) == alone
