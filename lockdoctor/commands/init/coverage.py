@@ -21,7 +21,7 @@ _FILE_WIDE_LIMITS = {name for name, _ in TOP.values()}
 
 
 def find_lock_prefixes(
-    declared: Sequence[Family], policy: Policy, report: Report
+    declared: Sequence[Family], freed: Sequence[Family], policy: Policy, report: Report
 ) -> dict[bytes, list[ConfigTable]]:
     """
     Return each prefix that checks must read, with the [[lock]] tables that need it.
@@ -29,6 +29,8 @@ def find_lock_prefixes(
     Args:
         declared: The families that a person has just given a table. A lock that has one already
             counts too, if the command line names it.
+        freed: The force-released families that a person was asked about. If /jobs/* already has a
+            warning, a narrower line for /jobs/a would repeat the mails of the line for /jobs/.
     """
     names = {prefix.rstrip(b"/") for prefix in report.prefixes}
     locks = [held.lock for held in report.all_locks]
@@ -36,11 +38,18 @@ def find_lock_prefixes(
     directories = {*report.prefixes, *(lock.name + b"/" for lock in locks if lock.has_queue)}
     tables = [family.new_table for family in declared]
     tables += (table for table in policy.tables if find_table_start(table).rstrip(b"/") in names)
+    tables += (t for family in freed for t in family.tables if is_warning_pattern(t))
     needed: dict[bytes, list[ConfigTable]] = {}
     for table in list_unchecked_locks(tables, ()):
         if prefix := _find_narrowest_prefix(table, directories):
             needed.setdefault(prefix, []).append(table)
     return needed
+
+
+def is_warning_pattern(table: ConfigTable) -> bool:
+    """Return whether a table is a pattern that warns, and leaves its locks to --max-hold."""
+    has_warning = "suspect_after_s" in table.limits and "max_hold_s" not in table.limits
+    return table.scope is Scope.PATTERN and has_warning
 
 
 def _find_narrowest_prefix(table: ConfigTable, directories: Container[bytes]) -> bytes:
@@ -90,10 +99,13 @@ def covers_other_leased_key(tables: Sequence[ConfigTable], locks: Sequence[Lock]
     Return whether the locks under a prefix have a leased key that none of the tables is about.
 
     The prefix for the lock /job covers /jobs/leader, and that for /t/*/export covers /t/a/leader.
+    A pattern with a warning accounts for no key, because it sets no limit for a job there.
     """
     names = {key.key: lock.name for lock in locks for key in lock.contenders if key.has_lease}
     others = list(names)
     for table in tables:
+        if is_warning_pattern(table):
+            continue
         if table.scope is Scope.PATTERN:
             pattern = compile_name_pattern(table.prefix)
             others = [key for key in others if not pattern.fullmatch(names[key])]

@@ -334,7 +334,8 @@ class Interview(Struct):
         if declares_locks:
             say(
                 "Checks skip such keys now. With the pattern, each counts as a lock: a registration"
-                " or a leader there is reported as leaked, and `revoke --yes` can delete it."
+                " or a leader there is reported too, and `revoke --yes` can delete it once it is"
+                " over a limit."
             )
         names = {match.name for match in matches}
         exposed = [lock for lock in locks if lock.name in names and lock.kind is Kind.LOCK]

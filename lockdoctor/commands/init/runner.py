@@ -122,7 +122,8 @@ def _set_up(
 ) -> None:
     """Write the tables and the prefixes that they need, and print the steps for cron."""
     declared = [family for family in tables if family.doubt or family is survey.answered]
-    needed = coverage.find_lock_prefixes(declared, survey.policy, survey.report)
+    freed = [family for family in survey.families if family.freed and survey.setup.prompts]
+    needed = coverage.find_lock_prefixes(declared, freed, survey.policy, survey.report)
     logins = login.read_logins(run)
     setup = replace(
         survey.setup,
@@ -149,7 +150,9 @@ def _set_up(
         history = run.history.absolute() if isinstance(run.history, Path) else run.history
         file = replace(file, beginning=format_beginning(in_file, history, plan.initial))
     offered = {prefix: needed[prefix] for prefix in plan.offered}
-    added = _offer_prefixes(run, survey, offered, out, dialog if setup.prompts else None)
+    # Enter alone chooses the pattern of a warning, so even --write is no consent to its prefix.
+    asks = setup.prompts or any(coverage.is_warning_pattern(f.new_table) for f in declared)
+    added = _offer_prefixes(run, survey, offered, out, dialog if asks else None)
     file = replace(file, added_prefixes=tuple(added))
     outcome = _update(file, survey.families, tables, survey.policy, dialog, writes=setup.writes)
     show(out, "", outcome)

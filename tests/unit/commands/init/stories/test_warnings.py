@@ -240,3 +240,36 @@ def test_table_of_families_is_left_out_if_the_questions_repeat_it(incident, line
     leak_and_free(incident, "/bins/north")
 
     assert ("PROPOSAL" in incident.run(line, typed)) is has_table
+
+
+OTHER_PREFIX = '[[prefix]]\nprefix = "/other/"\n'
+
+
+@pytest.mark.parametrize("flags", ["", "--write"])
+@pytest.mark.parametrize(("answer", "is_added"), [("", False), ("y", True)])
+def test_prefix_for_a_warning_needs_a_yes(incident, flags, answer, is_added):
+    FILE.write_text(OTHER_PREFIX)
+    leak_and_free(incident, "/bins/north")
+
+    incident.run(f"init /bins/north/ {flags}", f"\n\n{answer}\ny\n")
+
+    assert tables() == {"/bins/*": WARNING}
+    assert ('prefix = "/bins/"' in FILE.read_text()) is is_added
+
+
+def test_script_adds_no_prefix_for_a_warning_that_covers_a_running_job(incident):
+    FILE.write_text(OTHER_PREFIX + WARNING_TABLE)
+    incident.lock("/bins/stocktake")
+
+    incident.run("init /bins/ --write --window 0")
+
+    assert 'prefix = "/bins/"' not in FILE.read_text()
+
+
+def test_second_init_for_a_freed_lock_prints_no_narrower_line_than_the_first(incident):
+    incident.run("check /other/")
+    leak_and_free(incident, "/bins/north")
+
+    screens = incident.run("init /bins/north/", "\n\ny\n"), incident.run("init /bins/north/", "\n")
+
+    assert [re.findall(r"\*/5 .*? check (\S+)", screen) for screen in screens] == [["/bins/"]] * 2
