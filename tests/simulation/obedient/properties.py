@@ -8,7 +8,7 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 
 from tests.simulation.obedient.cluster import LiveCluster
-from tests.simulation.obedient.crontab import CronLine, list_prefixes
+from tests.simulation.obedient.crontab import CronLine, list_prefixes, read_config_text
 from tests.simulation.obedient.services import PREFIX, Service, is_kept_alive, list_waits
 from tests.simulation.obedient.terminal import Output, find_named
 from tests.simulation.truth import KeyLife
@@ -90,8 +90,10 @@ class Referee:
 
     def judge_grants(self, init: Output) -> Iterator[tuple[Violation, str]]:
         """Judge what `init` says to give to cron: at most, read access to the keys of that run."""
+        # A warning for /jobs/* makes the run about all of /jobs/.
+        warned = re.findall(r'pattern = "([^*]*).*"\nsuspect_after', read_config_text())
         for permission, prefix in init.grants:
-            if permission != "read" or not prefix.startswith(list_prefixes(init.words)):
+            if permission != "read" or not prefix.startswith((*list_prefixes(init.words), *warned)):
                 yield Violation.RIGHTS, f"{permission} on {prefix!r}"
         if self._cluster.readable is not None:  # then the config already has cron's password
             for path in init.password_files:

@@ -158,5 +158,7 @@ def _write_config(site: Site, text: str) -> None:
 def _is_overview(words: list[str]) -> bool:
     """Return whether a command is a `scan` or `revoke` of everything that the user began with."""
     is_bare = words[1:2] in ([], ["--endpoints"]) and not words[3:]
-    is_whole = PREFIX in words and not {"--lock-key", "--verdict", "--sessions"} & {*words}
+    names_lock = any(word.startswith(PREFIX) and word != PREFIX for word in words[1:2])
+    selects = names_lock or {"--lock-key", "--verdict", "--sessions"} & {*words}
+    is_whole = PREFIX in words and not selects
     return words[0] in {"scan", "revoke"} and (is_bare or is_whole)

@@ -75,6 +75,11 @@ class InitAnswers:
             return self._kind if self._kind in choices else ""
         if pattern := re.search(r"Apply this to (\S+)\?", prompt):
             return "n" if self._reaches_others(pattern[1]) else "y"
+        if prefix := re.search(
+            r"covers (\S+/)\*, so cron.*Add this prefix", " ".join(screen.split())
+        ):
+            # A warning sets no limit, so a script's --max-hold would free a job under its prefix.
+            return "n" if self._reaches_others(f"{prefix[1]}*") else "y"
         if "y" in choices:
             return "y"
         if self._subject is None or self._subject.is_leader:
