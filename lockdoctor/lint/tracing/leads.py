@@ -145,12 +145,11 @@ class NameMatches:
         return is_spelled_out and not (match.site.has_other_backends or self._is_namespaced)
 
 
-def find_session_lead(leaks: Iterable[Violation]) -> CodeLead | None:
-    """Name the first call that can leave a keyless session open."""
-    fitting = [leak for leak in leaks if leak.rule is not LintRule.LOCK_NOT_RELEASED]
-    if not fitting:
+def find_session_lead(leaks: Sequence[Violation]) -> CodeLead | None:
+    """Name the first of the calls that can leave a keyless session open."""
+    if not leaks:
         return None
-    leak, *others = fitting
+    leak, *others = leaks
     lead = _make_lead(_place_of(leak), leak, describe_session_leak(leak))
     return replace(lead, candidates=list_places(others), candidate_count=len(others))
 

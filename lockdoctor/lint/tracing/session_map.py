@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from typing import NamedTuple
 
 from msgspec import Struct
@@ -111,7 +111,9 @@ class SessionMap(Struct, frozen=True, kw_only=True):
     other_leaks: tuple[Violation, ...] = ()
     """Findings in functions that create no session, such as a lock on a shared session."""
     leaks: tuple[Violation, ...] = ()
-    """All the findings that can explain an open session, those that can repeat first."""
+    """All the findings that can explain an open session."""
+    is_repeated: Callable[[Violation], bool] = lambda _: False
+    """Whether a finding's call can run many times. Its callers are searched only on demand."""
     files: Mapping[str, FileOutline] = {}
     """By path: the files of every `package main`, and of those that use sessions or locks."""
     go_paths: tuple[str, ...] = ()

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable
+from functools import partial
 
 from lockdoctor.lint.engine import TOO_DEEP, Analysis, analyze_sources
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, LintRule, Violation
@@ -18,10 +19,11 @@ def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
     analysis = analyze_sources(sources)
     callers = LockCallers(analysis)
     lock_callers = tuple(callers.describe_callers())
-    leaks = _list_leaks(analysis)
+    leaks = tuple(finding for finding in analysis.findings if finding.rule in SESSION_LEAK_RULES)
+    is_repeated = partial(_is_repeated, analysis)
     if any(gap.reason == TOO_DEEP for gap in analysis.not_analyzed):
         # With unknown sessions in the program, no stack can be traced to a call.
-        return SessionMap(callers=lock_callers, leaks=leaks)
+        return SessionMap(callers=lock_callers, leaks=leaks, is_repeated=is_repeated)
     sites = sorted(find_session_sites(callers), key=lambda site: (site.place.file, site.place.line))
     with_site = {site.function_id for site in sites}
     locking = {site.function.file for site in callers.sites}
@@ -30,6 +32,7 @@ def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
         callers=lock_callers,
         other_leaks=tuple(leak for leak in leaks if leak.function_id not in with_site),
         leaks=leaks,
+        is_repeated=is_repeated,
         files={
             path: outline
             for package in analysis.module.packages.values()
@@ -41,19 +44,11 @@ def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
     )
 
 
-def _list_leaks(analysis: Analysis) -> tuple[Violation, ...]:
-    """Return the findings that can explain an open session. Only a call that repeats piles up."""
-    leaks = [finding for finding in analysis.findings if finding.rule in SESSION_LEAK_RULES]
-    places = {leak.place for leak in leaks}
-    repeated = {
-        session.place
-        for ownership in analysis.ownership
-        for session in ownership.sessions
-        if session.place in places and may_repeat(analysis.module, session.function, session.call)
-    }
-    # Even if no caller is in sight, waiters that fail to lock are usually many.
-    leaks.sort(key=lambda leak: leak.rule is LintRule.SESSION_NOT_CLOSED)
-    leaks.sort(
-        key=lambda leak: not (leak.place in repeated or leak.rule is LintRule.REPEATED_SESSION)
+def _is_repeated(analysis: Analysis, leak: Violation) -> bool:
+    """Return whether the call of a finding is in a loop or a handler, or is called from one."""
+    sessions = (session for ownership in analysis.ownership for session in ownership.sessions)
+    return leak.rule is LintRule.REPEATED_SESSION or any(
+        may_repeat(analysis.module, session.function, session.call)
+        for session in sessions
+        if session.place == leak.place
     )
-    return tuple(leaks)
