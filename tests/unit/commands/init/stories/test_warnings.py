@@ -42,15 +42,23 @@ def leak_and_free(incident, *names):
         ("/locks/export", "/locks/export"),
         ("/lock/17", "/lock/17"),
         ("/locks/17/export", "/locks/17/*"),
-        ("/my-lock", "/my-lock"),
     ],
 )
 def test_enter_chooses_the_pattern_of_the_next_leak_but_never_all_locks(incident, name, subject):
     leak_and_free(incident, name)
 
-    screen = incident.run(f"init {name}/ --write", "\n\n")
+    screen = incident.run(f"init {name}/", "\n\ny\n")
 
-    assert (tables(), "[y/N]" in screen) == ({subject: WARNING}, False)
+    assert tables() == {subject: WARNING}
+    assert set(re.findall(r"(\S+) \[y/N\]", screen)) == {"lockdoctor.toml?"}
+
+
+def test_name_with_one_part_stays_a_name(incident):
+    leak_and_free(incident, "/my-lock")
+
+    screen = incident.run("init /my-lock/", "\ny\n")
+
+    assert (tables(), "For which locks?" in screen) == ({"/my-lock": WARNING}, False)
 
 
 def test_second_check_mails_the_next_leak_but_not_the_job_beside_it(incident):
