@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
-from itertools import chain, islice
+from itertools import chain, islice, takewhile
 
 from lockdoctor.core.formatting import duration, format_time
 from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
@@ -93,7 +93,9 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     healthy = (step for step in steps[MAX_STEPS : MAX_STEPS + 1] if step.purpose is Purpose.DECLARE)
     steps = [*steps[:MAX_STEPS], *healthy]
     if _needs_source_hint(report, blocks, steps):
-        steps.insert(0, find_code(rescan_command(report, {"--source": "."}), report))
+        # It belongs with the steps that only look, before those that act.
+        looking = list(takewhile(lambda step: step.purpose is Purpose.OTHER, steps))
+        steps.insert(len(looking), find_code(rescan_command(report, {"--source": "."}), report))
     return list(filter(is_short, steps))
 
 
