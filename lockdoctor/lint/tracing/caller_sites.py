@@ -19,6 +19,7 @@ from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
 from lockdoctor.lint.lock_names.name_flow import NameFlow
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME
 from lockdoctor.lint.lock_names.name_text import Names, limit_names
+from lockdoctor.lint.release_facts import ReleaseFact
 from lockdoctor.lint.tracing.go_releases import describe_release
 from lockdoctor.lint.tracing.session_map import CallerSite, LockLeak, NameSource
 
@@ -27,9 +28,6 @@ _MAX_CHAINS = 64
 
 _MAX_WRAPPERS = 2
 """How many functions that only pass a name on are followed to their callers."""
-
-_MAX_NAME_SOURCES = 500
-"""Each takes an evaluation of the name, and a wrapper's callers have callers of their own."""
 
 _Call = tuple[Function, Node]
 
@@ -53,9 +51,6 @@ class LockCallers:
         for site in self.sites:
             if not self._has_callers(site) and site.acquisition.kind != "Election":
                 fact = describe_release(self.analysis.locks, site)
-                sources = self._find_name_sources(
-                    site, flow, (), needs_text=fact.handling.releases_itself
-                )
                 yield CallerSite(
                     place=site.place,
                     function=site.function.name,
@@ -68,7 +63,7 @@ class LockCallers:
                     owns_session=site.shares_session is False,
                     leak=self._find_leak(site),
                     release_fact=fact,
-                    name_sources=tuple(islice(sources, _MAX_NAME_SOURCES)),
+                    name_sources=tuple(self._find_name_sources(site, flow, fact)),
                 )
         for lock in sorted(self.analysis.python_locks, key=lambda lock: lock.place):
             place = lock.acquired_at or lock.place
@@ -104,33 +99,32 @@ class LockCallers:
         return self.analysis.lock_calls.get(site.place, default) and not is_ignored
 
     def _find_name_sources(
-        self, site: CriticalSection, flow: NameFlow, via: Sequence[_Call], *, needs_text: bool
+        self, site: CriticalSection, flow: NameFlow, fact: ReleaseFact
     ) -> Iterator[NameSource]:
-        """
-        Yield the callers that pass a site's function its lock's name.
-
-        Args:
-            via: The calls that lead to that function, outermost first. Their callers are searched.
-            needs_text: Whether a caller counts only if it adds constant text to the name. If
-                `reserve(id)` locks `"stock/" + id` and releases it, its callers pass only an ID.
-        """
-        function = (via[0][0] if via else site.function).outermost
-        own_chars = self._count_known_chars(site, via)
-        read = self._flow_without_callers.open_parameters
-        texts = (name for name, kind in function.parameters.items() if kind.endswith("string"))
-        if all((function, name) not in read for name in texts):
-            return
-        for caller, call in self.analysis.module.find_callers(function):
-            if caller.file.is_test or call in self._calls:
+        """Yield the callers that pass a site's function its lock's name, also through wrappers."""
+        # For each function that gets the name: the calls from it to the site's, outermost first.
+        todo: list[tuple[Function, tuple[_Call, ...]]] = [(site.function.outermost, ())]
+        seen = {site.function.outermost}
+        for function, via in todo:
+            own_chars = self._count_known_chars(site, via)
+            read = self._flow_without_callers.open_parameters
+            texts = (name for name, kind in function.parameters.items() if kind.endswith("string"))
+            if all((function, name) not in read for name in texts):
                 continue
-            calls = ((caller, call), *via)
-            adds_text = self._count_known_chars(site, calls) > own_chars
-            if not adds_text and len(via) < _MAX_WRAPPERS:
-                yield from self._find_name_sources(site, flow, calls, needs_text=True)
-            if adds_text or not (needs_text and (own_chars or via)):
-                names = tuple(self.find_names(site, flow, calls))
-                place = node_position(caller.file, call)
-                yield NameSource(place, caller.name, function.name, names)
+            # If `reserve(id)` locks "stock/" + id and releases it, its callers pass only an ID.
+            needs_text = bool(via) or (own_chars > 0 and fact.handling.releases_itself)
+            for caller, call in self.analysis.module.find_callers(function):
+                if caller.file.is_test or call in self._calls:
+                    continue
+                calls = ((caller, call), *via)
+                adds_text = self._count_known_chars(site, calls) > own_chars
+                if adds_text or not needs_text:
+                    names = tuple(self.find_names(site, flow, calls))
+                    place = node_position(caller.file, call)
+                    yield NameSource(place, caller.name, function.name, names)
+                if not adds_text and len(via) < _MAX_WRAPPERS and caller.outermost not in seen:
+                    seen.add(caller.outermost)
+                    todo.append((caller.outermost, calls))
 
     @cached_property
     def _flow_without_callers(self) -> NameFlow:
@@ -138,6 +132,7 @@ class LockCallers:
 
     def _count_known_chars(self, site: CriticalSection, via: Sequence[_Call]) -> int:
         """Return how much of a name is constant, without the outermost function's callers."""
+        self._flow_without_callers.open_parameters.clear()
         names = self.find_names(site, self._flow_without_callers, via)
         return max((name.known_chars for name in names), default=0)
 

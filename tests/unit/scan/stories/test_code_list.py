@@ -200,6 +200,18 @@ def test_caller_that_passes_only_an_id_to_a_function_that_releases_is_no_place()
     assert functions(scan(module(code))) == ["count"]
 
 
+def test_caller_passes_no_name_for_another_lock_of_the_same_function():
+    code = """func both(ctx context.Context, name string) {
+	a, _ := dlock.Shared(ctx, "other/"+name)
+	b, _ := dlock.Shared(ctx, "stock/7")
+	plugin.Keep(a, b)
+}
+func run(ctx context.Context) { both(ctx, "x") }
+"""
+
+    assert functions(scan(module(code))) == ["both"]
+
+
 def test_call_that_fits_any_name_says_so():
     code = DIRECT.replace('"/locks/stock/7"', 'os.Getenv("LOCK")').replace("REST", "work()")
 

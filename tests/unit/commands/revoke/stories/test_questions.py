@@ -132,4 +132,4 @@ def test_table_cuts_no_long_name_on_a_narrow_terminal(incident, monkeypatch, com
     for name in names:
         incident.lock(name)
 
-    assert set(names) <= set(incident.run(command, SKIP_ALL).splitlines())
+    assert set(names) <= set(incident.run(command).splitlines())
