@@ -14,8 +14,8 @@ MAX_QUOTE_CHARS = 100
 
 MASK = "…"
 
-_OTHER_SOURCE = (".rs", ".cs", ".c", ".cc", ".cpp", ".h", ".hpp")
-"""Languages whose processes we cannot recognize, but whose strings and comments are C's."""
+_QUOTABLE = (".go", ".py", ".java", ".kt", ".js", ".cjs", ".mjs", ".ts", ".cts", ".mts")
+"""The languages whose strings and comments we know. Rust's or C++'s raw strings would fool us."""
 
 # Each pattern also matches a literal that is never closed. Otherwise the search would start again
 # at the next quote, which takes quadratic time, and would treat the text in between as code.
@@ -40,7 +40,7 @@ QUOTED = re.compile(rb"""["'`]([^"'`\n\\{$%#]+)""")
 
 def is_program_source(path: str) -> bool:
     """Return whether a file may be quoted. In a config file or a script, any word can be secret."""
-    return bool(language_of_file(path)) or path.endswith(_OTHER_SOURCE)
+    return path.endswith(_QUOTABLE)
 
 
 @dataclass
@@ -76,20 +76,29 @@ class QuotedFile:
         position = self._line_starts[line - 1]
         end = self.content.find(b"\n", position)
         end = len(self.content) if end < 0 else end
-        pieces = []
+        pieces: list[bytes] = []
+        mask_index = None  # in `pieces`, unless a literal has been kept since
         first = bisect.bisect_right(self._tokens, position, key=lambda span: span[1])
         for index in range(first, bisect.bisect_left(self._tokens, (end, 0))):
             start, stop = self._tokens[index]
-            token = self.content[start:stop]
-            pieces.append(self.content[position:start])
+            token, code = self.content[start:stop], self.content[position:start]
             position = stop
-            if token[0] not in _QUOTES:
-                continue  # a comment
+            if token[0] not in _QUOTES:  # a comment
+                pieces.append(code)
+                continue
             if token[1:][-1:] != token[:1]:
                 return ""
             constant = QUOTED.match(token)
-            is_match = constant is not None and constant[1] == text and b"\n" not in token
-            pieces.append(token if is_match else self._mask(token, start))
+            if constant and constant[1] == text and b"\n" not in token:
+                pieces += code, token
+                mask_index = None
+            elif mask_index is not None:
+                # In f"{env("TOKEN", "s3cret")}", what seems to be code between two literals is
+                # text. So one mask covers both, and all that is between them.
+                pieces[mask_index:] = [token[:1] + MASK.encode() + token[:1]]
+            else:
+                pieces += code, self._mask(token, start)
+                mask_index = len(pieces) - 1
         masked = b"".join([*pieces, self.content[position:end]])
         if text not in masked:
             return ""

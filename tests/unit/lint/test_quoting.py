@@ -21,7 +21,10 @@ def quote(path, source, text=NAME):
         ("a.js", "  take('/locks/a', \"s3cret\"); // s3cret", "take('/locks/a', \"…\");"),
         ("a.js", "take(`/locks/a${id}`, `${user}:s3cret`)", "take(`/locks/a${id}`, `${user}…`)"),
         ("a.py", "lock('/locks/a', f'{host} s3cret')  # s3cret", "lock('/locks/a', f'{host}…')"),
-        ("a.py", "lock('/locks/a', '{s3cret}', f'{{s3cret}}')", "lock('/locks/a', '…', f'…')"),
+        ("a.py", "lock('/locks/a', '{s3cret}', f'{{s3cret}}')", "lock('/locks/a', '…')"),
+        ("a.py", 'lock("/locks/a", f"{env("T", "s3cret")}", 5)', 'lock("/locks/a", f"…", 5)'),
+        ("a.kt", 'f("${env("T") ?: "s3cret"}", "/locks/a")', 'f("…", "/locks/a")'),
+        ("a.js", "f('/locks/a', `${a ? `s3cret` : b}`)", "f('/locks/a', `…`)"),
         ("a.py", 'x = """one\ns3cret""", "/locks/a"', '"…", "/locks/a"'),
         ("A.java", 'lock("/locks/a", /* s3cret */ "s3\\"cret");', 'lock("/locks/a", "…");'),
         ("a.go", 'f(`\\`, "/locks/a", `{s3cret}`)', 'f(`…`, "/locks/a", `…`)'),
@@ -63,9 +66,9 @@ def test_line_that_is_gone_is_not_quoted():
     assert QuotedFile("a.js", b"").quote(7, NAME) == ""
 
 
-@pytest.mark.parametrize("path", ["a.yaml", "a.sh", "README.md", ".env", "a.json", "Dockerfile"])
+@pytest.mark.parametrize("path", ["a.yaml", "a.sh", "README.md", ".env", "a.json", "a.rs"])
 def test_only_programs_are_quoted(path):
-    assert (is_program_source(path), is_program_source(f"{path}.rs")) == (False, True)
+    assert (is_program_source(path), is_program_source(f"{path}.ts")) == (False, True)
 
 
 NOISE = st.text("ab /*#'\"`\\{}$\n", max_size=8)
