@@ -251,7 +251,8 @@ def _may_outlive(opening: OpeningCall, hold: CriticalSection | None) -> bool:
         is_acquire_name(function.name)
         or _LASTING_NAME.search(function.name) is not None
         or any(starts_goroutine(step.node) for step in after)
-        or (hold is not None and not _works_while_held(hold, after))
+        # A Mutex without a variable cannot be unlocked, so its author may want it to last.
+        or (hold is not None and not (hold.releases and _works_while_held(hold, after)))
         or (hold is not None and hold.acquisition.kind == "Election")
     )
 

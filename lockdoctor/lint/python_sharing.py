@@ -87,7 +87,8 @@ class PythonFile:
         user = self.parents[lease]
         if isinstance(user, ast.Attribute) and user.attr != "id":
             # `self.revoke = lock.lease.revoke` hands the release on. `lock.lease.ttl` does not.
-            is_handed_on = _names_revoke(user) and not self._is_called(user)
+            is_unused = isinstance(self.parents[user], ast.Expr)  # the call's () are missing
+            is_handed_on = _names_revoke(user) and not (self._is_called(user) or is_unused)
             return Sharing.MAY_RELEASE if is_handed_on else Sharing.NONE
         while isinstance(user, ast.Attribute | ast.Tuple):
             user = self.parents[user]

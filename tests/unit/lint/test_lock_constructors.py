@@ -165,3 +165,27 @@ def test_session_of_a_copy_must_be_closed_unless_the_copy_closes_it(closes):
     user = function(opening, 'm := NewMutex(s, "/a")', f"defer {UNLOCK}", LOCK)
 
     assert bool(lint_module(copy + user, "").findings) is not closes
+
+
+@pytest.mark.parametrize(("method", "findings"), [("Abort", []), ("Key", LEAK)])
+def test_method_that_only_a_copy_has_may_release_it(method, findings):
+    failure = f"if err := save(ctx); err != nil {{\nm.{method}()\nreturn err\n}}"
+    app = function('m := locks.NewMutex(locks.Shared, "/a")', LOCK, failure, UNLOCK)
+
+    assert summarize(lint_module(SHARED + COPY, app)) == findings
+
+
+def test_fix_does_not_end_an_unnamed_lock_that_may_be_meant_to_last():
+    singleton = """func Schedule() error {
+	s, err := concurrency.NewSession(client)
+	if err != nil {
+		return err
+	}
+	concurrency.NewLocker(s, "/a").Lock()
+	return cron.Begin()
+}
+"""
+
+    (finding,) = lint_module(singleton, "").findings
+
+    assert "only if they should end with Schedule" in finding.fix.text

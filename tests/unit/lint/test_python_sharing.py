@@ -197,6 +197,7 @@ def test_correct_job_or_leader_that_passes_refresh_to_a_timer_is_not_reported(st
         ("self.end = partial(client.revoke_lease, lock.lease.id)", "self.end()", False),
         ("self.lease = lock.lease", "pool.submit(self.lease.revoke)", False),
         ("self.log = partial(print, lock.lease.id)", "self.log()", True),
+        ("lock.lease.revoke", "pass", True),
         ("self.keys = lock.lease.keys", "self.revoke()", True),
         ("self.lease = lock.lease", "print(self.lease.ttl)", True),
     ],
