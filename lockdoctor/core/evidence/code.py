@@ -236,4 +236,4 @@ class CodeUndecided(Evidence, frozen=True, tag="code-undecided"):
         return f"{text} If it has leaked, look at {places}."
 
     def sentence(self) -> str:
-        return f"No line is named: {self.describe()}"
+        return f"No leak is proven: {self.describe()}"

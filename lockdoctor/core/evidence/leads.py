@@ -112,7 +112,7 @@ class CodeCallers(Evidence, frozen=True, kw_only=True, tag="code-callers"):
         return text
 
     def sentence(self) -> str:
-        return f"No line is named: {self.describe()}"
+        return f"No leak is proven: {self.describe()}"
 
 
 class Mention(Struct, frozen=True):

@@ -39,6 +39,7 @@ _FUNCTIONS = (ast.FunctionDef, ast.AsyncFunctionDef, ast.Module)
 _EXITS = (ast.Return, ast.Raise)
 _JUMPS = (*_EXITS, ast.Continue, ast.Break)
 _RELEASED_BY_WITH = ReleaseFact(Handling.DEFERRED, "a `with` block releases it")
+_RELEASED_BY_FINALLY = ReleaseFact(Handling.DEFERRED, "a `finally` block releases it")
 _Function = ast.FunctionDef | ast.AsyncFunctionDef | ast.Module
 
 
@@ -315,10 +316,13 @@ class _LockTracker:
         methods = {method for method, _ in self.uses.method_calls[self.name]}
         if "acquire" not in methods:
             return NO_FACT
-        if any(
-            isinstance(node, ast.Try) and self._releases(node.finalbody) for node in self._calls_in
-        ):
-            return ReleaseFact(Handling.DEFERRED, "a `finally` block releases it")
+        blocks = (node for node in self._calls_in if isinstance(node, ast.Try))
+        if cleanup := [
+            step for block in blocks for step in block.finalbody if self._releases([step])
+        ]:
+            # A release that is nested in the block, such as under an `if`, may not run.
+            is_certain = any(isinstance(step, ast.Expr) for step in cleanup)
+            return _RELEASED_BY_FINALLY if is_certain else NO_FACT
         if Sharing.MAY_RELEASE in self._sharing.values():
             return HANDED_ON
         if "release" not in methods:

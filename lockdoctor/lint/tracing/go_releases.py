@@ -2,14 +2,15 @@
 
 from __future__ import annotations
 
+from msgspec.structs import replace
 from tree_sitter import Node
 
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import PathWalker
-from lockdoctor.lint.go.edits import first_line
+from lockdoctor.lint.go.edits import find_loop, first_line
 from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.module_locks import ModuleLocks
-from lockdoctor.lint.go.states import Fate, PathEnd
+from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import get_field, list_children
 from lockdoctor.lint.release_facts import HANDED_ON, NO_FACT, NOT_RELEASED, Handling, ReleaseFact
 from lockdoctor.lint.rules.unlock_rules import find_release_with_callers_context
@@ -25,9 +26,8 @@ def describe_release(locks: ModuleLocks, hold: CriticalSection) -> ReleaseFact:
     if locks.is_in_helper(hold):
         return ReleaseFact(Handling.HANDED_ON, "returns with the lock held, for its caller")
     if deferred := [pair for end in ends if (pair := _run_deferred(hold, end))[1]]:
-        # A `defer` outside a loop does not end the hold of one iteration.
         is_certain = not (hold.leaks or hold.carried_over) and all(
-            fate is Fate.CLOSED and not _binds_earlier_lock(hold, statement)
+            fate is Fate.CLOSED and not _is_for_other_hold(hold, statement)
             for fate, statement in deferred
         )
         return _describe_deferred(locks, hold) if is_certain else NO_FACT
@@ -54,14 +54,20 @@ def _run_deferred(hold: CriticalSection, end: PathEnd) -> tuple[Fate | None, Nod
     """
     if end.closed_by:
         return end.fate, end.closed_by
-    walker = PathWalker(hold.package, hold.function, end.state, is_lock=True, is_lenient=True)
-    return walker.run_deferred(end.state)
+    # A panic can come before `done = true`, which a deferred closure may test.
+    state = replace(end.state, facts=frozenset())
+    walker = PathWalker(hold.package, hold.function, state, is_lock=True, is_lenient=True)
+    return walker.run_deferred(state)
 
 
-def _binds_earlier_lock(hold: CriticalSection, statement: Node | None) -> bool:
-    """Return whether a `defer lock.Release()` ran before the call assigned a new lock to `lock`."""
+def _is_for_other_hold(hold: CriticalSection, statement: Node | None) -> bool:
+    """Return whether a `defer` before the call that acquires a lock does not end that hold."""
     if statement is None or statement.start_byte > hold.call.start_byte:
         return False
+    loop = find_loop(hold.call, hold.function)
+    if loop is not None and not is_within(statement, loop):
+        return True  # it runs only after the last iteration
+    # `defer lock.Release()` keeps the lock that the variable had then.
     called = get_field(list_children(statement)[0], "function")
     is_closure = called is not None and called.type == "func_literal"  # it reads the variable late
     return bool(hold.resource.caller_handles) and not is_closure

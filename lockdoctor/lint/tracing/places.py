@@ -61,7 +61,7 @@ def list_session_code(facts: Sequence[Evidence], leaks: Sequence[Violation]) -> 
     """Return the places for keyless leases, given the evidence on them and lint's findings."""
     answers = [fact for fact in facts if isinstance(fact, CodeAnswer)]
     traced = [place for answer in answers for place in _list_traced_places(answer)]
-    doubts = (answer for answer in answers if isinstance(answer, CodeUndecided) and not leaks)
+    doubts = (answer for answer in answers if isinstance(answer, CodeUndecided))
     doubted = (place for doubt in doubts for place in _list_doubted_places(doubt, ()))
     leak = next((fact for fact in facts if isinstance(fact, LeakingCode | CodeLead)), None)
     return _build_list(traced, [*_list_findings(leaks), *doubted], leak)

@@ -68,6 +68,7 @@ def function(name, rest, lock='"stock/"+id', helper="Shared"):
 
 
 DETACHED = "lk.Unlock(context.WithoutCancel(ctx))"
+UNLESS_DONE = f"defer func() {{\nif !done {{\n{DETACHED}\n}}\n}}()"
 FINISH = "func finish(lk *concurrency.Mutex) { defer lk.Unlock(context.TODO()); work() }\n"
 RELEASES = {
     "finding": (f"if bad() {{\nreturn errBad\n}}\n{DETACHED}", "can return at line"),
@@ -121,8 +122,19 @@ DIRECT = """func f(ctx context.Context) error {
         (function("f", f"defer func() {{\nif bad() {{\n{DETACHED}\n}}\n}}()"), ""),
         (function("f", f"x = 1 2\n{DETACHED}"), ""),
         (DIRECT.replace("\tif err", "for {\nif err").replace("REST", "work()\n}"), ""),
+        (DIRECT.replace("\tif err", "for {\nif err").replace("REST", "m.Unlock(ctx)\n}"), ""),
+        (function("f", f"done := false\n{UNLESS_DONE}\nwork()\ndone = true\n{DETACHED}"), ""),
     ],
-    ids=["closed anyway", "dead context", "both", "conditional", "syntax error", "loop"],
+    ids=[
+        "closed anyway",
+        "dead context",
+        "both",
+        "conditional",
+        "syntax error",
+        "loop",
+        "unlocks in a loop",
+        "flag",
+    ],
 )
 def test_no_fact_is_claimed_that_other_code_in_the_function_contradicts(code, fact):
     assert [place.fact for place in places(scan(module(CONCURRENCY + code)))] == [fact]
@@ -347,7 +359,11 @@ PYTHON = "import etcd3\ndef job(c, name):\n    lock = c.lock(NAME)\n    {}\n"
     ("rest", "fact"),
     [
         ("with lock: work()", "a `with` block releases it"),
-        ("lock.acquire(None)\n    try: work()\n    finally: lock.release()", "a `finally` block"),
+        (
+            "lock.acquire(None)\n    try: work()\n    finally: lock.release()",
+            "a `finally` block releases it",
+        ),
+        ("lock.acquire(None)\n    try: work()\n    finally:\n        if ok: lock.release()", ""),
         ("lock.acquire(None)\n    return lock", "hands it to other code"),
         ("lock.acquire(None)\n    Timer(5, lambda: lock.refresh())", "does not release it"),
     ],
@@ -357,7 +373,7 @@ def test_python_call_gets_a_fact_too(rest, fact):
 
     report = scan({"jobs.py": source}, a_report(PYTHON_LOCK))
 
-    assert places(report, PYTHON_LOCK.lock.id)[0].fact.startswith(fact)
+    assert places(report, PYTHON_LOCK.lock.id)[0].fact == fact
 
 
 @pytest.mark.parametrize(("call", "expected"), [("job", ["", "job"]), ("take", [""])])
