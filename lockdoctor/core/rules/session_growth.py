@@ -51,8 +51,11 @@ def is_rise_without_grants(
     later = (listing.new for listing in prior_runs.listings if listing.at > before.at)
     new = set(chain.from_iterable(later))
     live = [context for context in contexts if not context.trace.is_gone]
-    granted = sum(context.is_new or context.trace.lease_id in new for context in live)
-    return granted < min(len(live) - before.leases, MIN_NEW_SESSIONS)
+    added = len(live) - before.leases
+    new_keyless = sum(context.is_new or context.trace.lease_id in new for context in live)
+    # If a job outlasts the time between two checks, its lease is old by the time it is keyless.
+    # But then the next jobs' leases are new, and about as many.
+    return new_keyless < min(added, MIN_NEW_SESSIONS) and len(new) < added / 2
 
 
 def _measure_growth_over_runs(

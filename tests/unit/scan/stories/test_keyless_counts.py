@@ -78,6 +78,22 @@ def test_sessions_whose_keys_were_deleted_are_no_growth(scenario, granted):
     assert bool(report.previous_keyless_count) is (granted == 3)
 
 
+@pytest.mark.parametrize(("next_jobs", "is_growth"), [(30, True), (5, False)])
+def test_sessions_of_jobs_that_outlast_a_check_are_growth(scenario, next_jobs, is_growth):
+    open_sessions(scenario, 60)
+    keys = [scenario.lock(b"/l/%d" % number) for number in range(30)]
+    for _ in range(2):
+        scenario.run(CHECK, after_s=300.0)
+    for key in keys:
+        scenario.cluster.delete(key.key)
+    for number in range(next_jobs):
+        scenario.lock(b"/l/next-%d" % number)
+
+    report = scenario.run(CHECK, after_s=300.0)
+
+    assert bool(leak_of(report).rate_per_s) is is_growth
+
+
 def test_one_count_is_neither_growth_nor_its_absence(scenario):
     for _ in range(60):
         scenario.cluster.session(3)
