@@ -32,7 +32,9 @@ _ODD_ENDINGS = {Ending.EXPIRED: "expired", Ending.FORCE_RELEASED: "force-release
 def list_facts(family: Family, *, is_comment: bool = False) -> Iterator[str]:
     """Yield the sentences that a person needs to resolve a doubt, at a prompt or in the file."""
     name, long_holds = brief_name(family.subject), family.long_holds
-    if family.freed and family.doubt is ReasonToAsk.FORCE_RELEASED:
+    # A person must know of a leak before calling the lock's next holder a job or a leader.
+    is_freed = family.doubt is ReasonToAsk.FORCE_RELEASED or not (is_comment or long_holds)
+    if family.freed and is_freed:
         which = f"{count(len(family.freed), 'lock')} like {name} were"
         which = which if family.freed[1:] else f"{brief_name(family.freed[0].name)} was"
         yield f"{which} force-released{' in the last week' if is_comment else ''}."

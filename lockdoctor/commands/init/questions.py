@@ -93,8 +93,11 @@ class Interview(Struct):
             self.dialog.say(error)
         if answer:
             self._apply(answer)
-        else:
-            self._skip(family)
+            return
+        self._skip(family)
+        # Whatever the current hold is, the freed one was a leak.
+        if family.freed and not is_freed and family.limit_s is None:
+            self._ask(replace(family, doubt=ReasonToAsk.FORCE_RELEASED))
 
     def _ask_about(self, family: Family) -> Family | None:
         """Return the family with the table that the person asks for; None to skip it."""

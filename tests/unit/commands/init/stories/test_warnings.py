@@ -53,6 +53,16 @@ def test_enter_chooses_the_pattern_of_the_next_leak_but_never_all_locks(incident
     assert set(re.findall(r"(\S+) \[y/N\]", screen)) == {"lockdoctor.toml?"}
 
 
+def test_enter_sets_a_warning_although_a_waiter_holds_the_freed_lock_now(incident):
+    leak_and_free(incident, "/bins/north")
+    incident.lock("/bins/north")
+
+    screen = incident.run("init /bins/north/", "\n\n\ny\n")
+
+    assert "force-released" in screen.partition("What is it?")[0]
+    assert tables() == {"/bins/*": WARNING}
+
+
 def test_name_with_one_part_stays_a_name(incident):
     leak_and_free(incident, "/my-lock")
 
