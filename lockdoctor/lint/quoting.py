@@ -32,6 +32,7 @@ _TOKENS = {
 """Match the comments and string literals of a language."""
 
 _VARIABLE = re.compile(rb"((?<![\\{$])\$?\{[A-Za-z_][\w.]*\})")
+_NESTED = re.compile(rb"""(["'`])(?:.*["'`]|.*)""")
 _QUOTES = b"\"'`"
 
 QUOTED = re.compile(rb"""["'`]([^"'`\n\\{$%#]+)""")
@@ -68,8 +69,8 @@ class QuotedFile:
             text: What matched: the start of a string literal, which is kept, or a piece of code.
 
         Returns:
-            "" if the match is only inside a comment or a longer string, or if the line has a
-            quote without a partner, as in a regular expression, so that its strings are uncertain.
+            "" if the match is only inside a comment or a longer string, or if the line's strings
+            are uncertain: one is not closed, or ends in a placeholder, as in f"{env("TOKEN")}".
         """
         if line > len(self._line_starts):  # the file has changed since the search
             return ""
@@ -86,15 +87,17 @@ class QuotedFile:
             if token[0] not in _QUOTES:  # a comment
                 pieces.append(code)
                 continue
-            if token[1:][-1:] != token[:1]:
+            if token[1:][-1:] != token[:1] or token.count(b"{") > token.count(b"}"):
                 return ""
             constant = QUOTED.match(token)
             if constant and constant[1] == text and b"\n" not in token:
-                pieces += code, token
+                # A placeholder can have literals of its own, as in `/locks/${env('ID', 's3cret')}`.
+                inside = _NESTED.sub(rb"\1%b\1" % MASK.encode(), token[1:-1])
+                pieces += code, token[:1], inside, token[-1:]
                 mask_index = None
             elif mask_index is not None:
-                # In f"{env("TOKEN", "s3cret")}", what seems to be code between two literals is
-                # text. So one mask covers both, and all that is between them.
+                # After a quote in a regular expression, what seems to be code between two literals
+                # is text. So one mask covers both, and all that is between them.
                 pieces[mask_index:] = [token[:1] + MASK.encode() + token[:1]]
             else:
                 pieces += code, self._mask(token, start)

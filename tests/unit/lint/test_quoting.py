@@ -22,9 +22,8 @@ def quote(path, source, text=NAME):
         ("a.js", "take(`/locks/a${id}`, `${user}:s3cret`)", "take(`/locks/a${id}`, `${user}…`)"),
         ("a.py", "lock('/locks/a', f'{host} s3cret')  # s3cret", "lock('/locks/a', f'{host}…')"),
         ("a.py", "lock('/locks/a', '{s3cret}', f'{{s3cret}}')", "lock('/locks/a', '…')"),
-        ("a.py", 'lock("/locks/a", f"{env("T", "s3cret")}", 5)', 'lock("/locks/a", f"…", 5)'),
-        ("a.kt", 'f("${env("T") ?: "s3cret"}", "/locks/a")', 'f("…", "/locks/a")'),
-        ("a.js", "f('/locks/a', `${a ? `s3cret` : b}`)", "f('/locks/a', `…`)"),
+        ("a.js", "f(`/locks/a${env('T', 's3cret')}`)", "f(`/locks/a${env('…')}`)"),
+        ("a.js", "f('/locks/a', /'/, 's3cret', /'/)", "f('/locks/a', /'…'/)"),
         ("a.py", 'x = """one\ns3cret""", "/locks/a"', '"…", "/locks/a"'),
         ("A.java", 'lock("/locks/a", /* s3cret */ "s3\\"cret");', 'lock("/locks/a", "…");'),
         ("a.go", 'f(`\\`, "/locks/a", `{s3cret}`)', 'f(`…`, "/locks/a", `…`)'),
@@ -44,10 +43,13 @@ def test_only_the_matching_literal_is_shown(path, source, expected):
         ("a.go", 'const c = `{"lock": "/locks/a", "password": "s3cret"}`'),
         ("a.js", '/*\n * "/locks/a" s3cret\n */'),
         ("a.js", "take('/locks/a', x.replace(/'/g, 's3cret'))"),
+        ("a.py", 'lock("/locks/a", f"{env("s3#cret")}", 5)'),
+        ("a.py", 'lock(f"/locks/a{env("s3cret")}")'),
+        ("a.kt", 'f("${env("T") ?: "s3cret"}", "/locks/a")'),
+        ("a.js", "f('/locks/a', `${a ? `s3cret` : b}`)"),
     ],
-    ids=["long string", "command", "JSON", "comment", "regular expression"],
 )
-def test_line_whose_match_is_not_a_literal_of_its_own_is_not_quoted(path, source):
+def test_line_whose_literals_are_uncertain_is_not_quoted(path, source):
     assert quote(path, source) == ""
 
 
@@ -92,5 +94,6 @@ def test_no_other_literal_is_ever_shown(path, literals, position):
 
     shown = quote(path, f"take({''.join(arguments)})")
 
-    assert '"/locks/a"' in shown
+    has_placeholder = any("{" in argument for argument in arguments)
+    assert '"/locks/a"' in shown or has_placeholder
     assert "SECRET" not in shown
