@@ -51,7 +51,7 @@ def list_lock_code(
     running = {(frame.file, frame.function.partition(".")[0]) for frame in stack}
     places = sorted(list_lock_places(matches), key=lambda it: (it.file, it.function) not in running)
     if isinstance(answer, CodeUndecided) and not matches.is_name_spelled:
-        places += _list_doubted_places(answer, leaks)
+        places += _list_candidates(answer, leaks)
     is_in_stack = isinstance(answer, StillRunning) and stack and not answer.parked_in
     traced = _list_traced_places(answer) if answer and not is_in_stack else []
     return replace(_build_list(traced, places, leak), stack=tuple(stack[:MAX_FRAMES]))
@@ -62,9 +62,9 @@ def list_session_code(facts: Sequence[Evidence], leaks: Sequence[Violation]) -> 
     answers = [fact for fact in facts if isinstance(fact, CodeAnswer)]
     traced = [place for answer in answers for place in _list_traced_places(answer)]
     doubts = (answer for answer in answers if isinstance(answer, CodeUndecided))
-    doubted = (place for doubt in doubts for place in _list_doubted_places(doubt, ()))
+    candidates = (place for doubt in doubts for place in _list_candidates(doubt, ()))
     leak = next((fact for fact in facts if isinstance(fact, LeakingCode | CodeLead)), None)
-    return _build_list(traced, [*_list_findings(leaks), *doubted], leak)
+    return _build_list(traced, [*_list_findings(leaks), *candidates], leak)
 
 
 def list_lock_places(matches: NameMatches) -> list[ListedPlace]:
@@ -146,7 +146,7 @@ def _list_traced_places(answer: CodeAnswer) -> list[ListedPlace]:
     return [replace(_list(place, fact), is_finding=True)]
 
 
-def _list_doubted_places(answer: CodeUndecided, leaks: Iterable[Violation]) -> list[ListedPlace]:
+def _list_candidates(answer: CodeUndecided, leaks: Iterable[Violation]) -> list[ListedPlace]:
     """List the calls that may have the session, if a process cannot tell which."""
     candidates = {(place.file, place.line) for place in answer.candidates}
     found = _list_findings(
