@@ -32,7 +32,6 @@ _TOKENS = {
 """Match the comments and string literals of a language."""
 
 _VARIABLE = re.compile(rb"((?<![\\{$])\$?\{[A-Za-z_][\w.]*\})")
-_NESTED = re.compile(rb"""(["'`])(?:.*["'`]|.*)""")
 _QUOTES = b"\"'`"
 
 QUOTED = re.compile(rb"""["'`]([^"'`\n\\{$%#]+)""")
@@ -63,66 +62,66 @@ class QuotedFile:
 
     def quote(self, line: int, text: bytes) -> str:
         """
-        Return a line without its comments, and with its other string literals masked.
+        Return a line without its comments, and with its strings masked, except for one text.
 
         Args:
-            text: What matched: the start of a string literal, which is kept, or a piece of code.
+            text: What matched: the start of a string literal, or a piece of code.
 
         Returns:
-            "" if the match is only inside a comment or a longer string, or if the line's strings
-            are uncertain: one is not closed, or ends in a placeholder, as in f"{env("TOKEN")}".
+            "" if the match is only inside a comment or a longer string, or if it is uncertain
+            where the strings are.
         """
-        if line > len(self._line_starts):  # the file has changed since the search
+        # A string that is open at the end of the file was begun by a quote in a regular expression.
+        is_misread = any(
+            _is_unclosed(self.content[start:stop]) for start, stop in self._tokens[-1:]
+        )
+        if is_misread or line > len(self._line_starts):  # or the file has changed since the search
             return ""
         position = self._line_starts[line - 1]
         end = self.content.find(b"\n", position)
         end = len(self.content) if end < 0 else end
         pieces: list[bytes] = []
-        mask_index = None  # in `pieces`, unless a literal has been kept since
+        is_after_mask = False
         first = bisect.bisect_right(self._tokens, position, key=lambda span: span[1])
         for index in range(first, bisect.bisect_left(self._tokens, (end, 0))):
             start, stop = self._tokens[index]
             token, code = self.content[start:stop], self.content[position:start]
             position = stop
+            constant = QUOTED.match(token)
+            kept = text if constant and constant[1] == text and b"\n" not in token else b""
             if token[0] not in _QUOTES:  # a comment
                 pieces.append(code)
-                continue
-            if token[1:][-1:] != token[:1] or token.count(b"{") > token.count(b"}"):
-                return ""
-            constant = QUOTED.match(token)
-            if constant and constant[1] == text and b"\n" not in token:
-                # A placeholder can have literals of its own, as in `/locks/${env('ID', 's3cret')}`.
-                inside = _NESTED.sub(rb"\1%b\1" % MASK.encode(), token[1:-1])
-                pieces += code, token[:1], inside, token[-1:]
-                mask_index = None
-            elif mask_index is not None:
-                # After a quote in a regular expression, what seems to be code between two literals
-                # is text. So one mask covers both, and all that is between them.
-                pieces[mask_index:] = [token[:1] + MASK.encode() + token[:1]]
-            else:
-                pieces += code, self._mask(token, start)
-                mask_index = len(pieces) - 1
+            elif _is_unclosed(token) or token.count(b"{") > token.count(b"}"):
+                return ""  # as in f"{env("TOKEN")}", where TOKEN would look like code
+            # Code between two masked strings could be a string too, so the first mask covers it.
+            elif kept or not is_after_mask:
+                pieces += code, self._mask(token, start, kept)
+                is_after_mask = not kept
         masked = b"".join([*pieces, self.content[position:end]])
         if text not in masked:
             return ""
         return _trim(masked.decode(errors="replace"), text.decode(errors="replace"))
 
-    def _mask(self, literal: bytes, start: int) -> bytes:
-        """Mask a string literal's text. The variables in a template or an f-string are code."""
-        quote, language = literal[:1], language_of_file(self.path)
+    def _mask(self, literal: bytes, start: int, kept: bytes) -> bytes:
+        """Mask a literal's text after `kept`. The variables in a template or f-string are code."""
+        quote, rest, language = (
+            literal[:1],
+            literal[1 + len(kept) : -1],
+            language_of_file(self.path),
+        )
         is_template = (language, quote) == ("JavaScript", b"`") or (
             language == "Python" and self.content[start - 1 : start] == b"f"
         )
         # `split` puts each variable at an odd index.
-        parts = (
-            _VARIABLE.split(literal[1:-1])
-            if is_template and b"\n" not in literal
-            else [literal[1:-1]]
-        )
+        parts = _VARIABLE.split(rest) if is_template and b"\n" not in rest else [rest]
         masked = (
             part if index % 2 or not part else MASK.encode() for index, part in enumerate(parts)
         )
-        return quote + b"".join(masked) + quote
+        return quote + kept + b"".join(masked) + quote
+
+
+def _is_unclosed(token: bytes) -> bool:
+    return token[0] in _QUOTES and token[1:][-1:] != token[:1]
 
 
 def _trim(line: str, text: str) -> str:
