@@ -89,19 +89,26 @@ class PythonFile:
             # `self.revoke = lock.lease.revoke` hands the release on. `lock.lease.ttl` does not.
             is_unused = isinstance(self.parents[user], ast.Expr)  # the call's () are missing
             is_handed_on = _names_revoke(user) and not (self._is_called(user) or is_unused)
-            return Sharing.MAY_RELEASE if is_handed_on else Sharing.NONE
+            return self._classify_kept_lease(lease) if is_handed_on else Sharing.NONE
         while isinstance(user, ast.Attribute | ast.Tuple):
             user = self.parents[user]
         match user:
             case ast.Return():
                 return Sharing.MAY_RELEASE
             case ast.Call(args=[first, *_]) if _names_revoke(first):
-                return Sharing.MAY_RELEASE  # as in `partial(client.revoke_lease, lock.lease.id)`
+                return self._classify_kept_lease(lease)  # `partial(revoke_lease, lock.lease.id)`
             case ast.Assign([target, *_]) | ast.AnnAssign(target) if self._keeps_lease(target):
-                # If the same block releases the lock, the stored lease is only for a shutdown.
-                is_released = ast.unparse(lease.value) in self._list_released(self.parents[user])
-                return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
+                return self._classify_kept_lease(lease)
         return Sharing.NONE
+
+    def _classify_kept_lease(self, lease: ast.Attribute) -> Sharing:
+        """Classify a lease that other code can revoke later."""
+        statement: ast.AST = lease
+        while not isinstance(statement, ast.stmt):
+            statement = self.parents[statement]
+        # If the same block releases the lock, the lease is kept only for a shutdown.
+        is_released = ast.unparse(lease.value) in self._list_released(self.parents[statement])
+        return Sharing.BORROWED if is_released else Sharing.MAY_RELEASE
 
     def _check_target(self, target: ast.expr) -> bool:
         """Return whether assigning a lease to a target may let another method revoke it."""

@@ -208,6 +208,10 @@ def test_stored_lease_is_not_followed_if_it_is_left_to_another_method(store, rev
     assert (bool(report.findings), report.checked_calls) == (is_reported, is_reported)
 
 
+def test_job_that_registers_its_revoke_for_a_shutdown_is_still_checked():
+    assert lint("atexit.register(lock.lease.revoke)", EARLY_RETURN).findings
+
+
 def test_work_for_a_wide_tuple_grows_linearly(monkeypatch):
     walked = []
     list_children = ast.iter_child_nodes
