@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+from collections.abc import Sequence
+
 from msgspec.structs import replace
 from tree_sitter import Node
 
@@ -11,9 +13,18 @@ from lockdoctor.lint.go.edits import find_loop, first_line
 from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.module_locks import ModuleLocks
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
-from lockdoctor.lint.go.syntax import get_field, list_children
+from lockdoctor.lint.go.syntax import (
+    called_name,
+    find_call_nodes,
+    find_descendants,
+    get_field,
+    list_children,
+)
 from lockdoctor.lint.release_facts import HANDED_ON, NO_FACT, NOT_RELEASED, Handling, ReleaseFact
 from lockdoctor.lint.rules.unlock_rules import find_release_with_callers_context
+
+_LOCK_KINDS = ("lock", "helper", "cancel")
+"""The kinds of handles that stand for the lock, unlike its session or its client."""
 
 
 def describe_release(locks: ModuleLocks, hold: CriticalSection) -> ReleaseFact:
@@ -27,16 +38,12 @@ def describe_release(locks: ModuleLocks, hold: CriticalSection) -> ReleaseFact:
         return ReleaseFact(Handling.HANDED_ON, "returns with the lock held, for its caller")
     if deferred := [pair for end in ends if (pair := _run_deferred(hold, end))[1]]:
         is_certain = not (hold.leaks or hold.carried_over) and all(
-            fate is Fate.CLOSED and not _is_for_other_hold(hold, statement)
-            for fate, statement in deferred
+            fate is Fate.CLOSED and _is_plain_defer(hold, statement) for fate, statement in deferred
         )
         return _describe_deferred(locks, hold) if is_certain else NO_FACT
     # An error path may unlock without `defer`, but the hold that lasts is the one handed on.
-    if goroutines := [end.step.node for end in ends if _is_go(end.step.node)]:
-        line = max(map(first_line, filter(None, goroutines)))
-        return ReleaseFact(Handling.HANDED_ON, f"hands it to a goroutine (line {line})")
-    if hold.is_handed_on:
-        return HANDED_ON
+    if hold.is_handed_on or any(_is_go(end.step.node) for end in ends):
+        return _describe_hand_off(hold, ends)
     if hold.is_released and not hold.ends_by_itself:
         releases = (end.step.node for end in ends if end.fate is Fate.CLOSED)
         line = max(map(first_line, filter(None, releases)))
@@ -60,17 +67,43 @@ def _run_deferred(hold: CriticalSection, end: PathEnd) -> tuple[Fate | None, Nod
     return walker.run_deferred(state)
 
 
-def _is_for_other_hold(hold: CriticalSection, statement: Node | None) -> bool:
-    """Return whether a `defer` before the call that acquires a lock does not end that hold."""
-    if statement is None or statement.start_byte > hold.call.start_byte:
+def _is_plain_defer(hold: CriticalSection, statement: Node | None) -> bool:
+    """Return whether a `defer` ends this hold by calling the release once, or else Close."""
+    names = [called_name(call) for call in find_call_nodes(statement)]
+    # A function in between may use another context, and a second call may be a retry.
+    if statement is None or (names.count(hold.release_name) or names.count("Close")) != 1:
         return False
+    if statement.start_byte > hold.call.start_byte:
+        return True
     loop = find_loop(hold.call, hold.function)
     if loop is not None and not is_within(statement, loop):
-        return True  # it runs only after the last iteration
-    # `defer lock.Release()` keeps the lock that the variable had then.
+        return False  # it runs only after the last iteration
+    # `defer lock.Release()` keeps the lock that the variable had then. A closure reads it late.
     called = get_field(list_children(statement)[0], "function")
-    is_closure = called is not None and called.type == "func_literal"  # it reads the variable late
-    return bool(hold.resource.caller_handles) and not is_closure
+    return not hold.resource.caller_handles or (
+        called is not None and called.type == "func_literal"
+    )
+
+
+def _describe_hand_off(hold: CriticalSection, ends: Sequence[PathEnd]) -> ReleaseFact:
+    """Say who gets the lock, if a statement passes on the lock itself, and not only its session."""
+    locks = [way.root + way.path for way in hold.variables if way.kind in _LOCK_KINDS]
+    for end in ends:
+        node = end.step.node
+        if node is None or not any(_mentions(hold, node, lock) for lock in locks):
+            continue
+        if _is_go(node):
+            text = f"hands it to a goroutine (line {first_line(node)})"
+            return ReleaseFact(Handling.HANDED_ON, text)
+        # The function may well call a closure of its own, as in `unlock := func() { ... }`.
+        if end.fate is Fate.ESCAPED and not find_descendants(node, "func_literal"):
+            return HANDED_ON
+    is_stored = any(end.fate is Fate.STORED and not hold.is_unreleased(end) for end in ends)
+    return HANDED_ON if is_stored else NO_FACT
+
+
+def _mentions(hold: CriticalSection, statement: Node, name: str) -> bool:
+    return any(hold.function.file.find_references(name, statement.start_byte, statement.end_byte))
 
 
 def _describe_deferred(locks: ModuleLocks, hold: CriticalSection) -> ReleaseFact:

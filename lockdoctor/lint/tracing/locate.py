@@ -207,7 +207,8 @@ def _split_name(function: str) -> list[str]:
 def _shorten_name(function: str) -> str:
     """Shorten `example.com/api.(*Server).handle.func1` to `handle.func1`."""
     plain = re.sub(r"\[.*\]", "", function).rpartition("/")[2].partition(".")[2]
-    return re.sub(r"^\(\*?\w+\)\.", "", plain)
+    # An inlined closure is also named after its callers, as in `main.gowrap1.(*Server).handle.1`.
+    return re.sub(r"\.(\d+)$", r".func\1", plain.rpartition(").")[2])
 
 
 def _select_nearest(directories: set[str], frame: Frame) -> set[str]:

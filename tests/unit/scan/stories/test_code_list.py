@@ -100,6 +100,18 @@ def test_fact_gets_no_fix_and_changes_no_step(release):
     assert next_steps(report) == next_steps(clean)
 
 
+WATCHDOG = """type app struct{ s *concurrency.Session }
+
+func (a *app) f(ctx context.Context) error {
+	m := concurrency.NewMutex(a.s, "/locks/stock/7")
+	if err := m.Lock(ctx); err != nil {
+		return err
+	}
+	go func() { <-a.s.Done(); a.stop(a.s) }()
+	work()
+	return m.Unlock(context.Background())
+}
+"""
 DIRECT = """func f(ctx context.Context) error {
 	s, _ := concurrency.NewSession(client)
 	defer s.Close()
@@ -124,6 +136,12 @@ DIRECT = """func f(ctx context.Context) error {
         (DIRECT.replace("\tif err", "for {\nif err").replace("REST", "work()\n}"), ""),
         (DIRECT.replace("\tif err", "for {\nif err").replace("REST", "m.Unlock(ctx)\n}"), ""),
         (function("f", f"done := false\n{UNLESS_DONE}\nwork()\ndone = true\n{DETACHED}"), ""),
+        (function("f", f"unlock := func() {{ {DETACHED} }}\ndefer unlock()"), ""),
+        (function("f", "defer finish(lk)\nwork()") + FINISH, ""),
+        (function("f", f"defer func() {{\nif lk.Unlock(ctx) != nil {{\n{DETACHED}\n}}\n}}()"), ""),
+        (WATCHDOG, ""),
+        (function("f", "plugin.Keep(lk)"), "hands it to other code"),
+        (function("f", "held[id] = lk"), "hands it to other code"),
     ],
     ids=[
         "closed anyway",
@@ -134,6 +152,12 @@ DIRECT = """func f(ctx context.Context) error {
         "loop",
         "unlocks in a loop",
         "flag",
+        "own closure",
+        "through a function",
+        "retry",
+        "watchdog",
+        "passed",
+        "stored",
     ],
 )
 def test_no_fact_is_claimed_that_other_code_in_the_function_contradicts(code, fact):
@@ -277,7 +301,7 @@ def with_dump(code, **creator):
 ROLLOUT = does("audit", '"stock/"+id') + does("count", '"stock/"+id')
 STACK = (
     Frame("github.com/lib/pq.(*conn).recv", "conn.go:9", "/go/pkg/mod/github.com/lib/pq@v1.0.0"),
-    Frame("example.com/shop/pq.(*DB).Scan.func1", "conn.go:3", "/build/shop/pq"),
+    Frame("example.com/shop/pq.gowrap1.(*DB).Scan.1", "conn.go:3", "/build/shop/pq"),
     frame(OWN_SESSIONS + DO, "Do", "return work()", "x/dlock", "dlock.go", "/build/shop/dlock"),
     frame(HEAD + ROLLOUT, "count", "func count"),
 )
