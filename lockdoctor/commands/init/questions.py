@@ -97,7 +97,7 @@ class Interview(Struct):
         self._skip(family)
         # Whatever the current hold is, the freed one was a leak.
         if family.freed and not is_freed and family.limit_s is None:
-            self._ask(replace(family, doubt=ReasonToAsk.FORCE_RELEASED))
+            self._ask(replace(family, doubt=ReasonToAsk.FORCE_RELEASED, held=()))
 
     def _ask_about(self, family: Family) -> Family | None:
         """Return the family with the table that the person asks for; None to skip it."""
