@@ -10,7 +10,7 @@ from __future__ import annotations
 
 import dataclasses
 from bisect import bisect_left
-from collections.abc import Iterable, Sequence
+from collections.abc import Collection, Iterable, Sequence
 from contextlib import suppress
 from functools import cached_property
 from operator import attrgetter
@@ -51,9 +51,12 @@ class OutsideQueues:
         self._data = data
         self._denied: set[LeaseId] = set()
 
-    async def read(self, report: Report) -> None:
+    async def read(self, report: Report, limited: Collection[LeaseId] = ()) -> None:
         """
         Fill in `queues` and `gaps`.
+
+        Args:
+            limited: The leases of holds that this run may free, although they are no finding yet.
 
         Raises:
             ClusterError: A read failed for another reason than a missing permission.
@@ -74,7 +77,8 @@ class OutsideQueues:
         count = 0
         for lease_id, keys in names.items():
             for name in keys:
-                has_room = count < MAX_KEYS or (may_write and lease_id in stuck)
+                may_free = may_write and (lease_id in stuck or lease_id in limited)
+                has_room = count < MAX_KEYS or may_free
                 if has_room and not name.startswith(report.prefixes):
                     key = LockKey(name, 0, 0, 0, lease_id)
                     if queue := self._find_queue(key):

@@ -21,13 +21,12 @@ from lockdoctor.core.rules.holder_waits import Blockers
 
 _ADVICE_TO_REVOKE = (Advice.FREE_AND_FIX, Advice.REVOKE_AND_FIX, Advice.WAIT_OR_REVOKE)
 
-# These two are stored in place of a blocker's create revision, which is at least 2.
-_UNKNOWN_BLOCKER = -1
-"""
-A long wait that no single hold caused, or one that only a run in progress saw.
+# These three are stored in place of a blocker's create revision, which is at least 2.
+_ENDED_IN_RUN = -2
+"""A wait that only a run in progress saw. Any later wait counts as the hold's first."""
 
-It does not use up the period after a leak.
-"""
+_MOVING_QUEUE = -1
+"""A long wait that no single hold caused. It does not use up the period after a leak."""
 
 _READERS = 0
 """A writer's wait for readers. They block it only once, so they need not be told apart."""
@@ -59,11 +58,13 @@ def track_blocked_holds(
         hold, revisions = holder.hold, blockers.stuck_holds.get(holder.lease_id, [])
         if hold in data.awaited_readers:
             revisions = [*revisions, _READERS]
-        state = known.get(hold)
+        state, is_long_waiter = known.get(hold), holder.lease_id in blockers.long_waiters
+        if state and state.blocker_revision == _ENDED_IN_RUN and (revisions or is_long_waiter):
+            state = None
         if revisions:
             state = _record_wait(state, revisions, is_used_up=hold in used_up)
-        elif holder.lease_id in blockers.long_waiters:
-            state = state or BlockedHold(_UNKNOWN_BLOCKER)
+        elif is_long_waiter:
+            state = state or BlockedHold(_MOVING_QUEUE)
         elif state is None:
             continue
         elif state.unblocked_at is None and hold not in still_waiting:
@@ -76,12 +77,12 @@ def _list_waits_during_run(
     reports: Iterable[LockReport], data: ScanData
 ) -> Iterator[tuple[Hold, BlockedHold]]:
     """Yield the holds that were blocked earlier in this run, and are now over their limit."""
-    # A hold within its limit needs no period yet, and must keep its first one for a later wait.
+    # A hold within its limit needs no period yet.
     for report in reports if data.waiting_holds else ():
         holder, leak = report.lock.holder, report.leak
         is_leaked = leak is not None and leak.kind is VerdictKind.LEAKED_LOCK
         if is_leaked and holder and holder.hold in data.waiting_holds:
-            yield holder.hold, BlockedHold(_UNKNOWN_BLOCKER)
+            yield holder.hold, BlockedHold(_ENDED_IN_RUN)
 
 
 def _list_used_up(reports: Iterable[LockReport], data: ScanData) -> Iterator[Hold]:
@@ -89,7 +90,7 @@ def _list_used_up(reports: Iterable[LockReport], data: ScanData) -> Iterator[Hol
     for report in reports:
         holder = report.lock.holder
         state = data.prior_runs.blocked_holds.get(holder.hold) if holder else None
-        if holder and state and state.unblocked_at and state.blocker_revision != _UNKNOWN_BLOCKER:
+        if holder and state and state.unblocked_at and state.blocker_revision != _MOVING_QUEUE:
             age_then_s = report.held_s - (data.ended_at - state.unblocked_at)
             if age_then_s > _EARLY_LIMITS * _limit_s(report, data):
                 yield holder.hold

@@ -3,10 +3,12 @@
 from __future__ import annotations
 
 import re
+from functools import partial
 from pathlib import Path
 
 import pytest
 
+from lockdoctor.scan.keys.outside_queues import MAX_KEYS
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
 from tests.support.fakes import cluster as fakes
 
@@ -224,11 +226,10 @@ def wait_during_run(incident, awaited, wait_s):
 
 
 @AWAITED
-@pytest.mark.parametrize("first", [FIRST_RUN, f"scan /v/ --max-hold {SHORT_LIMIT_S}s"])
-def test_wait_that_ends_during_the_first_run_earns_one_period(incident, awaited, first):
+def test_wait_that_ends_during_the_first_run_earns_one_period(incident, awaited):
     wait_during_run(incident, awaited, wait_s=33)
 
-    assert not is_freed_by(incident, first)
+    assert not is_freed_by(incident, FIRST_RUN)
     incident.cluster.clock.advance(SHORT_LIMIT_S - 20)
     assert not is_freed_by(incident, FIRST_RUN)
     incident.cluster.clock.advance(20)
@@ -244,6 +245,19 @@ def test_wait_during_the_run_spares_only_the_worker_among_identical_holds(incide
     incident.run(f"{FIRST_RUN} --no-history")
 
     assert keys_of(incident) == {f"/v/orders/{worker:x}", "/other"}
+
+
+def test_wait_during_the_run_spares_more_workers_than_a_check_looks_up(incident):
+    cluster, job = incident.cluster, incident.lock("/outside/stock")
+    workers = [incident.lock(f"/v/orders-{number}") for number in range(MAX_KEYS + 2)]
+    for worker in workers:
+        incident.lock("/outside/stock", worker)
+        cluster.at(cluster.now + 34, partial(incident.unlock, "/outside/stock", worker))
+    cluster.at(cluster.now + 33, lambda: cluster.revoke(job))
+
+    incident.run(f"{FIRST_RUN} --max 100")
+
+    assert len(keys_of(incident)) == len(workers)
 
 
 @AWAITED

@@ -38,7 +38,7 @@ class Runs:
         self.held_since = NOON - held_s
         self.now, self.blocked, self.report = NOON, {}, None
 
-    def run(self, after_s=0.0, *reports, behind=(), **data):
+    def run(self, after_s=0.0, *reports, behind=(), long_waiters=(), **data):
         """Return whether a later run, by default of the leaked lock, grants a grace period."""
         self.now += after_s
         prior_runs = replace(NO_PRIOR_RUNS, blocked_holds=self.blocked)
@@ -46,7 +46,7 @@ class Runs:
         reports = reports or ([] if scan.cached else [REPORT])
         age = replace(REPORT.age, at_least_s=self.now - self.held_since)
         reports = [replace(report, age=age) for report in reports]
-        blockers = Blockers({WORKER.lease_id: behind} if behind else {}, long_waiters=())
+        blockers = Blockers({WORKER.lease_id: behind} if behind else {}, long_waiters)
         self.blocked = track_blocked_holds(reports, blockers, scan)
         marked = list(mark_grace_periods(reports, self.blocked, scan))
         self.report = marked[0] if marked else None
@@ -213,6 +213,16 @@ def test_wait_during_the_run_is_stored_only_for_a_hold_over_its_limit(kind, is_s
     runs.run(0, report, waiting_holds=frozenset({WORKER.hold}))
 
     assert (WORKER.hold in runs.blocked) is is_stored
+
+
+@pytest.mark.parametrize("wait", [{"behind": [LEAK]}, {"long_waiters": {WORKER.lease_id}}])
+def test_wait_during_a_run_does_not_use_up_the_period_of_a_later_wait(wait):
+    runs, report = Runs(), a_lock_report(LOCK, a_verdict(VerdictKind.LEAKED_LOCK, lock=LOCK))
+    assert runs.run(0, report, waiting_holds=frozenset({WORKER.hold}))
+
+    runs.run(2 * LIMIT_S, **wait)
+
+    assert runs.has_whole_period_left()
 
 
 def test_wait_during_the_run_does_not_restart_a_period(blocked):
