@@ -35,7 +35,7 @@ pytestmark = [
 NORTH = "/tracks/north/"
 LEAKS = (f"{NORTH}coal", f"{NORTH}timber")
 JOB, LEADER, NEXT_LEAK = f"{NORTH}grain", f"{NORTH}leader", "/tracks/south/salt"
-LEAK_LIMIT_S, JOB_LIMIT = 5, "10h"
+WARN_AFTER_S, JOB_LIMIT = 5, "10h"
 
 WORKS = "while echo working; do sleep 1; done"
 LEAKS_LOCK = "echo failed; sleep infinity"
@@ -104,7 +104,7 @@ class Answers:
         if "/S]" in prompt:
             return {JOB: "j", LEADER: "l"}[self._lock]
         if "how long" in prompt:
-            return JOB_LIMIT if self._lock == JOB else f"{LEAK_LIMIT_S}s"
+            return JOB_LIMIT if self._lock == JOB else f"{WARN_AFTER_S}s"
         if "own pattern" in prompt:
             return "" if self._lock == JOB else re.search(r"(\d)  /tracks/\*/\*", screen)[1]
         return "y"
@@ -138,8 +138,8 @@ def test_user_frees_the_leaks_and_is_mailed_the_next_one_but_not_the_job(yard, a
 
     yard.start(NEXT_LEAK, LEAKS_LOCK)
     mails = account.run_from_cron(cron_line).stdout
-    time.sleep(LEAK_LIMIT_S + 1)  # stands for cron's interval
+    time.sleep(WARN_AFTER_S + 1)  # stands for cron's interval
     mails += account.run_from_cron(cron_line).stdout
 
-    assert f"{NEXT_LEAK} is leaked" in mails
+    assert f"{NEXT_LEAK} is suspect" in mails
     assert NORTH not in mails
