@@ -63,7 +63,7 @@ from lockdoctor.commands.check.notify.upgrade import adopt_incident
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
 from lockdoctor.core.model.notifications import AlertRecord, Incident, TrackedFinding
-from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.model.verdict import FLAGGING_VERDICTS, VerdictKind
 
 MAX_FURTHER_MESSAGES = 3
 """
@@ -321,6 +321,13 @@ def _plan_by_incident(
     return Plan(record, [*alerts, *waiting] if alerts else [], not_due)
 
 
+def _is_new_suspect(change: Change) -> bool:
+    """Return whether a change is news of a hold that may have leaked."""
+    finding = change.notification.finding
+    is_hold = finding is not None and finding.verdict.kind in FLAGGING_VERDICTS
+    return is_hold and change.event is not Event.STILL_OPEN
+
+
 class _IncidentPlanner:
     """Decides which alerts mail and chat get for one incident."""
 
@@ -428,6 +435,8 @@ class _IncidentPlanner:
             return Event.OUTLASTED
         if lead.event is Event.OUTLASTED or self._is_capped(self.incident, lead):
             return None
+        if lead.notification.rank == LOWEST_RANK and not any(map(_is_new_suspect, self.present)):
+            return None  # another key with a long TTL, for example, can wait for the reminder
         return Event.CAME_BACK if lead.outcome else Event.SPREAD
 
     def _is_capped(self, incident: Incident, change: Change) -> bool:
