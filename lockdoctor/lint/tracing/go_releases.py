@@ -16,9 +16,9 @@ from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import (
     called_name,
     find_call_nodes,
-    find_descendants,
     get_field,
     list_children,
+    node_text,
 )
 from lockdoctor.lint.release_facts import HANDED_ON, NO_FACT, NOT_RELEASED, Handling, ReleaseFact
 from lockdoctor.lint.rules.unlock_rules import find_release_with_callers_context
@@ -95,8 +95,9 @@ def _describe_hand_off(hold: CriticalSection, ends: Sequence[PathEnd]) -> Releas
         if _is_go(node):
             text = f"hands it to a goroutine (line {first_line(node)})"
             return ReleaseFact(Handling.HANDED_ON, text)
-        # The function may well call a closure of its own, as in `unlock := func() { ... }`.
-        if end.fate is Fate.ESCAPED and not find_descendants(node, "func_literal"):
+        # After `unlock := m.Unlock`, or such a closure, the function may well call it itself.
+        names_release = hold.release_name in node_text(node) and node.type != "return_statement"
+        if end.fate is Fate.ESCAPED and not names_release:
             return HANDED_ON
     is_stored = any(end.fate is Fate.STORED and not hold.is_unreleased(end) for end in ends)
     return HANDED_ON if is_stored else NO_FACT
