@@ -93,6 +93,11 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
     """
 
     @property
+    def culprit(self) -> CodePlace:
+        """The place that the fix is for."""
+        return CodePlace(self.file, self.line, self.function)
+
+    @property
     def rules_out_normal_use(self) -> bool:
         """Whether the evidence rules out a running job, and a lock held on purpose until exit."""
         return self.creator is CreatorState.RETURNED and not self.may_be_for_life

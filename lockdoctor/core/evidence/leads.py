@@ -59,11 +59,16 @@ class CodeLead(Evidence, frozen=True, kw_only=True, tag="code-lead"):
     """The first few other matching calls that can leak."""
     candidate_count: int = 0
 
+    @property
+    def culprit(self) -> CodePlace:
+        """The place that the fix is for."""
+        return self.helper[0] if self.helper else CodePlace(self.file, self.line, self.function)
+
     def describe(self) -> str:
         """Describe where the call is, why it matches, and what is wrong, without the fix."""
         place = CodePlace(self.file, self.line, self.function).describe()
-        culprit = "".join(f"{helper.describe()} " for helper in self.helper)
-        sentences = [f"{place} {_FITS[self.fit]}, and {culprit}{safe(self.problem)}."]
+        subject = "".join(f"{helper.describe()} " for helper in self.helper)
+        sentences = [f"{place} {_FITS[self.fit]}, and {subject}{safe(self.problem)}."]
         if self.may_be_for_life:
             sentences.append("A deliberate singleton looks the same.")
         if self.releasing_count:

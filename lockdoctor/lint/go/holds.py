@@ -43,7 +43,7 @@ from lockdoctor.lint.go.syntax import (
     list_children,
     node_text,
 )
-from lockdoctor.lint.go.uses import Effect, Handle, split_access_path
+from lockdoctor.lint.go.uses import LOCK_KINDS, Effect, Handle, split_access_path
 
 _SELF_ENDING_SESSION = re.compile(r"\.Orphan\(|WithContext\(")
 """Marks a helper function whose session ends without Close: it is orphaned or has a context."""
@@ -291,7 +291,7 @@ class CriticalSection:
     def is_dropped(self, end: PathEnd) -> bool:
         """Return whether a path leaves the lock held, and no other function can release it."""
         given = {self.function.receiver, *self.function.parameter_names}
-        locks = [handle for handle in self.variables if handle.kind in ("lock", "helper", "cancel")]
+        locks = [handle for handle in self.variables if handle.kind in LOCK_KINDS]
         return (
             self.is_unreleased(end)
             and not any(handle in locks for handle in end.surviving_handles)

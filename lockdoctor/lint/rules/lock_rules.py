@@ -41,7 +41,7 @@ from lockdoctor.lint.go.resources import find_sessions
 from lockdoctor.lint.go.scopes import Function, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
-from lockdoctor.lint.go.uses import Effect, Handle
+from lockdoctor.lint.go.uses import LOCK_KINDS, Effect, Handle
 
 _RELEASES_OTHERWISE = re.compile(r"\.(Close|Orphan|Revoke|Delete)\(")
 """Closing the session or deleting the key releases a lock without the Mutex."""
@@ -122,7 +122,7 @@ def _is_for_one_iteration(hold: CriticalSection, carried: PathEnd) -> bool:
     if all(
         any(is_within(name, loop) for name, _ in function.find_declarations(handle.root))
         for handle in hold.variables
-        if handle.kind in ("lock", "helper", "cancel")
+        if handle.kind in LOCK_KINDS
     ):
         return True  # its variable ends with the iteration, so nothing can release it later
     if hold.acquisition.kind == "Election":

@@ -20,11 +20,9 @@ from lockdoctor.lint.go.syntax import (
     list_children,
     node_text,
 )
+from lockdoctor.lint.go.uses import LOCK_KINDS
 from lockdoctor.lint.release_facts import HANDED_ON, NO_FACT, NOT_RELEASED, Handling, ReleaseFact
 from lockdoctor.lint.rules.unlock_rules import find_release_with_callers_context
-
-_LOCK_KINDS = ("lock", "helper", "cancel")
-"""The kinds of handles that stand for the lock, unlike its session or its client."""
 
 
 def describe_release(locks: ModuleLocks, hold: CriticalSection) -> ReleaseFact:
@@ -87,7 +85,7 @@ def _is_plain_defer(hold: CriticalSection, statement: Node | None) -> bool:
 
 def _describe_hand_off(hold: CriticalSection, ends: Sequence[PathEnd]) -> ReleaseFact:
     """Say who gets the lock, if a statement passes on the lock itself, and not only its session."""
-    locks = [way.root + way.path for way in hold.variables if way.kind in _LOCK_KINDS]
+    locks = [way.root + way.path for way in hold.variables if way.kind in LOCK_KINDS]
     for end in ends:
         node = end.step.node
         if node is None or not any(_mentions(hold, node, lock) for lock in locks):

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+from collections.abc import Container, Iterable, Iterator, Sequence
 
 from msgspec.structs import replace
 
@@ -23,7 +23,7 @@ from lockdoctor.lint.tracing.leads import (
     describe_lock_leak,
     describe_session_leak,
 )
-from lockdoctor.lint.tracing.session_map import LockLeak
+from lockdoctor.lint.tracing.session_map import LockLeak, SessionMap
 from lockdoctor.lint.tracing.trace import CodeAnswer
 
 MAX_FRAMES = 4
@@ -65,6 +65,24 @@ def list_session_code(facts: Sequence[Evidence], leaks: Sequence[Violation]) -> 
     candidates = (place for doubt in doubts for place in _list_candidates(doubt, ()))
     leak = next((fact for fact in facts if isinstance(fact, LeakingCode | CodeLead)), None)
     return _build_list(traced, [*_list_findings(leaks), *candidates], leak)
+
+
+def rank_session_leaks(source: SessionMap, suspected_files: Container[str]) -> list[Violation]:
+    """
+    Return the findings that can leave a keyless session, first those that can pile up.
+
+    Args:
+        suspected_files: The files of the programs that keep many keyless leases alive.
+    """
+    return sorted(
+        (leak for leak in source.leaks if leak.rule is not LintRule.LOCK_NOT_RELEASED),
+        key=lambda leak: (
+            leak.place.file not in suspected_files,
+            not source.is_repeated(leak),
+            # Even if no caller is in sight, waiters that fail to lock are usually many.
+            leak.rule is LintRule.SESSION_NOT_CLOSED,
+        ),
+    )
 
 
 def list_lock_places(matches: NameMatches) -> list[ListedPlace]:
@@ -178,7 +196,6 @@ def _build_list(
     fix = leak.fix[:1].lower() + leak.fix[1:]
     if leak.may_be_for_life and not fix.startswith("if "):
         fix = f"if it is not one, {fix}"
-    culprit = leak.helper[0] if isinstance(leak, CodeLead) and leak.helper else leak
     if isinstance(leak, CodeLead) and leak.may_be_for_life:
         listed = listed.with_places(
             replace(place, fact=f"{place.fact}; {_SINGLETON}")
@@ -187,6 +204,7 @@ def _build_list(
             for place in listed.places
         )
     # Better matches of the name may come first, but a scan must show the place that the fix is for.
+    culprit = leak.culprit
     first, rest = listed.places[: MAX_SCAN_PLACES - 1], listed.places[MAX_SCAN_PLACES - 1 :]
     later = sorted(rest, key=lambda place: (place.file, place.line) != (culprit.file, culprit.line))
     return replace(listed, places=(*first, *later), fix=fix, fixed_function=culprit.function)

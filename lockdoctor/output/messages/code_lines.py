@@ -123,10 +123,7 @@ def _format_frame(frame: CodePlace) -> str:
 def locate_leak(finding: Finding) -> tuple[str, int] | None:
     """Return the file and line that can leak a finding's lock, if --source names one."""
     answer = find_code_answer(finding)
-    if not isinstance(answer, Fixable):
-        return None
-    place = answer.helper[0] if isinstance(answer, CodeLead) and answer.helper else answer
-    return place.file, place.line
+    return (answer.culprit.file, answer.culprit.line) if isinstance(answer, Fixable) else None
 
 
 def find_code_answer(finding: Finding) -> _CodeAnswer | None:
