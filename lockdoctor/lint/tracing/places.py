@@ -67,7 +67,9 @@ def list_session_code(facts: Sequence[Evidence], leaks: Sequence[Violation]) -> 
     return _build_list(traced, [*_list_findings(leaks), *candidates], leak)
 
 
-def rank_session_leaks(source: SessionMap, suspected_files: Container[str]) -> list[Violation]:
+def rank_session_leaks(
+    leaks: Iterable[Violation], source: SessionMap, suspected_files: Container[str]
+) -> list[Violation]:
     """
     Return the findings that can leave a keyless session, first those that can pile up.
 
@@ -75,7 +77,7 @@ def rank_session_leaks(source: SessionMap, suspected_files: Container[str]) -> l
         suspected_files: The files of the programs that keep many keyless leases alive.
     """
     return sorted(
-        (leak for leak in source.leaks if leak.rule is not LintRule.LOCK_NOT_RELEASED),
+        (leak for leak in leaks if leak.rule is not LintRule.LOCK_NOT_RELEASED),
         key=lambda leak: (
             leak.place.file not in suspected_files,
             not source.is_repeated(leak),
