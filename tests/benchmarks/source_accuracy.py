@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import MAX_CANDIDATES
 from lockdoctor.core.locks.locks import Recipe
-from lockdoctor.scan.source_evidence import load_source
+from lockdoctor.source.source_evidence import load_source
 from tests.benchmarks.lint_accuracy import interval, rows
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report

@@ -50,8 +50,8 @@ from lockdoctor.runtime.clock import SystemClock
 from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.signals import DeferredSignals, SignalAwareRunner
 from lockdoctor.runtime.terminal import is_live_terminal, print_message, write_output
-from lockdoctor.scan.lint_evidence import find_leaking_code
 from lockdoctor.scan.prepare import load_config, resolve_connection_settings
+from lockdoctor.source.lint_evidence import find_leaking_code
 
 DEFAULT_PREFIX = "/guard/"
 """The value of ETCD_PREFIX with --start-etcd, if no prefix was given."""

@@ -12,7 +12,7 @@ from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
 from lockdoctor.lint.tracing.source_map import map_source_sessions
 from lockdoctor.lint.tracing.trace import CodeAnswer
-from lockdoctor.scan.lint_evidence import add_lint_evidence, find_leaking_code
+from lockdoctor.source.lint_evidence import add_lint_evidence, find_leaking_code
 from tests.support.factories.past_holds import a_record
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions
@@ -104,7 +104,7 @@ class Program:
         )
         source = map_source_sessions(sources or [self.source])
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("lockdoctor.scan.lint_evidence.read_go_functions", self.functions)
+            patch.setattr("lockdoctor.source.lint_evidence.read_go_functions", self.functions)
             traced = add_lint_evidence(report, source)
         assert traced.all_locks[1] == a_healthy_lock()
         return traced

@@ -10,9 +10,9 @@ from pathlib import Path
 
 from lockdoctor.core.evidence.leads import CodeMentions
 from lockdoctor.core.report.code_list import MAX_PLACES, ListedPlace
-from lockdoctor.lint.quoting import QuotedFile, is_program_source
 from lockdoctor.lint.source_files import may_belong_to
-from lockdoctor.lint.text_search import read_program_files, read_text
+from lockdoctor.source.quoting import QuotedFile, is_program_source
+from lockdoctor.source.text_search import read_program_files, read_text
 
 _GRANTS_LEASE = re.compile(rb"\bNewSession\(|\.[Gg]rant\(|\.lease\(")
 """The calls of Go's client, jetcd, python-etcd3, etcd3gw and npm's etcd3 that create a lease."""

@@ -10,7 +10,7 @@ from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
 from lockdoctor.lint.tracing.source_map import map_source_sessions
-from lockdoctor.scan.lint_evidence import add_lint_evidence
+from lockdoctor.source.lint_evidence import add_lint_evidence
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions
 from tests.support.factories.reports import a_report

@@ -25,9 +25,9 @@ from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.report.code_list import MAX_PLACES
 from lockdoctor.errors import InputError
 from lockdoctor.files.inputs import SEARCHED, read_bytes
-from lockdoctor.lint.quoting import QUOTED
 from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file, may_belong_to
-from lockdoctor.lint.statements import (
+from lockdoctor.source.quoting import QUOTED
+from lockdoctor.source.statements import (
     Statement,
     count_definitions,
     find_grouped_constant,

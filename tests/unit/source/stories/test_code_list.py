@@ -16,7 +16,7 @@ from lockdoctor.output.json.evidence import evidence_json
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import View, scan_parts
-from lockdoctor.scan.source_evidence import load_source
+from lockdoctor.source.source_evidence import load_source
 from tests.support.factories.output import page
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_leak, leaked_sessions
@@ -364,7 +364,7 @@ def test_missing_stack_is_explained_by_the_dumps_that_were_given(counts, expecte
         frame(HEAD + code, "main", "func main"),
         frame(OWN_SESSIONS, "acquire", "func acquire", "x/dlock", "dlock.go", "/build/shop/dlock"),
     ]
-    monkeypatch.setattr("lockdoctor.scan.lint_evidence.read_go_functions", lambda _: executable)
+    monkeypatch.setattr("lockdoctor.source.lint_evidence.read_go_functions", lambda _: executable)
     local = LocalProcess(pid=1, program="app", user="app", leases=frozenset({LEASE}))
     dumps = (a_process(name="app", counts=goroutine_counts(**counts)),) if counts else ()
 

@@ -19,7 +19,7 @@ from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.errors import ConfigError
-from lockdoctor.scan.source_evidence import load_source
+from lockdoctor.source.source_evidence import load_source
 from tests.support.factories.report_examples import a_healthy_lock, a_leak
 from tests.support.factories.reports import a_report
 from tests.support.lint.go_source import HEAD

@@ -23,12 +23,10 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import select_traced_keys
 from lockdoctor.lint.linter import map_any_source
-from lockdoctor.lint.text_places import MentionQuotes, list_lease_grants
-from lockdoctor.lint.text_search import find_mentions
 from lockdoctor.lint.tracing.places import list_lock_places
 from lockdoctor.lint.tracing.session_map import CallerSite
 from lockdoctor.processes.local.script_name import language_of_program
-from lockdoctor.scan.lint_evidence import (
+from lockdoctor.source.lint_evidence import (
     add_lint_evidence,
     find_holder,
     find_holder_verdict,
@@ -36,6 +34,8 @@ from lockdoctor.scan.lint_evidence import (
     match_python_name,
     replace_verdict,
 )
+from lockdoctor.source.text_places import MentionQuotes, list_lease_grants
+from lockdoctor.source.text_search import find_mentions
 
 
 def load_source(path: Path, warn: Callable[[str], None]) -> Callable[[Report], Report]:

@@ -4,7 +4,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from lockdoctor.lint.quoting import MAX_QUOTE_CHARS, QuotedFile, is_program_source
+from lockdoctor.source.quoting import MAX_QUOTE_CHARS, QuotedFile, is_program_source
 
 NAME = b"/locks/a"
 

@@ -11,7 +11,7 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.files.inputs import SEARCHED
-from lockdoctor.lint.text_search import MAX_SEARCH_S, Holder, _measure_shared_bytes, find_mentions
+from lockdoctor.source.text_search import MAX_SEARCH_S, Holder, _measure_shared_bytes, find_mentions
 
 PAYOUTS = LockId(b"/locks/payouts", Recipe.GO_MUTEX)
 STOCK = LockId(b"/shop/stock/sku42", Recipe.GO_MUTEX)
@@ -534,7 +534,7 @@ def test_search_that_runs_out_of_time_has_read_the_program_first_and_says_so(tmp
     clock = SimpleNamespace(monotonic=lambda: next(ticks))
 
     with monkeypatch.context() as patch:
-        patch.setattr("lockdoctor.lint.text_search.time", clock)
+        patch.setattr("lockdoctor.source.text_search.time", clock)
         found = find_mentions(tmp_path, {PAYOUTS: Holder()})[PAYOUTS]
 
     assert [place.file for place in found.places] == [str(tmp_path / "src/deep/a.js")]
