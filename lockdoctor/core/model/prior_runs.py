@@ -11,6 +11,7 @@ from __future__ import annotations
 import math
 from bisect import bisect_left
 from collections.abc import Collection, Mapping, Sequence
+from enum import Enum, auto
 from typing import NamedTuple, TypeVar
 
 from msgspec import Struct
@@ -154,11 +155,23 @@ class KeylessCount(NamedTuple):
     leases: int
 
 
-class BlockedHold(NamedTuple):
-    """The state of a hold whose holder was seen waiting behind a stuck lock."""
+class WaitKind(Enum):
+    """The kind of wait that earns a hold its grace period."""
 
-    blocker_revision: int
-    """The create revision of the newest hold that it waited for, or a grace_period.py marker."""
+    STUCK_HOLD = auto()
+    """A wait behind a stuck hold, or a writer's wait for readers."""
+    MOVING_QUEUE = auto()
+    """A long wait that no single hold caused. It does not use up the period after a leak."""
+    ENDED_IN_RUN = auto()
+    """A wait that only a run in progress saw. Any later wait counts as the hold's first."""
+
+
+class BlockedHold(NamedTuple):
+    """The state of a hold whose holder was seen waiting for another lock."""
+
+    kind: WaitKind
+    blocker_revision: int = 0
+    """The create revision of the newest hold that it waited for; 0 if no single hold blocked it."""
     unblocked_at: float | None = None
     """When a run first saw it without that wait, which began its grace period."""
 

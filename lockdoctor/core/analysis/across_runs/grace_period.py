@@ -14,22 +14,15 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.locks.locks import Hold
-from lockdoctor.core.model.prior_runs import BlockedHold
+from lockdoctor.core.model.prior_runs import BlockedHold, WaitKind
 from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, Advice, Verdict, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.rules.holder_waits import Blockers
 
 _ADVICE_TO_REVOKE = (Advice.FREE_AND_FIX, Advice.REVOKE_AND_FIX, Advice.WAIT_OR_REVOKE)
 
-# These three are stored in place of a blocker's create revision, which is at least 2.
-_ENDED_IN_RUN = -2
-"""A wait that only a run in progress saw. Any later wait counts as the hold's first."""
-
-_MOVING_QUEUE = -1
-"""A long wait that no single hold caused. It does not use up the period after a leak."""
-
-_READERS = 0
-"""A writer's wait for readers. They block it only once, so they need not be told apart."""
+_READERS_REVISION = 0
+"""Readers block a writer only once, so together they count as one hold, older than any other."""
 
 _EARLY_LIMITS = 1.5
 """
@@ -57,14 +50,14 @@ def track_blocked_holds(
     for holder in filter(None, holders):
         hold, revisions = holder.hold, blockers.stuck_holds.get(holder.lease_id, [])
         if hold in data.awaited_readers:
-            revisions = [*revisions, _READERS]
+            revisions = [*revisions, _READERS_REVISION]
         state, is_long_waiter = known.get(hold), holder.lease_id in blockers.long_waiters
-        if state and state.blocker_revision == _ENDED_IN_RUN and (revisions or is_long_waiter):
+        if state and state.kind is WaitKind.ENDED_IN_RUN and (revisions or is_long_waiter):
             state = None
         if revisions:
             state = _record_wait(state, revisions, is_used_up=hold in used_up)
         elif is_long_waiter:
-            state = state or BlockedHold(_MOVING_QUEUE)
+            state = state or BlockedHold(WaitKind.MOVING_QUEUE)
         elif state is None:
             continue
         elif state.unblocked_at is None and hold not in still_waiting:
@@ -82,7 +75,7 @@ def _list_waits_during_run(
         holder, leak = report.lock.holder, report.leak
         is_leaked = leak is not None and leak.kind is VerdictKind.LEAKED_LOCK
         if is_leaked and holder and holder.hold in data.waiting_holds:
-            yield holder.hold, BlockedHold(_ENDED_IN_RUN)
+            yield holder.hold, BlockedHold(WaitKind.ENDED_IN_RUN)
 
 
 def _list_used_up(reports: Iterable[LockReport], data: ScanData) -> Iterator[Hold]:
@@ -90,7 +83,7 @@ def _list_used_up(reports: Iterable[LockReport], data: ScanData) -> Iterator[Hol
     for report in reports:
         holder = report.lock.holder
         state = data.prior_runs.blocked_holds.get(holder.hold) if holder else None
-        if holder and state and state.unblocked_at and state.blocker_revision != _MOVING_QUEUE:
+        if holder and state and state.unblocked_at and state.kind is not WaitKind.MOVING_QUEUE:
             age_then_s = report.held_s - (data.ended_at - state.unblocked_at)
             if age_then_s > _EARLY_LIMITS * _limit_s(report, data):
                 yield holder.hold
@@ -102,13 +95,13 @@ def _record_wait(
     """Return a hold's state, given the create revisions of the holds that block it now."""
     revision = min(revisions)
     if known is None:
-        return BlockedHold(revision)
+        return BlockedHold(WaitKind.STUCK_HOLD, revision)
     # A wait for a newer hold must not restart the period. On a shared session, other goroutines
     # keep waiting for locks, and would protect a leak forever. Any other hold may have blocked this
     # worker all along: a run such as `check /orders/` just did not read it.
     if is_used_up and revision > known.blocker_revision:
         return known
-    return BlockedHold(max(revision, known.blocker_revision))
+    return BlockedHold(WaitKind.STUCK_HOLD, max(revision, known.blocker_revision))
 
 
 def mark_grace_periods(
