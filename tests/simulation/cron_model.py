@@ -23,12 +23,8 @@ from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.locks.policy import Limits, Policy, Thresholds
 from lockdoctor.core.model.hold_lengths import HoldRecord, PastHold, select_kept_holds
 from lockdoctor.core.model.prior_runs import PriorRuns
-from lockdoctor.core.rules.outlier_rules import (
-    BLOCKING_WARNS_AFTER_S,
-    compute_suspect_warning_age_s,
-    compute_usual_max_s,
-    subtract_slack,
-)
+from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S, compute_usual_max_s
+from lockdoctor.core.rules.warning_age import compute_suspect_warning_age_s, subtract_slack
 from tests.simulation.companies import MINUTE_S, SPAN_S, LockUse, Use
 from tests.support.factories.reports import a_lock, a_lock_report
 

@@ -32,7 +32,7 @@ from lockdoctor.core.model.prior_runs import (
     merge_sightings,
 )
 from lockdoctor.core.model.run_record import RunRecord
-from lockdoctor.core.rules.outlier_rules import compute_suspect_warning_age_s
+from lockdoctor.core.rules.warning_age import compute_suspect_warning_age_s
 from tests.simulation.clients.aged import Aged
 from tests.simulation.companies import Use
 from tests.simulation.truth import START, Truth

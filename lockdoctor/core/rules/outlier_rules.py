@@ -30,18 +30,10 @@ from lockdoctor.core.model.prior_runs import PriorRuns
 from lockdoctor.core.model.verdict import Verdict, VerdictKind
 from lockdoctor.core.rules.lock_context import SIMILAR_FACTOR, LockContext
 from lockdoctor.core.rules.renewal_evidence import SLOW_EXPIRY_S
+from lockdoctor.core.rules.warning_age import compute_suspect_warning_age_s, subtract_slack
 
 BLOCKING_WARNS_AFTER_S = 10 * MINUTE_S
 """How long one hold may block others before it is reported, unless `max_wait` is set."""
-
-SLACK_SHARE, MAX_SLACK_S = 0.05, 30.0
-"""
-How much earlier than a warning time `check` may warn. A configured limit has no slack.
-
-Warning times are usually multiples of the cron interval, and a proven age is slightly below the
-real age. With a check every 5m, a hold of 10m may be proven to be only 9m59s old, so without slack
-the warning would come at 15m.
-"""
 
 MIN_HISTORY_S = 3 * DAY_S
 """The minimum history needed to call a hold an outlier. Less may miss rare long jobs."""
@@ -94,21 +86,6 @@ def compute_usual_max_s(lock: Lock, age: HoldAge | None, prior_runs: PriorRuns) 
     if holder.hold in prior_runs.reported:
         return 0.0
     return record.usual_max_s if age.at_most_s - age.at_least_s <= MAX_BOUNDS_GAP_S else 0.0
-
-
-def subtract_slack(warning_s: float) -> float:
-    """Return the lowest proven age at which `check` considers a warning time to be reached."""
-    return warning_s - min(SLACK_SHARE * warning_s, MAX_SLACK_S)
-
-
-def compute_suspect_warning_age_s(
-    thresholds: Thresholds, usual_max_s: float, *, with_slack: bool = True
-) -> float:
-    """Return the age at which `check` warns about a lock that blocks nobody."""
-    if thresholds.configured_limit_s is not None:
-        return thresholds.configured_limit_s
-    after_s = thresholds.suspect_after_s
-    return max(subtract_slack(after_s) if with_slack else after_s, usual_max_s)
 
 
 def _compute_max_blocking_s(thresholds: Thresholds, *, with_slack: bool) -> float:

@@ -40,10 +40,8 @@ from lockdoctor.core.model.cached_verdicts import CachedLock, CachedVerdict, Sto
 from lockdoctor.core.model.verdict import Severity, UndeterminedReason, VerdictKind
 from lockdoctor.core.report.findings import CachedLocks, LockReport, expand_locks
 from lockdoctor.core.rules.lock_rules import HELD_BY_DESIGN
-from lockdoctor.core.rules.outlier_rules import (
-    compute_suspect_warning_age_s,
-    list_verdict_change_ages_s,
-)
+from lockdoctor.core.rules.outlier_rules import list_verdict_change_ages_s
+from lockdoctor.core.rules.warning_age import compute_suspect_warning_age_s
 
 REFRESH_RUNS = 50
 """Each cached lock is analyzed again once in this many checks, staggered by lease ID."""
