@@ -61,6 +61,7 @@ from lockdoctor.core.rules.renewal_evidence import (
     explain_unconfirmed_increases,
     is_renewed,
 )
+from lockdoctor.core.rules.warning_age import compute_suspect_warning_age_s
 
 MAX_OTHER_KEYS = 20
 """How many of a lease's keys outside the lock are listed by name. The rest are only counted."""
@@ -70,13 +71,13 @@ SIMILAR_FACTOR = 3
 
 MIN_YOUNG_S = 10.0
 """
-A hold always counts as young up to this age.
+A hold counts as young up to this age, however short the released holds were.
 
 Even a lock that is normally held for milliseconds is sometimes held for a few seconds.
 """
 
 YOUNG_IF_UNTIMED_S = 60.0
-"""If the previous hold's length is unknown, a hold always counts as young up to this age."""
+"""If the previous hold's length is unknown, a hold counts as young up to this age."""
 
 
 class DanglingKey(NamedTuple):
@@ -227,10 +228,17 @@ class LockContext(NamedTuple):
         return self.is_younger_than(young_s)
 
     def is_younger_than(self, young_s: float) -> bool:
-        """Return whether a hold that began during this run is known to be under this age."""
+        """
+        Return whether a hold that began during this run is known to be under this age.
+
+        Without a limit, a hold is never young once `check` would warn about it. The released hold
+        that it is compared with may have been a leak that someone freed.
+        """
         age, holder = self.hold.age, self.lock.holder
         if age is None or holder is None:
             return False
+        if self.thresholds.configured_limit_s is None:
+            young_s = min(young_s, compute_suspect_warning_age_s(self.thresholds, self.usual_max_s))
         if holder.hold not in self.queue.activity.began:
             # The watch missed the start of the hold, or the key belongs to another lock. The lower
             # bound on the age then stays at 0, so use the upper bound.

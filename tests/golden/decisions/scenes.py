@@ -317,6 +317,18 @@ def new_holder(clients):
     clients.cluster.at(clients.cluster.now + 1.5, partial(clients.cluster.revoke, holder))
 
 
+@scene('suspect_after = "3s"\n', key="/l/job/B", flags="--window 20s")
+def new_holders_past_warning_age(clients):
+    """B and E follow releases, and outlast suspect_after while the command samples C."""
+    cluster = clients.cluster
+    holder, _ = hold_with_waiter(clients)
+    clients.lock("/l/slow", clients.session(3 * TTL_S))
+    cluster.at(cluster.now + 1.5, partial(cluster.revoke, holder))
+    # B follows A on the same lock. E follows a hold of 4s by D, on another lock of its family.
+    cluster.at(cluster.now + 0.5, partial(clients.try_lock, "/l/order/1", clients.session(), 4.0))
+    cluster.at(cluster.now + 5.0, partial(clients.lock, "/l/order/2", clients.session()))
+
+
 @scene(
     OVER + '[[accept]]\nlock = "/l/job"\nverdict = "leaked-lock"\nuntil = 2999-01-01\nreason = "x"'
 )
