@@ -8,7 +8,7 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Mapping, Sequence
 
-from lockdoctor.core.formatting import brief_name, count, format_time
+from lockdoctor.core.formatting import brief_name, count, format_time, times
 from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.model.prior_runs import ResolvedFinding
@@ -49,19 +49,21 @@ def _describe_freed(
     unused = set(list_unused_locks(report))
     locks = sorted(freed_at, key=freed_at.__getitem__)
     for lock in locks[:MAX_ROWS]:
-        text = f"{brief_name(lock.name)}, freed at {format_time(freed_at[lock])}"
+        text = f"{brief_name(lock.name)} was freed at {format_time(freed_at[lock])}."
         if lock not in findings:
             # A key that was freed with --kind lock had no finding, so its later use is not tracked.
             yield text
         elif releases := findings[lock].releases:
-            noun = "hold" if family_pattern(lock.name) == lock.name else "similar hold"
-            yield f"{text}: {count(releases, noun)} released"
+            is_family = family_pattern(lock.name) != lock.name
+            what = count(releases, "similar lock") if is_family else f"it {times(releases)}"
+            yield f"{text} Clients have since released {what}."
         elif lock in unused:
-            yield f"{text}: not used during this scan"
+            yield f"{text} It was not used during this scan."
         else:
-            yield f"{text}: no release seen since"
+            yield f"{text} No release has been seen since."
     if locks[MAX_ROWS:]:
-        yield f"{count(len(locks) - MAX_ROWS, 'more lock')} freed; `journal list` shows them"
+        more = count(len(locks) - MAX_ROWS, "more lock was", "more locks were")
+        yield f"{more} freed. `journal list` shows them."
 
 
 def _describe_together(resolved: Sequence[ResolvedFinding], report: Report) -> str:

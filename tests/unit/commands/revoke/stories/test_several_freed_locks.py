@@ -50,7 +50,8 @@ def free(name, *flags):
 
 
 def scan_for_resolved(*flags):
-    return re.findall(r"^RESOLVED +(.*)", run_command(["scan", *flags]).text, re.MULTILINE)
+    unwrapped = re.sub(r"\n +", " ", run_command(["scan", *flags]).text)
+    return re.findall(r"^RESOLVED +(.*)", unwrapped, re.MULTILINE)
 
 
 @pytest.mark.usefixtures("etcd")
@@ -90,9 +91,9 @@ def test_each_freed_lock_is_listed_once_with_its_own_time(etcd):
 
     first, second, third = scan_for_resolved()
 
-    assert re.fullmatch(rf"{MANIFEST}, freed at {minutes[0]}.*similar holds? released", first)
-    assert re.fullmatch(rf"{SETTLEMENT}, freed at {minutes[1]}.*not used during this scan", second)
-    assert re.fullmatch(rf"{UNKNOWN_KEY}, freed at {minutes[2]}:\d\d UTC", third)
+    assert re.fullmatch(rf"{MANIFEST} was freed at {minutes[0]}.* \d+ similar locks?\.", first)
+    assert re.fullmatch(rf"{SETTLEMENT} was freed at {minutes[1]}.* not used during .*", second)
+    assert re.fullmatch(rf"{UNKNOWN_KEY} was freed at {minutes[2]}:\d\d UTC\.", third)
     assert scan_for_resolved() == []
 
 
