@@ -73,8 +73,8 @@ REVIEWED = {
     "detect_unrenewed_hold": AGE | SAMPLES | HISTORY | IDENTITY | SHORT_HOLDS,
     "detect_much_longer_hold": AGE | SAMPLES | HISTORY | IDENTITY | SHORT_HOLDS,
     "classify_slow_lease": SAMPLES,
-    "detect_expiring": AGE | SAMPLES | IDENTITY,
-    "clear_if_released": AGE | SAMPLES | IDENTITY,
+    "detect_expiring": AGE | SAMPLES | IDENTITY | {"usual_max_s"},  # that needs an event
+    "clear_if_released": AGE | SAMPLES | IDENTITY | {"usual_max_s"},  # that needs an event
     "clear_if_held_by_design": SAMPLES,
     "clear_if_within_limit": AGE,
     "clear_if_usual_length": AGE | HISTORY | IDENTITY,
