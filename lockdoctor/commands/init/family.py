@@ -92,6 +92,11 @@ class Family(Struct, frozen=True, kw_only=True):
         return ConfigTable(self.subject, self.table, scope=self.scope)
 
     @property
+    def may_widen(self) -> bool:
+        """Whether its answer may get a wider pattern. A kind alone would silence the neighbors."""
+        return "max_hold_s" in self.table or self.has_leaked
+
+    @property
     def limit_s(self) -> float | None:
         """The hold limit that lockdoctor.toml gives it."""
         return Thresholds(**self.settings).configured_limit_s

@@ -15,6 +15,7 @@ from msgspec.structs import replace
 from lockdoctor.commands.init import changes, coverage, cron_line, cron_steps, login
 from lockdoctor.commands.init.config_file import ConfigFile
 from lockdoctor.commands.init.cron_line import Instruction
+from lockdoctor.commands.init.draft import Draft
 from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.options import InitFlags
 from lockdoctor.commands.init.plan import (
@@ -103,7 +104,8 @@ def run_init(flags: InitFlags) -> ExitStatus:
     dialog = Dialog(sys.stdin, sys.stderr) if is_interactive else None
     tables = [family for family in families if family.table]
     if dialog:
-        tables = Interview(dialog, survey, file, partial(read_locks, run.settings)).ask_for_tables()
+        interview = Interview(dialog, Draft(survey, file), partial(read_locks, run.settings))
+        tables = interview.ask_for_tables()
     if is_doubted:  # with --config, its limits would let `revoke --yes` act on this cluster
         show(out, "", _update(file, families, tables, survey.policy, dialog, writes=flags.write))
         show(out, f"\n{file.name} may be for another cluster. {OWN_FILE}")

@@ -10,6 +10,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.init.config_file import ConfigFile
+from lockdoctor.commands.init.draft import Draft
 from lockdoctor.commands.init.family import LEADER, Family, ReasonToAsk
 from lockdoctor.commands.init.questions import Interview
 from lockdoctor.commands.init.screen import Dialog
@@ -34,7 +35,7 @@ def ask(typed, families):
         flagged=set(),
         freed=set(),
     )
-    return Interview(dialog, survey, file, read_locks=lambda *_: []).ask_for_tables()
+    return Interview(dialog, Draft(survey, file), read_locks=lambda *_: []).ask_for_tables()
 
 
 def a_question(name):
