@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import enum
 import math
 from collections.abc import Callable, Sequence
 
@@ -29,14 +30,26 @@ from lockdoctor.remediation.cautions import format_names
 
 MAX_CHOICES = 4
 
-_ANSWERS = {
-    **dict.fromkeys(("j", "job", "jobs"), "j"),
-    **dict.fromkeys(("l", "leader"), "l"),
-    **dict.fromkeys(("k", "leak", "leaks", "deadlock"), "k"),
-    **dict.fromkeys(("n", "not a lock"), "n"),
-    **dict.fromkeys(("", "s", "skip"), "s"),
+
+class Answer(enum.Enum):
+    """What a person says that a lock is. The value is the key to press."""
+
+    JOB = "j"
+    LEADER = "l"
+    LEAK = "k"
+    NOT_A_LOCK = "n"
+    SKIP = "s"
+
+
+_SPELLINGS = {
+    **{answer.value: answer for answer in Answer},
+    **dict.fromkeys(("job", "jobs"), Answer.JOB),
+    "leader": Answer.LEADER,
+    **dict.fromkeys(("leak", "leaks", "deadlock"), Answer.LEAK),
+    "not a lock": Answer.NOT_A_LOCK,
+    **dict.fromkeys(("", "skip"), Answer.SKIP),
 }
-_KINDS = {"l": Kind.ELECTION, "n": Kind.REGISTRATION}
+_KINDS = {Answer.LEADER: Kind.ELECTION, Answer.NOT_A_LOCK: Kind.REGISTRATION}
 
 
 class Interview(Struct):
@@ -82,15 +95,17 @@ class Interview(Struct):
     def _ask_about(self, family: Family) -> Family | None:
         """Return the family with the table that the person asks for; None to skip it."""
         is_freed = family.doubt is ReasonToAsk.FORCE_RELEASED
-        choice = "k" if is_freed else _ask_kind(self.dialog, family)
+        choice = Answer.LEAK if is_freed else _ask_kind(self.dialog, family)
         if choice in _KINDS:
             return apply_answer(family, Limits(kind=_KINDS[choice]))
-        if choice == "s" or (choice == "k" and family.doubt is ReasonToAsk.DEADLOCK):
+        if choice is Answer.SKIP:
+            return None
+        if choice is Answer.LEAK and family.doubt is ReasonToAsk.DEADLOCK:
             return None  # a deadlock is reported without any setting
         if may_wait(family) and not is_named_like_lock(family.subject):
             self.dialog.say(MAY_BE_WAITER)
             return None
-        if choice == "j":
+        if choice is Answer.JOB:
             return _ask_limit(self.dialog, family)
         if family.limit_s is not None and not family.undeclared:
             return None  # a warning does nothing beside a limit
@@ -248,18 +263,25 @@ class Interview(Struct):
         return not needs_yes or self.dialog.confirm(f"Apply this to {pattern}?")
 
 
-def _ask_kind(dialog: Dialog, family: Family) -> str:
-    leak = "a deadlock" if family.doubt is ReasonToAsk.DEADLOCK else "a leak"
-    choices = {"j": "a job", "l": "a leader", "k": leak, "n": "not a lock", "s": "not sure"}
+def _ask_kind(dialog: Dialog, family: Family) -> Answer:
+    choices = {
+        Answer.JOB: "a job",
+        Answer.LEADER: "a leader",
+        Answer.LEAK: "a deadlock" if family.doubt is ReasonToAsk.DEADLOCK else "a leak",
+        Answer.NOT_A_LOCK: "not a lock",
+        Answer.SKIP: "not sure",
+    }
     if not family.may_be_leader:
-        del choices["l"]
+        del choices[Answer.LEADER]
     if not family.is_plain_key:
-        del choices["n"]
+        del choices[Answer.NOT_A_LOCK]
+    menu = "  ".join(f"[{answer.value}] {text}" for answer, text in choices.items())
+    keys = "/".join(one.value.upper() if one is Answer.SKIP else one.value for one in choices)
     while True:
-        dialog.say("What is it?  " + "  ".join(f"[{key}] {text}" for key, text in choices.items()))
-        answer = dialog.read(f"[{'/'.join(choices).replace('s', 'S')}] ").lower()
-        if _ANSWERS.get(answer) in choices:
-            return _ANSWERS[answer]
+        dialog.say(f"What is it?  {menu}")
+        answer = _SPELLINGS.get(dialog.read(f"[{keys}] ").lower())
+        if answer in choices:
+            return answer
 
 
 def _ask_limit(dialog: Dialog, family: Family) -> Family | None:
@@ -294,7 +316,7 @@ def _ask_warning(dialog: Dialog, family: Family) -> Family | None:
 def _ask_duration(dialog: Dialog, question: str, default: str) -> str | None:
     """Return a valid duration as the file will have it, "" for Enter, or None to skip."""
     while typed := dialog.read(f"{question} [{default}] "):
-        if _ANSWERS.get(typed.lower()) == "s":
+        if _SPELLINGS.get(typed.lower()) is Answer.SKIP:
             return None
         try:
             seconds = parse_duration(typed)
