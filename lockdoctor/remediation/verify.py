@@ -1,7 +1,8 @@
-"""`revoke --verify`: sample the released locks to see whether the leak comes back."""
+"""Sample the freed locks: briefly after a handover, or with --verify to see if a leak is back."""
 
 from __future__ import annotations
 
+import asyncio
 from collections.abc import Iterable
 from dataclasses import dataclass, field
 
@@ -20,6 +21,7 @@ from lockdoctor.remediation.plan.model import (
     ActionResult,
     ApprovedHold,
     Doubt,
+    Handover,
     Reacquired,
     RemediationReport,
     Target,
@@ -28,6 +30,9 @@ from lockdoctor.remediation.plan.model import (
 from lockdoctor.scan.sleep import sleep_unless_stopped
 
 VERIFY_INTERVAL_S = 0.5
+
+HANDOVER_WATCH_S = 5.0
+"""How long `revoke` watches the waiters that acquired its locks, for all of them together."""
 
 UNUSUAL_HOLD_FACTOR = 3
 """A hold is unusual once it is this many times as long as the longest that ended in --verify."""
@@ -69,6 +74,56 @@ def list_released_holds(results: Iterable[ActionResult[Target]]) -> list[Approve
         for hold in result.target.approved_holds
         if hold.is_holder
     ]
+
+
+class HandoverWatch:
+    """
+    Watches whether the waiters that acquired the freed locks go on to release them.
+
+    A client that times out without canceling its request leaves a waiter that never will.
+    """
+
+    def __init__(self, results: Iterable[ActionResult[Target]]) -> None:
+        queues = (queue for result in results for queue in result.queues)
+        self.handovers = [queue.handover for queue in queues if queue.handover]
+        """What has been seen so far. It stays valid if `run` is canceled."""
+        self.failure: str | None = None
+        """Why etcd could not be read to the end."""
+
+    async def run(self, context: RemediationContext, stop: StopRequest) -> None:
+        """Sample the locks until each waiter's hold has ended, time is up, or etcd fails."""
+        # The client would retry an unreachable etcd for much longer than the watch lasts.
+        timeout_s = HANDOVER_WATCH_S + 2 * VERIFY_INTERVAL_S
+        try:
+            await asyncio.wait_for(self._sample_until_ended(context, stop), timeout_s)
+        except asyncio.TimeoutError:
+            self.failure = "etcd did not respond in time"
+        except (ClusterError, WrongClusterError) as error:
+            self.failure = str(error)
+
+    async def _sample_until_ended(self, context: RemediationContext, stop: StopRequest) -> None:
+        clock = context.clock
+        began_at = clock.now()
+        while not stop.reason:
+            remaining_s = began_at + HANDOVER_WATCH_S - clock.now()
+            for index, handover in enumerate(self.handovers):
+                if not handover.has_ended:
+                    self.handovers[index] = await _sample_handover(context, handover, began_at)
+            if remaining_s <= 0 or all(handover.has_ended for handover in self.handovers):
+                return
+            await sleep_unless_stopped(clock, stop, min(VERIFY_INTERVAL_S, remaining_s))
+
+
+async def _sample_handover(
+    context: RemediationContext, handover: Handover, held_since: float
+) -> Handover:
+    """Read a lock's queue once, and return the handover with whether its waiter still holds it."""
+    snapshot, locks = await read_queue(context, handover.freed.lock)
+    lock = find_lock(locks, handover.freed)
+    owners = [key.hold for key in lock.owners] if lock else []
+    if handover.waiter in owners:
+        return replace(handover, held_s=snapshot.asked_at - held_since)
+    return replace(handover, has_ended=True, is_held_again=bool(owners))
 
 
 async def verify_released_locks(

@@ -11,6 +11,7 @@ from rich.text import Text
 
 from lockdoctor.commands.revoke.next_commands import MAX_NAMED_KEYS, RevokeSuggestions
 from lockdoctor.core.evidence.coverage import gap_text
+from lockdoctor.core.evidence.holds import ABANDONED_WAITER
 from lockdoctor.core.formatting import (
     JSON_HINT,
     and_more,
@@ -51,6 +52,7 @@ from lockdoctor.remediation.cautions import (
 )
 from lockdoctor.remediation.messages import (
     describe_action_result,
+    describe_handover,
     describe_new_holder,
     describe_reacquired_lock,
     describe_unrecorded_outcome,
@@ -70,6 +72,7 @@ from lockdoctor.remediation.plan.model import (
     ActionResult,
     AnyTarget,
     ApprovedHold,
+    Handover,
     Reacquired,
     Refusal,
     RemediationReport,
@@ -401,9 +404,18 @@ def _render_keep_session(targets: Sequence[Target], commands: RevokeSuggestions)
 
 
 def render_target_result(
-    result: ActionResult[Target], plan: RevokePlan, commands: RevokeSuggestions = _NO_FLAGS
+    result: ActionResult[Target],
+    plan: RevokePlan,
+    commands: RevokeSuggestions = _NO_FLAGS,
+    *,
+    will_watch: bool = False,
 ) -> Parts:
-    """Render the result of one target. If the plan has several, the result names its lock."""
+    """
+    Render the result of one target. If the plan has several, the result names its lock.
+
+    Args:
+        will_watch: Omit a waiter that acquired the lock, because `render_handovers` will show it.
+    """
     target = result.target
     # The message for a revoked keyless lease already names the lease.
     is_named = bool(plan.targets[1:]) and (
@@ -412,10 +424,33 @@ def render_target_result(
     line = Text(f"{format_target_name(target)}: " if is_named else "", style="bold")
     yield Text.assemble(line, _render_outcome(result))
     for queue in result.queues:
+        if will_watch and queue.handover:
+            continue
         sentence = describe_new_holder(queue, target, is_named=len(result.queues) > 1)
         yield indented(sentence) if is_named else Text(sentence)
     if result.undo_until is not None and result.entry_id is not None:
         yield NoWrapText(f"  To undo it:  {commands.undo(result.entry_id)}")
+
+
+def render_handovers(handovers: Sequence[Handover], plan: RevokePlan, stopped: str | None) -> Parts:
+    """
+    Render what became of the locks that waiters acquired.
+
+    Args:
+        stopped: Why the watch ended early, if it did.
+    """
+    is_named = sum(len(target.approved_holds) for target in plan.targets) > 1
+    for handover in handovers:
+        name = f"{display_name(handover.freed.lock.name)}: " if is_named else ""
+        yield Text.assemble(
+            (name, "bold"), describe_handover(handover, is_watch_complete=not stopped)
+        )
+    holding_count = sum(not handover.has_ended for handover in handovers)
+    if holding_count and stopped:
+        yield Text(f"Stopped watching: {format_failure(stopped).rstrip('.')}.", style="yellow")
+    elif holding_count:
+        subject = "It" if len(handovers) == 1 else "A waiter that still holds its lock"
+        yield Text(f"{subject} may be working, or be {ABANDONED_WAITER}.", style="yellow")
 
 
 def _render_outcome(result: ActionResult[AnyTarget]) -> Text:

@@ -25,6 +25,7 @@ from lockdoctor.commands.revoke.json_output import (
 from lockdoctor.commands.revoke.next_commands import RevokeSuggestions, parse_lock_keys
 from lockdoctor.commands.revoke.options import RevokeFlags
 from lockdoctor.commands.revoke.render import (
+    render_handovers,
     render_revoke_plan,
     render_revoke_summary,
     render_target_result,
@@ -70,7 +71,7 @@ from lockdoctor.remediation.plan.serialization import parse_plan
 from lockdoctor.remediation.planner import plan_revocation
 from lockdoctor.remediation.prompt import NOTHING_CHANGED, can_prompt, confirm_plan
 from lockdoctor.remediation.undo import undo_quarantine
-from lockdoctor.remediation.verify import list_released_holds, verify_released_locks
+from lockdoctor.remediation.verify import HandoverWatch, list_released_holds, verify_released_locks
 from lockdoctor.remediation.which_cluster import (
     find_cluster_doubt,
     render_plan_heading,
@@ -469,10 +470,11 @@ async def _execute_and_verify(
     flags, commands = run.flags, run.commands
     options = ExecutionOptions(pause_s=flags.pause_s, continue_on_error=flags.continue_on_error)
     results: list[ActionResult[Target]] = []
+    will_watch = run.will_prompt and flags.verify_s is None
 
     def on_result(result: ActionResult[Target]) -> None:
         results.append(result)
-        _print(run, render_target_result(result, plan, commands))
+        _print(run, render_target_result(result, plan, commands, will_watch=will_watch))
         # Report each result on stderr as well. The JSON document is printed only at the end, and
         # not at all after a second Ctrl-C.
         if run.is_json and len(plan.targets) > 1:
@@ -485,6 +487,8 @@ async def _execute_and_verify(
         _print(run, [""])
     report = await execute_plan(context, plan, options, stop, on_result)
     record_released_holds(run.setup, plan.cluster_id, report.results)
+    if will_watch:
+        await _watch_handovers(run, report, context, stop)
     last_scan = find_last_scan(run.setup, plan.cluster_id)
     unmonitored = _list_unmonitored_locks(run, report, offered) if run.will_prompt else []
     _print(run, render_revoke_summary(report, commands, last_scan, unmonitored))
@@ -505,6 +509,17 @@ async def _execute_and_verify(
         return report
     _print(run, render_verification(verified))
     return replace(verified, stopped=report.stopped or verified.stopped)
+
+
+async def _watch_handovers(
+    run: _RevokeRun, report: RemediationReport, context: RemediationContext, stop: StopRequest
+) -> None:
+    """Print whether the waiters that acquired the freed locks keep them. That is no failure."""
+    watch = HandoverWatch(report.results)
+    # After a second signal, the advice about the old holders must still be printed.
+    with contextlib.suppress(asyncio.CancelledError):
+        await watch.run(context, stop)
+    _print(run, render_handovers(watch.handovers, report.plan, stop.reason or watch.failure))
 
 
 def _list_unmonitored_locks(

@@ -21,6 +21,8 @@ from lockdoctor.core.formatting import (
     safe,
 )
 
+ABANDONED_WAITER = "an abandoned waiter: a request that timed out but was never canceled"
+
 
 class KeptOut(Evidence, frozen=True, tag="kept-out"):
     """How long this hold has blocked other clients, whether they waited or gave up."""
