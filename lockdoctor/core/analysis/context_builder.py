@@ -290,7 +290,12 @@ class LockContextBuilder:
             for past in (record.holds if record else ())
             if past.lock == lock.id and past.ending is Ending.FORCE_RELEASED
         ]
-        return FreedBefore(freed_at, lock.recipe is Recipe.GO_MUTEX and forced[-1:] == [holder.key])
+        existed_at = self.prefix.latest.asked_at - self.hold_ages.measure_key_age_s(holder, lock)
+        return FreedBefore(
+            freed_at,
+            is_same_session=lock.recipe is Recipe.GO_MUTEX and forced[-1:] == [holder.key],
+            was_waiting=existed_at < freed_at,
+        )
 
     def _measure_blocking_s(
         self,

@@ -121,12 +121,17 @@ class FreedBefore(Evidence, frozen=True, tag="freed-before"):
 
     This can be known only for Go's keys, whose names contain the lease ID.
     """
+    was_waiting: bool = False
+    """Whether the holder is known to have been in the queue when the lock was force-released."""
 
     def sentence(self) -> str:
         freed = f"lockdoctor force-released it at {format_datetime(self.freed_at)}"
         if self.is_same_session:
             return f"{freed}, and the same session holds it again: its Unlock may be failing."
-        return f"{freed}, and it is held again. Releasing it once more may not help."
+        if self.was_waiting:
+            return f"{freed}. This holder was already waiting, and may be {ABANDONED_WAITER}."
+        # No run sees a waiter that joins while `revoke` is at its prompt, so it may still be one.
+        return f"{freed}, and it is held again. It may keep leaking until the code is fixed."
 
 
 class FarBeyondPast(Evidence, frozen=True, tag="far-beyond-past"):

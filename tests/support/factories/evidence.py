@@ -139,6 +139,7 @@ EVIDENCE: tuple[Evidence, ...] = (
     WaitersExpired(1),
     WaitersExpired(2),
     FreedBefore(NOON, is_same_session=True),
+    FreedBefore(NOON, was_waiting=True),
     LeaseReused(b"/l/other/694d", is_same_key=False),
     LeaseReused(b"/l/q/694d", is_same_key=True),
     LossSeenBefore(NOON - 600.0, 600.0),

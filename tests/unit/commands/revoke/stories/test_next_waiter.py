@@ -161,3 +161,32 @@ def test_ctrl_c_ends_the_watch_but_not_the_report(incident, revoke):
     assert "Stopped watching" in screen
     assert "Check the result" in screen
     assert revoke.waited_s < HANDOVER_WATCH_S - 1
+
+
+def list_was_waiting(incident):
+    """Scan, and return `was_waiting` from the evidence that the lock was force-released."""
+    (finding, *_) = incident.json("scan /l/ --max-hold 5s")["findings"]
+    return [fact["was_waiting"] for fact in finding["evidence"] if fact["kind"] == "freed-before"]
+
+
+def test_later_report_says_that_each_holder_from_the_old_queue_was_waiting(incident, revoke):
+    waiters = [incident.lock("/l/job") for _ in range(2)]
+
+    for _ in waiters:
+        revoke.run()
+
+        assert list_was_waiting(incident) == [True]
+        assert ABANDONED in unwrapped(incident.run("scan /l/"))
+
+
+@pytest.mark.parametrize("waits_first", [False, True])
+def test_holder_that_came_after_the_revoke_was_not_waiting(incident, revoke, waits_first):
+    waiter = incident.lock("/l/job")
+    revoke.run()
+    incident.lock("/l/job")
+    if waits_first:
+        incident.run("scan /l/")
+    incident.unlock("/l/job", waiter)
+
+    assert list_was_waiting(incident) == [False]
+    assert ABANDONED not in unwrapped(incident.run("scan /l/"))
