@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import logging
 import math
-from collections.abc import Iterator
+from collections.abc import Iterator, Mapping
 
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
@@ -18,14 +18,17 @@ _LOG = logging.getLogger("lockdoctor.sampler")
 SLACK_S = 2.0
 """How much later than the last time a keepalive may come."""
 
+MAX_AWAITED_WAITERS = 10
+"""How many waiters of each lock are searched for, from the head of its queue."""
+
 
 def find_awaited_replies(report: Report, found: ProcessData) -> AwaitedReplies | None:
     """Return the replies that would name the holders that are still unknown; None if none is."""
-    unknown = find_live_leases(report).intersection(_list_leases_in_question(report))
-    unknown.difference_update(
+    unexplained = find_live_leases(report).difference(
         *(process.leases for process in found.local if not process.is_proxy),
         *(dump.counts.argument_values for dump in report.processes),
     )
+    unknown = unexplained.intersection(_list_leases_in_question(report))
     traces = [session.trace for session in report.sessions]
     traces += (trace for lock in report.all_locks for trace in lock.traces.values())
     ttls, longest_s = {}, 0.0
@@ -38,12 +41,33 @@ def find_awaited_replies(report: Report, found: ProcessData) -> AwaitedReplies |
     if not ttls:
         return None
     _LOG.debug("waiting up to %.0fs for the keepalive replies of %d leases", longest_s, len(ttls))
+    # Waiters do not extend the period. One in the holder's process is renewed as often as it is.
+    waiters = {
+        lease_id: ttl_s
+        for lease_id, ttl_s in _list_next_waiters(report, ttls)
+        if lease_id in unexplained and lease_id not in ttls
+    }
     return AwaitedReplies(
         cluster_id=report.cluster.cluster_id,
         min_revision=report.cluster.revision,
-        ttls=ttls,
+        ttls=ttls | waiters,
         period_s=longest_s + SLACK_S,
+        waiters=frozenset(waiters),
     )
+
+
+def _list_next_waiters(
+    report: Report, holder_ttls: Mapping[LeaseId, int]
+) -> Iterator[tuple[LeaseId, int]]:
+    """Yield the lease and granted TTL of the first waiters behind each of these holders."""
+    for lock in report.all_locks:
+        holder = lock.lock.holder
+        if holder and holder.lease_id in holder_ttls:
+            for waiter in lock.lock.waiters[:MAX_AWAITED_WAITERS]:
+                # A follow-up scan samples no waiter. One process is likely to use one TTL.
+                trace = lock.traces.get(waiter.lease_id)
+                sampled_ttl_s = trace.granted_ttl_s if trace else None
+                yield waiter.lease_id, sampled_ttl_s or holder_ttls[holder.lease_id]
 
 
 def _list_leases_in_question(report: Report) -> Iterator[LeaseId]:

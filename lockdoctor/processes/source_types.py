@@ -43,6 +43,13 @@ class AwaitedReplies(Struct, frozen=True, kw_only=True):
     """The granted TTL of each lease."""
     period_s: float
     """The time within which each of them should get a keepalive."""
+    waiters: frozenset[LeaseId] = frozenset()
+    """The leases in `ttls` that only wait behind the others. Missing them is no coverage gap."""
+
+    @property
+    def holders(self) -> set[LeaseId]:
+        """The leases that the search is for."""
+        return self.ttls.keys() - self.waiters
 
 
 class ProcessData(Struct, frozen=True, kw_only=True):

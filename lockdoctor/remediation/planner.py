@@ -206,7 +206,10 @@ def _count_own_waiters(report: Report, candidate: Candidate) -> int:
     if found := sum(count_waiters_in_holder_process(lock, report) for lock in held):
         return found
     # The `revoke` that `scan --local` suggests has no --local, so use what that scan found.
-    seen, process = report.seen_processes, report.seen_processes.get(candidate.lease_id)
+    # A process that only keepalive replies identified is stored by its name, without an ID.
+    names = {lease: (known.process, known.host) for lease, known in report.seen_holders.items()}
+    seen = {**names, **report.seen_processes}
+    process = seen.get(candidate.lease_id)
     if process is None or candidate.lease_id in report.exited_leases:
         return 0
     own = (

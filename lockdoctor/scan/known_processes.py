@@ -89,7 +89,8 @@ def list_found_holders(report: Report) -> Iterator[tuple[LeaseId, SeenHolder]]:
     """
     Yield the lease and process of each holder that this run identified.
 
-    Saved goroutine dumps are ignored, because it is not known when they were taken.
+    A waiter is included if only keepalive replies identified it, because `revoke` does not wait for
+    those. Saved goroutine dumps are ignored, because it is not known when they were taken.
     """
     live_dumps = tuple(dump for dump in report.processes if not dump.is_saved)
     if not (report.local_processes or live_dumps):
@@ -98,7 +99,16 @@ def list_found_holders(report: Report) -> Iterator[tuple[LeaseId, SeenHolder]]:
 
     clients = list(merge_clients(replace(report, processes=live_dumps)))
     held = (lock for lock in report.lock_groups if not lock.is_released)
-    for key in filter(None, (lock.holder for lock in expand_locks(held))):
+    by_replies = set[LeaseId]().union(
+        *(process.reply_leases - process.leases for process in report.local_processes or ())
+    )
+    keys = (
+        key
+        for lock in expand_locks(held)
+        for key in lock.keys
+        if key == lock.holder or key.lease_id in by_replies
+    )
+    for key in keys:
         if client := next((client for client in clients if key.lease_id in client.leases), None):
             # A process that was identified only by the keepalive replies it received may be a
             # proxy. A proxy's exit says nothing about the holder, so do not record its process ID.

@@ -201,7 +201,7 @@ class _HostSearch:
             if pid in processes
         ]
         received = (replies.new for replies in seen.values())
-        if seen and is_cut_short and set(awaited.ttls).difference(*received):
+        if seen and is_cut_short and awaited.holders.difference(*received):
             why = (
                 f"the search ends after {duration(TOTAL_TIMEOUT_S)}, but the next keepalive may"
                 f" take {duration(awaited.period_s)}. Try again, or use --etcd-log"
@@ -209,7 +209,9 @@ class _HostSearch:
             gaps.append(_coverage_gap(self._part, why))
         if self._discover:
             named = (process for process in processes.values() if not process.is_proxy)
-            has_found = any(process.leases or process.reply_leases for process in named)
+            has_found = any(
+                process.leases or process.reply_leases - awaited.waiters for process in named
+            )
             gaps += self._explain_hidden(has_found=has_found)
         earlier = (gap for gap in found.coverage_gaps if gap.what != self._part)
         return [*processes.values(), *dict.fromkeys((*earlier, *gaps))]

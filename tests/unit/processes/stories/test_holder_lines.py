@@ -170,9 +170,21 @@ def test_replies_are_awaited_only_for_a_holder_that_go_does_not_explain():
     def find(*processes):
         return find_awaited_replies(REPORT, ProcessData(local=processes))
 
-    assert find(process(1)).ttls.keys() == {HELD}
-    assert find(process(1, HELD, is_proxy=True)).ttls.keys() == {HELD}
+    assert find(process(1)).holders == {HELD}
+    assert find(process(1, HELD, is_proxy=True)).holders == {HELD}
     assert find(process(1, HELD)) is None
+
+
+def test_waiters_of_an_unknown_holder_are_awaited_within_its_period():
+    go_waiter, *others = (key.lease_id for key in LOCK.lock.waiters)
+    unqueued = a_report(replace(LOCK, lock=replace(LOCK.lock, waiters=())))
+    found = ProcessData(local=(process(1, go_waiter),))
+
+    awaited = find_awaited_replies(REPORT, found)
+
+    assert awaited.waiters == set(others)
+    assert awaited.ttls == dict.fromkeys([HELD, *others], LOCK.holder_trace.granted_ttl_s)
+    assert awaited.period_s == find_awaited_replies(unqueued, found).period_s
 
 
 @pytest.mark.parametrize(("name", "is_awaited"), [(b"rx/manifest", True), (b"/services/a", False)])
@@ -185,7 +197,7 @@ def test_reply_is_awaited_for_a_key_of_unknown_kind_unless_it_is_a_registration(
 
     awaited = find_awaited_replies(report, ProcessData(local=(process(1),)))
 
-    assert awaited.ttls.keys() - {HELD} == ({key.lease_id} if is_awaited else set())
+    assert awaited.holders - {HELD} == ({key.lease_id} if is_awaited else set())
 
 
 @pytest.mark.parametrize(("positions", "expected"), [((0, 1, 2), 3), ((0, 2), 1), ((1, 2, 3), 0)])

@@ -2,9 +2,10 @@
 
 import pytest
 
-from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.evidence.process_data import LocalProcess, SeenReplies
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.processes.correlate import add_local_evidence
+from lockdoctor.processes.local.local_source import LocalProcesses
 from lockdoctor.processes.source_types import ProcessData
 from lockdoctor.remediation.cautions import list_holders
 from lockdoctor.remediation.plan.model import Selection
@@ -12,6 +13,7 @@ from lockdoctor.remediation.planner import plan_revocation
 from lockdoctor.scan.environment import ScanEnvironment
 from lockdoctor.scan.request import ScanRequest
 from lockdoctor.scan.single_scan import scan
+from tests.support.commands.incident import unwrapped
 from tests.support.factories.remediation import MAX_HOLD_S, PREFIX, run_remediation_scenario
 
 
@@ -38,3 +40,45 @@ def test_plan_warns_if_the_next_waiters_are_in_the_holders_process(positions, wa
         assert [warning in line for line in warnings] == ([True] if warning else [])
 
     run_remediation_scenario(scenario)
+
+
+def start_java_processes(monkeypatch, leases_by_pid):
+    """Let --local find processes that only their keepalive replies can identify."""
+
+    def find(awaited=()):
+        return tuple(
+            LocalProcess(
+                pid=pid,
+                program="java",
+                user="app",
+                replies=SeenReplies(new=frozenset(leases).intersection(awaited)),
+            )
+            for pid, leases in leases_by_pid.items()
+        )
+
+    async def watch_replies(awaited):
+        return ProcessData(local=find(awaited.ttls))
+
+    async def search(*_):
+        return ProcessData(local=find(), watch_replies=watch_replies)
+
+    monkeypatch.setattr(LocalProcesses, "search", search)
+
+
+@pytest.mark.parametrize("is_follow_up", [False, True])
+@pytest.mark.parametrize("is_same", [True, False])
+def test_report_and_plan_name_a_next_waiter_that_only_replies_show(
+    incident, monkeypatch, is_same, is_follow_up
+):
+    holder, waiter = incident.lock("/l/job"), incident.lock("/l/job")
+    start_java_processes(
+        monkeypatch, {7: [holder, waiter]} if is_same else {7: [holder], 8: [waiter]}
+    )
+    if is_follow_up:
+        incident.run("scan /l/")
+
+    report = unwrapped(incident.run("scan /l/ --local"))
+    plan = unwrapped(incident.run("revoke /l/job --dry-run"))
+
+    assert ("java (pid 7" in report, "java (pid 7" in plan) == (True, True)
+    assert ("the next waiter" in report, "the next waiter" in plan) == (is_same, is_same)
