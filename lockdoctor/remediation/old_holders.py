@@ -81,7 +81,7 @@ def describe_restart(results: Sequence[ActionResult[Target]]) -> Iterator[str]:
     if not by_holder:
         return
     holders = list(by_holder.values())
-    is_urgent = all(map(_find_urgency, holders))
+    is_urgent = all(map(_was_deadlocked, holders))
     deleted = {key.key for target in done for key in target.affected_keys}
     remarks = (
         (targets, _describe_work(targets, deleted, is_urgent=is_urgent)) for targets in holders
@@ -108,11 +108,9 @@ def _advise(holders: Sequence[Sequence[Target]], *, is_urgent: bool) -> str:
     return f"The old {noun} {risk}. A restart fixes that, but {cost}"
 
 
-def _find_urgency(targets: Sequence[Target]) -> str:
-    """Return why freeing a holder's locks is not enough without a restart; "" if it may be."""
-    if any(target.verdict in DEADLOCK_VERDICTS for target in targets):
-        return "it was deadlocked"
-    return "it has the next waiter too" if any(target.own_waiters for target in targets) else ""
+def _was_deadlocked(targets: Sequence[Target]) -> bool:
+    """Return whether a holder was in a deadlock, after which it needs a restart."""
+    return any(target.verdict in DEADLOCK_VERDICTS for target in targets)
 
 
 def _name_holder(target: Target) -> str:
@@ -137,6 +135,6 @@ def _describe_work(
     if unread := name_locks(work.unread for work in works):
         clauses.append(f"still holds or waits for {unread}")
     text = f", which {', and '.join(clauses)}" if clauses else ""
-    if not is_urgent and (why := _find_urgency(targets)):
-        text += f" (needs the restart: {why})"
+    if not is_urgent and _was_deadlocked(targets):
+        text += " (needs the restart: it was deadlocked)"
     return text

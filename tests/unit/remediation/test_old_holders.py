@@ -10,8 +10,8 @@ from lockdoctor.core.model.recent_runs import SeenHolder
 from tests.support.commands.incident import unwrapped
 
 
-def advise(incident, command, typed=None, **known):
-    """Run a revoke whose scan knows some processes, and return its advice on restarting."""
+def run_knowing(incident, command, typed=None, **known):
+    """Run a revoke whose scan knows some processes, and return its screen."""
     plan = runner.plan_revocation
 
     def plan_with_processes(context, report, selection):
@@ -19,7 +19,12 @@ def advise(incident, command, typed=None, **known):
 
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(runner, "plan_revocation", plan_with_processes)
-        screen = unwrapped(incident.run(command, typed))
+        return unwrapped(incident.run(command, typed))
+
+
+def advise(incident, command, typed=None, **known):
+    """Run such a revoke, and return its advice on restarting."""
+    screen = run_knowing(incident, command, typed, **known)
     advice = screen[screen.rindex(". ", 0, screen.index("old holder")) + 2 :]
     return advice.partition(" Check the result")[0]
 
@@ -70,30 +75,33 @@ def test_remembered_process_is_told_from_the_same_pid_on_another_host(incident):
     assert advice.endswith(": mixer (pid 409) on web-3, which still holds /l/job")
 
 
-def test_restart_is_the_main_advice_after_a_deadlock(incident):
+@pytest.mark.parametrize("has_other", [False, True])
+def test_restart_is_the_main_advice_only_for_a_deadlocked_holder(incident, has_other):
     first, second = incident.lock("/l/a"), incident.lock("/l/b")
     incident.lock("/l/b", first)
     incident.lock("/l/a", second)
+    incident.lock("/l/c")
 
-    assert advise(incident, "revoke /l/a --yes").startswith("Restart the old holder")
+    advice = advise(incident, f"revoke /l/a {'/l/c' if has_other else ''} --max-hold 40s --yes")
+
+    assert advice.startswith("Restart the old holder") is not has_other
+    assert ("/l/a (needs the restart" in advice) is has_other
 
 
-@pytest.mark.parametrize("has_other", [False, True])
-def test_restart_is_the_main_advice_only_for_the_process_with_the_next_waiter(incident, has_other):
+def test_next_waiter_in_the_holders_process_is_no_reason_to_restart(incident):
+    """It may be a live request, and a restart would end the process's healthy jobs."""
     process = mixer(incident.lock("/l/a"), incident.lock("/l/a"))
-    if has_other:
-        incident.lock("/l/b")
 
     advice = advise(incident, "revoke -p /l/ --max-hold 1s --yes", local_processes=process)
 
-    assert advice.startswith("Restart") is not has_other
-    assert ("(pid 409) (needs the restart" in advice) is has_other
+    assert advice.startswith("The old holder may")
+    assert "needs the restart" not in advice
 
 
 @pytest.mark.parametrize("waiter_pid", [409, 410])
-def test_next_waiter_that_the_last_scan_traced_counts_too(incident, waiter_pid):
+def test_plan_names_a_next_waiter_that_the_last_scan_traced(incident, waiter_pid):
     seen = {incident.lock("/l/a"): {ProcessId("boot", pid, 1)} for pid in (409, waiter_pid)}
 
-    advice = advise(incident, "revoke /l/a", "/l/a\n", seen_processes=seen)
+    screen = run_knowing(incident, "revoke /l/a --dry-run", seen_processes=seen)
 
-    assert advice.startswith("Restart") is (waiter_pid == 409)
+    assert ("also has the next waiter" in screen) is (waiter_pid == 409)
