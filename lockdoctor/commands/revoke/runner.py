@@ -88,6 +88,8 @@ from lockdoctor.scan.request import NamedRequest, ScanMode, ScanRequest, Subject
 PLAN_FILE_MODE = 0o600
 """A saved plan is readable only by its owner, because key names may be sensitive."""
 
+CONFIRM_ON_TERMINAL = "To confirm, run `revoke` on a terminal"
+
 _VERDICT_BY_FLAG_VALUE = {
     word: kind for kind in SELECTABLE_VERDICTS for word in (kind.value, kind_status(kind))
 }
@@ -416,18 +418,26 @@ def _confirm_and_execute(
 def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_prefixes: bool) -> str:
     """Return the message that says why a plan was not executed, and how to execute it."""
     text = NOTHING_CHANGED
+    may_suggest_yes = not any(
+        hold.may_be_blocked_worker
+        for target in (*plan.targets, *plan.offered)
+        for hold in target.approved_holds
+    )
     if run.flags.dry_run:
         text = f"Dry run. {text}"
-        if _needs_how_in_script(run.flags, plan):
+        if may_suggest_yes and _needs_how_in_script(run.flags, plan):
             text += " To do the same with --yes, add --how release."
     if plan.offered and all(target.expires_by for target in plan.offered):
         return f"{text} To be asked about a holder that is not kept alive, use a terminal."
+    if run.flags.dry_run and not plan.offered:
+        return text
+    # With --yes, a lock's name frees even a worker that is blocked, or is in its grace period.
+    if not may_suggest_yes:
+        return f"{text} {CONFIRM_ON_TERMINAL}."
     if plan.offered and build_selection(run.flags).is_named:
         return f"{text} {_explain_how_to_confirm(run.flags, plan)}"
     if plan.offered:
         return f"{text} Unconfirmed leaks need a terminal; --yes skips them unless you select them."
-    if run.flags.dry_run:
-        return text
     prefix = " and --prefix" if has_implied_prefixes else ""
     yes = _format_yes_flags(run.flags, plan)
     return f"{text} To execute the plan, run this on a terminal, or add {yes}{prefix}."
@@ -435,12 +445,11 @@ def _explain_not_executed(run: _RevokeRun, plan: RevokePlan, *, has_implied_pref
 
 def _explain_how_to_confirm(flags: RevokeFlags, plan: RevokePlan) -> str:
     """Explain how to free named locks that are not confirmed leaks, and so need confirmation."""
-    text = "To confirm, run `revoke` on a terminal"
     holds = [hold for target in plan.offered for hold in target.approved_holds]
     if plan.targets or not all(target.has_selector for target in plan.offered):
-        return f"{text}."
+        return f"{CONFIRM_ON_TERMINAL}."
     statuses = sorted({f"--verdict {hold.status}" for hold in holds})
-    return f"{text}, or add {' '.join(statuses)} {_format_yes_flags(flags, plan)}."
+    return f"{CONFIRM_ON_TERMINAL}, or add {' '.join(statuses)} {_format_yes_flags(flags, plan)}."
 
 
 def _format_yes_flags(flags: RevokeFlags, plan: RevokePlan) -> str:

@@ -125,7 +125,6 @@ SELECTORS = {
     "a deadlock": ((SUSPECTS[0], report_on(B, VerdictKind.DEADLOCK)), (), False),
     "a possible queue": ((report_on(replace(A, seniority=Seniority.OLDEST), SUSPECT),), (), False),
     "few keepalives": ((report_on(A, SUSPECT, has_few_keepalives=True),), (), False),
-    "in its grace period": ((replace(SUSPECTS[0], is_in_grace_period=True),), (), False),
 }
 
 

@@ -164,6 +164,42 @@ def test_named_lock_gets_only_a_caution(incident):
     assert is_freed_by(incident, "revoke /v/orders --yes")
 
 
+@pytest.mark.parametrize(
+    "command",
+    ["revoke /v/orders", "revoke /v/orders --dry-run", "revoke -p /v/ --whole-prefix"],
+)
+def test_plan_suggests_yes_only_after_the_period(incident, command):
+    worker = unblock_worker(incident)
+    if "--dry-run" in command:  # which mentions --yes only for a shared session
+        incident.cluster.put(b"/cache/1", b"data", worker)
+
+    during = incident.run(command)
+    incident.cluster.clock.advance(LIMIT_S + 1)
+
+    assert CAUTION in unwrapped(during)
+    assert "--yes" not in during
+    assert "--yes" in incident.run(command)
+
+
+def test_plan_does_not_suggest_yes_for_a_worker_that_still_waits(incident):
+    block_worker(incident)
+
+    screen = unwrapped(incident.run("revoke /v/orders --how release"))
+
+    assert "may only be waiting" in screen
+    assert "--yes" not in screen
+
+
+def test_plan_does_not_suggest_yes_for_a_suspect_in_its_period(incident):
+    Path("lockdoctor.toml").write_text('[[prefix]]\nprefix = "/v/"\n')
+    unblock_worker(incident)
+
+    screen = unwrapped(incident.run("revoke /v/orders"))
+
+    assert CAUTION in screen
+    assert "--yes" not in screen
+
+
 @pytest.mark.parametrize("command", ["scan", "scan --all", "show /v/orders", "check --changes"])
 def test_report_keeps_the_status_and_suggests_no_revoke(incident, command):
     unblock_worker(incident)
