@@ -58,11 +58,15 @@ class LockFacts(Struct, frozen=True, kw_only=True):
 
     @property
     def waiters_text(self) -> str:
-        """The WAITERS cell: 5, "5, 37+ gave up", or ? if waiters cannot be seen."""
-        if self.waiter_count is None:
-            return "?"
-        gave_up = f", {self.gave_up_at_least:,}+ gave up" if self.gave_up_at_least else ""
-        return f"{self.waiter_count:,}{gave_up}"
+        return format_waiters(self.waiter_count, self.gave_up_at_least)
+
+
+def format_waiters(waiter_count: int | None, gave_up_at_least: int | None) -> str:
+    """Format a WAITERS cell: 5, "5, 37+ gave up", or ? if waiters cannot be seen."""
+    if waiter_count is None:
+        return "?"
+    gave_up = f", {gave_up_at_least:,}+ gave up" if gave_up_at_least else ""
+    return f"{waiter_count:,}{gave_up}"
 
 
 class FactColumn(NamedTuple):

@@ -26,6 +26,7 @@ from lockdoctor.core.locks.leases import NO_LEASE, hex_id
 from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.write_policy.reasons import REVOKES_WHEN_FULL, InGracePeriod, NotFlagged
+from lockdoctor.output.lock_facts import format_waiters
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.output.messages.run_notes import empty_prefix_text
@@ -121,7 +122,7 @@ def render_revoke_plan(
     # Blocks are separated by a blank line, and empty blocks are dropped.
     blocks: list[Sequence[RenderableType]] = [
         list(_render_alarms(plan)),
-        [overview, *_render_give_ups(targets), *_render_usual_lengths(unasked)],
+        [overview, *_render_usual_lengths(unasked)],
         [
             *map(Text, list_holders(unasked)),
             *(part for target in targets for part in _render_other_keys(target)),
@@ -143,15 +144,6 @@ def render_revoke_plan(
         if index:
             yield _BLANK
         yield from block
-
-
-def _render_give_ups(targets: Sequence[Target]) -> Parts:
-    """Render the number of waiters that gave up. The table has no room for such a column."""
-    holds = [hold for target in targets for hold in target.approved_holds if hold.gave_up]
-    if holds:
-        waiters = count(sum(hold.gave_up for hold in holds), "waiter")
-        locks = join_names([display_name(hold.lock.name) for hold in holds])
-        yield Text(f"At least {waiters} gave up on {locks}.")
 
 
 def _render_usual_lengths(targets: Sequence[Target]) -> Parts:
@@ -217,7 +209,7 @@ class _PlanTable(NamedTable, frozen=True):
     """The table of a plan. On a narrow terminal it drops columns, but never DELETES."""
 
     def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
-        return total_width([columns[title] for title in columns if title != "HELD"]) <= width
+        return total_width(list(columns.values())) <= width
 
     def _fit_columns(self, width: int, encoding: str) -> list[Column]:
         lock, *others = self._compact(width, encoding)[1].values()
@@ -272,13 +264,14 @@ def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
         held_s = None if index else target.held_at_least_s
         # Show "?" if waiters are invisible. Clients that wait for a single-key lock write no key,
         # and neither does Vitess's TryLock.
-        is_counted = hold.has_queue and (hold.waiters or not hold.has_keyless_callers)
+        is_hidden = not hold.has_queue or hold.has_keyless_callers
+        is_unknown = is_hidden and not (hold.waiters or hold.gave_up)
         yield _Row(
             lock=display_name(hold.lock.name),
             status=hold_status(hold, target),
             lease=hex_id(target.lease_id) if target.lease_id else EMPTY_CELL,
             held=lower_bound(held_s) if held_s else EMPTY_CELL,
-            waiters=f"{hold.waiters:,}" if is_counted else "?",
+            waiters=format_waiters(None if is_unknown else hold.waiters, hold.gave_up),
             deletes="(same lease)" if index else _describe_deletions(target, plan),
         )
 

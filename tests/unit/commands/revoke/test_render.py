@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from typing import Any
 
 import pytest
@@ -30,6 +31,15 @@ def test_only_command_lines_exceed_the_terminal_width(width: int) -> None:
     for parts in (render_revoke_plan(full_plan()), report_parts(full_remediation_report())):
         lines = page(parts, width).splitlines()
         assert all(len(line) <= width or "lockdoctor " in line for line in lines)
+
+
+def test_plan_shows_how_many_waiters_gave_up_on_each_lock() -> None:
+    holds = [replace(an_approved_hold(), waiters=1, gave_up=gave_up) for gave_up in (3, 0, 5)]
+    plan = a_plan(*(replace(a_target(), approved_holds=(hold,)) for hold in holds))
+
+    rows = page(render_revoke_plan(plan), 120).splitlines()[1:4]
+
+    assert [re.split(r"\s{2,}", row)[-2] for row in rows] == ["1, 3+ gave up", "1", "1, 5+ gave up"]
 
 
 def test_quarantine_plan_shows_when_the_key_is_deleted() -> None:
