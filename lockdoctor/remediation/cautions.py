@@ -191,12 +191,12 @@ def describe_session_end(ended: Sequence[Target], *, is_named: bool, with_hint: 
     shared = [format_target_name(target) for target in ended if target.is_session_shared]
     noun = name_session(ended)
     if not shared:
-        # Among several targets, "its" could be read as a lock whose lease stays.
-        which, client = ("Each revoked", "its client") if is_named else ("Its", "it")
-        end = f"{which} {noun} ends."
+        # Among several targets, "this" could be read as including a lock whose lease stays.
+        which, whose = ("Each revoke", "its") if is_named else ("This", "the")
+        end = f"{which} also ends {whose} holder's etcd {noun}."
         if not may_suggest_release(ended):
             return f"{end} If the process reuses that {noun}, every later Lock fails."
-        hint = f" If {client} needs that {noun} for other locks, use --how release."
+        hint = " If the holder needs it for other locks, use --how release."
         return end + hint if with_hint else end
     whose = f"The holder's {noun}"
     if is_named:

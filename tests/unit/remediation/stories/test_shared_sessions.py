@@ -42,7 +42,7 @@ def test_plan_that_keeps_one_session_does_not_say_that_it_ends(incident):
     plan = unwrapped(incident.run("revoke --prefix /shop/ --max-hold 10s --yes --dry-run"))
 
     assert f"{LOCK} is on a shared session" in plan
-    assert "Each revoked session ends" in plan
+    assert "Each revoke also ends" in plan
 
 
 def test_session_of_one_hold_is_revoked_whatever_other_sessions_did(incident):
@@ -52,7 +52,7 @@ def test_session_of_one_hold_is_revoked_whatever_other_sessions_did(incident):
 
     assert revoke_steps(incident.run("scan /shop/")) == [REVOKE]
     plan = unwrapped(incident.run(f"{REVOKE} --dry-run"))
-    assert "Its session ends" in plan
+    assert "This also ends" in plan
     assert "--how release" in plan
     assert "is shared" not in plan
 
@@ -221,7 +221,7 @@ def test_plan_for_a_deadlock_does_not_suggest_a_release(incident, has_other_key)
 
     plan = unwrapped(incident.run("revoke /shop/a --force --include-outside-keys --dry-run"))
 
-    assert "Its session ends" in plan
+    assert "This also ends" in plan
     assert "--how release" not in plan
 
 

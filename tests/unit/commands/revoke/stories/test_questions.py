@@ -121,7 +121,7 @@ def test_cautions_for_every_target_come_once_and_each_question_says_if_its_sessi
 
     introduction, *questions = re.split(r"\[\d/4\]", screen)
     assert introduction.count("two holders") == screen.count("two holders") == 1
-    assert ["session ends" in question for question in questions] == [False, False, True, True]
+    assert ["also ends" in question for question in questions] == [False, False, True, True]
     assert ["--how release" in question for question in questions] == [False, False, True, False]
 
 
