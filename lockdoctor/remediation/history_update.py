@@ -3,10 +3,16 @@
 from __future__ import annotations
 
 import contextlib
-from collections.abc import Iterable
+from collections.abc import Iterable, Sequence
+from functools import partial
 from pathlib import Path
 
 from lockdoctor.core.locks.actions import Result
+from lockdoctor.core.model.notifications import (
+    AlertRecord,
+    ConfirmedRevoke,
+    confirmed_revokes_scope,
+)
 from lockdoctor.core.model.run_record import ForceReleasedHold
 from lockdoctor.errors import ConfigError, FileRefusedError, HistoryError
 from lockdoctor.history.sqlite_store import open_history
@@ -18,14 +24,25 @@ from lockdoctor.scan.prepare import Run
 HOLD_ENDED_RESULTS = frozenset({Result.DONE, Result.PARTLY, Result.UNKNOWN})
 """The results after which a hold has ended, or may have."""
 
+MAX_CONFIRMED_REVOKES = 1000
+"""How many of a cluster's latest confirmed revokes the history keeps."""
+
 
 def record_released_holds(
-    run: Run[SetupFlags], cluster_id: int, results: Iterable[ActionResult[Target]]
+    run: Run[SetupFlags],
+    cluster_id: int,
+    results: Iterable[ActionResult[Target]],
+    *,
+    is_confirmed: bool = False,
 ) -> None:
     """
     Record force-released holds in the history, so that scans do not count them as unlocks.
 
     This is best effort: a history that is missing or cannot be written is ignored.
+
+    Args:
+        is_confirmed: A person confirmed these writes at a prompt. That resets the cap on mails
+            about each lock's family.
     """
     freed = [
         ForceReleasedHold(
@@ -42,5 +59,19 @@ def record_released_holds(
         location = run.history
         if location is None or (isinstance(location, Path) and not location.exists()):
             return
-        with open_history(location, SystemClock().read_anchor()) as history:
+        anchor = SystemClock().read_anchor()
+        with open_history(location, anchor) as history:
             history.note_freed(cluster_id, freed, run.history_addresses)
+            if is_confirmed:
+                add = partial(_add_confirmed_revokes, freed, anchor.wall_at)
+                history.update_alert_record(confirmed_revokes_scope(cluster_id), add)
+
+
+def _add_confirmed_revokes(
+    freed: Sequence[ForceReleasedHold], at: float, record: AlertRecord | None
+) -> AlertRecord:
+    revokes = list(record.confirmed_revokes if record else ())
+    revokes += (
+        ConfirmedRevoke(lock_name=lock.name, hold=hold, at=at) for hold, lock in freed if lock
+    )
+    return AlertRecord(confirmed_revokes=tuple(revokes[-MAX_CONFIRMED_REVOKES:]))

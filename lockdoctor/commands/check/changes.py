@@ -1,7 +1,7 @@
 """
 `check --changes`: print only what changed since the last output.
 
-Cron mails whatever a job prints, so this sends one mail per change instead of one per check.
+Cron mails whatever a job prints, so a check prints nothing unless an alert is due.
 """
 
 from __future__ import annotations

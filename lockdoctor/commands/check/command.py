@@ -7,7 +7,7 @@ from lockdoctor.options.cluster import LIMIT_FLAGS, LimitFlags
 
 EXAMPLES = """\b
 Examples:
-  lockdoctor check /my-lock/ --changes   # from cron: one mail per change
+  lockdoctor check /my-lock/ --changes   # from cron: mail only what changed
   lockdoctor check /jobs/ --max-hold 10m -w waiters=5 -c waiters=50
   lockdoctor check --quiet --textfile /var/lib/node_exporter/lockdoctor.prom
 

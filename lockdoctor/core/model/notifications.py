@@ -80,6 +80,12 @@ class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
     id: str
     since_at: float
     told_at: float
+    reminds_from: float | None = None
+    """
+    The time from which the next reminder is counted; None if that is `told_at`.
+
+    An overdue message sets it, so that it does not postpone the reminder that a pile waits for.
+    """
     rank: tuple[int, int]
     """The worst severity and stage in the last message."""
     worst_at: float
@@ -131,6 +137,23 @@ class FollowedKey(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """How many times in a row a check found the key re-created after it was held only briefly."""
 
 
+class ConfirmedRevoke(Struct, frozen=True, kw_only=True):
+    """A hold that `revoke` freed after a person confirmed that at its prompt."""
+
+    lock_name: bytes
+    hold: Hold
+    at: float
+
+
+def confirmed_revokes_scope(cluster_id: int) -> str:
+    """
+    Return the scope of the record that lists a cluster's confirmed revokes, for all jobs to read.
+
+    Two clusters can have the same ID. At worst, a revoke in one causes a few mails about the other.
+    """
+    return f"revokes {cluster_id:x}"
+
+
 class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The notification state of one job for one destination."""
 
@@ -153,6 +176,8 @@ class AlertRecord(Struct, frozen=True, kw_only=True, omit_defaults=True):
     A record's scope depends on the endpoints. The pointer lets the job find its record again after
     they are edited.
     """
+    confirmed_revokes: tuple[ConfirmedRevoke, ...] = ()
+    """The latest ones, oldest first. Set only in the record at `confirmed_revokes_scope`."""
 
 
 UpdateAlertRecord: TypeAlias = Callable[[AlertRecord | None], AlertRecord]

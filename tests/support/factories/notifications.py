@@ -7,7 +7,8 @@ from lockdoctor.commands.check.notify.findings import Audience, collect_notifica
 from lockdoctor.commands.check.notify.model import Message
 from lockdoctor.commands.check.notify.state_machine import plan_alerts, record_notified
 from lockdoctor.commands.check.notify.tracking import Observation
-from lockdoctor.core.model.notifications import AlertRecord
+from lockdoctor.core.model.notifications import AlertRecord, ConfirmedRevoke
+from lockdoctor.core.report.findings import LockReport
 from tests.support.factories.checks import a_check_result, a_leak
 from tests.support.factories.reports import NOON, a_lock, a_lock_report, a_verdict
 
@@ -23,11 +24,18 @@ class Recipient:
 
     def __init__(self, audience: Audience = PEOPLE, cluster: str = "prod_eu") -> None:
         self.record, self._audience, self._cluster = AlertRecord(), audience, cluster
+        self.confirmed_revokes: list[ConfirmedRevoke] = []
 
     def receive(self, check: AnyCheckResult, at: float = NOON, *, fails: bool = False) -> Message:
         """Return the message for a check. It may have no alerts."""
         notifications = collect_notifications(check, self._audience)
-        seen = Observation(notifications=notifications, check=check, audience=self._audience, at=at)
+        seen = Observation(
+            notifications=notifications,
+            check=check,
+            audience=self._audience,
+            at=at,
+            confirmed_revokes=self.confirmed_revokes,
+        )
         self.record, alerts, still_open = plan_alerts(self.record, seen, REPEAT_S)
         if not fails:
             self.confirm(alerts, at)
@@ -44,6 +52,12 @@ class Recipient:
     def confirm(self, alerts, at: float = NOON) -> None:
         """Record that some alerts were told."""
         self.record = record_notified(self.record, alerts, at)
+
+    def revoke_at_prompt(self, report: LockReport, after_s: float) -> None:
+        """Record that a person revoked a lock's holder some time after noon."""
+        lock = report.lock
+        revoke = ConfirmedRevoke(lock_name=lock.name, hold=lock.holder.hold, at=NOON + after_s)
+        self.confirmed_revokes.append(revoke)
 
     def events(self, check: AnyCheckResult, after_s: float = 0.0, **options) -> list[str]:
         """Return the event of each alert in the message for a check some time after noon."""

@@ -29,7 +29,11 @@ from lockdoctor.commands.check.notify.state_machine import Plan, plan_alerts, re
 from lockdoctor.commands.check.notify.tracking import Observation, track_notes
 from lockdoctor.commands.check.notify.upgrade import adopt_old_notifications
 from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
-from lockdoctor.core.model.notifications import AlertRecord
+from lockdoctor.core.model.notifications import (
+    AlertRecord,
+    ConfirmedRevoke,
+    confirmed_revokes_scope,
+)
 from lockdoctor.errors import HistoryError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.sqlite_store import SqliteHistory, open_history
@@ -94,6 +98,14 @@ class RecordStore(contextlib.ExitStack):
                 rows = self._history.load_old_notifications(scope)
                 return adopt_old_notifications(rows, at, repeat_s)
         return _EMPTY
+
+    def load_confirmed_revokes(self, cluster_id: int) -> Sequence[ConfirmedRevoke]:
+        """Load the revokes that people confirmed in a cluster; none if the history is unusable."""
+        with contextlib.suppress(HistoryError):
+            if self._history and self._error is None:
+                record = self._history.load_alert_record(confirmed_revokes_scope(cluster_id))
+                return (record or _EMPTY).confirmed_revokes
+        return ()
 
     def follow_edit(self, scope: str, pointer_scope: str, *, may_create: bool) -> None:
         """
@@ -272,6 +284,9 @@ class Claim:
         self._plan = Plan(_EMPTY, [], [])
         seen = topic.seen
         self._seen = replace(seen, notifications=[*seen.notifications, *store.take_notes()])
+        if seen.result and seen.audience.is_people:
+            revokes = store.load_confirmed_revokes(seen.result.report.cluster.cluster_id)
+            self._seen = replace(self._seen, confirmed_revokes=revokes)
         if topic.pointer_scope:
             # In Kubernetes, each check can run in a new pod with a new hostname. With a shared
             # history, every such check would store a new pointer, so store one only if there is a

@@ -17,15 +17,22 @@ from lockdoctor.commands.check.notify.model import (
     Message,
     Notification,
 )
-from lockdoctor.commands.check.notify.state_machine import MAX_FURTHER_MESSAGES, MAX_NAMED_LOCKS
+from lockdoctor.commands.check.notify.state_machine import (
+    MAX_FURTHER_MESSAGES,
+    MAX_NAMED_LOCKS,
+    MIN_PILE,
+    OVERDUE_INTERVAL_S,
+)
 from lockdoctor.commands.check.summary import drop_sampled_count, find_recurrence, summarize_hold
 from lockdoctor.core.evidence.holds import ReportedBefore
 from lockdoctor.core.formatting import brief_name, count, format_past_time
+from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.model.hold_lengths import family_pattern
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.output.messages.findings import (
     build_headline,
     finding_context,
+    join_names,
     list_caveats,
     underlying_leak,
 )
@@ -197,7 +204,10 @@ def describe_incident(alert: Alert) -> Iterator[str]:
     incident = alert.incident
     if incident and incident.further_messages + incident.suspect_messages >= MAX_FURTHER_MESSAGES:
         locks = "locks" if incident.further_messages >= MAX_FURTHER_MESSAGES else "suspect locks"
-        yield f"More {locks} of this family are reported at the next reminder, or once they double."
+        yield (
+            f"More {locks} of this family may be reported {format_duration(OVERDUE_INTERVAL_S)}"
+            f" late, or only with the next reminder while {MIN_PILE} or more are open."
+        )
 
 
 def _count_ended(alert: Alert) -> Iterator[str]:
@@ -227,7 +237,7 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
         line = describe_outcome(lead)
         brief = f"{name}{what}. {line}".rstrip()
         lines = [line or last_report]
-        if line and incident is None:
+        if line and incident is None and lead.notified is None:
             lines.append(f"Its warning may not have arrived: {as_sentence(notification.text)}")
         return Paragraph("RESOLVED", f"{name}{what}", lines, brief)
     since = format_past_time((incident or lead).since_at, now)
@@ -235,10 +245,14 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
     # List only the locks that an earlier message named. The others were only counted there, so the
     # reader has never seen their names.
     for change in alert.changes[:MAX_NAMED_LOCKS]:
-        is_named = incident and change.notification.lock_name in incident.named
+        is_named = incident is None or change.notification.lock_name in incident.named
         if is_named and (line := describe_outcome(change)):
             lines.append(f"  {_name(change.notification)}: {line}")
-    return Paragraph("RESOLVED", f"{_family(alert)}{what}", lines)
+    # If the alert closes no incident, other locks of the family may still be stuck.
+    names = [_name(change.notification) for change in alert.changes]
+    return Paragraph(
+        "RESOLVED", f"{_family(alert) if incident else join_names(names)}{what}", lines
+    )
 
 
 def _write_no_longer_reported(alert: Alert) -> Paragraph:

@@ -22,7 +22,8 @@ Then `_IncidentPlanner` groups the findings into incidents, which are all that m
 incident opens with the first finding in a lock family, such as /orders/*, and closes when the last
 one ends. Another lock of the family is sent at once, but only MAX_FURTHER_MESSAGES times: one bug
 can leak thousands of locks, and must not cause thousands of mails. If the incident as a whole gets
-worse, that is always sent.
+worse, that is always sent. A hold that this cap keeps back is sent once it is overdue
+(OVERDUE_AFTER_S), and a revoke that a person confirmed resets the cap.
 
 An event counts as sent only after `record_notified`. Until then every check repeats it, so no
 message is lost.
@@ -32,6 +33,7 @@ from __future__ import annotations
 
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
+from heapq import nlargest
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -46,6 +48,8 @@ from lockdoctor.commands.check.notify.model import (
     Event,
     FindingOutcome,
     Notification,
+    incident_of,
+    is_stuck,
     subject_of,
 )
 from lockdoctor.commands.check.notify.outcomes import OutcomeFinder, not_reported, still_open
@@ -62,18 +66,36 @@ from lockdoctor.commands.check.notify.tracking import (
 from lockdoctor.commands.check.notify.upgrade import adopt_incident
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
-from lockdoctor.core.model.notifications import AlertRecord, Incident, TrackedFinding
+from lockdoctor.core.model.notifications import (
+    AlertRecord,
+    ConfirmedRevoke,
+    Incident,
+    TrackedFinding,
+)
 from lockdoctor.core.model.verdict import FLAGGING_VERDICTS, VerdictKind
 
 MAX_FURTHER_MESSAGES = 3
 """
 How many follow-up messages may report more locks in the same incident.
 
-After that, another message is sent only if the number of affected locks doubles, or if a reminder
-is due.
+After that, another message is sent only if the number of affected locks doubles, a hold is overdue,
+or a reminder is due.
 
 Messages about suspect locks do not count against locks that are blocking or leaked. Otherwise three
-healthy long jobs would silence the next outage in their family.
+healthy long jobs would delay the next outage in their family.
+"""
+
+OVERDUE_AFTER_S = 10 * MINUTE_S
+"""How old a finding must be to get a message despite the cap. Short jobs end before that."""
+
+OVERDUE_INTERVAL_S = 30 * MINUTE_S
+"""How old the family's last message must be too, so that long jobs cause two an hour at most."""
+
+MIN_PILE = 4
+"""
+How many open findings, all reported before, make a pile.
+
+People know about a pile, so one more lock in it is never overdue.
 """
 
 QUIET_S = HOUR_S
@@ -117,7 +139,7 @@ def plan_alerts(record: AlertRecord, seen: Observation, repeat_s: float) -> Plan
         seen = replace(seen, notifications=[*seen.notifications, *stalled])
     record, notes = track_notes(record, seen)
     if seen.audience.is_people:
-        plan = _plan_by_incident(record, changes, seen.at, repeat_s)
+        plan = _plan_by_incident(record, changes, seen, repeat_s)
     else:
         repeat_s = 0.0 if seen.audience.wants_repeats else repeat_s
         plan = _plan_by_finding(record, changes, seen.at, repeat_s)
@@ -274,8 +296,9 @@ def _plan_by_finding(
 
 
 def _plan_by_incident(
-    record: AlertRecord, changes: Iterable[Change], at: float, repeat_s: float
+    record: AlertRecord, changes: Iterable[Change], seen: Observation, repeat_s: float
 ) -> Plan:
+    at = seen.at
     stored = {incident.id: incident for incident in record.incidents}
     planners: dict[str, _IncidentPlanner] = {}
     findings: dict[str, list[TrackedFinding]] = defaultdict(list)
@@ -284,8 +307,12 @@ def _plan_by_incident(
     changes_of: dict[str, list[Change]] = defaultdict(list)
     for change in changes:
         changes_of[change.notification.incident].append(change)
+    revokes_of: dict[str, list[ConfirmedRevoke]] = defaultdict(list)
+    for revoke in seen.confirmed_revokes:
+        revokes_of[incident_of(VerdictKind.LEAKED_LOCK, revoke.lock_name)].append(revoke)
     for name, own in findings.items():
-        planners[name] = _IncidentPlanner(stored.pop(name, None), own, changes_of[name], at)
+        incident = stored.pop(name, None)
+        planners[name] = _IncidentPlanner(incident, own, changes_of[name], revokes_of[name], at)
     alerts: list[Alert] = []
     waiting: list[Alert] = []
     for planner in planners.values():
@@ -296,20 +323,23 @@ def _plan_by_incident(
         is_implied = cause is not None and cause.already_covers(planner)
         (waiting if is_implied else alerts).extend(planner.list_due_alerts())
     with_alerts = {alert.lead.notification.incident for alert in alerts if not alert.event.is_end}
-    reminders = [
-        (
-            not _has_passed(planner.incident.told_at, at, repeat_s),
-            planner.build_alert(Event.STILL_OPEN),
-        )
+    unchanged = [
+        planner
         for name, planner in planners.items()
-        if planner.incident and planner.is_open and planner.present and name not in with_alerts
+        if planner.is_open and planner.present and name not in with_alerts
     ]
-    reminders.sort(key=lambda pair: (pair[0], -pair[1].lead.severity.weight))
-    not_due = [alert for _, alert in reminders]
+    unchanged.sort(key=lambda planner: planner.rank_reminder(repeat_s))
     # If any reminder is due, send the reminders of all incidents together. Otherwise each incident
     # would cause a separate message.
-    if reminders and not reminders[0][0]:
-        alerts, not_due = [*alerts, *not_due], []
+    is_reminder_due = any(planner.is_reminder_due(repeat_s) for planner in unchanged)
+    not_due = []
+    for planner in unchanged:
+        if is_reminder_due:
+            alerts.append(planner.build_alert(Event.STILL_OPEN))
+        elif overdue := planner.build_overdue_alert():
+            alerts.append(overdue)
+        else:
+            not_due.append(planner.build_alert(Event.STILL_OPEN))
     incidents = [planner.incident for planner in planners.values() if planner.incident]
     incidents += (
         incident
@@ -321,11 +351,38 @@ def _plan_by_incident(
     return Plan(record, [*alerts, *waiting] if alerts else [], not_due)
 
 
+def _sort_changes(changes: Iterable[Change]) -> list[Change]:
+    """Sort open findings: changed ones first, and then by severity."""
+    return sorted(
+        changes,
+        key=lambda change: (
+            change.event not in {Event.STILL_OPEN, Event.OUTLASTED},
+            change.event is Event.OUTLASTED,
+            change.notification.rank,
+        ),
+        reverse=True,  # the sort is stable, so equal findings keep their order
+    )
+
+
 def _is_new_suspect(change: Change) -> bool:
     """Return whether a change is news of a hold that may have leaked."""
     finding = change.notification.finding
     is_hold = finding is not None and finding.verdict.kind in FLAGGING_VERDICTS
     return is_hold and change.event is not Event.STILL_OPEN
+
+
+def _was_revoked(
+    incident: Incident, revokes: Sequence[ConfirmedRevoke], ends: Sequence[Change], at: float
+) -> bool:
+    """Return whether a person has revoked one of the family's locks since its last message."""
+    # The end of a finding proves that without comparing two hosts' clocks. The time is for a lock
+    # that was revoked before any check warned about it.
+    ended = {end.notification.hold for end in ends}
+    return any(revoke.hold in ended or incident.told_at < revoke.at <= at for revoke in revokes)
+
+
+def _reset_cap(incident: Incident) -> Incident:
+    return replace(incident, further_messages=0, suspect_messages=0, returns=0)
 
 
 class _IncidentPlanner:
@@ -336,23 +393,21 @@ class _IncidentPlanner:
         incident: Incident | None,
         findings: Sequence[TrackedFinding],
         changes: Sequence[Change],
+        revokes: Sequence[ConfirmedRevoke],
         at: float,
     ) -> None:
         self.findings, self._at = findings, at
-        self.present = sorted(
-            (change for change in changes if not change.event.is_end),
-            key=lambda change: (
-                change.event not in {Event.STILL_OPEN, Event.OUTLASTED},
-                change.event is Event.OUTLASTED,
-                change.notification.rank,
-            ),
-            reverse=True,  # the sort is stable, so equal findings keep the report's order
-        )
-        """The incident's open findings: changed ones first, and then by severity."""
+        self.present = _sort_changes(change for change in changes if not change.event.is_end)
+        """The incident's open findings, most important first."""
         ends = [change for change in changes if change.event.is_end]
         self._is_over = len(ends) == len(findings)
         self._may_be_known = any(tracked.may_be_known for tracked in findings)
-        self.incident = self._update(incident or adopt_incident(findings, at))
+        self._revoked = {revoke.hold for revoke in revokes}
+        incident = incident or adopt_incident(findings, at)
+        if incident and _was_revoked(incident, revokes, ends, at):
+            # A closed incident is kept only to count how often it reopens, so forget it.
+            incident = _reset_cap(incident) if incident.closed_at is None else None
+        self.incident = self._update(incident)
         """The incident's state to store if no alert is sent."""
         self._ends_to_notify = [change for change in ends if self._should_notify(change)]
         self.silent_ends = [change for change in ends if not self._should_notify(change)]
@@ -385,8 +440,7 @@ class _IncidentPlanner:
         if _has_passed(incident.worst_at, self._at, QUIET_S):
             notified = (change.notified for change in self.present if change.notified)
             rank = max((one.rank for one in notified), default=LOWEST_RANK)
-            incident = replace(incident, further_messages=0, suspect_messages=0, returns=0)
-            return replace(incident, rank=rank, worst_at=self._at)
+            return replace(_reset_cap(incident), rank=rank, worst_at=self._at)
         if any(change.notification.rank >= incident.rank for change in self.present):
             return replace(incident, worst_at=self._at)
         return incident
@@ -395,13 +449,15 @@ class _IncidentPlanner:
         """
         Return whether to send an alert about a finding's end.
 
-        A lock family gets only one RESOLVED, which is sent when its last open finding ends.
+        A lock family gets one RESOLVED, when its last open finding ends. A reported lock that a
+        person has revoked gets its own, even while others are open.
         """
         if not (self.is_open or self._may_be_known) or (end.outcome and end.outcome.is_superseded):
             return False
-        # Send "No longer reported" right away. Otherwise the family's later RESOLVED would seem to
-        # include a lock that is still held.
-        return self._is_over or (end.event is Event.NO_LONGER_REPORTED and end.notified is not None)
+        # Send "No longer reported" right away too. Otherwise the family's later RESOLVED would seem
+        # to include a lock that is still held.
+        is_news = end.event is Event.NO_LONGER_REPORTED or end.notification.hold in self._revoked
+        return self._is_over or (is_news and end.notified is not None)
 
     def list_due_alerts(self) -> Iterator[Alert]:
         """Yield the alerts to send for this incident now, other than reminders."""
@@ -440,7 +496,7 @@ class _IncidentPlanner:
         return Event.CAME_BACK if lead.outcome else Event.SPREAD
 
     def _is_capped(self, incident: Incident, change: Change) -> bool:
-        """Return whether a change must wait for a reminder, or for the locks to double."""
+        """Return whether a change must wait, because the incident has used up its messages."""
         if change.notification.rank > LOWEST_RANK:
             sent = incident.further_messages
             has_doubled = self._count_urgent() >= 2 * incident.urgent_count
@@ -456,6 +512,55 @@ class _IncidentPlanner:
         urgent = (change for change in self.present if change.notification.rank > LOWEST_RANK)
         return len({change.notification.lock_name for change in urgent})
 
+    def is_reminder_due(self, repeat_s: float) -> bool:
+        """Return whether it is time to repeat this incident."""
+        if self.incident is None:
+            return False
+        return _has_passed(self.incident.reminds_from or self.incident.told_at, self._at, repeat_s)
+
+    def rank_reminder(self, repeat_s: float) -> tuple[bool, int]:
+        """Return the sort key for reminders: those that are due first, and then by severity."""
+        worst = max(self.present, key=lambda change: change.notification.rank)
+        return not self.is_reminder_due(repeat_s), -worst.severity.weight
+
+    def build_overdue_alert(self) -> Alert | None:
+        """Build the alert about the holds that the cap has kept back, if any of them is overdue."""
+        before, at = self.incident, self._at
+        if before is None or not _has_passed(before.told_at, at, OVERDUE_INTERVAL_S):
+            return None
+        if not self._has_overdue_hold():
+            return None
+        # Of equally severe news, lead with the oldest, since a younger hold may be a short job.
+        changes = _sort_changes(sorted(self.present, key=lambda change: change.since_at))
+        # This message is an extra one. It must not change the counts or postpone the reminder, or
+        # other findings would wait longer because of it.
+        after = replace(
+            before,
+            told_at=at,
+            reminds_from=before.reminds_from or before.told_at,
+            named=self._add_names(changes),
+        )
+        event = Event.CAME_BACK if changes[0].outcome else Event.SPREAD
+        return Alert(event=event, changes=changes, incident=after)
+
+    def _has_overdue_hold(self) -> bool:
+        """Return whether a stuck hold outside a pile has waited for a message for long enough."""
+        reported = (change for change in self.present if change.event is Event.STILL_OPEN)
+        worst_ranks = nlargest(MIN_PILE, (change.notification.rank for change in reported))
+        for change in self.present:
+            finding, rank = change.notification.finding, change.notification.rank
+            if change.event is Event.STILL_OPEN or not (finding and is_stuck(finding.verdict.kind)):
+                continue
+            is_in_pile = sum(other >= rank for other in worst_ranks) == MIN_PILE
+            if not is_in_pile and _has_passed(change.since_at, self._at, OVERDUE_AFTER_S):
+                return True
+        return False
+
+    def _add_names(self, changes: Sequence[Change]) -> tuple[bytes, ...]:
+        """Return the incident's named locks after a message about these changes."""
+        names = (change.notification.lock_name for change in changes[:MAX_NAMED_LOCKS])
+        return tuple(dict.fromkeys(filter(None, (*names, *self._named))))[:_REMEMBERED_NAMES]
+
     def build_alert(self, event: Event) -> Alert:
         """Build an alert about the open findings, including the incident's state after sending."""
         changes = self.present
@@ -463,7 +568,7 @@ class _IncidentPlanner:
             changes = sorted(changes, key=lambda change: change.notification.rank, reverse=True)
         elif event is Event.OUTLASTED:
             changes = sorted(changes, key=lambda change: not change.is_new_outlier)
-        names = [change.notification.lock_name for change in changes[:MAX_NAMED_LOCKS]]
+        name = changes[0].notification.lock_name
         before, at = self.incident, self._at
         after = Incident(
             id=self.findings[0].incident,
@@ -473,7 +578,7 @@ class _IncidentPlanner:
             worst_at=at,
             urgent_count=self._count_urgent(),
             lock_count=self._count_locks(),
-            named=tuple(dict.fromkeys(filter(None, (*names, *self._named))))[:_REMEMBERED_NAMES],
+            named=self._add_names(changes),
         )
         if before and self.is_open:
             outliers = before.outlier_messages + (event is Event.OUTLASTED)
@@ -492,7 +597,7 @@ class _IncidentPlanner:
                 returns=before.returns,
                 ended_count=before.ended_count,
             )
-        elif before and names[0] is not None and names[0] not in before.named:
+        elif before and name is not None and name not in before.named:
             returns = before.returns + 1
             # The incident has reopened on another lock soon after it was resolved. Once that has
             # happened MAX_FURTHER_MESSAGES times, treat the whole series as one incident that has

@@ -26,6 +26,7 @@ from lockdoctor.commands.check.notify.outcomes import OutcomeFinder
 from lockdoctor.core.locks.durations import DAY_S, MINUTE_S
 from lockdoctor.core.model.notifications import (
     AlertRecord,
+    ConfirmedRevoke,
     Notified,
     TrackedFinding,
     TrackedNote,
@@ -55,6 +56,7 @@ class Observation(Struct, frozen=True, kw_only=True):
 
     Open alerts then cannot be resent to Alertmanager, because the name is one of their labels.
     """
+    confirmed_revokes: Sequence[ConfirmedRevoke] = ()
 
     @property
     def result(self) -> CheckResult | None:

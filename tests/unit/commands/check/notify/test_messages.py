@@ -77,9 +77,11 @@ def test_many_hangs_of_one_family_send_three_mails_between_two_reminders(cron):
     for number in range(5):
         cron.cluster.block(b"/l/export/%d" % number)
         mails += cron.run_for(5).values()
-    mails += cron.run_for(50).values()
+    mails += cron.run_for(30).values()
 
     assert sum("unusually long" in mail.splitlines()[0] for mail in mails) == 3
+    (overdue,) = cron.run_for(60).values()
+    assert overdue.splitlines()[0].endswith("(unusually long)")
     cron.cluster.clock.advance(REPEAT_S)
     assert "still open" in cron.mail()
     cron.cluster.block(b"/l/export/9")

@@ -1,0 +1,71 @@
+"""How many mails cron sends about one family, and how late, with `suspect_after = "2m"`."""
+
+from __future__ import annotations
+
+import pytest
+
+from tests.support.commands.accounts import CHECK_EVERY_S, open_accounts
+
+MINUTE_S, DAY_S = 60.0, 86_400.0
+
+
+@pytest.fixture
+def accounts(tmp_path, capfd):
+    with open_accounts(tmp_path, capfd) as accounts:
+        yield accounts
+
+
+def test_leak_after_twelve_healthy_jobs_is_mailed_10m_late(accounts):
+    for _ in range(12):
+        accounts.hold(for_s=6 * MINUTE_S, after_s=CHECK_EVERY_S - 30)
+        accounts.check()
+        accounts.check()
+    assert len(accounts.warned_at) == 12
+    assert len(accounts.mails) <= 8
+
+    assert accounts.check_until_mailed(accounts.hold()) <= 10 * MINUTE_S + CHECK_EVERY_S
+
+
+def test_fifth_leak_after_four_restarts_is_mailed_30m_late_at_most(accounts):
+    for _ in range(4):
+        name = accounts.hold()
+        assert accounts.check_until_mailed(name) == 0
+        accounts.cluster.stop_renewing(accounts.leases[name])
+
+    assert 0 < accounts.check_until_mailed(accounts.hold()) <= 30 * MINUTE_S + CHECK_EVERY_S
+
+
+@pytest.mark.slow
+def test_endless_jobs_of_15m_three_at_a_time_cause_55_mails_a_day_at_most(accounts):
+    for after_s in range(10, int(DAY_S), 300):
+        accounts.hold(for_s=15 * MINUTE_S, after_s=after_s)
+
+    for _ in range(int(DAY_S / CHECK_EVERY_S)):
+        accounts.check()
+
+    assert len(accounts.warned_at) > 280
+    assert len(accounts.mails) <= 55
+
+
+@pytest.mark.slow
+def test_endless_leak_that_a_script_frees_causes_55_mails_a_day_at_most(accounts):
+    for _ in range(int(DAY_S / (10 * MINUTE_S))):
+        name = accounts.hold()
+        accounts.check()
+        accounts.check()
+        accounts.run(f"revoke {name} --verdict suspect --yes")
+        assert not accounts.cluster.key_names
+
+    assert len(accounts.mails) <= 55
+
+
+@pytest.mark.parametrize("has_waiters", [False, True])
+def test_thirty_leaks_that_nobody_frees_cause_seven_mails_at_most(accounts, has_waiters):
+    for _ in range(30):
+        name = accounts.hold()
+        if has_waiters:
+            accounts.hold(name=name)
+        accounts.check()
+    accounts.check()
+
+    assert len(accounts.mails) <= 7
