@@ -7,6 +7,7 @@ from itertools import islice
 
 from lockdoctor.commands.check.finding_details import block_lines, format_step, login_lines
 from lockdoctor.commands.check.health import CheckResult
+from lockdoctor.commands.check.notify.findings import count_force_released
 from lockdoctor.commands.check.notify.long_ttl import MIN_UNRENEWED_S
 from lockdoctor.commands.check.notify.model import (
     SESSIONS_SUBJECT,
@@ -45,11 +46,8 @@ MIN_RECURRENCES = 3
 After this many reports of a lock family, its messages suggest `init` as the first step.
 
 Locks that are reported repeatedly are often healthy long jobs, and `init` stops the warnings by
-setting a limit.
+setting a limit. If one of them was force-released, the next is more likely to be a leak too.
 """
-
-
-_BRIEF_PURPOSES = (Purpose.INSPECT_CAUSE, Purpose.REVOKE)
 
 
 def find_block(change: Change, message: Message) -> Block | None:
@@ -65,7 +63,7 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
     If --treat has acted on the lock, the result of that action replaces the steps.
 
     Args:
-        is_brief: Include only the steps that free the lock, or lead to the lock that blocks it.
+        is_brief: Leave out the alternatives to freeing the lock.
     """
     notification, check = change.notification, message.check
     if check is None or change.event.is_end:
@@ -86,16 +84,26 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return [*block_lines(block, ()), *treated]
     steps = list(_list_steps(block, check))
     if is_brief:
-        return block_lines(block, [step for step in steps if step.purpose in _BRIEF_PURPOSES])
+        return block_lines(block, _select_brief_steps(steps))
     lines = []
     recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
     is_recurring = recurrence is not None and recurrence.times >= MIN_RECURRENCES
     may_be_job = block.situation is not Situation.KNOWN_LEAK and not notification.is_outlier
-    if init and init in steps and is_recurring and may_be_job:
+    was_freed = count_force_released(block.finding, message.at) > 0
+    if init and init in steps and is_recurring and may_be_job and not was_freed:
         steps.remove(init)
         lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
     lines += block_lines(block, steps)
     return [*lines, *login_lines(block), *_describe_write_access(steps, check.report)]
+
+
+def _select_brief_steps(steps: Sequence[Step]) -> Sequence[Step]:
+    """Return the steps up to the revoke, or else the one that leads to the lock at fault."""
+    # Never offer a revoke without the steps before it: the lock may be a healthy job.
+    for index, step in enumerate(steps):
+        if step.is_revoke:
+            return steps[: index + 1]
+    return [step for step in steps if step.purpose is Purpose.INSPECT_CAUSE]
 
 
 def _describe_write_access(steps: Sequence[Step], report: Report) -> Iterator[str]:

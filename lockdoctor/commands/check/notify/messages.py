@@ -32,7 +32,7 @@ MAX_BODY_CHARS = 3000
 """The maximum length of a chat message's body, even if the service accepts more."""
 
 MAX_FULL_ALERTS = 5
-"""How many alerts of a message get a paragraph. The others get a line and a command."""
+"""How many alerts of a message get a paragraph. The others get a line and their commands."""
 
 MAX_STILL_OPEN = 5
 """How many unchanged open incidents a message lists at its end."""
@@ -194,8 +194,8 @@ def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[lis
     Return the lines to print under an open alert, in a full and a short version.
 
     The full version has the advice and the other locks of the family. The short version has only
-    one next step, the command that frees the lock. In a mail, both list the new locks that they do
-    not describe. A chat message has no room for that.
+    the steps that inspect and free the lock. In a mail, both list the new locks that they do not
+    describe. A chat message has no room for that.
     """
     if message.check is None or alert.event.is_end:
         return [], []

@@ -8,6 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
+from lockdoctor.commands.check.notify.findings import count_force_released
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     SESSIONS_SUBJECT,
@@ -25,6 +26,7 @@ from lockdoctor.commands.check.notify.state_machine import (
 )
 from lockdoctor.commands.check.summary import drop_sampled_count, find_recurrence, summarize_hold
 from lockdoctor.core.evidence.holds import ReportedBefore
+from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.formatting import brief_name, count, format_past_time
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.model.hold_lengths import family_pattern
@@ -126,7 +128,7 @@ def _write_open(alert: Alert, message: Message) -> Paragraph:
     elif finding and message.check and (hold := summarize_hold(finding)):
         headline = build_headline(finding, message.check.report).title
         facts = as_sentence(hold[0].upper() + hold[1:])
-        lines = [" ".join((facts, *_list_caveats(finding))), *_describe_past(lead, finding)]
+        lines = [" ".join((facts, *_list_caveats(finding))), *_describe_past(lead, finding, now)]
     else:
         headline = _summarize(lead)
         lines = []
@@ -164,7 +166,7 @@ def _list_tags(alert: Alert, now: float) -> Iterator[str]:
         yield recurrence.clause()
 
 
-def _describe_past(change: Change, finding: Finding) -> Iterator[str]:
+def _describe_past(change: Change, finding: Finding, now: float) -> Iterator[str]:
     if change.outcome:
         yield f"This is a new hold: the one in the last message {change.outcome.hold_end}."
     recurrence = find_recurrence(finding)
@@ -172,6 +174,10 @@ def _describe_past(change: Change, finding: Finding) -> Iterator[str]:
         yield "It may be hung: no earlier reported hold was seen to last more than half as long."
     if recurrence and not (change.outcome and recurrence.times == 2):  # noqa: PLR2004  # don't repeat the line above
         yield recurrence.describe_earlier()
+    freed = count_force_released(finding, now)
+    is_said_above = freed == 1 and change.outcome and change.outcome.ending is Ending.FORCE_RELEASED
+    if freed and not is_said_above:
+        yield f"{count(freed, 'earlier hold was', 'earlier holds were')} force-released."
 
 
 def name_new_locks(changes: Sequence[Change]) -> list[str]:

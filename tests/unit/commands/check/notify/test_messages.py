@@ -146,6 +146,17 @@ def test_every_named_lock_has_its_command_and_no_step_is_a_narrower_scan():
     assert re.findall(r"lockdoctor scan (\S+)", body) == ["/my-lock/"]
 
 
+@pytest.mark.parametrize("format_text", [format_mail, format_chat])
+def test_every_lock_can_be_shown_before_its_revoke(format_text):
+    names = [b"/my-lock/%c" % letter for letter in b"12ghijklm"]  # a family, and too many others
+    check = a_check_result(*(a_suspect(name, warns=True) for name in names))
+
+    body = format_text(Recipient().receive(check)).body
+
+    commands = re.findall(r"lockdoctor (show|revoke) (\S+)", body)
+    assert commands == [(verb, name.decode()) for name in names for verb in ("show", "revoke")]
+
+
 def test_every_destination_names_a_known_holder():
     key = a_leak().lock.holder
     seen = SeenHolder(hold=key.hold, process="orders (pid 9414)", host="web-3", seen_at=NOON)

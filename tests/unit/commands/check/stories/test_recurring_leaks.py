@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 
 from tests.support.commands.accounts import CHECK_EVERY_S, open_accounts
@@ -69,3 +71,24 @@ def test_thirty_leaks_that_nobody_frees_cause_seven_mails_at_most(accounts, has_
     accounts.check()
 
     assert len(accounts.mails) <= 7
+
+
+@pytest.mark.parametrize(("is_freed", "first_step"), [(True, "show"), (False, "init")])
+def test_third_mail_doubts_a_leak_only_if_no_earlier_hold_was_force_released(
+    accounts, is_freed, first_step
+):
+    for _ in range(2):
+        name = accounts.hold()
+        accounts.check_until_mailed(name)
+        if is_freed:
+            accounts.run(f"revoke {name}", typed=f"{name}\n")
+        else:
+            accounts.cluster.revoke(accounts.leases[name])
+        accounts.check()
+    name = accounts.hold()
+    accounts.hold(name=name)
+
+    accounts.check_until_mailed(name)
+
+    assert re.search(r"lockdoctor (\w+)", accounts.mails[-1])[1] == first_step
+    assert ("2 earlier holds were force-released." in accounts.mails[-1]) is is_freed
