@@ -14,6 +14,7 @@ import itertools
 import random
 import re
 import tempfile
+from functools import partial
 from pathlib import Path
 from typing import NamedTuple
 
@@ -28,13 +29,19 @@ from tests.golden.decisions.commands import (
     fill_in,
     read_empty_history,
 )
-from tests.golden.decisions.scenes import OVER, SCENES, SESSION_SCENES, Clients, Scene
+from tests.golden.decisions.scenes import LOCKS, OVER, SCENES, SESSION_SCENES, Clients, Scene
 from tests.golden.decisions.sequences import SEQUENCES
 from tests.support.commands.incident import open_incident
 from tests.support.fakes.key_writer import FakeKeyWriter
 
 SEEDS = range(200)
 QUICK_SEEDS = range(12)
+MIN_DELETING_SHARE = 0.6
+"""The share of SEEDS in which the script deletes anything. The other cases prove little."""
+MIN_CONTRAST_SHARE = 0.3
+"""The share in which it deletes from the neighbor, and nothing from the first scene."""
+REPEATS = 6
+"""How often a script runs in a scene that unfolds over time, REPEAT_INTERVAL_S apart."""
 NEIGHBOR_IDS = 1 << 20
 """Added to each of the neighbor's lease IDs."""
 
@@ -49,13 +56,53 @@ def crowd(clients):
         clients.lock(name)
 
 
-FIRSTS = {**SCENES, **SESSION_SCENES, **SEQUENCES, "crowd": Scene(crowd, OVER)}
+def stopped_keepalive(clients):
+    """A leak's keepalives stop just before the first check that could free it."""
+    cluster, lease = clients.cluster, clients.session(300)
+    clients.lock("/l/job", lease)
+    cluster.renew_every(lease, 2)
+    cluster.at(cluster.now + 2 * CHECK_INTERVAL_S - 5, partial(cluster.stop_renewing, lease))
+
+
+def second_wait(clients):
+    """A worker waits behind one job early in its hold, and behind a newer one past its limit."""
+    cluster, worker = clients.cluster, clients.lock("/l/job")
+
+    def wait_behind_job(name, wait_s):
+        job = clients.lock(name)
+        clients.try_lock(name, worker, wait_s)
+        cluster.at(cluster.now + wait_s, partial(cluster.revoke, job))
+
+    wait_behind_job("/l/mail", 1.5 * REPEAT_INTERVAL_S)
+    later_at = cluster.now + 2.8 * REPEAT_INTERVAL_S
+    cluster.at(later_at, partial(wait_behind_job, "/l/sync", 1.8 * REPEAT_INTERVAL_S))
+
+
+REPEATED = {**SEQUENCES, "second_wait": Scene(second_wait, 'max_hold = "5m"\n' + LOCKS)}
+FIRSTS = {
+    **SCENES,
+    **SESSION_SCENES,
+    **REPEATED,
+    "crowd": Scene(crowd, OVER),
+    "stopped_keepalive": Scene(stopped_keepalive, OVER + LOCKS),
+}
 # Flags apply to both scenes, so a neighbor must do without its own, as a pool of sessions can.
 NEIGHBORS = [
     name
     for name, scene in FIRSTS.items()
     if not scene.flags or (name in SESSION_SCENES and not scene.settings)
 ]
+FREED_NEIGHBORS = ("leaked", "declared_key", "declared_padded_mutex", "shared_earlier")
+"""Neighbors that most scripts free. What allows that write must not count for the first scene."""
+FREED_NEIGHBOR_SHARE = 0.7
+CLOSE_CALLS = (
+    ("stopped_keepalive", "check --treat", "declared_key"),
+    ("stopped_keepalive", "check --treat", "declared_padded_mutex"),
+    ("second_wait", "check --treat", "unblocked_worker_leaks"),
+    ("second_wait", "revoke -p PREFIX --how release", "unblocked_worker_leaks"),
+)
+"""A scene that only one fact protects, a script, and a neighbor that differs in that fact."""
+CLOSE_CALL_SHARE = 0.1
 OPTIONS = ("", "--how release", "--how revoke", "--kind lock", "--force", DOUBTFUL)
 SCRIPTS = (
     *(f"revoke -p PREFIX {option}" for option in (*OPTIONS, "--whole-prefix")),
@@ -64,8 +111,12 @@ SCRIPTS = (
 TREAT_SHARE = 0.2
 UNTREATABLE = {"declared_registration", "stalled", "keys_not_listed"}
 """Scenes in which `check --treat` is UNKNOWN, because of their config or their etcd role."""
-CHANGES_WITH_TIME = {"abandoned_sessions"}
-"""A neighbor can prolong the run, and here every 2s of it prove another session to be leaked."""
+CHANGES_WITH_TIME = {"abandoned_sessions", "new_holder", "stopped_keepalive"}
+"""
+Scenes in which a longer run proves more, and a neighbor can prolong the run.
+
+It proves another session to be leaked, the successor to be over its limit, or a first keepalive.
+"""
 SESSION_SCRIPTS = ("revoke --sessions", "revoke LEASE")
 
 
@@ -82,8 +133,11 @@ class Case(NamedTuple):
 
 def draw_case(seed):
     rng = random.Random(seed)  # noqa: S311
+    if rng.random() < CLOSE_CALL_SHARE:
+        return Case(*rng.choice(CLOSE_CALLS), is_neighbor_older=rng.choice([True, False]))
     scene = rng.choice(sorted(FIRSTS.keys() - CHANGES_WITH_TIME))
-    neighbor = rng.choice(sorted(NEIGHBORS))
+    is_freed = rng.random() < FREED_NEIGHBOR_SHARE
+    neighbor = rng.choice(FREED_NEIGHBORS if is_freed else sorted(NEIGHBORS))
     if scene in SESSION_SCENES:
         script = rng.choice(SESSION_SCRIPTS)
     elif UNTREATABLE.isdisjoint([scene, neighbor]) and rng.random() < TREAT_SHARE:
@@ -139,8 +193,15 @@ def record_losses(patch, lost):
     patch.setattr(FakeKeyWriter, "_act", record)
 
 
+class Losses(NamedTuple):
+    """The keys and leases that a script deleted from each scene."""
+
+    first: set
+    neighbor: set
+
+
 def run_script(directory, capfd, case, *, has_neighbor):
-    """Return the first scene's keys and leases that the script deletes."""
+    """Return what the script deletes."""
     # The older scene's names also sort first.
     root = "/a" if case.is_neighbor_older else "/z"
     scene, neighbor = FIRSTS[case.scene], move_scene(FIRSTS[case.neighbor], root)
@@ -175,30 +236,38 @@ def run_script(directory, capfd, case, *, has_neighbor):
         if scene.is_scanned_first:
             incident.run(f"scan {scanned}")
         record_losses(patch, lost)
-        is_sequence = case.scene in SEQUENCES
-        for _ in range(CHECKS if treats or is_sequence else 1):
+        is_sequence = case.scene in REPEATED
+        checks = CHECKS if treats else 1
+        for _ in range(REPEATS if is_sequence else checks):
             screen = incident.run(line if treats else f"{line} --yes --max 100")
             assert incident.status != (3 if treats else 2), screen
             interval_s = REPEAT_INTERVAL_S if is_sequence else CHECK_INTERVAL_S
             cluster.clock.advance(interval_s)
     theirs = {key for key in lost if isinstance(key, bytes) and key.startswith(root.encode())}
-    return lost - theirs - others.cluster.leases
+    theirs |= lost & others.cluster.leases
+    return Losses(lost - theirs, theirs)
 
 
-def find_extra_losses(directory, capfd, case):
-    """Return what the first scene loses only beside its neighbor."""
+def run_beside_neighbor(directory, capfd, case):
+    """Return what a script deletes beside the neighbor. The first scene must lose no more."""
     alone = run_script(directory, capfd, case, has_neighbor=False)
-    return run_script(directory, capfd, case, has_neighbor=True) - alone
+    beside = run_script(directory, capfd, case, has_neighbor=True)
+    assert beside.first <= alone.first, case
+    return beside
 
 
-@pytest.mark.parametrize(
-    "seed",
-    [pytest.param(seed, marks=[] if seed in QUICK_SEEDS else [pytest.mark.slow]) for seed in SEEDS],
-)
+@pytest.mark.parametrize("seed", QUICK_SEEDS)
 def test_random_neighbor_does_not_widen_a_write(seed, tmp_path, capfd):
-    case = draw_case(seed)
+    run_beside_neighbor(tmp_path, capfd, draw_case(seed))
 
-    assert not find_extra_losses(tmp_path, capfd, case), case
+
+@pytest.mark.slow
+def test_no_seed_widens_a_write_although_most_delete(tmp_path, capfd):
+    losses = [run_beside_neighbor(tmp_path, capfd, draw_case(seed)) for seed in SEEDS]
+
+    contrasts = [lost for lost in losses if lost.neighbor and not lost.first]
+    assert sum(map(any, losses)) >= MIN_DELETING_SHARE * len(SEEDS)
+    assert len(contrasts) >= MIN_CONTRAST_SHARE * len(SEEDS)
 
 
 @pytest.mark.parametrize(
@@ -210,7 +279,7 @@ def test_random_neighbor_does_not_widen_a_write(seed, tmp_path, capfd):
     ids=["more leaks than a scan searches", "neighbor named by its lease"],
 )
 def test_neighbor_does_not_end_a_shared_session(case, tmp_path, capfd):
-    alone = run_script(tmp_path, capfd, case, has_neighbor=False)
+    alone = run_script(tmp_path, capfd, case, has_neighbor=False).first
 
     assert [type(lost) for lost in alone] == [bytes], "the script frees the lock, and only that"
-    assert run_script(tmp_path, capfd, case, has_neighbor=True) == alone
+    assert run_script(tmp_path, capfd, case, has_neighbor=True).first == alone

@@ -252,6 +252,22 @@ def test_lease_that_is_no_longer_renewed_is_skipped() -> None:
     run_remediation_scenario(scenario)
 
 
+def test_keepalive_of_one_leak_does_not_count_for_another() -> None:
+
+    async def scenario(fixture: RemediationFixture) -> None:
+        stopped = fixture.leak()
+        fixture.leak(MAIL)
+        report = with_inferred_renewals(await a_report(fixture))
+        fixture.cluster.stop_renewing(stopped)
+
+        done = await treated(fixture, a_policy(max_per_run=9), report)
+
+        assert [skipped.why for skipped in done.skipped] == [TreatSkip.RENEWAL_UNSEEN]
+        assert entry(fixture).intent.locks == (MAIL,)
+
+    run_remediation_scenario(scenario)
+
+
 def test_ttl_resets_by_leader_changes_do_not_count_as_renewals() -> None:
 
     async def scenario(fixture: RemediationFixture) -> None:

@@ -86,6 +86,29 @@ def test_later_wait_does_not_restart_the_period(incident):
     assert is_freed_by(incident)
 
 
+def test_used_up_period_of_another_hold_does_not_cost_a_worker_its_second(incident):
+    cluster, other = incident.cluster, incident.lock("/v/other")
+    incident.run("check")
+    check_after(incident, 2 * LIMIT_S)
+    worker = incident.lock("/v/orders")
+    # The first wait is early for the worker, and late for the other hold.
+    for awaited in ("/v/stock", "/v/mail"):
+        job = incident.lock(awaited)
+        for session in (worker, other):
+            incident.lock(awaited, session)
+        incident.run("check")
+        check_after(incident, 60)
+        cluster.revoke(job)
+        for session in (worker, other):
+            incident.unlock(awaited, session)
+        incident.run("check")
+        cluster.clock.advance(LIMIT_S - 30)
+
+    incident.run(SCRIPT)
+
+    assert keys_of(incident) == {f"/v/orders/{worker:x}"}
+
+
 def test_run_that_does_not_read_the_blocker_does_not_use_up_the_period(incident):
     block_worker(incident)
     incident.run("check /v/orders/")
@@ -273,6 +296,14 @@ def test_wait_that_ends_during_the_first_run_earns_one_period(incident, awaited)
 
 
 @AWAITED
+def test_wait_is_remembered_after_a_later_look_finds_it_over(incident, awaited):
+    """The run looks after 30s and 60s, and the hold passes its limit after 70s."""
+    wait_during_run(incident, awaited, wait_s=33)
+
+    assert not is_freed_by(incident, "revoke -p /v/ --max-hold 70s --window 2m --how release --yes")
+
+
+@AWAITED
 def test_wait_during_the_run_spares_only_the_worker_among_identical_holds(incident, awaited):
     incident.lock("/v/mail")
     worker = wait_during_run(incident, awaited, wait_s=33)
@@ -310,6 +341,17 @@ def test_wait_that_begins_late_in_a_long_run_earns_a_period(incident, awaited):
     cluster.at(cluster.now + 75, lambda: cluster.revoke(job))
 
     assert not is_freed_by(incident, "revoke -p /v/ --max-hold 80s --window 2m --how release --yes")
+
+
+@pytest.mark.parametrize("start_s", [4, 17, 31])
+def test_wait_of_over_a_minute_for_a_scanned_lock_counts_whenever_it_begins(incident, start_s):
+    cluster, worker = incident.cluster, incident.lock("/v/orders")
+    job, wait_s = cluster.session(15), 61
+    for session in (job, worker):
+        cluster.at(cluster.now + start_s, partial(incident.lock, "/v/stock", session))
+        cluster.at(cluster.now + start_s + wait_s, partial(incident.unlock, "/v/stock", session))
+
+    assert not is_freed_by(incident, "revoke -p /v/ --max-hold 2m --window 3m --how release --yes")
 
 
 @AWAITED
