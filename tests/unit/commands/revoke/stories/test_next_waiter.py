@@ -82,7 +82,7 @@ def test_new_hold_of_the_same_session_is_not_the_waiters_hold(incident, revoke):
     revoke.after(1.1, partial(incident.unlock, "/l/job", waiter))
     revoke.after(1.2, partial(incident.lock, "/l/job", waiter))
 
-    assert f"{ENDED} It is held again." in revoke.run()
+    assert f"{ENDED} The lock has a new holder." in revoke.run()
 
 
 def test_waiter_that_joined_after_the_plan_is_watched(incident, revoke):
