@@ -10,10 +10,10 @@ from typing import TYPE_CHECKING
 from lockdoctor.core.formatting import count, safe
 from lockdoctor.errors import ConfigError, format_install_hint
 from lockdoctor.lint.source_files import read_sources
+from lockdoctor.lint.tracing.session_map import SessionMap
 
 if TYPE_CHECKING:
     from lockdoctor.lint.findings import LintReport
-    from lockdoctor.lint.tracing.session_map import SessionMap
 
 
 def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:
@@ -35,12 +35,17 @@ def map_sessions(path: Path) -> SessionMap:
     """
     Find where the Go source under a path creates sessions, and what becomes of them.
 
+    The map is empty if the source is in a language that lint does not read.
+
     Raises:
         ConfigError: The path cannot be read, or tree-sitter is not installed.
     """
+    sources = list(read_sources([path], is_strict=False))
+    if not any(source.is_reported for source in sources):
+        return SessionMap()
     with _require_extra():
         from lockdoctor.lint.tracing.source_map import map_source_sessions  # noqa: PLC0415  # an extra
-    return map_source_sessions(read_sources([path]))
+    return map_source_sessions(sources)
 
 
 def map_any_source(path: Path, warn: Callable[[str], None]) -> SessionMap | None:

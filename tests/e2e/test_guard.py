@@ -83,6 +83,29 @@ def test_guard_runs_without_the_lint_extra(etcd: EtcdServer) -> None:
     assert "lint" in result.stderr
 
 
+@pytest.mark.parametrize(
+    ("files", "source"),
+    [
+        (["Orders.java"], "."),
+        (["Orders.java"], "Orders.java"),
+        (["orders.ts", "build.py"], "."),
+    ],
+)
+def test_source_in_another_language_is_noted_and_the_command_runs(
+    etcd: EtcdServer,
+    tmp_path: Path,
+    capfd: pytest.CaptureFixture[str],
+    files: list[str],
+    source: str,
+) -> None:
+    for name in files:
+        (tmp_path / name).touch()
+    args = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
+
+    assert main([*args, "--source", str(tmp_path / source), "--", "sh", "-c", "exit 7"]) == 7
+    assert capfd.readouterr().err.count("cannot name code in other languages") == 1
+
+
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])
 def test_baseline_with_bom_and_crlf_is_read(
     etcd: EtcdServer, tmp_path: Path, capfd: pytest.CaptureFixture[str], encoding: str
@@ -153,6 +176,7 @@ def test_command_without_writes_fails_only_with_require_writes(
         ["--start-etcd", "--endpoints", "127.0.0.1:1", "--", "true"],
         ["--start-etcd", "--write-baseline", "--", "true"],
         ["--start-etcd", "--baseline", "no-such-file", "--", "true"],
+        ["--start-etcd", "--source", "no-such-directory", "--", "true"],
         ["--start-etcd", "--junit", __file__, "--", "true"],
         ["--", "true"],
         ["--start-etcd"],

@@ -8,7 +8,7 @@ import shutil
 import signal
 import subprocess
 import sys
-from collections.abc import Mapping, Sequence
+from collections.abc import Callable, Mapping, Sequence
 from types import FrameType
 from typing import final
 
@@ -36,7 +36,11 @@ def require_command(command: Sequence[str]) -> None:
 
 
 def run_command(
-    command: Sequence[str], environ: Mapping[str, str], *, keeps_stdout: bool
+    command: Sequence[str],
+    environ: Mapping[str, str],
+    meanwhile: Callable[[Callable[[], bool]], None],
+    *,
+    keeps_stdout: bool,
 ) -> tuple[int, bool]:
     """
     Run the command, and return its exit status and whether lockdoctor was interrupted.
@@ -45,6 +49,8 @@ def run_command(
     forwarded from here, and not also from the terminal.
 
     Args:
+        meanwhile: Called once the command has started, with a function that returns whether it has
+            exited. It must leave the signal handlers alone.
         keeps_stdout: Whether it inherits stdout. Otherwise its output goes to stderr.
 
     Raises:
@@ -62,7 +68,10 @@ def run_command(
         except OSError as error:
             raise ConfigError(f"Cannot run {command[0]!r}: {error.strerror}.") from error
         forwarder.attach(process.pid)
-        status = _wait(process)
+        try:
+            meanwhile(lambda: process.poll() is not None)
+        finally:
+            status = _wait(process)
     if status < 0:  # killed by a signal
         status = SIGNAL_EXIT_BASE - status
     return status, forwarder.received

@@ -66,6 +66,7 @@ async def take_snapshot(cluster: Cluster, request: GuardRequest) -> Snapshot:
     return Snapshot(
         cluster_id=status.cluster_id,
         revision=max(status.revision, *(keys.revision for _, keys in keys_by_prefix)),
+        raft_term=status.raft_term,
         locks=tuple(
             lock
             for prefix, keys in keys_by_prefix

@@ -47,6 +47,7 @@ class Snapshot(Struct, frozen=True, kw_only=True, dict=True):
 
     cluster_id: int
     revision: int
+    raft_term: int
     locks: tuple[Lock, ...]
     leases: frozenset[LeaseId]
     """All leases in the cluster; empty if the user may not list them."""
@@ -75,6 +76,8 @@ class Leftover(Struct, frozen=True, kw_only=True):
     """What the samples of its lease prove; None if it has no lease, or that was not sampled."""
     has_guessed_kind: bool = False
     """It is a lock or a key by its name alone, so another release may have called it the other."""
+    has_expired: bool = False
+    """It is a lock that is gone, because its lease expired before anyone released it."""
 
     @property
     def identity(self) -> Hold | LeaseId:
@@ -94,6 +97,8 @@ class Leftover(Struct, frozen=True, kw_only=True):
     @property
     def is_renewed(self) -> bool | None:
         """Return whether the lease is kept alive; None if it was sampled too briefly."""
+        if self.has_expired:
+            return False
         if self.trace is None or self.trace.last is None:
             return None
         # A keepalive is overdue, so the client has stopped, even if it sent some earlier.
@@ -133,17 +138,25 @@ def find_leftover_keys(
     """
     for lock in latest.locks:
         for key in lock.contenders:
-            kind = _classify_key(lock, key)
-            if kind and key.hold in after.holds and key.hold not in before.holds:
-                yield Leftover(
-                    kind=kind,
-                    name=lock.name,
-                    recipe=lock.recipe,
-                    key=key,
-                    lease_id=key.lease_id,
-                    trace=traces.get(key.lease_id),
-                    has_guessed_kind=_has_guessed_kind(lock, key),
-                )
+            is_new = key.hold in after.holds and key.hold not in before.holds
+            if is_new and (leftover := build_leftover(lock, key, traces.get(key.lease_id))):
+                yield leftover
+
+
+def build_leftover(lock: Lock, key: LockKey, trace: RenewalTrace | None) -> Leftover | None:
+    """Describe a new key of a lock; None for plain data, which a test may leave behind."""
+    kind = _classify_key(lock, key)
+    if kind is None:
+        return None
+    return Leftover(
+        kind=kind,
+        name=lock.name,
+        recipe=lock.recipe,
+        key=key,
+        lease_id=key.lease_id,
+        trace=trace,
+        has_guessed_kind=_has_guessed_kind(lock, key),
+    )
 
 
 def find_leftover_sessions(
@@ -158,7 +171,6 @@ def find_leftover_sessions(
 
 
 def _classify_key(lock: Lock, key: LockKey) -> LeftoverKind | None:
-    """Classify a new key as a leftover; None for plain data, which a test may leave behind."""
     if lock.kind in {Kind.DATA, Kind.IGNORE}:
         return None
     if lock.kind in CONTENDED_KINDS:
@@ -195,6 +207,10 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     """How long the leftovers were sampled."""
     has_written: bool | None
     """Whether any guarded key was written during the command; None if compaction hides that."""
+    expired: tuple[Leftover, ...] = ()
+    """The locks that expired without a release. --fail-on-expiry moves them to `leftovers`."""
+    may_have_missed_expiries: bool = False
+    """Whether the locks were not watched for the whole command."""
     unattributed_count: int = 0
     """The number of new keyless leases that were ignored because they may be other clients'."""
     accepted_count: int = 0
@@ -205,5 +221,7 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     """The goroutine that created each session, where a profile shows it."""
     suspect_code: tuple[LeakingCode, ...] = ()
     """The source locations that probably caused the leftovers, according to the linter."""
+    has_unusable_source: bool = False
+    """Whether --source has no Go or Python code that uses etcd's locks or sessions."""
     coverage_gaps: tuple[CoverageGap, ...] = ()
     """The processes that could not be read."""

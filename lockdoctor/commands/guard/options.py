@@ -23,6 +23,9 @@ class GuardFlags(PrefixFlags, SamplingFlags, CodeFlags, ConnectionFlags):
         "Start a throwaway etcd and pass its address in ETCD_ENDPOINTS.",
         False,
     )
+    fail_on_expiry: bool = option(
+        "--fail-on-expiry", "Count locks that expire without a release as leftovers.", False
+    )
     baseline: Path | None = option("--baseline FILE", "Accept the leftovers listed in FILE.")
     write_baseline: bool = option(
         "--write-baseline", "Save this run's leftovers to the --baseline file.", False

@@ -7,6 +7,8 @@ from collections.abc import Iterator
 from typing import TextIO
 from xml.etree import ElementTree as ET
 
+from msgspec.structs import replace
+
 from lockdoctor.commands.guard.leftovers import GuardReport, Leftover, LeftoverKind
 from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.evidence.process_data import SessionCreator
@@ -39,8 +41,9 @@ _NOUNS = {
 
 
 def table_lines(report: GuardReport) -> Iterator[str]:
-    """Yield a table of the leftovers and a blank line; nothing if there are none."""
-    shown = report.leftovers[:MAX_LISTED]
+    """Yield a table of the leftovers and expired locks, then a blank line; nothing if empty."""
+    rows = (*report.leftovers, *report.expired)
+    shown = rows[:MAX_LISTED]
     if not shown:
         return
     creators = [_format_creator(report.creators.get(leftover.lease_id)) for leftover in shown]
@@ -60,29 +63,38 @@ def table_lines(report: GuardReport) -> Iterator[str]:
         ),
     ]
     yield from (line.plain for line in PlainTable(columns).lines(TABLE_WIDTH))
-    if omitted := len(report.leftovers) - len(shown):
+    if omitted := len(rows) - len(shown):
         yield f"({omitted:,} more; -o json lists them all)"
     yield ""
 
 
 def format_summary(report: GuardReport) -> str:
     """Return the result in one sentence."""
-    if not report.leftovers:
+    rows, scope = (*report.leftovers, *report.expired), _format_scope(report)
+    if not rows:
         new = "new " if report.accepted_count else ""
-        return f"The command left no {new}locks or sessions {_format_scope(report)}."
-    counts = Counter(leftover.kind for leftover in report.leftovers)
-    parts = (count(counts[kind], noun) for kind, noun in _NOUNS.items() if counts[kind])
-    return f"The command left {', '.join(parts)} {_format_scope(report)}."
+        return f"The command left no {new}locks or sessions {scope}."
+    counts = Counter(leftover.kind for leftover in rows if not leftover.has_expired)
+    left = ", ".join(count(counts[kind], noun) for kind, noun in _NOUNS.items() if counts[kind])
+    expired_count = len(rows) - counts.total()
+    if not expired_count:
+        return f"The command left {left} {scope}."
+    expired = count(expired_count, "lock")
+    if not left:
+        return f"The command let {expired} {scope} expire without a release."
+    return f"The command left {left} {scope}, and let {expired} expire without a release."
 
 
 def format_details(report: GuardReport) -> Iterator[str]:
     """Yield the lines after the summary: the leaking code or the likely cause, then the notes."""
     yield from (code.sentence() for code in report.suspect_code)
-    keepalive_states = {leftover.is_renewed for leftover in report.leftovers}
+    keepalive_states = {leftover.is_renewed for leftover in (*report.leftovers, *report.expired)}
     if True in keepalive_states:
         yield "A running keepalive means that the client process has outlived the command."
     if False in keepalive_states and not report.suspect_code:
         yield "A stopped keepalive usually means a missing Unlock or Close."
+    if report.expired:
+        yield "To count expired locks as leftovers, add --fail-on-expiry."
     yield from format_notes(report)
 
 
@@ -92,6 +104,13 @@ def format_notes(report: GuardReport) -> Iterator[str]:
         yield (
             f"The command wrote no keys {_format_scope(report)}. If its results were cached, run it"
             " again (Go: -count=1)."
+        )
+    if report.may_have_missed_expiries:
+        yield "Expired locks may have been missed, because the watch on etcd was interrupted."
+    if report.has_unusable_source:
+        yield (
+            "--source has no Go or Python code that uses etcd locks, and guard cannot name code in"
+            " other languages."
         )
     if report.unattributed_count:
         yield (
@@ -111,6 +130,8 @@ def _format_scope(report: GuardReport) -> str:
 
 def _format_ttl(leftover: Leftover) -> str:
     """Format the remaining and the granted TTL, such as "7/60s"."""
+    if leftover.has_expired:
+        return "expired"
     last = leftover.last_sample
     return f"{last.remaining_ttl_s}/{last.granted_ttl_s}s" if last else EMPTY_CELL
 
@@ -138,6 +159,10 @@ def write_guard_json(report: GuardReport, command_status: int, out: TextIO) -> N
             for leftover in report.leftovers
         ),
         out,
+        expired_locks=[
+            _leftover_json(lock, report.creators.get(lock.lease_id)) for lock in report.expired
+        ],
+        may_have_missed_expiries=report.may_have_missed_expiries,
         code=[
             pick_fields(code, "file", "line", "function", "rule", "sessions", "after_line", "add")
             for code in report.suspect_code
@@ -162,8 +187,9 @@ def _leftover_json(leftover: Leftover, creator: SessionCreator | None) -> Json:
         "create_revision": key.create_revision if key else None,
         "lease": lease_id_json(leftover.lease_id),
         "renewed": leftover.is_renewed,
+        "expired": leftover.has_expired,
         "granted_ttl_s": last.granted_ttl_s if last else None,
-        "remaining_ttl_s": last.remaining_ttl_s if last else None,
+        "remaining_ttl_s": last.remaining_ttl_s if last and not leftover.has_expired else None,
         "opener": _creator_json(creator) if creator else None,
     }
 
@@ -186,7 +212,8 @@ def write_junit(report: GuardReport, out: TextIO) -> None:
         "testsuite", {"name": JUNIT_SUITE, **counts, "time": f"{report.watched_s:.3f}"}
     )
     if not report.leftovers:
-        ET.SubElement(suite, "testcase", {"classname": JUNIT_SUITE, "name": format_summary(report)})
+        summary = format_summary(replace(report, expired=()))
+        ET.SubElement(suite, "testcase", {"classname": JUNIT_SUITE, "name": summary})
     for leftover in report.leftovers:
         case = ET.SubElement(
             suite, "testcase", {"classname": JUNIT_SUITE, "name": _junit_case_name(leftover)}
@@ -201,11 +228,14 @@ def write_junit(report: GuardReport, out: TextIO) -> None:
 
 def _junit_case_name(leftover: Leftover) -> str:
     where = f" {display_name(leftover.name)}" if leftover.key else ""
-    return f"{_NOUNS[leftover.kind]}{where}, {lease_name(leftover.lease_id)}"
+    noun = "expired lock" if leftover.has_expired else _NOUNS[leftover.kind]
+    return f"{noun}{where}, {lease_name(leftover.lease_id)}"
 
 
 def _junit_failure_message(leftover: Leftover, creator: SessionCreator | None) -> str:
     state = f"TTL {_format_ttl(leftover)}, keepalive {_format_keepalive(leftover)}"
     if leftover.lease_id == NO_LEASE:
         state = "never expires"
+    elif leftover.has_expired:
+        state = "expired without a release"
     return f"{state}; created by {_format_creator(creator)}" if creator else state

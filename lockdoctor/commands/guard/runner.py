@@ -2,11 +2,12 @@
 
 from __future__ import annotations
 
+import asyncio
 import contextlib
 import dataclasses
 import os
 import sys
-from collections.abc import Awaitable, Callable, Iterator
+from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from functools import partial
 from typing import TypeVar
 
@@ -20,7 +21,13 @@ from lockdoctor.commands.guard.baseline import (
 )
 from lockdoctor.commands.guard.child_process import require_command, run_command
 from lockdoctor.commands.guard.compare import GuardRequest, find_leftovers, take_snapshot
-from lockdoctor.commands.guard.leftovers import BaselineEntry, GuardReport, Snapshot
+from lockdoctor.commands.guard.expiries import ExpiryWatch
+from lockdoctor.commands.guard.leftovers import (
+    BaselineEntry,
+    GuardReport,
+    Snapshot,
+    leftover_sort_key,
+)
 from lockdoctor.commands.guard.options import GuardFlags
 from lockdoctor.commands.guard.render import (
     format_details,
@@ -35,11 +42,13 @@ from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.policy import Limits
 from lockdoctor.errors import NO_RESPONSE_ERRORS, ConfigError, InputError, InputMissingError
 from lockdoctor.etcd.client import connect
+from lockdoctor.etcd.connection.cluster_guard import ClusterGuard
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.local_server import temporary_etcd
 from lockdoctor.files.inputs import GUARD_BASELINE, read_text
 from lockdoctor.files.safe_writes import BASELINE, JUNIT, check_output_path, write_file
 from lockdoctor.lint.linter import map_sessions
+from lockdoctor.lint.tracing.session_map import SessionMap
 from lockdoctor.options.cluster import EVERY_KEY, select_prefixes
 from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.sources import ProcessFlags
@@ -72,13 +81,19 @@ def run_guard(flags: GuardFlags) -> int:
         _build_sources(dataclasses.replace(flags, pprof_file=[]), settings, SystemClock())
         before = _run_connected(settings, lambda cluster, _: take_snapshot(cluster, request))
         interruptions.install()  # reading etcd replaced the signal handlers
-        shows_text = flags.format != OutputFormat.JSON
-        status, interrupted = run_command(flags.command, environ, keeps_stdout=shows_text)
+        clock = SystemClock()
+        watch = ExpiryWatch(partial(_connect_apart, settings, clock), clock, request, before)
+        status, interrupted = run_command(
+            flags.command,
+            environ,
+            lambda has_exited: asyncio.run(watch.watch_command(has_exited)),
+            keeps_stdout=flags.format != OutputFormat.JSON,
+        )
         if interrupted:
             print_message("Interrupted before checking for leftovers.")
             return status or ExitStatus.INTERRUPTED
         try:
-            report = _collect_leftovers(flags, settings, request, before)
+            report = _collect_leftovers(flags, settings, request, before, watch)
         except NO_RESPONSE_ERRORS as error:
             if not status:
                 raise
@@ -86,24 +101,43 @@ def run_guard(flags: GuardFlags) -> int:
             return status
         finally:
             interruptions.install()
-        if source and report.leftovers:
-            creators = (report.creators.get(leftover.lease_id) for leftover in report.leftovers)
-            report = replace(report, suspect_code=tuple(find_leaking_code(creators, source)))
+        if flags.fail_on_expiry:
+            leftovers = sorted((*report.leftovers, *report.expired), key=leftover_sort_key)
+            report = replace(report, leftovers=tuple(leftovers), expired=())
+        if source:
+            report = _add_code(report, source)
         return _report_result(flags, report, baseline, status)
 
 
 def _collect_leftovers(
-    flags: GuardFlags, settings: ConnectionSettings, request: GuardRequest, before: Snapshot
+    flags: GuardFlags,
+    settings: ConnectionSettings,
+    request: GuardRequest,
+    before: Snapshot,
+    watch: ExpiryWatch,
 ) -> GuardReport:
     """Connect to etcd and find the leftovers, showing progress on a terminal."""
     is_terminal = is_live_terminal(sys.stderr, os.environ) and not flags.quiet
 
     async def compare(cluster: Cluster, clock: SystemClock) -> GuardReport:
         sources = _build_sources(flags, settings, clock)
-        with display_progress(sys.stderr, is_terminal=is_terminal) as bar:
-            return await find_leftovers(cluster, clock, request, before, bar, sources)
+        # Keep watching: a lock that expires before its first sample here would be in neither list.
+        async with watch.watching():
+            with display_progress(sys.stderr, is_terminal=is_terminal) as bar:
+                report = await find_leftovers(cluster, clock, request, before, bar, sources)
+            return await watch.add_expired(report)
 
     return _run_connected(settings, compare)
+
+
+def _add_code(report: GuardReport, source: SessionMap) -> GuardReport:
+    """Return the report with the code that probably caused its leftovers."""
+    creators = (report.creators.get(leftover.lease_id) for leftover in report.leftovers)
+    return replace(
+        report,
+        suspect_code=tuple(find_leaking_code(creators, source)),
+        has_unusable_source=not (source.sites or source.callers or source.leaks),
+    )
 
 
 def _build_sources(
@@ -180,7 +214,7 @@ def _build_request(
 def _run_connected(
     settings: ConnectionSettings, work: Callable[[Cluster, SystemClock], Awaitable[_Result]]
 ) -> _Result:
-    """Run `work` on a new connection, so that none stays open while the command runs."""
+    """Run `work` on a new connection, which cannot suffer from what the command did to etcd."""
 
     async def connected() -> _Result:
         clock = SystemClock()
@@ -188,6 +222,16 @@ def _run_connected(
             return await work(cluster, clock)
 
     return SignalAwareRunner().run(connected())
+
+
+@contextlib.asynccontextmanager
+async def _connect_apart(
+    settings: ConnectionSettings, clock: SystemClock
+) -> AsyncIterator[Cluster]:
+    """Connect without sharing the run's cluster ID, so that a mismatch here cannot end the run."""
+    own_settings = dataclasses.replace(settings, identity=ClusterGuard())
+    async with await connect(own_settings, clock) as cluster:
+        yield cluster
 
 
 def _report_result(

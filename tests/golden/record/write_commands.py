@@ -2,8 +2,11 @@
 
 from __future__ import annotations
 
+import subprocess
 from functools import partial
 from pathlib import Path
+
+import pytest
 
 from tests.golden.record.cluster import queue_up
 from tests.golden.record.shell import Shell
@@ -77,9 +80,32 @@ def guard(shell: Shell) -> None:
         during = shell.clock.now() + 1.5
         shell.cluster.at(during, partial(queue_up, shell.cluster, lock))
         shell.cluster.at(during, partial(shell.cluster.session, 60))
-        shell.run(name, line)
+        _run_guard(shell, name, line, lasts_s=0)
     shell.show("text", "guard.xml")
     shell.show("baseline", "known")
+
+    def leak() -> None:
+        lease = shell.cluster.grant(5)
+        shell.cluster.put(f"/suite/orders/{lease:x}".encode(), lease_id=lease)
+
+    for flags in ("", "-o json ", "--fail-on-expiry --junit guard.xml "):
+        shell.cluster.at(shell.clock.now() + 1.5, leak)
+        _run_guard(shell, "expired", f"lockdoctor guard --prefix /suite/ {flags}-- true", lasts_s=9)
+    shell.show("expired", "guard.xml")
+    shell.cluster.at(shell.clock.now() + 1.5, shell.cluster.change_leader)
+    _run_guard(shell, "expired", "lockdoctor guard --prefix /suite/ -- true", lasts_s=9)
+
+
+def _run_guard(shell: Shell, page: str, line: str, *, lasts_s: float) -> None:
+    """Run `guard` with a command that takes this long on the fake clock."""
+    ends_at = shell.clock.now() + lasts_s
+
+    def poll(process: subprocess.Popen[bytes]) -> int | None:
+        return process.wait() if shell.clock.now() >= ends_at else None
+
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(subprocess.Popen, "poll", poll)
+        shell.run(page, line)
 
 
 def mistyped(shell: Shell) -> None:

@@ -68,6 +68,11 @@ def ranges(etcd: EtcdServer) -> float:
     return _metric(etcd, rb'grpc_server_started_total.*"Range".*')
 
 
+def denied_ranges(etcd: EtcdServer) -> float:
+    """Return the number of Range calls that the server has refused for lack of a permission."""
+    return _metric(etcd, rb'grpc_server_handled_total.*"PermissionDenied".*"Range".*')
+
+
 def _metric(etcd: EtcdServer, name: bytes) -> float:
     with urllib.request.urlopen(f"{etcd.endpoint}/metrics", timeout=10) as answer:  # noqa: S310  # our own server
         line = re.search(rb"^%s (\S+)$" % name, answer.read(), re.MULTILINE)

@@ -25,5 +25,7 @@ def test_signal_that_does_not_interrupt_the_wait_is_forwarded(tmp_path: Path) ->
     thread.start()
     command = ["sh", "-c", f"sleep 0.2; echo >{started}; exec sleep 20"]
 
-    assert run_command(command, os.environ, keeps_stdout=True) == (128 + signal.SIGTERM, True)
+    result = run_command(command, os.environ, lambda _: None, keeps_stdout=True)
+
+    assert result == (128 + signal.SIGTERM, True)
     thread.join()
