@@ -13,9 +13,11 @@ import gzip
 import io
 import os
 import stat
+import threading
 import zlib
-from collections.abc import Iterator
-from typing import TypeAlias, cast
+from collections.abc import Callable, Iterator
+from dataclasses import dataclass, field
+from typing import TypeAlias, TypeVar, cast
 
 from msgspec import Struct
 
@@ -67,8 +69,34 @@ ETCD_LOG = InputKind(
 )
 CAPTURE = InputKind("packet capture", 16 * MIB, per="packet", allows_gzip=True, allows_stdin=True)
 
-_piped: dict[tuple[str, int], bytes] = {}
-"""What each pipe of a kind that is reread gave last, by its name and inode."""
+MAX_REREAD_S = 5.0
+"""How long a pipe's second writer may take. A reread blocks the event loop, and so all signals."""
+
+_Result = TypeVar("_Result")
+
+
+@dataclass
+class _Pipe:
+    """A pipe of a kind that is reread."""
+
+    content: bytes | None = None
+    """What it gave last; None until it has been read."""
+    has_hung: bool = False
+    """Whether a later writer never finished, so that it is not read again."""
+    lock: threading.Lock = field(default_factory=threading.Lock)
+    """`check --all-clusters` prepares its clusters in threads, and they may share a pipe."""
+
+
+_pipes: dict[tuple[str, int], _Pipe] = {}
+"""By name and inode."""
+
+_pipe_timeout_s: float | None = None
+
+
+def set_pipe_timeout(timeout_s: float | None) -> None:
+    """Limit how long this command waits for the writer of a pipe; None waits indefinitely."""
+    global _pipe_timeout_s  # noqa: PLW0603  # --timeout applies to every input of the process
+    _pipe_timeout_s = timeout_s
 
 
 def read_text(file: FileName, kind: InputKind) -> str:
@@ -97,20 +125,73 @@ def read_bytes(file: FileName, kind: InputKind) -> bytes:
     reread, later calls return that content, unless a writer offers a newer one.
 
     Raises:
-        InputError: The file is missing, unreadable or too large.
+        InputError: The file is missing, unreadable or too large, or its writer took too long.
     """
-    pipe = _identify_pipe(file) if kind.is_reread else None
-    if pipe is None:
-        return _read_whole(open_input(file, kind), file, kind)
-    if pipe not in _piped:
-        _piped[pipe] = _read_whole(open_input(file, kind), file, kind)
-    else:
-        with _as_input_error(file, kind):
-            # A blocking open of a FIFO would wait for a writer that may never come again.
-            descriptor = os.open(file, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-        os.set_blocking(descriptor, True)
-        _piped[pipe] = _read_whole(os.fdopen(descriptor, "rb"), file, kind) or _piped[pipe]
-    return _piped[pipe]
+
+    def read() -> bytes:
+        return _read_whole(_open(file, kind), file, kind)
+
+    identity = _identify_pipe(file) if kind.is_reread else None
+    if identity is None:
+        return _within_pipe_timeout(read, file, kind)
+    pipe = _pipes.setdefault(identity, _Pipe())
+    with pipe.lock:
+        if pipe.content is None:
+            pipe.content = _within_pipe_timeout(read, file, kind)
+        elif not pipe.has_hung:
+            timeout_s = min(MAX_REREAD_S, _pipe_timeout_s or MAX_REREAD_S)
+            newer = _wait_for(lambda: _reread_pipe(file, kind), timeout_s)
+            pipe.content, pipe.has_hung = newer or pipe.content, newer is None
+        return pipe.content
+
+
+def preload_pipe(file: FileName | None, kind: InputKind) -> None:
+    """
+    Read a file of a kind that is reread now, if it is a pipe.
+
+    Call this before an event loop starts. A loop that waits for a pipe handles no signals.
+    """
+    if file is not None and _identify_pipe(file):
+        read_bytes(file, kind)
+
+
+def _reread_pipe(file: FileName, kind: InputKind) -> bytes:
+    """Return what a pipe's current writer writes; nothing if it has no writer."""
+    with _as_input_error(file, kind):
+        # A blocking open of a FIFO would wait for a writer that may never come again.
+        descriptor = os.open(file, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
+    os.set_blocking(descriptor, True)
+    return _read_whole(os.fdopen(descriptor, "rb"), file, kind)
+
+
+def _within_pipe_timeout(work: Callable[[], _Result], file: FileName, kind: InputKind) -> _Result:
+    """Open or read a file with `work`. Only a regular file is sure not to block."""
+    if _pipe_timeout_s is None or os.path.isfile(file):  # noqa: PTH113  # never raises
+        return work()
+    result = _wait_for(work, _pipe_timeout_s)
+    if result is None:
+        reason = "the pipe did not end within --timeout"
+        raise InputError(kind.name, file, reason, "Check the command that writes to it.")
+    return result
+
+
+def _wait_for(work: Callable[[], _Result], timeout_s: float) -> _Result | None:
+    """Run `work` in a thread and return its result; None if it is abandoned at the timeout."""
+    results: list[_Result] = []
+    errors: list[Exception] = []
+
+    def run() -> None:
+        try:
+            results.append(work())
+        except Exception as error:  # noqa: BLE001  # raised again in the calling thread
+            errors.append(error)
+
+    thread = threading.Thread(target=run, daemon=True)
+    thread.start()
+    thread.join(min(timeout_s, threading.TIMEOUT_MAX))
+    if errors:
+        raise errors[0]
+    return results[0] if results else None
 
 
 @contextlib.contextmanager
@@ -179,6 +260,11 @@ def open_input(file: FileName, kind: InputKind) -> io.BufferedReader:
     Raises:
         InputError: The file cannot be opened, or it is standard input and that is a terminal.
     """
+    # Opening a FIFO waits for its writer.
+    return _within_pipe_timeout(lambda: _open(file, kind), file, kind)
+
+
+def _open(file: FileName, kind: InputKind) -> io.BufferedReader:
     with _as_input_error(file, kind):
         if not (kind.allows_stdin and os.fspath(file) == STDIN):
             return open(file, "rb")  # noqa: PTH123  # lint opens tens of thousands; Path is slower

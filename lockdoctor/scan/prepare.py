@@ -6,7 +6,6 @@ import dataclasses
 import os
 import socket
 import sys
-import time
 from collections.abc import Callable, Mapping
 from datetime import datetime, timezone
 from functools import cached_property
@@ -27,7 +26,7 @@ from lockdoctor.config.connection import (
     find_unknown_variables,
     read_v2_variables,
 )
-from lockdoctor.config.file import Config, find_config, is_pipe, read_config
+from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags, with_scan_flags
 from lockdoctor.core.analysis.accepted_findings import apply_acceptances
 from lockdoctor.core.evidence.queue import MIN_WAIT_AGE_S
@@ -35,10 +34,11 @@ from lockdoctor.core.locks.leases import MAX_LOOKUPS_PER_S
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.user_flags import UserFlags
-from lockdoctor.errors import ConfigError, FileRefusedError, ProcessReadError
+from lockdoctor.errors import ConfigError, FileRefusedError
 from lockdoctor.etcd.connection.endpoints import parse_endpoint
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.files.history_location import DatabaseAddress, HistoryLocation
+from lockdoctor.files.inputs import CERTIFICATE, PRIVATE_KEY, TOKEN, preload_pipe, set_pipe_timeout
 from lockdoctor.history.location import find_unusual_history, resolve_scan_history
 from lockdoctor.options.cluster import (
     ConnectionFlags,
@@ -54,9 +54,7 @@ from lockdoctor.options.run import (
     SamplingFlags,
     SetupFlags,
 )
-from lockdoctor.runtime.signals import SignalAwareRunner
 from lockdoctor.runtime.terminal import print_message, read_password
-from lockdoctor.runtime.thread import run_in_thread
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
 _Flags_co = TypeVar("_Flags_co", bound=SetupFlags, covariant=True)
@@ -165,16 +163,13 @@ class Run(Generic[_Flags_co]):
 
 
 def load_config(flags: ConnectionFlags) -> Config:
-    """Find and read the config file. Call it once per command: it can be a pipe."""
-    file, timeout_s = find_config(flags.config, os.environ), getattr(flags, "timeout_s", None)
-    if file is None or timeout_s is None or not is_pipe(file):
-        return read_config(file)
-    until = time.monotonic() + timeout_s
-    try:
-        return SignalAwareRunner().run(run_in_thread(lambda: read_config(file), until=until))
-    except ProcessReadError:
-        message = f"The config pipe {file} did not end within --timeout. Check its command."
-        raise ConfigError(message) from None
+    """
+    Find and read the config file. Call it once per command: it can be a pipe.
+
+    It is a command's first input, so this also applies --timeout to all pipes.
+    """
+    set_pipe_timeout(getattr(flags, "timeout_s", None))
+    return read_config(find_config(flags.config, os.environ))
 
 
 def prepare_run(
@@ -328,6 +323,10 @@ def resolve_connection_settings(
     sources = list_connection_sources(flags, config, environ, warn)
     on_terminal = may_ask and sys.stdin.isatty() and sys.stderr.isatty()
     settings = build_connection_settings(sources, read_password if on_terminal else None)
+    preload_pipe(settings.cacert, CERTIFICATE)
+    preload_pipe(settings.cert, CERTIFICATE)
+    preload_pipe(settings.key, PRIVATE_KEY)
+    preload_pipe(settings.token.file if settings.token else None, TOKEN)
     if settings.insecure_skip_tls_verify:
         warn("The certificate is not verified (--insecure-skip-tls-verify). Prefer --cacert.")
     if flags.cluster is None and not has_address(settings.configured):
