@@ -35,6 +35,7 @@ RARE_WORLDS = {
     30002340: "watch stops just after etcd was rebuilt",
     30003300: "watch stops just after a compaction",
     30004470: "unlock near the deadline during a continuous scan",
+    270030050: "crash loop whose dead leases were each renewed once",
     915151430: "election during a hold, and a later hold that expires",
 }
 

@@ -14,6 +14,7 @@ from msgspec.structs import replace
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
+from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Hold, Kind, LockId, LockKey, Recipe
 from lockdoctor.core.model.hold_lengths import family_of
@@ -196,12 +197,31 @@ def detect_duplicate_registrations(
         if address is None:
             continue
         traces = ((data.traces.get(lease_id), key) for lease_id, key in keys.items())
-        alive = [key for trace, key in traces if trace and is_renewed(trace)]
-        if len(alive) >= MIN_REGISTRATIONS:
+        renewed = [(trace, key) for trace, key in traces if trace and is_renewed(trace)]
+        if _were_renewed_together([trace for trace, _ in renewed]):
+            alive = [key for _, key in renewed]
             evidence = RegisteredRepeatedly(directory, address, len(alive))
             yield _build_group_verdict(
                 VerdictKind.DUPLICATE_REGISTRATION, evidence, alive, Advice.REGISTER_ONCE
             )
+
+
+def _were_renewed_together(traces: Sequence[RenewalTrace]) -> bool:
+    """
+    Return whether enough leases were still renewed at a time when all of them existed.
+
+    A continuous scan sees each lease of a crash loop renewed in its turn, and may not have sampled
+    the dead ones since.
+    """
+    spans = [
+        (trace.samples[0].asked_at, trace.last_refresh.latest)
+        for trace in traces
+        if trace.last_refresh
+    ]
+    return any(
+        sum(seen_at <= at <= renewed_at for seen_at, renewed_at in spans) >= MIN_REGISTRATIONS
+        for at, _ in spans
+    )
 
 
 def extract_process_address(value: bytes) -> str | None:
