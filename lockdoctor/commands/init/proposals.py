@@ -121,12 +121,16 @@ def _find_doubt(family: Family, *, has_other_finding: bool) -> ReasonToAsk | Non
 
 
 def _leave_to_person(family: Family, doubt: ReasonToAsk, current_s: float | None) -> Family:
-    limit_s = suggest_limit_s(family.holds, current_s)
-    # Enter must never turn the hold that the person just called a job into a confirmed leak.
-    # Nor do its neighbors' holds of 0.1s say how long a job takes that has outlasted them all.
-    ended_s = [estimate_s(h) for h in family.holds if h.ending is not Ending.FORCE_RELEASED]
-    is_usable = limit_s is not None and family.held_s < min(limit_s, JOB_FACTOR * max(ended_s))
-    return replace(family, doubt=doubt, suggested_s=limit_s if is_usable else None)
+    """Return a family with its doubt, and with the limit that Enter accepts for a job, if any."""
+    job = find_longest_job(family.holds, current_s)
+    # If the open hold has outlasted the jobs that ended, they do not show how long it needs.
+    # It may run for a day, and a limit that fits them would let a script free it.
+    if job is None or family.held_s > job.at_least_s:
+        return replace(family, doubt=doubt)
+    limit_s = _fit_limit_s(job)
+    if limit_s <= (current_s or 0.0):  # a suggestion only ever raises a limit
+        return replace(family, doubt=doubt)
+    return replace(family, doubt=doubt, suggested_s=limit_s)
 
 
 def _limit_short_holds(family: Family, policy: Policy) -> Family:
@@ -147,12 +151,12 @@ def _limit_short_holds(family: Family, policy: Policy) -> Family:
     return limited
 
 
-def suggest_limit_s(holds: Iterable[PastHold], current_s: float | None = None) -> float | None:
+def find_longest_job(holds: Iterable[PastHold], current_s: float | None = None) -> PastHold | None:
     """
-    Return the limit for a job, from ended holds alone: the open one may be the leak.
+    Return the ended hold from which to suggest a limit; None if none shows how long a job takes.
 
     Args:
-        current_s: The limit that the family has. A suggestion only ever raises it.
+        current_s: The limit that the family has.
     """
     # Whoever force-released a hold has judged it to be a leak.
     jobs = sorted((h for h in holds if h.ending is not Ending.FORCE_RELEASED), key=estimate_s)
@@ -163,8 +167,18 @@ def suggest_limit_s(holds: Iterable[PastHold], current_s: float | None = None) -
             return None  # the question is about the outlier alone, so the rest do not answer it
     if not any(hold.ending is Ending.RELEASED or is_long(hold) for hold in jobs):
         return None  # brief holds that may all have been cut short say nothing about a job
-    limit_s = _round_up(JOB_FACTOR * estimate_s(jobs[-1]))
-    return limit_s if limit_s > (current_s or 0.0) else None
+    # A job that one scan saw for 40s may have run for hours before or after that.
+    in_question = [hold for hold in jobs if is_long(hold)] or jobs
+    return jobs[-1] if _is_within(in_question[-1], _fit_limit_s(jobs[-1])) else None
+
+
+def _fit_limit_s(job: PastHold) -> float:
+    return _round_up(JOB_FACTOR * estimate_s(job))
+
+
+def _is_within(hold: PastHold, limit_s: float) -> bool:
+    """Return whether a hold was measured, or else is known to have ended within a limit."""
+    return hold.is_measured or (hold.at_most_s is not None and hold.at_most_s <= limit_s)
 
 
 def suggest_warning_s(holds: Iterable[PastHold]) -> float:

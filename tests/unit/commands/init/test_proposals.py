@@ -12,7 +12,7 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.init.family import Family, ReasonToAsk
 from lockdoctor.commands.init.grouping import find_families, measure_history_s
-from lockdoctor.commands.init.proposals import propose, propose_all, suggest_limit_s
+from lockdoctor.commands.init.proposals import propose, propose_all
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.locks.locks import Kind, LockId, Recipe
 from lockdoctor.core.locks.policy import ConfigTable, Limits, Policy, Scope
@@ -91,11 +91,30 @@ QUESTIONS = {
     "a leak among jobs": (a_family(reported(41, 44, 177)), LONG, 90),
     "a slow job among jobs": (a_family(reported(41, 44, 175)), LONG, 360),
     "force-released leaks": (a_family([*BRIEF, *FORCED]), LONG, 10),
-    "a job that runs now": (a_family(JOBS, a_suspect(held_s=HOUR_S)), LONG, 120),
+    "a job that runs now": (a_family(JOBS, a_suspect(held_s=47 * MINUTE_S)), LONG, 120),
+    "a job that has outlasted all": (a_family(JOBS, a_suspect(held_s=48 * MINUTE_S)), LONG, None),
+    "a job that has outlasted all but a leak": (
+        a_family(reported(41, 44, 177), a_suspect(held_s=HOUR_S)),
+        LONG,
+        None,
+    ),
+    "a job of unknown length": (a_family(reported(20, at_most_s=None)), LONG, None),
+    "a job of unknown length among measured holds": (
+        a_family([*jobs(9, 70.0), *reported(1, at_most_s=None)]),
+        LONG,
+        None,
+    ),
+    "a longer job that was measured": (
+        a_family([*jobs(1, 30 * MINUTE_S), *reported(20, at_most_s=None)]),
+        LONG,
+        60,
+    ),
+    "a long job between hourly checks": (a_family(reported(180, at_most_s=5 * HOUR_S)), LONG, 360),
+    "a short job between hourly checks": (a_family(reported(60, at_most_s=3 * HOUR_S)), LONG, None),
     "an open leak among jobs": (a_family(JOBS, SUSPECT), LONG, None),
     "an open leak among brief holds": (a_family(BRIEF, SUSPECT), HELD, None),
-    "a young suspect": (a_family(jobs(9, 30.0), a_suspect(held_s=50.0)), HELD, 10),
-    "twice the longest hold": (a_family(jobs(9, 30.0), a_suspect(held_s=70.0)), HELD, None),
+    "a young suspect": (a_family(jobs(9, 30.0), a_suspect(held_s=30.0)), HELD, 10),
+    "over the longest hold": (a_family(jobs(9, 30.0), a_suspect(held_s=31.0)), HELD, None),
     "a young suspect among brief holds": (a_family(BRIEF, YOUNG), HELD, None),
     "session leak": (
         a_family(BRIEF, replace(SUSPECT, leaks_sessions=True)),
@@ -169,7 +188,8 @@ def test_suggestion_ignores_the_open_hold_and_accuses_one_possible_job_at_most(
 
     if limit_s is not None:
         unforced = [hold for hold in holds if hold.ending is not Ending.FORCE_RELEASED]
-        assert limit_s == suggest_limit_s(family.holds) >= 10 * MINUTE_S
+        assert limit_s == outcome(a_family(holds, a_suspect(held_s=0.0)))[1] >= 10 * MINUTE_S
+        assert held_s <= max(hold.at_least_s for hold in unforced)
         assert held_s < limit_s
         assert sum(hold.at_least_s >= limit_s for hold in unforced) <= 1
 

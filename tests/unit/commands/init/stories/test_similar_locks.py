@@ -303,7 +303,7 @@ def test_choice_of_several_names_lists_them(incident):
     for name, lease in leases.items():
         incident.unlock(name, lease)
 
-    assert listed(incident.run("init /orders/", "j\n\n1\n\n")) == list(leases)
+    assert listed(incident.run("init /orders/", "j\n3h\n1\n\n")) == list(leases)
 
 
 @pytest.mark.parametrize(
