@@ -86,7 +86,10 @@ class Draft(Struct):
         return answer
 
     def _may_hide_leak(self, job: Family) -> bool:
-        """Return whether a job's pattern matches a lock that has leaked, or that has a warning."""
+        """Return whether a job's pattern matches a lock that may have leaked, or has a warning."""
+        # If the ended holds suggest no limit, then they are unlike the job that is running.
+        if job.ended_beside_suspect and not job.suggested_s:
+            return True
         policy = self.build_policy(self.tables)
         for name in filter(compile_name_pattern(job.subject).fullmatch, self.survey.seen):
             after_s = policy.thresholds_for(name).suspect_after_s

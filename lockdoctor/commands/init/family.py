@@ -137,6 +137,15 @@ class Family(Struct, frozen=True, kw_only=True):
         return [hold for hold in own if is_long(hold, limit_s)] if self.is_lock else []
 
     @property
+    def ended_beside_suspect(self) -> set[bytes]:
+        """While it has a suspect: its other locks whose long holds may have been leaks."""
+        if not self.suspect or self.limit_s is not None:
+            return set()
+        suspects = (lock.lock.name for lock in self.held if lock.leak)
+        freed = (lock.name for lock in self.freed)
+        return {hold.lock.name for hold in self.long_holds}.difference(suspects, freed)
+
+    @property
     def released(self) -> int:
         """How many of its holds were seen released."""
         return max(self._released_in_history, self.released_in_scan)

@@ -88,9 +88,15 @@ class Interview(Struct):
             self._apply(answer)
             return
         self._skip(family)
+        # The skipped hold may be a job, and the one that ended beside it a leak.
+        if ended := family.ended_beside_suspect:
+            others = (*family.also_matches, *(one.lock.name for one in family.held if one.leak))
+            rest = narrow(family, ended)
+            self._ask(replace(rest, doubt=ReasonToAsk.LONG_HOLDS, also_matches=others))
         # Whatever the current hold is, the freed one was a leak.
         if family.freed and not is_freed and family.limit_s is None:
-            self._ask(replace(family, doubt=ReasonToAsk.FORCE_RELEASED, held=()))
+            rest = narrow(family, {lock.name for lock in family.freed})
+            self._ask(replace(rest, doubt=ReasonToAsk.FORCE_RELEASED, held=()))
 
     def _ask_about(self, family: Family) -> Family | None:
         """Return the family with the table that the person asks for; None to skip it."""
@@ -147,7 +153,9 @@ class Interview(Struct):
         # A warning for /tracks/* leaves that about the job open.
         answered = named if answer.has_leaked else chosen
         rest = narrow(answer, set(answer.names).difference(*(one.names for one in answered)))
-        doubt = ReasonToAsk.FORCE_RELEASED if rest.freed and not rest.suspect else rest.doubt
+        doubt = rest.doubt
+        if not rest.suspect:  # the reason for the first question may have been its current hold
+            doubt = ReasonToAsk.FORCE_RELEASED if rest.freed else ReasonToAsk.LONG_HOLDS
         if rest.suspect or rest.freed or rest.long_holds:
             self._ask(
                 replace(rest, doubt=doubt, also_matches=answer.also_matches, has_leaked=False)
@@ -277,8 +285,11 @@ def _ask_kind(dialog: Dialog, family: Family) -> Answer:
         del choices[Answer.NOT_A_LOCK]
     menu = "  ".join(f"[{answer.value}] {text}" for answer, text in choices.items())
     keys = "/".join(one.value.upper() if one is Answer.SKIP else one.value for one in choices)
+    subject = "it"
+    if family.suspect and family.ended_beside_suspect:  # the facts name more than one lock
+        subject = brief_name(family.suspect.lock.name)
     while True:
-        dialog.say(f"What is it?  {menu}")
+        dialog.say(f"What is {subject}?  {menu}")
         answer = _SPELLINGS.get(dialog.read(f"[{keys}] ").lower())
         if answer in choices:
             return answer

@@ -24,7 +24,7 @@ from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.locks import Hold, Lock, LockId, outermost_prefixes
 from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.core.model.history_rows import StoredRun, StoredSightings
-from lockdoctor.core.model.hold_lengths import HoldRecord
+from lockdoctor.core.model.hold_lengths import RECURRENCE_WINDOW_S, HoldRecord, PastHold
 from lockdoctor.core.report.report import Report
 from lockdoctor.errors import HistoryError
 from lockdoctor.etcd.client import connect
@@ -75,6 +75,7 @@ class _History(NamedTuple):
 def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other: bool) -> Survey:
     """Join a scan with the history, and propose what each family of locks should get."""
     records, runs, sightings, lineage, flagged = _read_history(run, report.cluster.cluster_id)
+    records = _mark_reported(records, flagged, report.ended_at)
     seen = find_seen_locks(report, records.values(), sightings)
     wider = find_wider_prefixes(report.prefixes, setup.configured, seen, runs)
     named = find_answered_lock(run.flags, report.prefixes, seen, is_part=bool(wider))
@@ -134,6 +135,23 @@ def _read_history(run: Run[InitFlags], cluster_id: int) -> _History:
     except HistoryError as error:
         print_message(str(error))
         return _History()
+
+
+def _mark_reported(
+    records: Mapping[LockId, HoldRecord], flagged: frozenset[Hold], now: float
+) -> dict[LockId, HoldRecord]:
+    """
+    Return the records, in which the last week's holds count as reported if any run flagged them.
+
+    The history marks only the holds that would make `check` warn. But a scan reports a stuck lock
+    within a minute, and the restart that then ends the leak looks like a release.
+    """
+
+    def mark(past: PastHold) -> PastHold:
+        is_recent = now - past.ended_at < RECURRENCE_WINDOW_S
+        return replace(past, was_reported=True) if is_recent and past.hold in flagged else past
+
+    return {lock: HoldRecord(tuple(map(mark, record.holds))) for lock, record in records.items()}
 
 
 def read_locks(settings: ConnectionSettings, prefix: bytes, policy: Policy) -> list[Lock]:

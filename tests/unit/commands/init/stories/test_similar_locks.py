@@ -263,8 +263,9 @@ def leak_beside_jobs(incident, jobs):
     for name in ("/g/t-1", "/g/t-1", *jobs):
         incident.lock(name)
     brief = incident.lock("/g/t-3")
-    incident.run("scan /g/")
+    incident.run("scan /g/ --window 0")
     incident.unlock("/g/t-3", brief)
+    incident.run("scan /g/")
     incident.cluster.clock.advance(60)
 
 
