@@ -19,11 +19,11 @@ from lockdoctor.commands.init.patterns import list_named_locks, narrow
 from lockdoctor.commands.init.proposals import suggest_warning_s
 from lockdoctor.commands.init.screen import Dialog
 from lockdoctor.config.unchecked_locks import find_table_start
-from lockdoctor.core.formatting import brief_name, count, safe
+from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.durations import format_duration, parse_duration
 from lockdoctor.core.locks.hand_made import is_named_like_lock
 from lockdoctor.core.locks.locks import Kind, Lock
-from lockdoctor.core.locks.name_pattern import WILDCARD, compile_name_pattern
+from lockdoctor.core.locks.name_pattern import WILDCARD
 from lockdoctor.core.locks.policy import Limits, Policy, Scope
 from lockdoctor.errors import ClusterError
 from lockdoctor.remediation.cautions import format_names
@@ -191,14 +191,10 @@ class Interview(Struct):
         self, answer: Family, choices: list[list[Family]], default: list[Family]
     ) -> list[Family]:
         numbered = {str(number): choice for number, choice in enumerate(choices, 1)}
-        width = max(len(brief_name(choice[0].subject)) for choice in choices)
         self.dialog.say("For which locks?")
         for number, (first, *more) in numbered.items():
-            note = f"and {len(more):,} more, by name" if more else ""
-            if first.scope is Scope.PATTERN:
-                seen = filter(compile_name_pattern(first.subject).fullmatch, self.draft.survey.seen)
-                note = f"{count(len(list(seen)), 'key')} seen"
-            self.dialog.say(f"  {number}  {brief_name(first.subject):{width}}  {note}".rstrip())
+            others = f" and {len(more):,} more, by name" if more else ""
+            self.dialog.say(f"  {number}  {brief_name(first.subject)}{others}")
         shown = choices.index(default) + 1 if default else "skip"
         prompt = f"A number, or your own pattern [{shown}]: "
         while (typed := self.dialog.read(prompt)) and typed not in numbered:

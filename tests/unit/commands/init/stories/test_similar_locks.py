@@ -25,7 +25,7 @@ def subjects():
 
 
 def offers(screen):
-    return re.findall(r"^  \d  (\S+) +\d+ keys? seen", screen, re.MULTILINE)
+    return re.findall(r"^  \d  (\S*\*\S*)$", screen, re.MULTILINE)
 
 
 def listed(screen):
@@ -449,3 +449,13 @@ def test_job_beside_a_freed_lock_that_outlasted_their_limit_is_asked_about_once(
     screen = incident.run("init /j/t2/ --write", "j\n9h\n\n" * 2)
 
     assert (screen.count("What is it?"), subjects()) == (1, ["/j/t*", "/j/t2"])
+
+
+def test_patterns_show_no_count_because_the_run_has_not_read_their_keys(incident):
+    for name in FUNDS:
+        incident.lock(name)
+    incident.lock(AUDIO)
+
+    screen = incident.run(f"init {AUDIO}/", "k\n\n\n\n")
+
+    assert re.findall(r"^  \d  /funds/fy27/\*(.*)", screen, re.MULTILINE) == [""]
