@@ -89,10 +89,11 @@ def run_init(flags: InitFlags) -> ExitStatus:
     # An answer would change the other cluster's alarms, and no check of this one would read it.
     is_foreign = is_other and is_doubted
 
-    # Each question repeats the facts of its row.
-    asks_about_all = is_interactive and not is_foreign and all(family.doubt for family in families)
-    if not (families and asks_about_all):
-        show(out, *render_families(families, report, survey.history_s))
+    # A question gives the facts about its family, so a row would repeat them.
+    asks = is_interactive and not (is_foreign and setup.prompts)
+    rows = [family for family in families if not (asks and family.doubt)]
+    if rows or not families:
+        show(out, *render_families(rows, report, survey.history_s))
     if notes:
         show(out, *(f"\n{note}" for note in notes))
     if is_foreign and survey.answered:

@@ -242,22 +242,25 @@ def test_warning_does_not_take_a_foreign_key_away_from_its_own_limit(limits, nam
 
 
 @pytest.mark.parametrize(
-    ("line", "typed", "has_table"),
+    ("line", "typed", "rows"),
     [
-        ("init /bins/north/", "s\n", False),
-        ("init /bins/", "s\n", True),
-        ("init /bins/north/", None, True),
+        ("init /bins/north/", "s\n", []),
+        ("init /bins/", "s\n", ["/bins/south"]),
+        ("init /bins/", None, ["/bins/north", "/bins/south"]),
     ],
     ids=["only questions", "also a healthy lock", "no terminal"],
 )
-def test_table_of_families_is_left_out_if_the_questions_repeat_it(incident, line, typed, has_table):
+def test_table_of_families_has_no_row_that_a_question_repeats(incident, line, typed, rows):
     lease = incident.lock("/bins/south")
     incident.run("check /bins/")
     incident.unlock("/bins/south", lease)
     incident.run("check /bins/")
     leak_and_free(incident, "/bins/north")
 
-    assert ("PROPOSAL" in incident.run(line, typed)) is has_table
+    screen = incident.run(line, typed)
+
+    assert re.findall(r"^(/\S+)  +\d", screen, re.MULTILINE) == rows
+    assert ("PROPOSAL" in screen, "no lock needs" in screen) == (bool(rows), False)
 
 
 OTHER_PREFIX = '[[prefix]]\nprefix = "/other/"\n'
