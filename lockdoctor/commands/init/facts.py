@@ -113,6 +113,17 @@ def explain_limit(family: Family) -> str:
     return f"From {holds} in {at_least(family.history_s)}. The longest: {format_length(longest)}."
 
 
+def explain_suggestion(family: Family, job: PastHold) -> str:
+    """Say which job a suggested limit comes from, and mention a longer hold that it ignores."""
+    verb = "finished" if job.ending is Ending.RELEASED else "ended"  # its holder may have crashed
+    fact = f"longest job that {verb} took {format_length(job)}."
+    unforced = (hold for hold in family.holds if hold.ending is not Ending.FORCE_RELEASED)
+    longest = max(unforced, key=estimate_s)
+    if estimate_s(longest) > estimate_s(job):
+        return f"Apart from one hold of {format_length(longest)}, the {fact}"
+    return f"The {fact}"
+
+
 def format_length(hold: PastHold) -> str:
     """Format a length as exactly as it is known: 12s, 45m+, or <10m if only one check saw it."""
     if not hold.is_measured:

@@ -79,7 +79,7 @@ class Family(Struct, frozen=True, kw_only=True):
     table: Limits = field(default_factory=Limits)
     """The settings to write, if any."""
     reason: str = ""
-    """The comment above that table, or why it gets none."""
+    """The comment above that table, why it gets none, or what its suggested limit comes from."""
 
     def covers(self, other: Family) -> bool:
         """Return whether its chosen pattern gives another family the settings that it needs."""

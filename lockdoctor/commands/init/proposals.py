@@ -12,7 +12,7 @@ from collections.abc import Iterable
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.init.facts import explain_limit
+from lockdoctor.commands.init.facts import explain_limit, explain_suggestion
 from lockdoctor.commands.init.family import Family, ReasonToAsk, estimate_s, is_long
 from lockdoctor.commands.init.patterns import find_overridden_table
 from lockdoctor.core.evidence.queue import Ending
@@ -130,7 +130,7 @@ def _leave_to_person(family: Family, doubt: ReasonToAsk, current_s: float | None
     limit_s = _fit_limit_s(job)
     if limit_s <= (current_s or 0.0):  # a suggestion only ever raises a limit
         return replace(family, doubt=doubt)
-    return replace(family, doubt=doubt, suggested_s=limit_s)
+    return replace(family, doubt=doubt, suggested_s=limit_s, reason=explain_suggestion(family, job))
 
 
 def _limit_short_holds(family: Family, policy: Policy) -> Family:

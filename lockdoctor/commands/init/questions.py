@@ -294,7 +294,7 @@ def _ask_kind(dialog: Dialog, family: Family) -> Answer:
 def _ask_limit(dialog: Dialog, family: Family) -> Family | None:
     """Return a job with its limit; None if the person gives none after all."""
     if family.suggested_s:
-        dialog.explain("The suggestion ignores open and force-released holds, and a lone outlier.")
+        dialog.say(family.reason)
     else:
         dialog.explain("Type a limit above the longest healthy hold that you expect, such as 90m.")
     default = format_duration(family.suggested_s) if family.suggested_s else "skip"

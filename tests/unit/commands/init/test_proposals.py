@@ -145,6 +145,19 @@ def test_family_with_a_table_is_asked_about_only_after_a_hold_over_its_limit(
     assert outcome(replace(a_family(JOBS), settings=limits)) == (doubt, limit_s)
 
 
+@pytest.mark.parametrize(
+    ("holds", "sentence"),
+    [
+        (reported(2, 3), "The longest job that finished took 3m."),
+        ([*reported(3), *FORCED], "The longest job that finished took 3m."),
+        (reported(3, ending=Ending.EXPIRED), "The longest job that ended took 3m."),
+        (reported(3, 50), "Apart from one hold of 50m, the longest job that finished took 3m."),
+    ],
+)
+def test_suggestion_names_the_job_that_it_comes_from(holds: list[PastHold], sentence: str) -> None:
+    assert propose(a_family(holds), Policy()).reason == sentence
+
+
 def test_nobody_is_asked_about_a_lock_that_never_warns() -> None:
     family = a_family(jobs(1, 2.0), a_healthy_lock())
 
