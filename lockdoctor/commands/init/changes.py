@@ -36,6 +36,12 @@ WARNING_EFFECT = (
     " TIME --write` sets a real limit. A lock without keepalives needs that limit to be reported."
 )
 
+_DECLARATIONS = {
+    Kind.LOCK: "lock declaration",
+    Kind.ELECTION: "leader declaration",
+    Kind.REGISTRATION: "registration declaration",
+}
+
 
 def comment_out_doubts(families: Sequence[Family], file: ConfigFile, policy: Policy) -> list[str]:
     """Return a commented-out table for each doubt. It is by name unless any answer is safe."""
@@ -82,12 +88,25 @@ def write_change(
     except (FileRefusedError, OutputError):
         print_change(file, tables, ())  # so that the answers are not lost
         raise
-    numbers = {
-        "table": len(tables) + len(file.added_prefixes),
-        "commented-out table": len(comments),
-    }
-    added = " and ".join(count(number, noun) for noun, number in numbers.items() if number)
+    added = _count_additions(file, tables, comments)
     return f"{'Created' if file.is_new else 'Updated'} {file.name}{added and f' with {added}'}."
+
+
+def _count_additions(file: ConfigFile, tables: Sequence[Family], comments: Sequence[str]) -> str:
+    """Return what a change adds, such as "2 limits and 3 warnings"; "" for none of these."""
+    limits = sum("max_hold_s" in family.table for family in tables)
+    warnings = sum("suspect_after_s" in family.table for family in tables)
+    # A kind beside a limit or a warning is only there to make that setting apply.
+    kinds = [family.table["kind"] for family in tables if family.table.keys() == {"kind"}]
+    numbers = (
+        (limits, "limit", "limits"),
+        (warnings, "warning", "warnings"),
+        *((kinds.count(kind), noun, f"{noun}s") for kind, noun in _DECLARATIONS.items()),
+        (len(file.added_prefixes), "prefix", "prefixes"),
+        (len(comments), "commented-out table", "commented-out tables"),
+    )
+    parts = [count(number, one, many) for number, one, many in numbers if number]
+    return " and ".join(filter(None, (", ".join(parts[:-1]), *parts[-1:])))
 
 
 def _describe_change(file: ConfigFile, tables: Sequence[Family]) -> Iterator[str]:
