@@ -18,6 +18,8 @@ from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.messages.suggested_commands import scan_command
 from lockdoctor.runtime.program import name_program
 
+EXTEND_LINE = "If your crontab already checks these locks, just add this --config to that line."
+
 
 def list_grant_steps(plan: Plan, access: Access, user_flags: UserFlags) -> Iterator[Instruction]:
     """Yield the grants that cron lacks, and the command that then completes the setup."""
@@ -55,15 +57,16 @@ def list_line_caveats(setup: Setup, plan: Plan, *, has_file: bool) -> Iterator[I
             "A check that uses the file's prefixes now covers this. The line below is needed only"
             " if your existing line lists its own prefixes."
         )
-    if plan.line is Line.WHOLE and has_file and (setup.is_new_file or setup.wider):
-        yield Instruction(
-            "If a line already checks these locks, only add the --config below to it."
-        )
-    elif shared:
+    if shared and not may_extend_line(setup, plan, has_file=has_file):
         yield Instruction(
             f"A check has already read {_name(shared[0])}. Two lines that cover a lock both mail"
             " its leaks."
         )
+
+
+def may_extend_line(setup: Setup, plan: Plan, *, has_file: bool) -> bool:
+    """Return whether a line for these locks may exist already, and lack only the config file."""
+    return plan.line is Line.WHOLE and has_file and bool(setup.is_new_file or setup.wider)
 
 
 def _name(prefix: bytes) -> str:

@@ -356,14 +356,15 @@ def _list_cron_steps(
             yield from secret_steps
         yield from cron_steps.list_existing_line_steps(setup, plan, config.file, run.user_flags)
     if plan.line in {Line.WHOLE, Line.NEW_LOCKS}:
-        yield from cron_steps.list_line_caveats(setup, plan, has_file=config.file is not None)
+        has_file = config.file is not None
+        yield from cron_steps.list_line_caveats(setup, plan, has_file=has_file)
         if setup.has_freed_locks and plan.login is not Login.CONFIG and secret_steps:
             yield Instruction(SAME_LOGIN)
         yield from secret_steps
         is_extra = plan.line is Line.NEW_LOCKS
         if is_extra:
             flags = dataclasses.replace(flags, no_sessions=True)
-        yield from cron_line.list_cron_instructions(
+        *line_steps, alerts_step = cron_line.list_cron_instructions(
             flags,
             config,
             connection,
@@ -372,4 +373,8 @@ def _list_cron_steps(
             os.environ,
             is_extra=is_extra,
         )
+        yield from line_steps
+        if cron_steps.may_extend_line(setup, plan, has_file=has_file):
+            yield Instruction(cron_steps.EXTEND_LINE)
+        yield alerts_step
     yield from cron_steps.list_grant_steps(plan, access, run.user_flags)
