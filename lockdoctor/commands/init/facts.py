@@ -39,8 +39,7 @@ def list_facts(family: Family, *, is_comment: bool = False) -> Iterator[str]:
         which = which if family.freed[1:] else f"{brief_name(family.freed[0].name)} was"
         yield f"{which} force-released{' in the last week' if is_comment else ''}."
     elif long_holds:
-        first, *more = {hold.lock.name for hold in long_holds}
-        yield f"{name if more else brief_name(first)} {_describe_long_holds(family)}."
+        yield f"{brief_name(family.subject_of_long_holds)} {_describe_long_holds(family)}."
     elif family.is_singled_out and family.limit_s is not None:
         yield f"{name} has a limit of {format_duration(family.limit_s)}."
     elif not family.released:

@@ -137,6 +137,12 @@ class Family(Struct, frozen=True, kw_only=True):
         return [hold for hold in own if is_long(hold, limit_s)] if self.is_lock else []
 
     @property
+    def subject_of_long_holds(self) -> bytes:
+        """The name of the lock that had all its long holds; otherwise its own name or pattern."""
+        names = {hold.lock.name for hold in self.long_holds}
+        return min(names) if len(names) == 1 else self.subject
+
+    @property
     def ended_beside_suspect(self) -> set[bytes]:
         """While it has a suspect: its other locks whose long holds may have been leaks."""
         if not self.suspect or self.limit_s is not None:

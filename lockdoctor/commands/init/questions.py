@@ -282,8 +282,9 @@ def _ask_kind(dialog: Dialog, family: Family) -> Answer:
     menu = "  ".join(f"[{answer.value}] {text}" for answer, text in choices.items())
     keys = "/".join(one.value.upper() if one is Answer.SKIP else one.value for one in choices)
     subject = "it"
-    if family.suspect and family.ended_beside_suspect:  # the facts name more than one lock
-        subject = brief_name(family.suspect.lock.name)
+    if family.ended_beside_suspect or family.also_matches:  # the facts name other locks too
+        suspect = family.suspect
+        subject = brief_name(suspect.lock.name if suspect else family.subject_of_long_holds)
     while True:
         dialog.say(f"What is {subject}?  {menu}")
         answer = _SPELLINGS.get(dialog.read(f"[{keys}] ").lower())

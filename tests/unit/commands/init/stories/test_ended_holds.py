@@ -122,8 +122,9 @@ def test_limit_for_an_ended_job_never_covers_its_skipped_sibling(incident, choic
     incident.lock(RUNNING)
     report_and_end(incident, HUNG)
 
-    incident.run("init /bins/ --write", f"s\nj\n30h\n{choice}\n" + "y\n" * 3)
+    screen = incident.run("init /bins/ --write", f"s\nj\n30h\n{choice}\n" + "y\n" * 3)
 
+    assert f"What is {HUNG}?" in screen
     assert tables() == {HUNG: JOB}
 
 
