@@ -36,6 +36,8 @@ NORTH = "/tracks/north/"
 LEAKS = (f"{NORTH}coal", f"{NORTH}timber")
 JOB, LEADER, NEXT_LEAK = f"{NORTH}grain", f"{NORTH}leader", "/tracks/south/salt"
 WARN_AFTER_S, JOB_LIMIT = 5, "10h"
+CRON_S = 10
+"""Stands for cron's interval. It must span a keepalive, which a TTL of 20s has every 7s."""
 
 WORKS = "while echo working; do sleep 1; done"
 LEAKS_LOCK = "echo failed; sleep infinity"
@@ -138,7 +140,7 @@ def test_user_frees_the_leaks_and_is_mailed_the_next_one_but_not_the_job(yard, a
 
     yard.start(NEXT_LEAK, LEAKS_LOCK)
     mails = account.run_from_cron(cron_line).stdout
-    time.sleep(WARN_AFTER_S + 1)  # stands for cron's interval
+    time.sleep(CRON_S)
     mails += account.run_from_cron(cron_line).stdout
 
     assert f"{NEXT_LEAK} is suspect" in mails
