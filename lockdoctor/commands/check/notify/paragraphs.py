@@ -25,11 +25,11 @@ from lockdoctor.commands.check.notify.state_machine import (
     OVERDUE_INTERVAL_S,
 )
 from lockdoctor.commands.check.summary import drop_sampled_count, find_recurrence, summarize_hold
-from lockdoctor.core.evidence.holds import ReportedBefore
-from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.evidence.holds import FreedBefore, ReportedBefore
 from lockdoctor.core.formatting import brief_name, count, format_past_time
 from lockdoctor.core.locks.durations import format_duration
 from lockdoctor.core.model.hold_lengths import family_pattern
+from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.output.messages.findings import (
     build_headline,
@@ -175,8 +175,9 @@ def _describe_past(change: Change, finding: Finding, now: float) -> Iterator[str
     if recurrence and not (change.outcome and recurrence.times == 2):  # noqa: PLR2004  # don't repeat the line above
         yield recurrence.describe_earlier()
     freed = count_force_released(finding, now)
-    is_said_above = freed == 1 and change.outcome and change.outcome.ending is Ending.FORCE_RELEASED
-    if freed and not is_said_above:
+    # The lines above already mention a force-release of the same lock.
+    is_mentioned = first_evidence([underlying_leak(finding).verdict], FreedBefore) is not None
+    if freed > 1 or (freed and not is_mentioned):
         yield f"{count(freed, 'earlier hold was', 'earlier holds were')} force-released."
 
 

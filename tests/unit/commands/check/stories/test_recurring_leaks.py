@@ -7,6 +7,7 @@ import re
 import pytest
 
 from tests.support.commands.accounts import CHECK_EVERY_S, open_accounts
+from tests.support.commands.incident import open_incident, revoke_steps
 
 MINUTE_S, DAY_S = 60.0, 86_400.0
 
@@ -17,7 +18,7 @@ def accounts(tmp_path, capfd):
         yield accounts
 
 
-def test_leak_after_twelve_healthy_jobs_is_mailed_10m_late(accounts):
+def test_leak_after_twelve_healthy_jobs_is_mailed_10m_late_at_most(accounts):
     for _ in range(12):
         accounts.hold(for_s=6 * MINUTE_S, after_s=CHECK_EVERY_S - 30)
         accounts.check()
@@ -29,9 +30,12 @@ def test_leak_after_twelve_healthy_jobs_is_mailed_10m_late(accounts):
 
 
 def test_fifth_leak_after_four_restarts_is_mailed_30m_late_at_most(accounts):
-    for _ in range(4):
+    for number in range(4):
         name = accounts.hold()
         assert accounts.check_until_mailed(name) == 0
+        # The first lasts an hour, so that the fifth gets no mail for being unusually long.
+        for _ in range(0 if number else 12):
+            accounts.check()
         accounts.cluster.stop_renewing(accounts.leases[name])
 
     assert 0 < accounts.check_until_mailed(accounts.hold()) <= 30 * MINUTE_S + CHECK_EVERY_S
@@ -92,3 +96,19 @@ def test_third_mail_doubts_a_leak_only_if_no_earlier_hold_was_force_released(
 
     assert re.search(r"lockdoctor (\w+)", accounts.mails[-1])[1] == first_step
     assert ("2 earlier holds were force-released." in accounts.mails[-1]) is is_freed
+
+
+def test_reference_leak_runs_from_scan_through_revoke_and_init_to_its_next_mail(tmp_path, capfd):
+    with open_incident(tmp_path, capfd) as incident:
+        incident.lock("/my-lock/")
+        (revoke,) = revoke_steps(incident.run("scan --prefix /my-lock/", typed=""))
+        init = re.search(r"lockdoctor init .*", incident.run(revoke, typed="/my-lock/\n"))[0]
+        check = re.search(r"check .*--changes.*", incident.run(init, typed="\ny\n"))[0]
+        incident.lock("/my-lock/")
+        assert incident.run(check) == ""
+        incident.cluster.clock.advance(CHECK_EVERY_S)
+
+        mail = incident.run(check)
+
+    assert "/my-lock/ is suspect" in mail
+    assert mail.count("force-released") == 1
