@@ -81,10 +81,27 @@ def fix_lock_leak(hold: CriticalSection, leaks: Sequence[PathEnd]) -> Fix:
         fix = _defer_release(hold, leaks, code, check)
         if fix is None and all(_is_held_at(hold, end.step) for end in leaks):
             fix = _release_before_exits(hold.resource, hold.ends, leaks, code, check)
-    where = _format_exits(hold.function, leaks)
     if fix is None:
-        return Fix(f"Release the lock after its last use, on each path to {where}.")
-    return _add_context_advice(fix, code, hold.function)
+        where = _format_exits(hold.function, leaks)
+        fix = Fix(f"Release the lock after its last use, on each path to {where}.")
+    else:
+        fix = _add_context_advice(fix, code, hold.function)
+    return _add_condition(fix, hold.function) if _is_kept_on_success(hold) else fix
+
+
+def _is_kept_on_success(hold: CriticalSection) -> bool:
+    """Return whether a function releases its lock only early, as if undoing a failed start."""
+    returns = (end for end in hold.leaks if end.step.exit_kind is ExitKind.RETURN)
+    succeeds = any(not (end.is_error or end.state.continued_at) for end in returns)
+    return succeeds and hold.is_released and hold.is_kept and not hold.is_handed_on
+
+
+def _add_condition(fix: Fix, function: Function) -> Fix:
+    """Return a fix for a lock that may be meant to stay held. It has no line to paste."""
+    return Fix(
+        f"If the lock should end with {function.name}, {fix.text[0].lower()}{fix.text[1:]}"
+        " Otherwise return or store it, so that other code can release it."
+    )
 
 
 def _add_context_advice(fix: Fix, code: str, function: Function) -> Fix:
@@ -313,9 +330,12 @@ def _fix_local_session(
     is_in_use = any(_leaves_work_running(hold.resource, leaks) for hold in holds)
     if code and check and not is_in_use and find_loop(session.call, function) is None:
         line = SuggestedLine(last_line(check), f"defer {code}")
-        return Fix(f"Add `{line.text}` after line {line.after_line}.", line)
-    fix, where = _close_before_exits(session, ends, leaks), _format_exits(function, leaks)
-    return fix or Fix(f"Close the session after its last use, on each path to {where}.")
+        fix = Fix(f"Add `{line.text}` after line {line.after_line}.", line)
+    else:
+        where = _format_exits(function, leaks)
+        general = Fix(f"Close the session after its last use, on each path to {where}.")
+        fix = _close_before_exits(session, ends, leaks) or general
+    return _add_condition(fix, function) if any(map(_is_kept_on_success, holds)) else fix
 
 
 def _close_before_exits(

@@ -33,7 +33,7 @@ from lockdoctor.lint.go.resources import (
     is_cached,
     trace_paths,
 )
-from lockdoctor.lint.go.scopes import Function, find_defining_call
+from lockdoctor.lint.go.scopes import Function, find_assigned_value, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import (
     called_name,
@@ -377,6 +377,8 @@ class CriticalSection:
     def _is_leak(self, end: PathEnd) -> bool:
         if self._may_lack_lock(end):
             return False
+        if self.is_released and self.is_kept and not end.is_error and self._is_copy:
+            return False  # another method may be meant to release it, through the original
         if self.must_release and end.fate is Fate.LEAKED:
             return end.step.exit_kind in (ExitKind.RETURN, ExitKind.PANIC)
         if end.step.exit_kind is not ExitKind.RETURN:
@@ -392,6 +394,17 @@ class CriticalSection:
         if end.is_error:
             return self.is_released or self.is_handed_on
         return self.is_released and not (self.is_kept and is_meant_to_last)
+
+    @cached_property
+    def _is_copy(self) -> bool:
+        """Whether the lock's variable is a copy of a field or global, as after `m := w.mutex`."""
+        function = self.function
+        origins = (
+            split_access_path(find_assigned_value(name, any_value=True))
+            for way in self.releases
+            for name, _ in function.find_declarations(way.handle.root)
+        )
+        return any(path or not function.declares(root) for root, path in filter(None, origins))
 
     def _may_be_lost(self, node: Node | None) -> bool:
         """Return whether a statement follows a signal from the lock, as in `case <-lk.Lost():`."""
