@@ -10,8 +10,9 @@ from dataclasses import dataclass, field
 from functools import cached_property
 
 from msgspec import Struct
+from msgspec.structs import replace
 
-from lockdoctor.lint.findings import Cause, LintRule, Place, Related, Role, Severity, Violation
+from lockdoctor.lint.findings import Cause, Fix, LintRule, Place, Related, Role, Severity, Violation
 from lockdoctor.lint.lock_names.name_patterns import NamePattern
 from lockdoctor.lint.lock_names.python_names import (
     NameParameter,
@@ -19,6 +20,7 @@ from lockdoctor.lint.lock_names.python_names import (
     find_lock_name,
     find_name_parameter,
 )
+from lockdoctor.lint.messages import format_fix
 from lockdoctor.lint.python_sharing import PythonFile, Sharing, has_decorator, index_reads
 from lockdoctor.lint.release_facts import HANDED_ON, NO_FACT, NOT_RELEASED, Handling, ReleaseFact
 
@@ -73,16 +75,21 @@ def list_lock_calls(path: str, source: bytes) -> list[Place]:
 
 
 def check_python(
-    path: str, source: bytes
+    path: str, source: bytes, only: Collection[tuple[int, int]] | None = None
 ) -> tuple[list[Violation], dict[Place, bool], list[PythonLock]]:
     """
     Return the findings in one Python file, whether each of its locks was followed, and the locks.
+
+    Args:
+        only: The line and offset of each call that creates an etcd lock, if others may not.
 
     Raises:
         SyntaxError: The file is not valid Python, or needs a newer version.
     """
     tree = ast.parse(source)
     constructors, lines = _find_lock_constructors(tree), source.splitlines()
+    if only is not None:
+        constructors = {call for call in constructors if (call.lineno, call.col_offset) in only}
     findings: list[Violation] = []
     locks: list[PythonLock] = []
     followed = {node.context_expr for node in ast.walk(tree) if isinstance(node, ast.withitem)}
@@ -263,6 +270,25 @@ class _VariableUses:
     def reads(self) -> dict[str, list[ast.Name]]:
         return index_reads(self.function)
 
+    def is_outer(self, name: str) -> bool:
+        """Return whether the function declares a variable `global` or `nonlocal`."""
+        nodes = _walk_body(self.function.body)
+        return any(isinstance(n, ast.Global | ast.Nonlocal) and name in n.names for n in nodes)
+
+    def is_released_elsewhere(self, name: str) -> bool:
+        """Return whether other code in the file releases a `global` or `nonlocal` lock."""
+        scopes = (node for node in ast.walk(self.file.tree) if isinstance(node, _FUNCTIONS))
+        others = (_VariableUses(self.file, node) for node in scopes if node is not self.function)
+        return self.is_outer(name) and any(
+            other.is_outer(name) or not other.has_local(name)
+            for other in others
+            if any(method == "release" for method, _ in other.method_calls[name])
+        )
+
+    def has_local(self, name: str) -> bool:
+        """Return whether a function binds a name, which hides a variable of its module."""
+        return self.function is not self.file.tree and name in Variables(self.function).values
+
     @cached_property
     def is_fixture(self) -> bool:
         """Whether it is a pytest fixture, which pytest resumes normally even after a failure."""
@@ -307,7 +333,38 @@ class _LockTracker:
             # The path may have stopped the heartbeat, so that case is only a warning too.
             rule, severity = LintRule.LOCK_NOT_RELEASED, Severity.WARNING
             why = Cause.REFRESHED if self._heartbeat_uses else Cause.EXPIRES
-            yield self.scope.finding(self.acquire_call, rule, severity, why, self.leaks.items())
+            found = self.scope.finding(self.acquire_call, rule, severity, why, self.leaks.items())
+            yield replace(found, fix=self._add_condition(found)) if self._may_be_kept else found
+
+    @cached_property
+    def _may_be_kept(self) -> bool:
+        """Whether the function looks like a `start`, which releases its lock only if it fails."""
+        calls = self.uses.method_calls[self.name]
+        acquired_at = min(call.lineno for method, call in calls if method == "acquire")
+        releases = {call for method, call in calls if method == "release"}
+        if not releases:
+            return self.uses.is_outer(self.name)
+        return releases <= self._list_calls_on_failure(after_line=acquired_at)
+
+    def _add_condition(self, finding: Violation) -> Fix:
+        advice, function = format_fix(finding), self.scope.function or "the program"
+        return Fix(f"If the lock should end with {function}, {advice[0].lower()}{advice[1:]}")
+
+    @cached_property
+    def _is_handed_on(self) -> bool:
+        """Whether other code may release the lock, such as the `stop` that goes with a `start`."""
+        if Sharing.MAY_RELEASE in self._sharing.values():
+            return True
+        return self._may_be_kept and self.uses.is_released_elsewhere(self.name)
+
+    def _list_calls_on_failure(self, *, after_line: int) -> set[ast.Call]:
+        """Return the calls on the lock in exception handlers, and in early exits after a line."""
+        return {
+            call
+            for node, calls in self._calls_in.items()
+            if _is_failure_path(node, after_line=after_line)
+            for _, call in calls
+        }
 
     def describe_release(self) -> ReleaseFact:
         """Return the one fact about the release, after `analyze`; NO_FACT unless one is certain."""
@@ -323,7 +380,7 @@ class _LockTracker:
             # A release that is nested in the block, such as under an `if`, may not run.
             is_certain = any(isinstance(step, ast.Expr) for step in cleanup)
             return _RELEASED_BY_FINALLY if is_certain else NO_FACT
-        if Sharing.MAY_RELEASE in self._sharing.values():
+        if self._is_handed_on:
             return HANDED_ON
         if "release" not in methods:
             return NOT_RELEASED
@@ -361,19 +418,14 @@ class _LockTracker:
 
     def _must_release(self) -> bool:
         """Return whether this function, and no other code, is responsible for the release."""
-        if Sharing.MAY_RELEASE in self._sharing.values():
+        if self._is_handed_on:
             return False
         if not self._shared_at:
             return True
         first_shared_at = min(self._shared_at)
         # A leader starts a heartbeat and returns, to keep the lock for the life of the process. It
         # releases the lock only if its startup fails, and a `finally` would end its leadership.
-        on_failure = {
-            call
-            for node, calls in self._calls_in.items()
-            if _is_failure_path(node, after_line=first_shared_at)
-            for _, call in calls
-        }
+        on_failure = self._list_calls_on_failure(after_line=first_shared_at)
         return any(
             method == "release" and call.lineno >= first_shared_at and call not in on_failure
             for method, call in self.uses.method_calls[self.name]
