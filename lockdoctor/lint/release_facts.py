@@ -13,7 +13,7 @@ class Handling(enum.IntEnum):
     NOT_DEFERRED = enum.auto()
     """A panic or an exception skips the release."""
     CALLERS_CONTEXT = enum.auto()
-    """The release is deferred, but fails if the caller's context has ended."""
+    """The release is deferred, but fails if its context has ended."""
     HANDED_ON = enum.auto()
     UNKNOWN = enum.auto()
     DEFERRED = enum.auto()

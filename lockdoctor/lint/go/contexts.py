@@ -9,7 +9,7 @@ from typing import NamedTuple
 from tree_sitter import Node
 
 from lockdoctor.lint.go.call_sites import OpeningCall
-from lockdoctor.lint.go.control_flow import reachable_steps
+from lockdoctor.lint.go.control_flow import reachable_steps, steps_after
 from lockdoctor.lint.go.packages import RELEASE_METHODS, Package, Siblings
 from lockdoctor.lint.go.releases import ReleaseEffect, find_call_ending
 from lockdoctor.lint.go.scopes import (
@@ -231,6 +231,32 @@ def find_done_wait(context: Node, call: Node, function: Function) -> Node | None
         first, last = (release, step) if is_deferred else (step, release)
         if last in reachable_steps(first):
             return step.node
+    return None
+
+
+def find_earlier_cancel(
+    module: Siblings, context: Node, call: Node, function: Function
+) -> Node | None:
+    """Return a call of a context's cancel function that can run before a deferred release."""
+    release = function.find_step(call)
+    if release is None or not _is_defer(release.node):
+        return None
+    for origin in trace_context(module, context, function):
+        name = node_text(OpeningCall(origin.node, origin.function, 1).target)
+        for cancel in function.find_calls(name) if name else ():
+            step = function.find_step(cancel)
+            if step is None:
+                continue
+            if step is release:  # both are in one deferred literal
+                is_earlier = cancel.start_byte < call.start_byte and not _is_defer(cancel.parent)
+            else:
+                # Deferred calls run in reverse order, and after all others.
+                is_plain = not _is_defer(step.node)
+                is_earlier = step in steps_after([release]) or (
+                    is_plain and release in steps_after([step])
+                )
+            if is_earlier:
+                return cancel
     return None
 
 

@@ -25,6 +25,7 @@ from lockdoctor.lint.go.contexts import (
     find_canceled_field,
     find_client_context,
     find_done_wait,
+    find_earlier_cancel,
     has_unseen_caller,
     trace_context,
     unlocks_with,
@@ -153,6 +154,14 @@ def find_release_with_callers_context(module: Module, hold: CriticalSection) -> 
     releases = () if _is_closed_anyway(hold) else _find_release_contexts(module, hold)
     calls = (call for call, context in releases if _find_parameter(module, context, hold))
     return next(calls, None)
+
+
+def find_canceled_release(module: Module, hold: CriticalSection) -> tuple[Node, Node] | None:
+    """Return a deferred release and the call that cancels its context first, if no Close helps."""
+    for call, context in () if _is_closed_anyway(hold) else _find_release_contexts(module, hold):
+        if cancel := find_earlier_cancel(module, context, call, hold.function):
+            return call, cancel
+    return None
 
 
 def _report(

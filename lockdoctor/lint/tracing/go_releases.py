@@ -9,24 +9,73 @@ from tree_sitter import Node
 
 from lockdoctor.lint.go.control_flow import ExitKind
 from lockdoctor.lint.go.dataflow import PathWalker
-from lockdoctor.lint.go.edits import find_loop, first_line
+from lockdoctor.lint.go.edits import find_loop, find_statement, first_line
 from lockdoctor.lint.go.holds import CriticalSection
+from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.module_locks import ModuleLocks
+from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import (
     called_name,
     find_call_nodes,
     get_field,
+    list_arguments,
     list_children,
     node_text,
 )
 from lockdoctor.lint.go.uses import LOCK_KINDS
 from lockdoctor.lint.release_facts import HANDED_ON, NO_FACT, NOT_RELEASED, Handling, ReleaseFact
-from lockdoctor.lint.rules.unlock_rules import find_release_with_callers_context
+from lockdoctor.lint.rules.unlock_rules import (
+    find_canceled_release,
+    find_release_with_callers_context,
+)
+
+_MAX_CALLERS = 3
+"""How many functions that only pass a session on are followed to the one that closes it."""
 
 
 def describe_release(locks: ModuleLocks, hold: CriticalSection) -> ReleaseFact:
     """Return the one fact about a hold's release; NO_FACT unless one is certain."""
+    fact = _describe_own_release(locks, hold)
+    if fact.handling in {Handling.NOT_DEFERRED, Handling.CALLERS_CONTEXT} and not hold.helpers:
+        session = hold.acquisition.session
+        if _is_closed_by_callers(locks.module, hold.function, hold.call, session):
+            return NO_FACT  # the lock ends with its session, even if its release is skipped
+    return fact
+
+
+def _is_closed_by_callers(
+    module: Module, function: Function, call: Node, session: str, depth: int = 0
+) -> bool:
+    """Return whether a call's session is a parameter that all callers close as they return."""
+    # A loop, a goroutine or a handler may go on with the session after a failed release.
+    if session not in function.parameter_names or function is not function.outermost:
+        return False
+    if depth >= _MAX_CALLERS or _may_go_on(call, function):
+        return False
+    position = function.parameter_names.index(session)
+    callers = [pair for pair in module.find_callers(function) if not pair[0].file.is_test]
+    for caller, outer in callers:
+        name = node_text(next(iter(list_arguments(outer)[position:]), None))
+        closes = (find_statement(close) for close in caller.find_calls(f"{name}.Close"))
+        is_deferred = any(
+            close.type == "defer_statement"
+            and close.start_byte < outer.start_byte
+            and close.parent is not None
+            and is_within(outer, close.parent)
+            for close in closes
+        )
+        is_closed = is_deferred and not _may_go_on(outer, caller)
+        if not (is_closed or _is_closed_by_callers(module, caller, outer, name, depth + 1)):
+            return False
+    return bool(callers)
+
+
+def _may_go_on(call: Node, function: Function) -> bool:
+    return find_loop(call, function) is not None or _is_go(find_statement(call))
+
+
+def _describe_own_release(locks: ModuleLocks, hold: CriticalSection) -> ReleaseFact:
     function = hold.function
     # When the process exits, its lease expires.
     ends = [end for end in hold.ends if end.step.exit_kind is not ExitKind.EXIT]
@@ -106,6 +155,10 @@ def _mentions(hold: CriticalSection, statement: Node, name: str) -> bool:
 
 
 def _describe_deferred(locks: ModuleLocks, hold: CriticalSection) -> ReleaseFact:
+    if canceled := find_canceled_release(locks.module, hold):
+        release, cancel = map(first_line, canceled)
+        text = f"{hold.release_name} (line {release}) fails once line {cancel} cancels its context"
+        return ReleaseFact(Handling.CALLERS_CONTEXT, text)
     call = find_release_with_callers_context(locks.module, hold)
     if call is None:
         return ReleaseFact(Handling.DEFERRED, "release is deferred")
