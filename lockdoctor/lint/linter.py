@@ -53,7 +53,7 @@ def map_any_source(path: Path, warn: Callable[[str], None]) -> SessionMap | None
     Analyze the Go and Python files of a source in any language; None if there is nothing to do.
 
     Args:
-        warn: Called with each reason why the analysis is missing or incomplete.
+        warn: Called with each reason why the analysis is incomplete.
 
     Raises:
         ConfigError: The path itself cannot be read.
@@ -63,11 +63,7 @@ def map_any_source(path: Path, warn: Callable[[str], None]) -> SessionMap | None
         return None
     try:
         from lockdoctor.lint.tracing.source_map import map_source_sessions  # noqa: PLC0415  # an extra
-    except ImportError:
-        warn(
-            "--source only searches the text: analyzing Go and Python needs the `lint` extra."
-            f" {format_install_hint('lint')}"
-        )
+    except ImportError:  # the search for names needs the extra too, and says so
         return None
     if skipped := [source for source in sources if source.is_reported and source.skip_reason]:
         first = f"{safe(skipped[0].path)}: {skipped[0].skip_reason}"

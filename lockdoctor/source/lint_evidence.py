@@ -50,7 +50,7 @@ from lockdoctor.lint.tracing.session_map import CallerSite, SessionMap
 from lockdoctor.lint.tracing.trace import CodeAnswer, SessionTracer, trace_leftover
 from lockdoctor.processes.local.procfs import read_go_functions
 from lockdoctor.processes.local.script_name import language_of_program
-from lockdoctor.source.text_search import Holder
+from lockdoctor.source.tree import Holder
 
 _LOCK_VERDICTS = frozenset(
     {
@@ -72,15 +72,15 @@ MIN_RELEASES = 3
 
 
 def find_holder(lock: LockReport, report: Report) -> Holder:
-    """Return the holder's language and script, if any run found it running in an interpreter."""
+    """Return the holder's language and script, as far as any run has found its process."""
     lease = lock.lock.keys[0].lease_id
     for process in report.local_processes or ():
+        if lease in process.leases:  # read from the memory of a Go client
+            return Holder("Go")
         if lease in process.reply_leases:
             return Holder(language_of_program(process.program), process.script or "")
-    # The history stores `LocalProcess.name`, such as `java Settlement (pid 812)`.
     seen = report.seen_holders.get(lease)
-    program, _, script = (seen.process if seen else "").partition(" (")[0].partition(" ")
-    return Holder(language_of_program(program), script)
+    return Holder(language_of_program(seen.program), seen.script) if seen else Holder()
 
 
 def match_name(lock: LockReport, callers: Iterable[CallerSite]) -> NameMatches:
@@ -124,12 +124,12 @@ def add_lint_evidence(report: Report, source: SessionMap) -> Report:
     # `all_locks` expands the groups, and each lock becomes a group of its own.
     locks = tuple(map(tracer.trace_lock, report.all_locks))
     session_verdicts = tuple(map(tracer.trace_sessions, report.session_verdicts))
-    lists = {**tracer.lock_lists, None: tracer.list_session_code(session_verdicts)}
     return replace(
         report,
         lock_groups=locks,
         session_verdicts=session_verdicts,
-        code_lists={key: listed for key, listed in lists.items() if listed.places or listed.stack},
+        lock_code={key: it for key, it in tracer.lock_lists.items() if it.places or it.stack},
+        session_code=tracer.list_session_code(session_verdicts),
     )
 
 
@@ -213,7 +213,7 @@ class _ReportTracer:
             process for process in report.local_processes or () if not process.is_proxy
         ]
         self._programs: dict[_Owner, Program | CodeDoubt] = {}
-        self.lock_lists: dict[LockId | None, CodeList] = {}
+        self.lock_lists: dict[LockId, CodeList] = {}
         """The places for each lock that has been traced."""
 
     def trace_lock(self, lock: LockReport) -> LockReport:

@@ -1,57 +1,40 @@
-"""Turns the results of a text search into places that look like grep's."""
+"""Turns the results of a text search into places. None quotes its line, which may have a secret."""
 
 from __future__ import annotations
 
 import re
 from collections.abc import Collection, Iterator
-from dataclasses import dataclass, field
 from itertools import islice
-from pathlib import Path
 
-from lockdoctor.core.evidence.leads import CodeMentions
+from lockdoctor.core.evidence.leads import Mention
 from lockdoctor.core.report.code_list import MAX_PLACES, ListedPlace
-from lockdoctor.lint.source_files import may_belong_to
-from lockdoctor.source.quoting import QuotedFile, is_program_source
-from lockdoctor.source.text_search import read_program_files, read_text
+from lockdoctor.lint.source_files import language_of_file, may_belong_to
+from lockdoctor.source.tree import SourceTree
 
 _GRANTS_LEASE = re.compile(rb"\bNewSession\(|\.[Gg]rant\(|\.lease\(")
 """The calls of Go's client, jetcd, python-etcd3, etcd3gw and npm's etcd3 that create a lease."""
 
+# Each pattern also matches what is never closed. Otherwise the search would start again at the
+# next quote, which takes quadratic time.
+_STRINGS = rb'""".*?(?:"""|\Z)|"(?:[^"\\\n]|\\.)*"?' + rb"|'''.*?(?:'''|\Z)|'(?:[^'\\\n]|\\.)*'?"
+_NOT_PYTHON_CODE = re.compile(rb"#[^\n]*|" + _STRINGS, re.DOTALL)
+_NOT_CODE = re.compile(rb"//[^\n]*|/\*.*?(?:\*/|\Z)|`[^`]*`?|" + _STRINGS, re.DOTALL)
 
-@dataclass
-class MentionQuotes:
-    """Quotes the lines that mention locks. Thousands of locks can share the same few lines."""
 
-    _files: dict[str, QuotedFile] = field(default_factory=dict)
-    _quotes: dict[tuple[str, int, bytes], str] = field(default_factory=dict)
-
-    def list_places(self, mentions: CodeMentions, name: bytes) -> list[ListedPlace]:
-        """List a lock's mentions, and after them the constants that they use."""
-        places, constants = [], []
-        for mention in mentions.places:
-            text, part = (
-                (mention.beginning or mention.ending).encode() or name,
-                mention.describe_part(),
-            )
-            if mention.constant_line is None:
-                places.append(self._list(mention.file, mention.line, f"mentions {part}", text))
-                continue
-            places.append(self._list(mention.file, mention.line, f"uses a constant with {part}"))
+def list_mentions(mentions: Collection[Mention]) -> list[ListedPlace]:
+    """List the lines that mention a lock, and after them the constants that they use."""
+    places, constants = [], []
+    for mention in mentions:
+        verb = "mentions" if mention.constant_line is None else "uses a constant with"
+        fact = f"{verb} {mention.describe_part()}"
+        places.append(ListedPlace(mention.file, mention.line, fact=fact))
+        if mention.constant_line is not None:
             file, line = mention.constant_file, mention.constant_line
-            constants.append(self._list(file, line, "defines that constant", text))
-        return [*places, *constants]
-
-    def _list(self, path: str, line: int, fact: str, text: bytes = b"") -> ListedPlace:
-        if not is_program_source(path):
-            return ListedPlace(path, line, fact=fact)
-        if path not in self._files:
-            self._files[path] = QuotedFile(path, read_text(path) or b"")
-        if (path, line, text) not in self._quotes:
-            self._quotes[path, line, text] = self._files[path].quote(line, text)
-        return ListedPlace(path, line, fact=fact, quote=self._quotes[path, line, text])
+            constants.append(ListedPlace(file, line, fact="defines that constant"))
+    return [*places, *constants]
 
 
-def list_lease_grants(root: Path, languages: Collection[str]) -> list[ListedPlace]:
+def list_lease_grants(tree: SourceTree, languages: Collection[str]) -> list[ListedPlace]:
     """
     List the lines that look like calls that create a session or a lease.
 
@@ -60,17 +43,22 @@ def list_lease_grants(root: Path, languages: Collection[str]) -> list[ListedPlac
     """
     with_etcd: list[ListedPlace] = []
     others: list[ListedPlace] = []
-    for path, content in read_program_files(root):
-        if is_program_source(path) and any(may_belong_to(path, name) for name in languages):
+    for path in filter(language_of_file, tree.program_paths):
+        is_wanted = tree.has_time() and any(may_belong_to(path, name) for name in languages)
+        if (
+            is_wanted
+            and (content := tree.read_program_file(path))
+            and _GRANTS_LEASE.search(content)
+        ):
             # Other libraries have a NewSession too, but a client can also come from another file.
             places = with_etcd if b"etcd" in content.lower() else others
-            places += islice(_list_grants_in(QuotedFile(path, content)), MAX_PLACES)
+            places += islice(_list_grants_in(path, content), MAX_PLACES)
     return [*with_etcd, *others]
 
 
-def _list_grants_in(file: QuotedFile) -> Iterator[ListedPlace]:
-    lines = file.content.split(b"\n") if _GRANTS_LEASE.search(file.content) else ()
-    for number, line in enumerate(lines, 1):
-        if (call := _GRANTS_LEASE.search(line)) and (quote := file.quote(number, call[0])):
-            fact = f"calls {call[0].decode().strip('.(')}"
-            yield ListedPlace(file.path, number, fact=fact, quote=quote)
+def _list_grants_in(path: str, content: bytes) -> Iterator[ListedPlace]:
+    not_code = _NOT_PYTHON_CODE if language_of_file(path) == "Python" else _NOT_CODE
+    code = not_code.sub(lambda match: b"\n" * match[0].count(b"\n"), content)
+    for number, line in enumerate(code.split(b"\n"), 1):
+        if call := _GRANTS_LEASE.search(line):
+            yield ListedPlace(path, number, fact=f"calls {call[0].decode().strip('.(')}")

@@ -7,11 +7,8 @@ Nothing here shows that a line acquires the lock, so a result is only a mention.
 from __future__ import annotations
 
 import bisect
-import codecs
-import heapq
 import os
 import re
-import time
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
 from functools import cache, cached_property
@@ -23,10 +20,7 @@ from lockdoctor.core.evidence.code import MAX_CANDIDATES
 from lockdoctor.core.evidence.leads import CodeMentions, Mention
 from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.report.code_list import MAX_PLACES
-from lockdoctor.errors import InputError
-from lockdoctor.files.inputs import SEARCHED, read_bytes
-from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file, may_belong_to
-from lockdoctor.source.quoting import QUOTED
+from lockdoctor.lint.source_files import language_of_file, may_belong_to
 from lockdoctor.source.statements import (
     Statement,
     count_definitions,
@@ -35,9 +29,7 @@ from lockdoctor.source.statements import (
     list_aliases,
     list_uses,
 )
-
-MAX_SEARCH_S = 15
-"""The search holds up the report, and a wrong directory can be a whole disk."""
+from lockdoctor.source.tree import Holder, SourceTree, read_text
 
 _MIN_BEGINNING_CHARS = 3
 """A beginning with fewer letters and digits, such as `/` or `v1/`, is in every program."""
@@ -61,6 +53,8 @@ _TOOZ_NAMESPACES = re.compile(rb"(/tooz/locks)([a-z]+-)?")
 _ONLY_SAYS_LOCK = re.compile(rb"(?i)(?:/tooz)?\W*locks?\W*")
 """A part such as `/locks/`, which all of a program's locks share even if the scan sees only one."""
 
+_QUOTED = re.compile(rb"""["'`]([^"'`\n\\{$%#]+)""")
+"""The constant start of a string: up to its end, or to a placeholder such as `%s` or `${id}`."""
 _UNQUOTED = re.compile(rb"""(/(?<=[\s=:>]/)[^\s"'`\\{}<$%#;]+)""")
 """A value in YAML or a properties file, or a word of a shell script. Only a path is that rare."""
 _ELEMENT = re.compile(rb">([^<>\n{$]+)(?=</|\$\{)")
@@ -73,30 +67,6 @@ _LETTER_OR_DIGIT = re.compile(rb"[A-Za-z0-9\x80-\xff]")
 _LETTER = re.compile(rb"[A-Za-z\x80-\xff]")
 
 _GO_PACKAGE = re.compile(rb"^package (\w+)", re.MULTILINE)
-
-_FOREIGN_DIRECTORIES = SKIPPED_DIRECTORIES | {"site-packages", "venv", "target", "build", "dist"}
-"""Vendored code, and the output of builds."""
-_NOT_THE_PROGRAM = re.compile(
-    r"(?:^|[/_.-])(?:[Tt]ests?|spec)(?:$|[/_.-])|[a-z](?:Tests?|IT|Spec)\.\w+$"
-    r"|\.(?:md|rst|txt|log)$|lockdoctor[^/]*$"
-)
-"""Matches the paths of tests, documents, logs and lockdoctor's own files."""
-
-
-class Holder(NamedTuple):
-    """What is known about the process that holds a lock."""
-
-    language: str = ""
-    script: str = ""
-    """Its script, module or main class, such as `jobs.py`, `app.jobs` or `com.acme.Jobs`."""
-
-    def runs(self, path: str) -> bool:
-        """Return whether a file is that script, module or class."""
-        if not self.script:
-            return False
-        # A script may be compiled, so jobs.js is also jobs.ts.
-        main = self.script.rpartition(".")[0] if language_of_file(self.script) else self.script
-        return f"/{path.rpartition('.')[0]}".endswith("/" + main.replace(".", "/"))
 
 
 class _Hit(NamedTuple):
@@ -179,18 +149,18 @@ class _Part(NamedTuple):
 
 
 def find_mentions(
-    root: Path, locks: Mapping[LockId, Holder], scanned: Iterable[bytes] = ()
+    tree: SourceTree, locks: Mapping[LockId, Holder], scanned: Iterable[bytes] = ()
 ) -> dict[LockId, CodeMentions]:
     """
-    Return where the files under `root` mention each lock, or use a constant that does.
+    Return where the files of a source mention each lock, or use a constant that does.
 
     Args:
         scanned: The names of all the locks that the scan saw, to tell which parts they share.
     """
     spellings = {lock: list(_list_spellings(lock.name)) for lock in locks}
     texts = {way.text for ways in spellings.values() for way in ways}
-    search = _Search(texts, set(locks.values()))
-    search.run(root)
+    search = _Search(tree, texts, set(locks.values()))
+    search.run()
     # Thousands of locks can share one beginning.
     names, list_hits = sorted(scanned), cache(search.list_hits)
     mentions = {}
@@ -202,24 +172,16 @@ def find_mentions(
         ]
         is_missing = holder.language not in search.languages and not search.is_cut_short
         mentions[lock] = CodeMentions(
-            places=_select_places(parts, _measure_shared_bytes(lock.name, names)),
+            places=_select_places(parts, measure_shared_bytes(lock.name, names)),
             searched_files=search.searched_files,
-            skipped_files=search.skipped_files,
+            skipped_files=search.skipped_files + tree.unlisted_files,
             is_cut_short=search.is_cut_short,
             missing_language=holder.language if is_missing else "",
         )
     return mentions
 
 
-def read_program_files(root: Path) -> Iterator[tuple[str, bytes]]:
-    """Yield the text files under `root`, without tests and vendored code, until time runs out."""
-    search = _Search(set(), ())
-    for path, is_secondary in takewhile(lambda _: search.has_time(), search.walk(root)):
-        if not is_secondary and (content := read_text(path)):
-            yield path, content
-
-
-def _measure_shared_bytes(name: bytes, names: Sequence[bytes]) -> int:
+def measure_shared_bytes(name: bytes, names: Sequence[bytes]) -> int:
     """Return the length of the beginning that a name shares with most of some sorted names."""
     if len(names) <= 1:
         return 0
@@ -372,6 +334,7 @@ class _Constant:
 class _Search:
     """Collects the best lines for each of some texts."""
 
+    tree: SourceTree
     texts: set[bytes]
     holders: Collection[Holder]
     hits: dict[bytes, dict[str, list[_Hit]]] = field(default_factory=dict)
@@ -386,16 +349,15 @@ class _Search:
     is_cut_short: bool = False
 
     def __post_init__(self) -> None:
-        self._deadline = time.monotonic() + MAX_SEARCH_S
         # A file without the shortest beginning of a name has no longer one either.
         self._shortest: list[bytes] = []
         for text in sorted(self.texts):
             if not (self._shortest and text.startswith(self._shortest[-1])):
                 self._shortest.append(text)
 
-    def run(self, root: Path) -> None:
+    def run(self) -> None:
         """Search every file for the texts, and then the program for the constants with them."""
-        for path, is_secondary in self.walk(root):
+        for path, is_secondary in self.tree.walk():
             if not self.has_time():
                 return
             self._search_file(path, is_secondary=is_secondary)
@@ -405,43 +367,14 @@ class _Search:
 
     def has_time(self) -> bool:
         """Return whether the search may go on, and note if it was cut short."""
-        self.is_cut_short = time.monotonic() > self._deadline
+        self.is_cut_short = not self.tree.has_time()
         return not self.is_cut_short
-
-    def walk(self, root: Path) -> Iterator[tuple[str, bool]]:
-        """Yield each regular file, vendored ones last, and whether it is outside the program."""
-        top = os.path.normpath(root)
-        if not root.is_dir():
-            yield top, False
-            return
-        todo = [(False, "")]
-        while todo:
-            is_foreign, directory = heapq.heappop(todo)
-            for entry in self._list(os.path.join(top, directory)):  # noqa: PTH118  # Path is slow
-                relative = directory + entry.name
-                if entry.is_dir(follow_symlinks=False):
-                    if not entry.name.startswith("."):
-                        is_inside = is_foreign or entry.name in _FOREIGN_DIRECTORIES
-                        heapq.heappush(todo, (is_inside, f"{relative}/"))
-                elif entry.is_file(follow_symlinks=False):
-                    is_secondary = is_foreign or _NOT_THE_PROGRAM.search(relative) is not None
-                    yield entry.path.removeprefix("./"), is_secondary
-                else:  # a pipe would block, and a symlink can lead in a circle
-                    self.skipped_files += 1
-
-    def _list(self, directory: str) -> list[os.DirEntry[str]]:
-        try:
-            with os.scandir(directory) as entries:
-                return list(entries)
-        except OSError:
-            self.skipped_files += 1
-            return []
 
     def _search_file(self, path: str, *, is_secondary: bool) -> None:
         """Search one file, or count it as skipped."""
         language = language_of_file(path)
         self.languages.add(language)
-        content = read_text(path)
+        content = read_text(path) if is_secondary else self.tree.read_program_file(path)
         if content is None:
             self.skipped_files += 1
             return
@@ -457,7 +390,7 @@ class _Search:
     def _find_lines(
         self, content: bytes, path: str, *, is_secondary: bool
     ) -> Iterator[tuple[bytes, _Hit]]:
-        for pattern in (QUOTED, _ELEMENT, _DEFAULT, _UNQUOTED):
+        for pattern in (_QUOTED, _ELEMENT, _DEFAULT, _UNQUOTED):
             if self.texts.isdisjoint(pattern.findall(content)):
                 continue
             lines = content.split(b"\n")
@@ -471,7 +404,7 @@ class _Search:
                         index + 1,
                         is_about_locks=statement.is_about_locks,
                         is_secondary=is_secondary,
-                        is_unquoted=pattern is not QUOTED,
+                        is_unquoted=pattern is not _QUOTED,
                         is_list=statement.is_list,
                         constant=grouped
                         or statement.find_constant(is_code=bool(language_of_file(path))),
@@ -498,7 +431,7 @@ class _Search:
             if not (exported and self.has_time()):
                 break
             usable = [it for it in exported if _can_import(path, it.definition.file)]
-            content = (read_text(path) if usable else None) or b""
+            content = (self.tree.read_program_file(path) if usable else None) or b""
             for constant in usable:
                 constant.search_other_file(path, content)
         self.uses |= {it.definition: it.list_certain_uses() for it in exported}
@@ -516,17 +449,6 @@ class _Search:
                 for use in best
             ] or [hit]
         return [*_keep_best(hits, holder), *found[MAX_CANDIDATES:]]
-
-
-def read_text(path: str) -> bytes | None:
-    """Return a file's content as UTF-8; None if it is unreadable, too large or binary."""
-    try:
-        content = read_bytes(path, SEARCHED)
-    except InputError:
-        return None
-    if content.startswith((codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)):
-        content = content.decode("utf-16", errors="replace").encode()
-    return None if b"\0" in content else content
 
 
 def _can_import(path: str, definition: str) -> bool:

@@ -89,6 +89,10 @@ class SeenHolder(Struct, frozen=True, kw_only=True):
     hold: Hold
     process: str
     """The process's name as shown in reports, such as `orders (pid 4711)`."""
+    program: str = ""
+    """Its executable, such as `java`; empty if that is not known."""
+    script: str = ""
+    """What an interpreter runs: a script, a module or a main class."""
     host: str
     """The host on which the PID is valid; empty if the process was read over the network."""
     seen_at: float

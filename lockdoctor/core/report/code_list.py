@@ -14,10 +14,10 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.code import CodePlace
 
 MAX_PLACES = 20
-"""How many places `show` and --details list."""
+"""How many places `show` and --details list, before the helpers."""
 
 MAX_SCAN_PLACES = 4
-"""How many places a scan lists."""
+"""How many places a scan lists, before the helpers."""
 
 
 class ListedPlace(Struct, frozen=True):
@@ -26,15 +26,26 @@ class ListedPlace(Struct, frozen=True):
     file: str
     line: int
     function: str = ""
-    """Empty for a text match."""
+    """Empty outside any function, and if the file was not parsed."""
     fact: str = ""
     """What the code does, such as `release is deferred`; empty if no fact is certain."""
     is_finding: bool = False
     """Whether the fact is a lint finding."""
     is_deferred: bool = False
     """Whether the fact is only that the release always runs, so that a count can replace it."""
-    quote: str = ""
-    """For a text match: the masked line. Only the text report may print it."""
+    is_helper: bool = False
+    """Whether the function acquires or releases the lock for the functions before it."""
+
+
+class TrailPlaces(Struct, frozen=True):
+    """Where following a lock's name through the source has led."""
+
+    holders: Sequence[ListedPlace] = ()
+    """The functions that may hold the lock, likeliest first."""
+    helpers: Sequence[ListedPlace] = ()
+    """The function that acquires the lock for them, the one that releases it, and then the rest."""
+    reached_bytes: int = 0
+    """How far into the name the strings reach that lead to the first holder."""
 
 
 class CodeList(Struct, frozen=True, kw_only=True):
@@ -47,8 +58,6 @@ class CodeList(Struct, frozen=True, kw_only=True):
     """The function that has that finding."""
     stack: tuple[CodePlace, ...] = ()
     """Where the goroutine that created the holder's session is now, innermost call first."""
-    root: str = "."
-    """The directory of --source."""
 
     def with_places(self, places: Iterable[ListedPlace]) -> CodeList:
         """Return the list with other places. Of several on one line, the first is kept."""
@@ -56,6 +65,17 @@ class CodeList(Struct, frozen=True, kw_only=True):
         for place in places:
             by_line.setdefault((place.file, place.line), place)
         return replace(self, places=tuple(by_line.values()))
+
+
+def split_places(
+    places: Sequence[ListedPlace], max_places: int
+) -> tuple[list[ListedPlace], list[ListedPlace]]:
+    """Return the places to show and the rest. Half as many helpers as other places are shown."""
+    others = [place for place in places if not place.is_helper]
+    helpers = [place for place in places if place.is_helper]
+    max_helpers = max_places // 2
+    shown = [*others[:max_places], *helpers[:max_helpers]]
+    return shown, [*others[max_places:], *helpers[max_helpers:]]
 
 
 def put_callers_first(

@@ -13,6 +13,7 @@ from lockdoctor.core.evidence.cluster_changes import ClusterChange, OwnershipPer
 from lockdoctor.core.evidence.coverage import Part
 from lockdoctor.core.model.verdict import Severity, UndeterminedReason, Verdict, VerdictKind
 from lockdoctor.core.report.cluster_map import Instance
+from lockdoctor.core.report.code_list import CodeList
 from lockdoctor.core.report.findings import (
     Finding,
     LockReport,
@@ -60,7 +61,6 @@ if TYPE_CHECKING:
     )
     from lockdoctor.core.model.recent_runs import SeenHolder, SessionFacts
     from lockdoctor.core.report.blocking_tree import BlockedLock
-    from lockdoctor.core.report.code_list import CodeList
     from lockdoctor.core.report.findings import CachedLocks
     from lockdoctor.core.report.notes import Note
 
@@ -153,8 +153,12 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     """The processes on this host that were inspected; None without --pid or --local."""
     creators: Mapping[LeaseId, SessionCreator] = {}
     """The goroutine that created each lease's session, as far as profiles show."""
-    code_lists: Mapping[LockId | None, CodeList] = {}
-    """The places in --source for each lock, and under None for the keyless leases."""
+    lock_code: Mapping[LockId, CodeList] = {}
+    """The places in --source for each lock that has any."""
+    session_code: CodeList = CodeList()
+    """The places in --source for the keyless leases."""
+    source_root: str = ""
+    """The directory of --source; empty without that flag."""
     seen_holders: Mapping[LeaseId, SeenHolder] = {}
     """The process that an earlier run identified as keeping each holder's lease alive."""
     seen_processes: Mapping[LeaseId, set[ProcessId]] = {}

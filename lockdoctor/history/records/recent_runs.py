@@ -106,9 +106,13 @@ def load_seen_holders(
         key, clock_id, scope = keys[row["place"]], row["clock_id"], row["scope"]
         # Only exact times tell whether a keepalive came after the exit.
         has_exited = row["exited_at"] is not None and timeline.is_exact(clock_id)
+        # One column has the program, its script and the PID: `java Settlement (pid 812)`.
+        program, _, script = row["process"].partition(" (")[0].partition(" ")
         holder = SeenHolder(
             hold=key.hold,
             process=row["process"],
+            program=program,
+            script=script,
             host=row["host"],
             seen_at=timeline.translate(clock_id, row["seen_at"]),
             process_id=ProcessId(scope, row["pid"], row["start_ticks"]) if scope else None,

@@ -251,8 +251,7 @@ def keyless_lines(report: Report) -> list[HolderLine]:
     keyless = [session.trace.lease_id for session in report.sessions]
     is_only = len(keyless) == 1 and not report.lock_groups  # as with `show LEASE`
     lines = keepalive_process_lines(report, keyless, is_leak=is_only)
-    listed = report.code_lists.get(None)
-    return lines + list_lines(listed) if lines and listed else lines
+    return lines + list_lines(report.session_code, report.source_root) if lines else lines
 
 
 def _list_unread(report: Report) -> list[HolderLine]:

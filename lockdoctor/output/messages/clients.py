@@ -28,7 +28,7 @@ class HolderLine(NamedTuple):
     text: str
     is_command: bool = False
     places: tuple[ListedPlace, ...] = ()
-    """For a Code line: its list, which a terminal lays out instead of `text`, with the quotes."""
+    """For a Code line: its list, which a terminal lays out instead of `text`."""
     remark: str = ""
     """The sentence after that list."""
     subject: str = ""

@@ -30,7 +30,7 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.model.verdict import RESTART_COST, SESSION_LEAKS, first_evidence
-from lockdoctor.core.report.code_list import MAX_PLACES, CodeList, ListedPlace
+from lockdoctor.core.report.code_list import MAX_PLACES, CodeList, ListedPlace, split_places
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
@@ -61,35 +61,41 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
     if abandoned := list(_abandoned_lease_lines(finding, report)):
         return abandoned
     answer = find_code_answer(finding)
-    listed = find_code_list(finding, report)
+    listed, root = find_code_list(finding, report), report.source_root
     if not listed.places:
         if isinstance(answer, CodeUndecided | CodeMentions):
-            return [HolderLine(CODE, answer.describe()), *list_lines(listed)]
-        return list_lines(listed) or list(_creator_lines(finding))
+            return [HolderLine(CODE, answer.describe()), *list_lines(listed, root)]
+        return list_lines(listed, root) or list(_creator_lines(finding))
+    if (
+        isinstance(answer, CodeMentions)
+        and not answer.places
+        and all(it.is_helper for it in listed.places)
+    ):
+        return list_lines(listed, root, answer.sentence())
     restart = _describe_restart(finding, report) if listed.fix and not is_brief else ""
-    return list_lines(listed, _doubt(finding, listed, is_brief=is_brief), restart)
+    return list_lines(listed, root, _doubt(finding, listed, is_brief=is_brief), restart)
 
 
 def find_code_list(finding: Finding, report: Report) -> CodeList:
     """Return the places in --source for a finding's lock, or for its leaked sessions."""
-    if finding.lock is None and finding.verdict.kind not in SESSION_LEAKS:
-        return _NO_CODE
-    return report.code_lists.get(finding.lock.lock.id if finding.lock else None, _NO_CODE)
+    if finding.lock:
+        return report.lock_code.get(finding.lock.lock.id, _NO_CODE)
+    return report.session_code if finding.verdict.kind in SESSION_LEAKS else _NO_CODE
 
 
-def list_lines(listed: CodeList, remark: str = "", restart: str = "") -> list[HolderLine]:
+def list_lines(
+    listed: CodeList, root: str, remark: str = "", restart: str = ""
+) -> list[HolderLine]:
     """
     Return the lines for a list of places.
 
     Args:
+        root: The directory of --source.
         remark: A sentence to put after the places.
         restart: Sentences to put after the fix, with a leading space.
     """
-    places = tuple(
-        replace(place, file=_format_path(place.file, listed.root))
-        for place in listed.places[:MAX_PLACES]
-    )
-    hidden = listed.places[MAX_PLACES:]
+    shown, hidden = split_places(listed.places, MAX_PLACES)
+    places = [replace(place, file=_format_path(place.file, root)) for place in shown]
     rows = (" ".join(filter(None, format_place(place))) for place in places)
     text = "\n".join(filter(None, [*rows, count_places(hidden), remark]))
     lines = [HolderLine(CODE, text, places=(*places, *hidden), remark=remark)] if places else []
@@ -102,7 +108,7 @@ def list_lines(listed: CodeList, remark: str = "", restart: str = "") -> list[Ho
 
 
 def format_place(place: ListedPlace) -> tuple[str, str, str]:
-    """Return a place's FILE:LINE, function and fact, safe to print and without its quote."""
+    """Return a place's FILE:LINE, function and fact, safe to print."""
     return f"{safe(place.file)}:{place.line}", safe(place.function), safe(place.fact)
 
 

@@ -104,7 +104,7 @@ def _needs_source_hint(report: Report, blocks: Sequence[Block], steps: Sequence[
     if not has_searched(report) or any(step.purpose is Purpose.FIND_CODE for step in steps):
         return False
     leaks = [it for it in blocks if it.is_long_hold or it.situation is Situation.SESSION_LEAK]
-    has_code = report.code_lists or any(find_code_answer(block.finding) for block in leaks)
+    has_code = report.source_root or any(find_code_answer(block.finding) for block in leaks)
     return not has_code and any(is_holder_known(block.finding, report) for block in leaks)
 
 

@@ -12,8 +12,7 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
-from lockdoctor.core.formatting import safe
-from lockdoctor.core.report.code_list import MAX_SCAN_PLACES
+from lockdoctor.core.report.code_list import MAX_PLACES, MAX_SCAN_PLACES, ListedPlace, split_places
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
@@ -56,13 +55,34 @@ class LabeledText(Struct, frozen=True):
             yield Segment.line()
 
 
+class PlaceLimit:
+    """How many places each Code line of one screen lists."""
+
+    def __init__(self, max_places: int = MAX_SCAN_PLACES) -> None:
+        self._max_places = max_places
+        self._needs_hint = max_places < MAX_PLACES
+
+    def lay_out(self, label: str, line: HolderLine, style: str = "none") -> PlaceList:
+        """Return a line's list. The first that leaves places out says how to see them."""
+        shown, hidden = split_places(line.places, self._max_places)
+        count = count_places(hidden)
+        if hidden and self._needs_hint:
+            self._needs_hint = False
+            _, never_shown = split_places(line.places, MAX_PLACES)
+            which = "them" if hidden[1:] else "it"
+            count += f"; --details lists {'more' if never_shown else which}"
+        return PlaceList(label, line, shown, count, style)
+
+
 class PlaceList(Struct, frozen=True):
     """A Code line's places, one per line, with their functions and facts aligned."""
 
     label: str
     """The label, including its padding."""
     line: HolderLine
-    max_places: int
+    shown: Sequence[ListedPlace]
+    hidden: str
+    """The count of the other places."""
     style: str = "none"
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
@@ -78,12 +98,7 @@ class PlaceList(Struct, frozen=True):
 
     def _lay_out(self, width: int) -> Iterator[tuple[str, str]]:
         """Yield each line as the start that must stay whole, and the text after it."""
-        line, shown = self.line, self.line.places[: self.max_places]
-        rows = [
-            (location, function, safe(place.quote) or fact)
-            for place in shown
-            for location, function, fact in [format_place(place)]
-        ]
+        line, rows = self.line, list(map(format_place, self.shown))
         location_width = max(cell_len(location) for location, _, _ in rows) + GUTTER
         function_width = max(cell_len(function) for _, function, _ in rows) + GUTTER
         heads = [
@@ -91,11 +106,7 @@ class PlaceList(Struct, frozen=True):
             + (set_cell_size(function, function_width) if function else "")
             for location, function, _ in rows
         ]
-        # A sentence can wrap in its column, but wrapped code is hard to read.
-        needed = (
-            cell_len(text) if place.quote else min(cell_len(text), MIN_FACT_WIDTH)
-            for place, (_, _, text) in zip(shown, rows, strict=True)
-        )
+        needed = (min(cell_len(fact), MIN_FACT_WIDTH) for _, _, fact in rows)
         is_narrow = any(
             cell_len(head) + need > width for head, need in zip(heads, needed, strict=True)
         )
@@ -108,7 +119,7 @@ class PlaceList(Struct, frozen=True):
             yield f"{location}{' ' * GUTTER}{function}", ""
             if text:
                 yield INDENT, text
-        for text in filter(None, [count_places(line.places[len(shown) :]), line.remark]):
+        for text in filter(None, [self.hidden, line.remark]):
             yield "", text
 
 
@@ -129,7 +140,7 @@ class _Groups(Struct, frozen=True):
 
 
 def message_parts(
-    messages: Iterable[Message], max_places: int = MAX_SCAN_PLACES
+    messages: Iterable[Message], limit: PlaceLimit | None = None
 ) -> Iterator[RenderableType]:
     """Yield the messages with their colored labels aligned."""
     messages = list(messages)
@@ -140,21 +151,21 @@ def message_parts(
         yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
         if message.groups:
             yield _Groups(message.groups)
-        yield from (render_line(line, max_places) for line in message.lines)
+        yield from (render_line(line, limit) for line in message.lines)
         if message.lines and message is not messages[-1]:
             yield Text("")
 
 
-def line_parts(lines: Sequence[HolderLine], max_places: int) -> list[RenderableType]:
+def line_parts(lines: Sequence[HolderLine], limit: PlaceLimit) -> list[RenderableType]:
     """Render Holder and Code lines that belong to no message, as a paragraph."""
-    return [Text(""), *(render_line(line, max_places) for line in lines)] if lines else []
+    return [Text(""), *(render_line(line, limit) for line in lines)] if lines else []
 
 
-def render_line(line: HolderLine, max_places: int = MAX_SCAN_PLACES) -> RenderableType:
+def render_line(line: HolderLine, limit: PlaceLimit | None = None) -> RenderableType:
     """Render an indented Holder, Code or Fix line."""
     label = f"{INDENT}{line.label}: ".ljust(LINE_LABEL_WIDTH)
     if line.places:
-        return PlaceList(label, line, max_places)
+        return (limit or PlaceLimit()).lay_out(label, line)
     if line.is_command:
         return NoWrapText(label + line.text)
     return LabeledText(label, line.text, keeps_words=line.label == CODE)

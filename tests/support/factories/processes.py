@@ -97,7 +97,7 @@ def code_lead(**changes: Any) -> CodeLead:
 
 def with_code_lists(report: Report) -> Report:
     """Add the list that --source builds for each lock whose last evidence names one place."""
-    lists: dict[LockId | None, CodeList] = {}
+    lists: dict[LockId, CodeList] = {}
     for lock in report.lock_groups:
         match lock.verdict.evidence[-1:]:
             case [CodeLead() as lead]:
@@ -106,7 +106,7 @@ def with_code_lists(report: Report) -> Report:
             case [LeakingCode() | StillRunning() as answer]:
                 leak = answer if isinstance(answer, LeakingCode) else None
                 lists[lock.lock.id] = list_lock_code(NameMatches((), ""), answer, (), (), leak)
-    return replace(report, code_lists=lists)
+    return replace(report, lock_code=lists)
 
 
 _HELPER = (CodePlace("a/lock.go", 9, "Acquire"),)

@@ -11,7 +11,8 @@ from hypothesis import strategies as st
 
 from lockdoctor.core.locks.locks import LockId, Recipe
 from lockdoctor.files.inputs import SEARCHED
-from lockdoctor.source.text_search import MAX_SEARCH_S, Holder, _measure_shared_bytes, find_mentions
+from lockdoctor.source.text_search import find_mentions, measure_shared_bytes
+from lockdoctor.source.tree import MAX_SEARCH_S, Holder, SourceTree
 
 PAYOUTS = LockId(b"/locks/payouts", Recipe.GO_MUTEX)
 STOCK = LockId(b"/shop/stock/sku42", Recipe.GO_MUTEX)
@@ -27,7 +28,7 @@ def write(root, files):
 def search(root, files, lock=PAYOUTS):
     """Return each place as its file, its line and the part of the name that it has."""
     write(root, files)
-    places = find_mentions(root, {lock: Holder()})[lock].places
+    places = find_mentions(SourceTree(root), {lock: Holder()})[lock].places
     return [(os.path.relpath(at.file, root), at.line, at.beginning or at.ending) for at in places]
 
 
@@ -188,7 +189,7 @@ BOOKS = LockId(b"/locks/books/ely", Recipe.SINGLE_KEY)
 def locate(root, files, lock=BOOKS, holder=Holder(), scanned=()):  # noqa: B008  # it is frozen
     """Return each place as `file:line`."""
     write(root, files)
-    places = find_mentions(root, {lock: holder}, scanned)[lock].places
+    places = find_mentions(SourceTree(root), {lock: holder}, scanned)[lock].places
     return [f"{os.path.relpath(at.file, root)}:{at.line}" for at in places]
 
 
@@ -215,7 +216,7 @@ def test_constant_leads_to_its_use_and_not_to_the_helper_of_all_locks(
     code = f'take({name}, town)\n{definition}\nclient.lock("/locks/" + kind + "/" + town)\n'
     write(tmp_path, {file: code})
 
-    (place,) = find_mentions(tmp_path, {BOOKS: Holder()})[BOOKS].places
+    (place,) = find_mentions(SourceTree(tmp_path), {BOOKS: Holder()})[BOOKS].places
 
     assert (place.line, place.constant_line) == (1, 3 if "\n" in definition else 2)
     assert (place.beginning, place.is_middle) == ("books", True)
@@ -456,7 +457,7 @@ def test_shared_beginning_is_the_longest_that_most_names_have(names):
         if 2 * sum(other.startswith(name[:length]) for other in names) > len(names)
     )
 
-    assert _measure_shared_bytes(name, sorted(names)) == expected
+    assert measure_shared_bytes(name, sorted(names)) == expected
 
 
 @pytest.mark.parametrize(
@@ -510,7 +511,7 @@ def test_binary_huge_and_special_files_are_skipped_and_counted(tmp_path):
     (tmp_path / "circle").symlink_to(tmp_path)
     (tmp_path / "itself").symlink_to("itself")
 
-    found = find_mentions(tmp_path, {PAYOUTS: Holder()})[PAYOUTS]
+    found = find_mentions(SourceTree(tmp_path), {PAYOUTS: Holder()})[PAYOUTS]
 
     assert (found.searched_files, found.skipped_files) == (1, 5)
     assert "symlink" in found.sentence()
@@ -523,7 +524,7 @@ def test_unreadable_files_and_directories_are_skipped_and_counted(tmp_path):
     (tmp_path / "a").chmod(0)
     (tmp_path / "closed").mkdir(0)
 
-    found = find_mentions(tmp_path, {PAYOUTS: Holder()})[PAYOUTS]
+    found = find_mentions(SourceTree(tmp_path), {PAYOUTS: Holder()})[PAYOUTS]
 
     assert (len(found.places), found.searched_files, found.skipped_files) == (1, 1, 2)
 
@@ -534,12 +535,12 @@ def test_search_that_runs_out_of_time_has_read_the_program_first_and_says_so(tmp
     clock = SimpleNamespace(monotonic=lambda: next(ticks))
 
     with monkeypatch.context() as patch:
-        patch.setattr("lockdoctor.source.text_search.time", clock)
-        found = find_mentions(tmp_path, {PAYOUTS: Holder()})[PAYOUTS]
+        patch.setattr("lockdoctor.source.tree.time", clock)
+        found = find_mentions(SourceTree(tmp_path), {PAYOUTS: Holder()})[PAYOUTS]
 
     assert [place.file for place in found.places] == [str(tmp_path / "src/deep/a.js")]
     assert found.is_cut_short
-    assert not find_mentions(tmp_path, {PAYOUTS: Holder()})[PAYOUTS].is_cut_short
+    assert not find_mentions(SourceTree(tmp_path), {PAYOUTS: Holder()})[PAYOUTS].is_cut_short
 
 
 PIECES = st.sampled_from([b"/locks/", b"abc", b"abx", b"/", b"7", b'"', b" ", b"\n", b"{", b"\xff"])
@@ -555,9 +556,9 @@ def test_each_place_has_what_it_claims_whatever_other_names_are_searched(
     file.write_bytes(b"\n".join(b'"' + text + b'"' for text in strings))
     others = [LockId(b"/%c-other" % (65 + n), Recipe.GO_MUTEX) for n in range(other_count)]
 
-    found = find_mentions(file, {lock: Holder()})[lock]
+    found = find_mentions(SourceTree(file), {lock: Holder()})[lock]
 
-    assert find_mentions(file, dict.fromkeys([lock, *others], Holder()))[lock] == found
+    assert find_mentions(SourceTree(file), dict.fromkeys([lock, *others], Holder()))[lock] == found
     lines = file.read_bytes().decode(errors="replace").split("\n")
     for place in found.places:
         whole = name.decode(errors="replace")
@@ -577,7 +578,9 @@ def test_20_000_files_are_searched_within_5s(tmp_path):
     others = [LockId(b"/locks/stock/%d" % n, Recipe.GO_MUTEX) for n in range(1000)]
 
     began = time.process_time()
-    found = find_mentions(tmp_path, dict.fromkeys([PAYOUTS, *others], Holder()))[PAYOUTS]
+    found = find_mentions(SourceTree(tmp_path), dict.fromkeys([PAYOUTS, *others], Holder()))[
+        PAYOUTS
+    ]
 
     assert time.process_time() - began < 5
     assert (found.searched_files, len(found.places)) == (20_001, 1)

@@ -48,7 +48,7 @@ def module(code, helpers=HELPERS):
 
 
 def places(report, key=LOCK.lock.id):
-    return report.code_lists[key].places
+    return (report.session_code if key is None else report.lock_code[key]).places
 
 
 def functions(report, key=LOCK.lock.id):
@@ -228,7 +228,7 @@ def test_helper_with_a_finding_precedes_its_callers():
 def test_name_is_followed_through_a_wrapper():
     code = does("with", "id") + 'func count(ctx context.Context) { with(ctx, "stock/7") }\n'
 
-    assert functions(scan(module(code, HELPERS + DO))) == ["count", "Do"]
+    assert functions(scan(module(code, HELPERS + DO)))[:3] == ["count", "with", "Do"]
 
 
 def test_caller_that_passes_only_an_id_to_a_function_that_releases_is_no_place():
@@ -264,8 +264,17 @@ def test_scan_lists_four_places_and_show_and_details_twenty():
     brief, detailed, shown = (page(parts, 100) for parts in screens)
 
     assert [text.count("release is") for text in (brief, detailed, shown)] == [4, 20, 20]
-    assert "20 more places, which defer their release" in brief
-    assert "4 more places, which defer their release" in shown
+    assert "20 more places, which defer their release; --details lists more\n" in brief
+    assert "4 more places, which defer their release\n" in shown
+
+
+def test_scan_says_once_how_to_list_the_other_places():
+    code = "".join(function(f"f{n}", RELEASES["deferred"][0]) for n in range(6))
+    code += "".join(function(f"g{n}", RELEASES["deferred"][0], '"other"') for n in range(6))
+
+    screen = page(scan_parts(scan(module(code), a_report(LOCK, other_leak()))), 100)
+
+    assert (screen.count("2 more places"), screen.count("--details lists them")) == (2, 1)
 
 
 @pytest.mark.parametrize(("width", "is_stacked"), [(100, False), (60, True)])
@@ -335,7 +344,7 @@ def test_dump_that_decides_nothing_keeps_every_place_and_shows_no_stack(creator)
     report = scan(files, with_dump(ROLLOUT, **creator))
 
     assert places(report) == places(scan(files))
-    assert report.code_lists[LOCK.lock.id].stack == ()
+    assert report.lock_code[LOCK.lock.id].stack == ()
 
 
 def test_creator_of_a_shared_session_gets_no_stack():
@@ -344,7 +353,7 @@ def test_creator_of_a_shared_session_gets_no_stack():
 
     report = scan(module(code), with_dump(code, stack=stack))
 
-    assert (functions(report), report.code_lists[LOCK.lock.id].stack) == (["count"], ())
+    assert (functions(report), report.lock_code[LOCK.lock.id].stack) == (["count"], ())
 
 
 @pytest.mark.parametrize(
@@ -402,8 +411,8 @@ def test_python_call_gets_a_fact_too(rest, fact):
     assert places(report, PYTHON_LOCK.lock.id)[0].fact == fact
 
 
-@pytest.mark.parametrize(("call", "expected"), [("job", ["", "job"]), ("take", [""])])
-def test_python_helper_follows_a_line_that_passes_it_the_name(call, expected):
+@pytest.mark.parametrize(("call", "expected"), [("job", ["", "job"]), ("take", ["job", ""])])
+def test_python_helper_comes_after_a_line_only_if_that_line_calls_it(call, expected):
     helper = PYTHON.replace("NAME", "name").format("lock.acquire(None)\n    return lock")
 
     report = scan({"a.py": helper, "b.py": f'{call}(c, "stock/7")'}, a_report(PYTHON_LOCK))
@@ -411,33 +420,41 @@ def test_python_helper_follows_a_line_that_passes_it_the_name(call, expected):
     assert functions(report, PYTHON_LOCK.lock.id) == expected
 
 
-def test_quote_is_only_in_the_text_report():
-    files = {
-        "a.js": "take('/locks/stock/7', 's3cret', quoted)",
-        "a.yaml": "k: /locks/stock/7 quoted",
-    }
-    report = scan(files)
+@pytest.mark.parametrize(
+    ("path", "line"),
+    [
+        ("a.js", "send('/locks/stock/7', 's3cret', s3cret, /s3cret/)"),
+        ("b.js", "lock('/locks/stock/7', 's3cret', s3cret)"),
+        ("a.kt", 'lock("/locks/stock/7", "s3cret") // s3cret'),
+        ("a.yaml", "s3cret: /locks/stock/7 s3cret"),
+    ],
+)
+def test_no_output_quotes_a_line(path, line):
+    report = scan({path: line})
     lock = report.all_locks[0]
 
-    screen = page(scan_parts(report), 100)
-    others = render_lock_article(lock, report) + json.dumps(
-        [*map(evidence_json, lock.verdict.evidence)]
+    outputs = [
+        page(scan_parts(report), 100),
+        page(show_parts(report, 100), 100),
+        render_lock_article(lock, report),
+    ]
+    evidence = json.dumps([*map(evidence_json, lock.verdict.evidence)])
+
+    assert all(f"{path}:1" in output for output in outputs)
+    assert not any("s3cret" in output for output in [*outputs, evidence])
+
+
+def test_name_of_a_function_cannot_control_the_terminal():
+    screen = page(
+        scan_parts(scan({"a\x1b[2J.js": "function f\u200d() { lock('/locks/stock/7') }"})), 100
     )
 
-    assert "a.js:1    take('/locks/stock/7', '…', quoted)" in screen
-    assert "a.yaml:1  mentions this name" in screen
-    assert ("a.js:1" in others, "quoted" in others) == (True, False)
-
-
-def test_quote_cannot_control_the_terminal():
-    screen = page(scan_parts(scan({"a.js": "take('/locks/stock/7', \x1b[2J\u202e)"})), 100)
-
-    assert "take('/locks/stock/7', " in screen
+    assert "passes the name to lock" in screen
     assert screen.replace("\n", "").isprintable()
 
 
 def test_json_keeps_three_mentions_of_a_longer_list():
-    report = scan({"a.js": "lock('/locks/stock/7')\n" * 6})
+    report = scan({"a.js": "send('/locks/stock/7')\n" * 6})
 
     evidence = first_evidence(report.all_locks[0].verdicts, CodeMentions)
     assert (len(evidence.places), len(places(report))) == (3, 6)
@@ -482,15 +499,15 @@ def test_session_leak_lists_a_call_that_a_retry_loop_repeats_first():
 def test_session_leak_without_a_finding_lists_the_calls_that_grant_leases(has_finding):
     files = {
         "a.go": "package a\n// s := NewSession(c)\nvar s = aws.NewSession(c)\n",
-        "b.js": "const { Etcd3 } = require('etcd3');\nconst lease = client.lease(10, 's3cret');\n",
+        "b.js": "const { Etcd3 } = require('etcd3'); /*\na.lease(1) */\nclient.lease(10);\n",
         "b.test.js": "client.lease(1)",
     }
     files |= module(CONCURRENCY + opens_session("f")) if has_finding else {}
 
     report = scan(files, a_report(session_verdicts=(leaked_sessions(),)))
 
-    quotes = ["const lease = client.lease(10, '…');", "var s = aws.NewSession(c)"]
-    assert [place.quote for place in places(report, None)] == ([""] if has_finding else quotes)
+    expected = [("shop/cmd/main.go", 18)] if has_finding else [("b.js", 3), ("a.go", 3)]
+    assert [(place.file, place.line) for place in places(report, None)] == expected
 
 
 @pytest.mark.parametrize(("lease_count", "is_listed"), [(3, True), (2, False)])

@@ -122,7 +122,9 @@ def held_by(program, *, is_remembered):
     process = LocalProcess(pid=812, program=program, script="Pay", user="app", replies=replies)
     if not is_remembered:
         return {"local_processes": (process,)}
-    seen = SeenHolder(hold=key.hold, process=process.name, host="web-1", seen_at=0)
+    seen = SeenHolder(
+        hold=key.hold, process=process.name, program=program, script="Pay", host="web-1", seen_at=0
+    )
     return {"seen_holders": {key.lease_id: seen}}
 
 
@@ -197,12 +199,14 @@ def test_search_without_a_result_counts_its_files(tmp_path):
 
 
 @pytest.mark.parametrize(
-    ("files", "warning_count"), [({"pay.go": GO}, 1), ({"Settlement.java": JAVA}, 0)]
+    ("files", "warning_count"),
+    [({"pay.go": GO}, 1), ({"Settlement.java": JAVA}, 1), ({"Pay.cs": JAVA}, 0)],
 )
 def test_search_needs_no_extra_and_names_it_only_where_it_would_help(
     files, warning_count, tmp_path, monkeypatch
 ):
     monkeypatch.setitem(sys.modules, "lockdoctor.lint.tracing.source_map", None)
+    monkeypatch.setitem(sys.modules, "lockdoctor.source.trail.search", None)
 
     report, warnings = scan(tmp_path, files)
 
@@ -259,7 +263,7 @@ def describe_python_lock(root, name, statement="pass"):
         ),
         (b"/own/report-acme", "jobs.py:4 report may acquire"),
         (b"/locks/backfill", "jobs.py:10 backfill"),
-        (b"/locks/old/report-acme", "jobs.py:3 mentions"),
+        (b"/locks/old/report-acme", "jobs.py:3 report passes the name to lock"),
     ],
 )
 def test_python_leak_is_blamed_only_for_names_that_fit(name, beginning, tmp_path):

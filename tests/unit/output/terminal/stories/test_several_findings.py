@@ -445,6 +445,6 @@ def test_long_path_stays_on_one_line_with_its_number():
     path = "src/" * 20 + "Lock.java"
     listed = CodeList(places=(ListedPlace(path, 26, fact="mentions it"),))
 
-    lines = render_lines(map(render_line, list_lines(listed)), width=80, color=False)
+    lines = render_lines(map(render_line, list_lines(listed, ".")), width=80, color=False)
 
     assert [line.split() for line in lines] == [["Code:", f"{path}:26"], ["mentions", "it"]]

@@ -1,0 +1,116 @@
+"""Ranks the functions that a lock's name reaches, and turns them into places of a `Code` list."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Sequence
+
+from lockdoctor.core.report.code_list import MAX_PLACES, ListedPlace, TrailPlaces, put_callers_first
+from lockdoctor.source.trail.acquirers import Acquirer
+from lockdoctor.source.trail.lock_calls import Chain, Step, rank_chain
+from lockdoctor.source.trail.project import count_shared_directories
+from lockdoctor.source.trail.roles import find_releaser, is_wrapper, releases
+from lockdoctor.source.trail.spelling import Name
+
+
+def list_places(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> TrailPlaces:
+    """
+    Return the holders of a lock and their helpers.
+
+    Args:
+        scripts: The files that may be the script or the main class of the holder's process.
+    """
+    if not found:
+        return TrailPlaces()
+    acquirers = _rank(found, name, scripts)
+    holders, helpers = _list_holders(acquirers, name), _list_helpers(acquirers)
+    listed = {(place.file, place.function) for place in holders}
+    helpers = [place for place in helpers if (place.file, place.function) not in listed]
+    return TrailPlaces(holders, helpers, reached_bytes=max(acquirers[0].spelled) + 1)
+
+
+def list_general_helpers(chains: Iterable[Chain]) -> list[ListedPlace]:
+    """List the function that most likely acquires all of a program's locks, and its releaser."""
+    best = max(chains, key=rank_chain, default=None)
+    if best is None:
+        return []
+    releaser = find_releaser(best[0].function)
+    return [_list(best[0], "may acquire it"), *([_list(releaser)] if releaser else [])]
+
+
+def _rank(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> list[Acquirer]:
+    """Return the acquirers that fit the name best, and first those in the holder's program."""
+    # A namespace comes first in a name, so the part that reaches farthest says the most.
+    best = max(acquirer.reach for acquirer in found)
+
+    def fits(acquirer: Acquirer) -> bool:
+        # But that part can be an ID such as `default`, so what spells the rest stays in the list.
+        is_close = name.lacks_only_an_id(acquirer.passed) and not acquirer.is_hand_made
+        return max(acquirer.spelled) == best[0] or is_close
+
+    def rank(acquirer: Acquirer) -> tuple[object, ...]:
+        function, path = acquirer.function, acquirer.function.file.path
+        return (
+            acquirer.reach != best,
+            is_wrapper(acquirer.chain),
+            not acquirer.passed,
+            -max((count_shared_directories(path, script) for script in scripts), default=0),
+            path not in scripts,
+            function.is_constructor or function.is_top_level,  # it may only create the lock
+            acquirer.hops,
+            path,
+            acquirer.call.code.start,
+        )
+
+    return sorted(filter(fits, found), key=rank)
+
+
+def _list_holders(acquirers: Sequence[Acquirer], name: Name) -> list[ListedPlace]:
+    """List the functions that do the work under the lock, and then those that only name it."""
+    best = acquirers[0]
+    ranked = {acquirer.function for acquirer in acquirers}
+    called = {function for acquirer in acquirers for function, _ in acquirer.behind}
+    workers: list[ListedPlace] = []
+    callers: list[ListedPlace] = []
+    wrappers: list[ListedPlace] = []
+    for acquirer in acquirers:
+        place = _list(acquirer.chain[0], _describe(acquirer, best, name))
+        inner = _find_inner_workers(acquirer.behind)
+        workers += [_list(step) for step in reversed(inner) if step.function not in ranked]
+        if not (acquirer.function in called and is_wrapper(acquirer.chain)):
+            (callers if inner else workers).append(place)
+        elif name.is_own(acquirer.passed) and max(best.spelled) in acquirer.passed:
+            wrappers.append(place)  # such as `lockInvoice(id)`, which is for this lock alone
+    places = put_callers_first(list(dict.fromkeys([*workers, *callers])), wrappers)
+    return places or [_list(best.chain[0])]  # wrappers can call each other in a circle
+
+
+def _find_inner_workers(behind: Chain) -> Chain:
+    """Return the steps before the first wrapper: in `main() { run("/locks/a") }`, that of `run`."""
+    wrappers = (at for at in range(len(behind)) if is_wrapper(behind[at:]))
+    return behind[: next(wrappers, None)]
+
+
+def _describe(acquirer: Acquirer, best: Acquirer, name: Name) -> str:
+    if acquirer.argument is None:
+        return f"calls {acquirer.call.name}"
+    is_certain = acquirer.reach == best.reach and name.is_own(acquirer.passed)
+    return f"{'passes' if is_certain else 'may pass'} the name to {acquirer.call.name}"
+
+
+def _list_helpers(acquirers: Sequence[Acquirer]) -> list[ListedPlace]:
+    """List the functions that acquire and release for the first acquirer, and then all others."""
+    first = acquirers[0]
+    steps = list(first.behind[-1:])
+    # A function such as `start` can keep its lock for another, such as `stop`.
+    if first.behind or not (releases(first.function) or first.is_scoped):
+        steps += filter(None, [find_releaser(first.chain[-1].function)])
+    steps += [step for acquirer in acquirers[:MAX_PLACES] for step in reversed(acquirer.behind)]
+    by_function = {step.function: step for step in reversed(steps)}
+    return [_list(step) for step in dict.fromkeys(steps) if by_function[step.function] == step]
+
+
+def _list(step: Step, fact: str = "") -> ListedPlace:
+    function, call = step
+    code = call.callee if call else function.identifier or function.code
+    fact = fact or (f"calls {call.name}" if call else "")
+    return ListedPlace(function.file.path, code.line, function.label, fact)
