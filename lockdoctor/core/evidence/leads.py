@@ -22,13 +22,13 @@ class Fit(str, enum.Enum):
     The name could match, or the call goes through an interface that has non-etcd backends too.
     """
     SESSION = "session"
-    """The finding is a session leak, and the call creates a session."""
+    """The finding is a session leak, and the function creates a session or should close one."""
 
 
 _FITS = {
     Fit.NAME: "acquires a lock of this name",
     Fit.POSSIBLE_NAME: "may acquire a lock of this name",
-    Fit.SESSION: "creates a session",
+    Fit.SESSION: "has a session",
 }
 
 

@@ -200,6 +200,8 @@ def describe_session_leak(leak: Violation) -> str:
     """Say how a function leaves its session open, as the rest of a sentence."""
     if leak.rule is LintRule.LOCK_ERROR_LEAVES_SESSION:
         return "leaves it open if Lock fails"
+    if leak.cause is Cause.SKIPPED:
+        return "leaves it open if Unlock fails"
     if leak.cause in {Cause.NEXT_ITERATION, Cause.DEFERRED_IN_LOOP}:
         return "does not close it before the next iteration"
     if lines := _name_lines(leak, Role.LEAVES):

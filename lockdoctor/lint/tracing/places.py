@@ -15,7 +15,7 @@ from lockdoctor.core.report.code_list import (
     ListedPlace,
     put_callers_first,
 )
-from lockdoctor.lint.findings import LintRule, Violation
+from lockdoctor.lint.findings import Cause, LintRule, Violation
 from lockdoctor.lint.release_facts import Handling
 from lockdoctor.lint.tracing.leads import (
     Match,
@@ -142,7 +142,8 @@ def _list_findings(leaks: Iterable[Violation]) -> Iterator[ListedPlace]:
     """Yield a place for each lint finding that can leave a session open."""
     for leak in leaks:
         fact = f"creates a session, and {describe_session_leak(leak)}"
-        if leak.rule is LintRule.LOCK_NOT_RELEASED:
+        # The place of a skipped Close is a release method, which creates no session.
+        if leak.rule is LintRule.LOCK_NOT_RELEASED or leak.cause is Cause.SKIPPED:
             fact = describe_lock_leak(LockLeak(leak, leak), "releasing its lock")
         yield ListedPlace(leak.place.file, leak.place.line, leak.function, fact, is_finding=True)
 
