@@ -113,14 +113,13 @@ class NameMatches:
         )
 
     def find_shared_session(self) -> SharedSession | None:
-        """Return the first of the calls that fit best, if all of them reuse their session."""
+        """Return the first of the calls that fit best and reuse their session, if any does."""
         # If no call contains a part of the name, `NewMutex(shared, name)` fits best, although the
         # holder may be another program. That errs on the safe side: `revoke` leaves the lease.
-        best = [match.site for match in self._matches if self._is_best(match)]
-        if not best or not all(site.shares_session for site in best):
-            return None
-        site = best[0]
-        return SharedSession(site.place.file, site.place.line, site.function)
+        # For the same reason, a tool that locks that name on its own session rules nothing out.
+        best = (match.site for match in self._matches if self._is_best(match))
+        site = next((site for site in best if site.shares_session), None)
+        return SharedSession(site.place.file, site.place.line, site.function) if site else None
 
     def _list_callers(self) -> CodeCallers:
         sites = [match.site for match in self._matches]

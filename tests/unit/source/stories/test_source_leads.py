@@ -235,7 +235,7 @@ def test_shared_session_is_a_fact_and_is_never_to_be_closed():
     assert fact(report, SharedSession).function == "reserve"
     assert "Unlock" in fact(report, CodeLead).fix
     assert "Close()" not in screen(report)
-    assert fact(scan(on_shared("other", DEFERS) + RESERVE), SharedSession) is None
+    assert fact(scan(on_shared("other", DEFERS) + RESERVE), SharedSession).function == "other"
 
 
 def test_shared_session_that_is_already_known_is_listed_once():
