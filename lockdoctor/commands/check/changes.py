@@ -183,7 +183,8 @@ def _describe_access(history: HistoryLocation | None) -> str:
     except (KeyError, OSError):  # a container's user has no name, or the file was not created
         return ""
     accounts = "root" if owner == "root" else f"root or {owner}"
-    return f"Run these commands as {accounts}: the check's history is on {socket.gethostname()}."
+    host = socket.gethostname()
+    return f"Run these as {accounts} on {host}, so that they reuse what the check has seen."
 
 
 def _build_unrecorded_message(job: Job, topic: Topic) -> Message:

@@ -20,7 +20,7 @@ from tests.support.scan.cron_jobs import a_job
 
 LOCK = "/jobs/export"
 CONFIG = '[[prefix]]\nprefix = "/jobs/"\nmax_hold = "10m"\n'
-ACCOUNT = "Run these commands as root or alice: the check's history is on ops-1."
+ACCOUNT = "Run these as root or alice on ops-1, so that they reuse what the check has seen."
 
 
 @pytest.fixture
