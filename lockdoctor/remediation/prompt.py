@@ -15,6 +15,7 @@ from lockdoctor.core.formatting import count, display_name, lease_name, lower_bo
 from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.locks.locks import LockKey
+from lockdoctor.output.messages.findings import HOW_TO_TELL
 from lockdoctor.output.terminal.table import list_shared_directories
 from lockdoctor.remediation.cautions import (
     describe_session_end,
@@ -35,7 +36,6 @@ MAX_ANSWER_LENGTH = 60
 """The longest name that the user is asked to type. Beyond it, a lease ID or a number is used."""
 
 NOTHING_CHANGED = "Nothing was changed."
-HOW_TO_TELL = "Check the holder's log for progress, though a job can be quiet."
 
 
 class Answer(enum.Enum):

@@ -7,7 +7,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.remediation.prompt import HOW_TO_TELL
+from lockdoctor.output.messages.findings import HOW_TO_TELL
 from tests.support.commands.incident import keys_of, unwrapped
 
 SKIP_ALL = "\n" * 5
