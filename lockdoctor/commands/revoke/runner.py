@@ -495,7 +495,7 @@ async def _execute_and_verify(
     if flags.yes:
         _print(run, [""])
     report = await execute_plan(context, plan, options, stop, on_result)
-    record_released_holds(run.setup, plan.cluster_id, report.results)
+    record_released_holds(run.setup, plan.cluster_id, report.results, is_confirmed=run.will_prompt)
     if will_watch:
         await _watch_handovers(run, report, context, stop)
     last_scan = find_last_scan(run.setup, plan.cluster_id)
