@@ -32,8 +32,9 @@ JOB_EFFECT = (
     " `revoke --yes` can free it."
 )
 WARNING_EFFECT = (
-    "suspect_after only warns. Each long job there causes two mails, until `init LOCK --max-hold"
-    " TIME --write` sets a real limit. A lock without keepalives needs that limit to be reported."
+    "suspect_after only warns. Each long job there can cause two mails, until `init LOCK"
+    " --max-hold TIME --write` sets a real limit. A lock without keepalives needs that limit to be"
+    " reported."
 )
 
 _DECLARATIONS = {

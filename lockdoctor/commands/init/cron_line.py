@@ -128,7 +128,7 @@ def list_cron_instructions(
         test = f"{assignment} {shlex.join([*program, *file, '--notify-test'])}"
         alerts = Instruction("To send a test notification:", test)
     elif shutil.which("sendmail", path=MAIL_PATH):
-        alerts = Instruction("Cron mails each change to the MAILTO address in the crontab.")
+        alerts = Instruction("Cron mails the alerts to the MAILTO address in the crontab.")
     else:
         alerts = Instruction(
             f"This host cannot send mail. For chat, set {NOTIFY_VARIABLE} and run init again."

@@ -71,7 +71,7 @@ def test_two_earlier_holds_make_no_hold_unusual(cron):
     assert len(cron.run_for(60)) == 1
 
 
-def test_many_hangs_of_one_family_send_three_mails_between_two_reminders(cron):
+def test_many_hangs_of_one_family_send_three_mails_at_once_and_the_rest_together(cron):
     run_jobs(cron, 3)
     mails = []
     for number in range(5):
