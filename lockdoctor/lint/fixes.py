@@ -71,7 +71,8 @@ def fix_lock_leak(hold: CriticalSection, leaks: Sequence[PathEnd]) -> Fix:
     if not (hold.is_released or hold.is_handed_on) and _may_outlive(hold.resource, hold):
         return Fix(
             f"If the lock should outlive {hold.function.name}, return or store it, and release it"
-            " after the work. Otherwise release it on every path."
+            " after the work. Otherwise release it on every path.",
+            is_conditional=True,
         )
     code = format_release(hold)
     can_fail = hold.acquisition.kind != "Locker" if not hold.helpers else _can_fail(hold.resource)
@@ -100,7 +101,8 @@ def _add_condition(fix: Fix, function: Function) -> Fix:
     """Return a fix for a lock that may be meant to stay held. It has no line to paste."""
     return Fix(
         f"If the lock should end with {function.name}, {fix.text[0].lower()}{fix.text[1:]}"
-        " Otherwise return or store it, so that other code can release it."
+        " Otherwise return or store it, so that other code can release it.",
+        is_conditional=True,
     )
 
 

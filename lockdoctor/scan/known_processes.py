@@ -116,6 +116,8 @@ def list_found_holders(report: Report) -> Iterator[tuple[LeaseId, SeenHolder]]:
             holder = SeenHolder(
                 hold=key.hold,
                 process=client.name,
+                program=client.local.program if client.local else "",
+                script=(client.local and client.local.script) or "",
                 host=socket.gethostname() if client.local else "",
                 seen_at=report.ended_at,
                 process_id=owner.process_id if owner else None,

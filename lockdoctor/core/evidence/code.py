@@ -79,6 +79,7 @@ class LeakingCode(Evidence, frozen=True, tag="leaking-code"):
     """
     For a finding on a lock: how many keyless sessions this call has leaked in the same process.
     """
+    is_fix_conditional: bool = False
     may_be_for_life: bool = False
     """The function never releases its lock, but that may be deliberate, as in a singleton."""
     release: str = ""

@@ -51,6 +51,7 @@ class CodeLead(Evidence, frozen=True, kw_only=True, tag="code-lead"):
     after_line: int | None = None
     add: str | None = None
     fix: str
+    is_fix_conditional: bool = False
     may_be_for_life: bool = False
     """The function never releases its lock, but that may be deliberate, as in a singleton."""
     releasing_count: int = 0

@@ -348,7 +348,8 @@ class _LockTracker:
 
     def _add_condition(self, finding: Violation) -> Fix:
         advice, function = format_fix(finding), self.scope.function or "the program"
-        return Fix(f"If the lock should end with {function}, {advice[0].lower()}{advice[1:]}")
+        text = f"If the lock should end with {function}, {advice[0].lower()}{advice[1:]}"
+        return Fix(text, is_conditional=True)
 
     @cached_property
     def _is_handed_on(self) -> bool:

@@ -170,6 +170,7 @@ def _make_lead(place: CodePlace, leak: Violation, problem: str) -> CodeLead:
         after_line=after_line,
         add=add,
         fix=format_fix(leak),
+        is_fix_conditional=leak.fix.is_conditional,
     )
 
 

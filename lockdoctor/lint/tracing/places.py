@@ -197,7 +197,7 @@ def _build_list(
     if leak is None:
         return listed
     fix = leak.fix[:1].lower() + leak.fix[1:]
-    if leak.may_be_for_life and not fix.startswith("if "):
+    if leak.may_be_for_life and not leak.is_fix_conditional:
         fix = f"if it is not one, {fix}"
     if isinstance(leak, CodeLead) and leak.may_be_for_life:
         listed = listed.with_places(

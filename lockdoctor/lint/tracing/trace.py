@@ -254,6 +254,7 @@ def _describe_leak(
         after_line=after_line,
         add=add,
         fix=format_fix(leak),
+        is_fix_conditional=leak.fix.is_conditional,
         creator=creator,
         may_be_for_life=may_be_for_life,
         release=release,

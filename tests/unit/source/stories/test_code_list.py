@@ -560,3 +560,12 @@ def test_report_that_names_a_holder_hints_at_the_source_once(report):
     )
 
     assert (before, after) == (1, 0)
+
+
+@pytest.mark.parametrize("name", ["count", "claimStock"])
+def test_fix_for_a_possible_singleton_has_exactly_one_condition(name):
+    code = DIRECT.replace("func f", f"func {name}").replace("defer s.Close()", "")
+
+    fix = scan(module(CONCURRENCY + code.replace("REST", "work()"))).lock_code[LOCK.lock.id].fix
+
+    assert (fix.startswith("if "), fix.count("if ")) == (True, 1)
