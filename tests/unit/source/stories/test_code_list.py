@@ -562,10 +562,12 @@ def test_report_that_names_a_holder_hints_at_the_source_once(report):
     assert (before, after) == (1, 0)
 
 
-@pytest.mark.parametrize("name", ["count", "claimStock"])
-def test_fix_for_a_possible_singleton_has_exactly_one_condition(name):
-    code = DIRECT.replace("func f", f"func {name}").replace("defer s.Close()", "")
-
-    fix = scan(module(CONCURRENCY + code.replace("REST", "work()"))).lock_code[LOCK.lock.id].fix
-
-    assert (fix.startswith("if "), fix.count("if ")) == (True, 1)
+@pytest.mark.parametrize(
+    ("code", "condition"),
+    [
+        (DIRECT.replace("defer s.Close()", "").replace("REST", "work()"), "if it is not one, add"),
+        (function("claimStock", "work()"), "if the lock should outlive claimStock, "),
+    ],
+)
+def test_fix_for_a_lock_that_may_be_meant_to_last_begins_with_one_condition(code, condition):
+    assert scan(module(CONCURRENCY + code)).lock_code[LOCK.lock.id].fix.startswith(condition)
