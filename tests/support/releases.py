@@ -18,6 +18,7 @@ COMMITS = {
     "0.12.0": "56fbfffd",
     "0.13.0": "f2de818a",
     "0.14.0": "316f3049",
+    "1.0.0": "975295ab",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
