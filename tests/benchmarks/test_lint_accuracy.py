@@ -38,5 +38,5 @@ def test_every_report_belongs_to_a_pinned_repository_of_its_part() -> None:
 def test_lock_name_is_scored_by_the_line_that_the_report_shows(tmp_path: Path) -> None:
     (tmp_path / "a.js").write_text("const BOOKS = 'books';\nfunction lend() {\n  take(BOOKS);\n}\n")
 
-    assert describe_code(tmp_path, "/locks/books").startswith("a.js:3 uses")
+    assert describe_code(tmp_path, "/locks/books").startswith("a.js:3 lend uses")
     assert [is_in_function("a.js", line, "b.js:1-9 a.js:2-4") for line in (1, 3)] == [False, True]
