@@ -116,9 +116,12 @@ class PlaceList(Struct, frozen=True):
             if not is_narrow:
                 yield head, text
                 continue
-            yield f"{location}{' ' * GUTTER}{function}", ""
-            if text:
-                yield INDENT, text
+            title, below = f"{location}{' ' * GUTTER}{function}", [text]
+            if cell_len(title) > width:  # the terminal would break the function's name
+                title, below = location, [function, text]
+            yield title, ""
+            if any(below):
+                yield INDENT, (" " * GUTTER).join(filter(None, below))
         for text in filter(None, [self.hidden, line.remark]):
             yield "", text
 

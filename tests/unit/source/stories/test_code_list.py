@@ -287,6 +287,16 @@ def test_fact_moves_to_the_next_line_on_a_narrow_terminal(width, is_stacked):
     assert line.endswith("count") is is_stacked
 
 
+def test_function_that_does_not_fit_beside_its_file_moves_to_the_next_line():
+    name = "countTheItemsOfEveryShelfAgain"
+    report = scan(module(function(name, RELEASES["inline"][0])))
+
+    lines = page(scan_parts(report), 60).splitlines()
+
+    (at,) = (at for at, line in enumerate(lines) if line.endswith("shop/cmd/main.go:17"))
+    assert lines[at + 1].split()[0] == name
+
+
 def test_path_is_relative_to_the_source_if_it_is_not_under_this_directory(monkeypatch):
     scan(module(function("count", RELEASES["inline"][0])))
     Path("elsewhere").mkdir()
