@@ -56,8 +56,11 @@ def _runs_callback(chain: Chain) -> bool:
     calls = function.list_calls(lambda name: name in parameters or says_run(name))
     if any((it.receiver_name if it.receiver else it.name) in parameters for it in calls):
         return True
-    is_passed_on = bool(call and call.arguments[1:] and call.arguments[-1].text in parameters)
-    return is_passed_on and bool(behind) and _runs_callback(behind)
+    # In `with hold("site", site):`, the caller's code is the block, and not the last argument.
+    if call is None or not behind or read_use(call.code).is_scoped:
+        return False
+    is_passed_on = bool(call.arguments[1:]) and call.arguments[-1].text in parameters
+    return is_passed_on and _runs_callback(behind)
 
 
 def releases(function: Function) -> bool:

@@ -354,6 +354,24 @@ def test_general_helper_is_one_that_locks_any_name(name, expected):
     assert [place.function for place in helpers] == expected
 
 
+def test_function_with_a_with_block_holds_the_lock_although_it_passes_on_a_parameter():
+    code = """
+@contextmanager
+def hold(kind, item):
+    with client.lock(f"{kind}/{item}"):
+        yield
+
+def count(item):
+    with hold("stock", item):
+        recount(item)
+
+def handle(request):
+    count(request.item)
+"""
+
+    assert holders({"a.py": code}) == ["count"]
+
+
 def test_earlier_part_tells_apart_the_functions_that_have_the_last():
     code = "STOCK = 'stock'\ndef a(): c.lock(USERS, 'create')\ndef count(): c.lock(STOCK, 'create')"
 
