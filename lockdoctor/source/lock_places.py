@@ -16,7 +16,7 @@ from lockdoctor.lint.source_files import language_of_file
 from lockdoctor.lint.tracing.places import list_lock_places
 from lockdoctor.lint.tracing.session_map import CallerSite
 from lockdoctor.source.lint_evidence import match_name, match_python_name
-from lockdoctor.source.tree import Holder, is_source
+from lockdoctor.source.tree import Holder
 
 _UNPARSED_SUFFIXES = (
     *(".kt", ".scala", ".groovy", ".clj"),
@@ -85,8 +85,8 @@ def select_mentions(
         if mention.file.endswith(_UNPARSED_SUFFIXES):
             is_possible = holder.language in {"", language_of_file(mention.file)}
             return is_possible and reached_bytes >= trail.reached_bytes
-        # A config file can have the whole name, if the source only has a prefix.
+        # A config file or an annotation can have the whole name, if the trail only has a prefix.
         is_whole = not (part or mention.ending)
-        return is_whole and not is_source(mention.file) and reached_bytes > trail.reached_bytes
+        return is_whole and reached_bytes > trail.reached_bytes
 
     return list(filter(adds_something, mentions))

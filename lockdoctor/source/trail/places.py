@@ -9,7 +9,7 @@ from lockdoctor.source.trail.acquirers import Acquirer
 from lockdoctor.source.trail.lock_calls import Chain, Step, rank_chain
 from lockdoctor.source.trail.project import count_shared_directories
 from lockdoctor.source.trail.roles import find_releaser, is_wrapper, releases
-from lockdoctor.source.trail.spelling import Name
+from lockdoctor.source.trail.spelling import Name, has_placeholder
 
 
 def list_places(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> TrailPlaces:
@@ -51,6 +51,7 @@ def _rank(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> list
         function, path = acquirer.function, acquirer.function.file.path
         return (
             acquirer.reach != best,
+            _may_lock_a_parent(acquirer, name),
             is_wrapper(acquirer.chain),
             not acquirer.passed,
             -max((count_shared_directories(path, script) for script in scripts), default=0),
@@ -62,6 +63,15 @@ def _rank(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> list
         )
 
     return sorted(filter(fits, found), key=rank)
+
+
+def _may_lock_a_parent(acquirer: Acquirer, name: Name) -> bool:
+    """Return whether a call shows nothing that adds the name's end, as `lock("/bills")` does."""
+    argument = acquirer.argument
+    if argument is None or not argument.is_string or has_placeholder(argument.source):
+        return False
+    may_be_joined = acquirer.behind and acquirer.call.arguments[1:]  # as in `hold("bills", id)`
+    return not (may_be_joined or name.ends_with(acquirer.spelled))
 
 
 def _list_holders(acquirers: Sequence[Acquirer], name: Name) -> list[ListedPlace]:
@@ -93,7 +103,8 @@ def _find_inner_workers(behind: Chain) -> Chain:
 def _describe(acquirer: Acquirer, best: Acquirer, name: Name) -> str:
     if acquirer.argument is None:
         return f"calls {acquirer.call.name}"
-    is_certain = acquirer.reach == best.reach and name.is_own(acquirer.passed)
+    fits_best = acquirer.reach == best.reach and name.is_own(acquirer.passed)
+    is_certain = fits_best and not _may_lock_a_parent(acquirer, name)
     return f"{'passes' if is_certain else 'may pass'} the name to {acquirer.call.name}"
 
 

@@ -97,6 +97,10 @@ class Name:
         """Return whether a part reaches past the beginning that other locks have too."""
         return max(part, default=-1) >= self.shared_bytes
 
+    def ends_with(self, part: Part) -> bool:
+        """Return whether only separators follow a part."""
+        return self._separators.issuperset(range(max(part) + 1, len(self._text)))
+
     def lacks_only_an_id(self, part: Part) -> bool:
         """Return whether a part is the lock's own, and reaches the name's last segment."""
         return self.is_own(part) and self.last_separator - 1 in part

@@ -120,8 +120,9 @@ def test_source_comes_before_documents(document):
         ("`stock/${n}`", {"Depot.cs": 'Lock("shop/locks/stock/" + n);'}, True),
         ("'stock/7'", {"app.yaml": 'lock: "shop/locks/stock/7"'}, False),
         ("n", {"app.yaml": 'lock: "shop/locks/stock/7"'}, True),
+        ("n", {"job.js": "queue.add({resource: 'shop/locks/stock/7'});"}, True),
     ],
-    ids=["another language", "config", "config with more of the name"],
+    ids=["another language", "config", "config with more of the name", "source with more of it"],
 )
 def test_text_match_stays_beside_a_holder_only_if_it_adds_something(argument, other, is_listed):
     listed = places(scan(node_service("count", argument=argument) | other))

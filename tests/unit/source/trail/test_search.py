@@ -372,6 +372,15 @@ def handle(request):
     assert holders({"a.py": code}) == ["count"]
 
 
+def test_function_that_locks_only_the_names_beginning_comes_last():
+    code = "def close(): c.lock('stock')\ndef count(item): c.lock('stock/%d' % item)"
+
+    assert facts(follow({"a.py": code}).holders) == [
+        "count passes the name to lock",
+        "close may pass the name to lock",
+    ]
+
+
 def test_earlier_part_tells_apart_the_functions_that_have_the_last():
     code = "STOCK = 'stock'\ndef a(): c.lock(USERS, 'create')\ndef count(): c.lock(STOCK, 'create')"
 
