@@ -98,14 +98,14 @@ def build_stub(service: str, channel: Any) -> SimpleNamespace:
 
 def _bind_method(channel: Any, method: Any) -> Any:
     """Create the callable for one RPC, with the channel's unary_unary, stream_stream, etc."""
-    descriptor = descriptor_pb2.MethodDescriptorProto()
-    method.CopyToProto(descriptor)
+    service = method.containing_service
+    descriptor = _SERVICES[service.name].method[method.index]
     streaming = (descriptor.client_streaming, descriptor.server_streaming)
     factory = getattr(
         channel, "_".join("stream" if is_streaming else "unary" for is_streaming in streaming)
     )
     return factory(
-        f"/{method.containing_service.full_name}/{method.name}",
+        f"/{service.full_name}/{method.name}",
         request_serializer=message_factory.GetMessageClass(method.input_type).SerializeToString,
         response_deserializer=message_factory.GetMessageClass(method.output_type).FromString,
     )
@@ -117,6 +117,14 @@ kv, rpc = (
     for name in (f"{PACKAGE}.kv_pb2", f"{PACKAGE}.rpc_pb2")
 )
 
+# Not `method.CopyToProto`, which fails on protobuf's pure Python runtime. Users of etcd3 often
+# select that runtime, because etcd3's import error tells them to.
+_SERVICES = {
+    service.name: service
+    for service in descriptor_pb2.FileDescriptorProto.FromString(
+        rpc.DESCRIPTOR.serialized_pb
+    ).service
+}
 
 MAX_VALUE_BYTES = 4096
 """Values are truncated to this: no recipe needs more, and 100,000 locks must fit in memory."""

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import importlib
+import os
 import subprocess
 import sys
 from collections.abc import Callable
@@ -69,6 +70,17 @@ def test_importing_protos_does_not_import_etcd3() -> None:
     """The import would add a tenth to the startup time of a check."""
     code = "import lockdoctor.etcd.protos, sys; assert 'etcd3' not in sys.modules"
     subprocess.run([sys.executable, "-c", code], check=True)
+
+
+def test_stubs_are_built_on_the_runtime_that_etcd3s_import_error_recommends() -> None:
+    code = (
+        "from unittest.mock import Mock; from lockdoctor.etcd.protos import build_stub;"
+        "channel = Mock(); build_stub('Watch', channel);"
+        "assert channel.stream_stream.call_args.args == ('/etcdserverpb.Watch/Watch',)"
+    )
+    environ = os.environ | {"PROTOCOL_BUFFERS_PYTHON_IMPLEMENTATION": "python"}
+
+    subprocess.run([sys.executable, "-c", code], env=environ, check=True)
 
 
 def test_etcd3_can_be_imported_after_protos() -> None:
