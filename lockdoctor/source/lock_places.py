@@ -85,8 +85,7 @@ def select_mentions(
         if mention.file.endswith(_UNPARSED_SUFFIXES):
             is_possible = holder.language in {"", language_of_file(mention.file)}
             return is_possible and reached_bytes >= trail.reached_bytes
-        # A config file or an annotation can have the whole name, if the trail only has a prefix.
-        is_whole = not (part or mention.ending)
-        return is_whole and reached_bytes > trail.reached_bytes
+        # The trail may only have the prefix, and a setting, an annotation or a subclass the rest.
+        return reached_bytes > trail.reached_bytes
 
     return list(filter(adds_something, mentions))

@@ -9,7 +9,7 @@ from lockdoctor.source.trail.acquirers import Acquirer
 from lockdoctor.source.trail.lock_calls import Chain, Step, rank_chain
 from lockdoctor.source.trail.project import count_shared_directories
 from lockdoctor.source.trail.roles import find_releaser, is_wrapper, releases
-from lockdoctor.source.trail.spelling import Name, has_placeholder
+from lockdoctor.source.trail.spelling import Name, has_placeholder, list_lookup_keys
 
 
 def list_places(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> TrailPlaces:
@@ -51,7 +51,7 @@ def _rank(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> list
         function, path = acquirer.function, acquirer.function.file.path
         return (
             acquirer.reach != best,
-            _may_lock_a_parent(acquirer, name),
+            _suggests_another_name(acquirer, name),
             is_wrapper(acquirer.chain),
             not acquirer.passed,
             -max((count_shared_directories(path, script) for script in scripts), default=0),
@@ -65,12 +65,15 @@ def _rank(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> list
     return sorted(filter(fits, found), key=rank)
 
 
-def _may_lock_a_parent(acquirer: Acquirer, name: Name) -> bool:
-    """Return whether a call shows nothing that adds the name's end, as `lock("/bills")` does."""
+def _suggests_another_name(acquirer: Acquirer, name: Name) -> bool:
+    """Return whether an argument speaks against a name, as `KEYS["users"]` does for /bills/7."""
     argument = acquirer.argument
-    if argument is None or not argument.is_string or has_placeholder(argument.source):
+    if argument is None:
         return False
-    may_be_joined = acquirer.behind and acquirer.call.arguments[1:]  # as in `hold("bills", id)`
+    if not argument.is_string or has_placeholder(argument.source):
+        return any(map(name.is_ruled_out_by, list_lookup_keys(argument.source)))
+    # `lock("/bills")` lacks the name's end, but a helper can add it, as in `hold("bills", id)`.
+    may_be_joined = acquirer.behind and acquirer.call.arguments[1:]
     return not (may_be_joined or name.ends_with(acquirer.spelled))
 
 
@@ -104,7 +107,7 @@ def _describe(acquirer: Acquirer, best: Acquirer, name: Name) -> str:
     if acquirer.argument is None:
         return f"calls {acquirer.call.name}"
     fits_best = acquirer.reach == best.reach and name.is_own(acquirer.passed)
-    is_certain = fits_best and not _may_lock_a_parent(acquirer, name)
+    is_certain = fits_best and not _suggests_another_name(acquirer, name)
     return f"{'passes' if is_certain else 'may pass'} the name to {acquirer.call.name}"
 
 

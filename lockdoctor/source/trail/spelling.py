@@ -7,12 +7,13 @@ import re
 MAX_NAME_BYTES = 256
 """A key can be a megabyte long. No literal spells what comes this late in it."""
 
-_MIN_LETTERS = 3
+_MIN_LETTERS = 2
 """A string with fewer, such as `/` or `v1/`, is in every program."""
 
 LITERAL = re.compile(rb""""[^"\n]*"|'[^'\n]*'|`[^`\n]*`""")
 """What may be a string. Only the syntax tree can tell it from a quotation in a comment."""
 
+_LOOKUP_KEY = re.compile(rb"(?:\w\[|\.get\()(%s)" % LITERAL.pattern)
 _PLACEHOLDER = re.compile(rb"\$?\{[^{}]*\}|%(?:\(\w+\))?[\d.]*[a-zA-Z]")
 _WORD = re.compile(rb"[A-Z]?[a-z\x80-\xff]+|[A-Z]+(?![a-z])")
 _SEPARATOR = re.compile(rb"[^A-Za-z0-9\x80-\xff]")
@@ -34,6 +35,11 @@ def list_pieces(literal: bytes) -> list[bytes]:
 
 def has_placeholder(literal: bytes) -> bool:
     return _PLACEHOLDER.search(literal) is not None
+
+
+def list_lookup_keys(code: bytes) -> list[bytes]:
+    """Return the literals of lookups such as `KEYS["jobs"]` and `KEYS.get("jobs")`."""
+    return _LOOKUP_KEY.findall(code)
 
 
 def find_first_word(literal: bytes) -> bytes:

@@ -130,6 +130,17 @@ def test_text_match_stays_beside_a_holder_only_if_it_adds_something(argument, ot
     assert (listed[0], listed[-1] in other) == ("count", is_listed)
 
 
+def test_subclass_that_has_the_names_end_is_listed_beside_the_base_class():
+    files = {
+        "job.js": "class Job { tick() { etcd.lock(`shop/locks/${this.name}`).do(this.work); } }",
+        "count.js": "class Count extends Job { name = 'stock/7'; }",
+    }
+
+    listed = scan(files).lock_code[LOCK.lock.id].places
+
+    assert [place.file for place in listed] == ["job.js", "count.js"]
+
+
 def test_trail_changes_no_verdict_and_without_the_extra_constants_are_followed(monkeypatch):
     files = {"a.js": "const STOCK = 'shop/locks/stock/';\nfunction count() { lock(STOCK + n); }"}
     with_trail, warnings = scan(files), []

@@ -381,6 +381,26 @@ def test_function_that_locks_only_the_names_beginning_comes_last():
     ]
 
 
+@pytest.mark.parametrize("lookup", ["KEYS[%r]", "KEYS.get(%r)"])
+def test_function_that_looks_up_another_key_of_a_table_comes_last(lookup):
+    code = f"""
+KEYS = {{"users": "users/7", "stock": "stock/7"}}
+def bill(): c.lock({lookup % "users"})
+def count(): c.lock({lookup % "stock"})
+"""
+
+    assert facts(follow({"a.py": code}).holders) == [
+        "count passes the name to lock",
+        "bill may pass the name to lock",
+    ]
+
+
+def test_name_of_two_letters_is_told_from_others():
+    code = "def sweep(): c.lock('gc')\ndef migrate(): c.lock('db')"
+
+    assert holders({"a.py": code}, b"/locks/gc") == ["sweep"]
+
+
 def test_earlier_part_tells_apart_the_functions_that_have_the_last():
     code = "STOCK = 'stock'\ndef a(): c.lock(USERS, 'create')\ndef count(): c.lock(STOCK, 'create')"
 
