@@ -4,6 +4,7 @@ from __future__ import annotations
 
 import asyncio
 import os
+import shutil
 import threading
 from collections.abc import AsyncIterator, Iterator
 from contextlib import asynccontextmanager
@@ -124,7 +125,9 @@ def test_leak_is_reported_after_new_certificates(
 ) -> None:
     server.tls = tls = issue_certificates(tmp_path)
     server.start()
-    files = {"cacert": str(tls.client_ca), "key": str(tls.key), "cert": str(tls.cert)}
+    # Not etcd's own file: it reads that again after it reports itself healthy, and dies on half.
+    client_cert = Path(shutil.copy(tls.cert, tmp_path / "client.pem"))
+    files = {"cacert": str(tls.client_ca), "key": str(tls.key), "cert": str(client_cert)}
 
     async def scenario() -> None:
         async with serving(
@@ -135,13 +138,13 @@ def test_leak_is_reported_after_new_certificates(
         ) as served:
             await served.wait_for_report()
             server.kill()
-            issue_certificates(tmp_path)
+            shutil.copy(issue_certificates(tmp_path).cert, client_cert)
             roots, key, cert = map(Path.read_bytes, map(Path, files.values()))
             server.start()
             if case == "half-written":
-                tls.cert.write_bytes(cert[: len(cert) // 2])
+                await asyncio.to_thread(client_cert.write_bytes, cert[: len(cert) // 2])
                 await served.wait_for_error("not a PEM certificate")
-                tls.cert.write_bytes(cert)
+                await asyncio.to_thread(client_cert.write_bytes, cert)
             credentials = grpc.ssl_channel_credentials(roots, key, cert)
             async with grpc.aio.secure_channel(server.address, credentials) as channel:
                 await served.expect_new_leak(Writer(channel))
