@@ -26,5 +26,6 @@ def test_show_names_the_line_of_a_python_lock_without_tree_sitter(etcd, tmp_path
         holder.wait_for("locked")
         shown = subprocess.run(command, cwd=tmp_path, capture_output=True, text=True, check=False)
 
-    assert 'reports.py:2  lock = client.lock("mentioned")' in shown.stdout
+    assert 'reports.py:2  mentions the end of this name, "mentioned"' in shown.stdout
+    assert "client.lock" not in shown.stdout
     assert "`lint` extra" in shown.stderr
