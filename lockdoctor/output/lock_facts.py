@@ -62,11 +62,14 @@ class LockFacts(Struct, frozen=True, kw_only=True):
 
 
 def format_waiters(waiter_count: int | None, gave_up_at_least: int | None) -> str:
-    """Format a WAITERS cell: 5, "5, 37+ gave up", or ? if waiters cannot be seen."""
+    """Format a WAITERS cell: 5, "5, 37+ gave up", "0 now, 3+ gave up", or ? if it is unknown."""
     if waiter_count is None:
         return "?"
     gave_up = f", {gave_up_at_least:,}+ gave up" if gave_up_at_least else ""
-    return f"{waiter_count:,}{gave_up}"
+    # "0, 3+ gave up" reads as a contradiction. Other counts go without the word, because it would
+    # cost an 80-column table a part of its TTL history.
+    now = " now" if gave_up and not waiter_count else ""
+    return f"{waiter_count:,}{now}{gave_up}"
 
 
 class FactColumn(NamedTuple):

@@ -45,7 +45,7 @@ def list_facts(family: Family, *, is_comment: bool = False) -> Iterator[str]:
     elif not family.released:
         yield f"{name} was never seen released."
     elif any(hold.lock.name not in family.names for hold in family.holds):
-        yield f"Locks like {name} were released {times(family.released)}."
+        yield f"Clients have released {count(family.released, 'lock')} similar to {name}."
     else:
         yield f"{name} was released {times(family.released)}."
     usual = HoldRecord(family.holds).usual if family.holds else None

@@ -27,7 +27,7 @@ def write(writer, report):
 @pytest.mark.parametrize(
     ("lock", "cell", "counts"),
     [
-        (replace(a_lock_report(), gave_up_earlier=7), "0, 7+ gave up", (0, 7)),
+        (replace(a_lock_report(), gave_up_earlier=7), "0 now, 7+ gave up", (0, 7)),
         (a_lock_report(replace(a_lock(), has_queue=False)), "?", (None, None)),
     ],
     ids=["gave up before the scan", "one key"],

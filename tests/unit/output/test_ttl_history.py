@@ -29,6 +29,17 @@ def test_go_default_keepalive_shows_resets_20s_apart():
     assert ttl_title(history) == "TTL, sampled every second: 2 resets, 20s apart"
 
 
+@pytest.mark.parametrize(
+    ("samples", "title"),
+    [
+        (((0.0, 55), (200.0, 55)), "TTL, 2 samples in 3m20s: they imply at least 4 resets"),
+        (((0.0, 55), (20.0, 35)), "TTL, 2 samples in 20s: no reset"),
+    ],
+)
+def test_title_says_that_sparse_samples_only_imply_their_resets(samples, title):
+    assert ttl_title(ttl_history(a_trace(*samples))) == title
+
+
 @settings(max_examples=60, deadline=None, derandomize=True)
 @given(st.floats(0.2, 25), st.floats(0.01, 0.99), st.sampled_from([1.0, 1.1, 2.0, 7.0, 21.0]))
 def test_reported_interval_is_accurate_within_two_seconds(every_s, phase, step_s):
