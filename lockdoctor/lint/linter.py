@@ -1,16 +1,14 @@
-"""The linter's entry points, which say what to install if the `lint` extra is missing."""
+"""The linter's entry point, which says what to install if the `lint` extra is missing."""
 
 from __future__ import annotations
 
-from collections.abc import Callable, Collection, Iterator
+from collections.abc import Collection, Iterator
 from contextlib import contextmanager
 from pathlib import Path
 from typing import TYPE_CHECKING
 
-from lockdoctor.core.formatting import count, safe
 from lockdoctor.errors import ConfigError, format_install_hint
 from lockdoctor.lint.source_files import read_sources
-from lockdoctor.lint.tracing.session_map import SessionMap
 
 if TYPE_CHECKING:
     from lockdoctor.lint.findings import LintReport
@@ -26,53 +24,14 @@ def lint_paths(paths: Collection[Path], *, notes: bool = False) -> LintReport:
     Raises:
         ConfigError: A path cannot be read, or tree-sitter is not installed.
     """
-    with _require_extra():
+    with require_extra():
         from lockdoctor.lint.engine import lint_sources  # noqa: PLC0415  # an extra
     return lint_sources(read_sources(paths), notes=notes)
 
 
-def map_sessions(path: Path) -> SessionMap:
-    """
-    Find where the Go source under a path creates sessions, and what becomes of them.
-
-    The map is empty if the source is in a language that lint does not read.
-
-    Raises:
-        ConfigError: The path cannot be read, or tree-sitter is not installed.
-    """
-    sources = list(read_sources([path], is_strict=False))
-    if not any(source.is_reported for source in sources):
-        return SessionMap()
-    with _require_extra():
-        from lockdoctor.lint.tracing.source_map import map_source_sessions  # noqa: PLC0415  # an extra
-    return map_source_sessions(sources)
-
-
-def map_any_source(path: Path, warn: Callable[[str], None]) -> SessionMap | None:
-    """
-    Analyze the Go and Python files of a source in any language; None if there is nothing to do.
-
-    Args:
-        warn: Called with each reason why the analysis is incomplete.
-
-    Raises:
-        ConfigError: The path itself cannot be read.
-    """
-    sources = list(read_sources([path], is_strict=False))
-    if not any(source.is_reported for source in sources):
-        return None
-    try:
-        from lockdoctor.lint.tracing.source_map import map_source_sessions  # noqa: PLC0415  # an extra
-    except ImportError:  # the search for names needs the extra too, and says so
-        return None
-    if skipped := [source for source in sources if source.is_reported and source.skip_reason]:
-        first = f"{safe(skipped[0].path)}: {skipped[0].skip_reason}"
-        warn(f"Could not analyze {count(len(skipped), 'file')} of --source ({first}).")
-    return map_source_sessions(sources)
-
-
 @contextmanager
-def _require_extra() -> Iterator[None]:
+def require_extra() -> Iterator[None]:
+    """Turn the failed import of a parser into an error that says what to install."""
     try:
         yield
     except ImportError as error:

@@ -25,8 +25,6 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import select_traced_keys
 from lockdoctor.errors import format_install_hint
-from lockdoctor.lint.linter import map_any_source
-from lockdoctor.lint.tracing.session_map import CallerSite
 from lockdoctor.processes.local.script_name import language_of_program
 from lockdoctor.source.lint_evidence import (
     add_lint_evidence,
@@ -38,6 +36,8 @@ from lockdoctor.source.lint_evidence import (
 from lockdoctor.source.lock_places import add_trail, select_mentions
 from lockdoctor.source.text_places import list_lease_grants, list_mentions
 from lockdoctor.source.text_search import find_mentions, measure_shared_bytes
+from lockdoctor.source.tracing.loading import map_any_source
+from lockdoctor.source.tracing.session_map import CallerSite
 from lockdoctor.source.tree import Holder, SourceTree, is_source
 
 if TYPE_CHECKING:

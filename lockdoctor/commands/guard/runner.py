@@ -47,8 +47,6 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.local_server import temporary_etcd
 from lockdoctor.files.inputs import GUARD_BASELINE, read_text
 from lockdoctor.files.safe_writes import BASELINE, JUNIT, check_output_path, write_file
-from lockdoctor.lint.linter import map_sessions
-from lockdoctor.lint.tracing.session_map import SessionMap
 from lockdoctor.options.cluster import EVERY_KEY, select_prefixes
 from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.sources import ProcessFlags
@@ -61,6 +59,8 @@ from lockdoctor.runtime.signals import DeferredSignals, SignalAwareRunner
 from lockdoctor.runtime.terminal import is_live_terminal, print_message, write_output
 from lockdoctor.scan.prepare import load_config, resolve_connection_settings
 from lockdoctor.source.lint_evidence import find_leaking_code
+from lockdoctor.source.tracing.loading import map_sessions
+from lockdoctor.source.tracing.session_map import SessionMap
 
 DEFAULT_PREFIX = "/guard/"
 """The value of ETCD_PREFIX with --start-etcd, if no prefix was given."""

@@ -10,9 +10,9 @@ from lockdoctor.core.evidence.leads import CodeLead
 from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCreator
 from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
-from lockdoctor.lint.tracing.source_map import map_source_sessions
-from lockdoctor.lint.tracing.trace import CodeAnswer
 from lockdoctor.source.lint_evidence import add_lint_evidence, find_leaking_code
+from lockdoctor.source.tracing.source_map import map_source_sessions
+from lockdoctor.source.tracing.trace import CodeAnswer
 from tests.support.factories.past_holds import a_record
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions

@@ -19,8 +19,8 @@ from lockdoctor.lint.go.states import Fate, PathEnd, is_within
 from lockdoctor.lint.go.syntax import get_field, node_text, walk_ancestors
 from lockdoctor.lint.lock_names.name_flow import NameFlow
 from lockdoctor.lint.lock_names.name_patterns import NamePattern
-from lockdoctor.lint.tracing.caller_sites import LockCallers
-from lockdoctor.lint.tracing.session_map import FileOutline, FunctionSpan, SessionSite
+from lockdoctor.source.tracing.caller_sites import LockCallers
+from lockdoctor.source.tracing.session_map import FileOutline, FunctionSpan, SessionSite
 
 _MAIN_PACKAGE = re.compile(rb"^package main\b", re.MULTILINE)
 

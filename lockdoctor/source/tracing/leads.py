@@ -17,7 +17,7 @@ from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, Fit, SharedSes
 from lockdoctor.lint.findings import Cause, LintRule, Role, Violation
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern, concatenate, constant
 from lockdoctor.lint.messages import format_fix
-from lockdoctor.lint.tracing.session_map import CallerSite, LockLeak, SessionSite
+from lockdoctor.source.tracing.session_map import CallerSite, LockLeak, SessionSite
 
 
 class Match(NamedTuple):

@@ -20,8 +20,8 @@ from lockdoctor.lint.lock_names.name_flow import NameFlow
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME
 from lockdoctor.lint.lock_names.name_text import Names, limit_names
 from lockdoctor.lint.release_facts import ReleaseFact
-from lockdoctor.lint.tracing.go_releases import describe_release
-from lockdoctor.lint.tracing.session_map import CallerSite, LockLeak, NameSource
+from lockdoctor.source.tracing.go_releases import describe_release
+from lockdoctor.source.tracing.session_map import CallerSite, LockLeak, NameSource
 
 _MAX_CHAINS = 64
 """A call with more ways through its helpers than this can also lock any name."""

@@ -26,9 +26,9 @@ from lockdoctor.core.evidence.process_data import Frame, SessionCreator
 from lockdoctor.lint.findings import Cause, LintRule, Role, Violation
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, concatenate
 from lockdoctor.lint.messages import format_fix
-from lockdoctor.lint.tracing.leads import list_places
-from lockdoctor.lint.tracing.locate import NO_LINE, Program
-from lockdoctor.lint.tracing.session_map import SessionSite
+from lockdoctor.source.tracing.leads import list_places
+from lockdoctor.source.tracing.locate import NO_LINE, Program
+from lockdoctor.source.tracing.session_map import SessionSite
 
 CodeAnswer: TypeAlias = LeakingCode | StillRunning | CodeUndecided
 

@@ -12,7 +12,7 @@ from posixpath import dirname
 from lockdoctor.core.evidence.code import CodeDoubt, CodePlace
 from lockdoctor.core.evidence.process_data import Frame
 from lockdoctor.lint.findings import Violation
-from lockdoctor.lint.tracing.session_map import CallerSite, FileOutline, SessionMap, SessionSite
+from lockdoctor.source.tracing.session_map import CallerSite, FileOutline, SessionMap, SessionSite
 
 _CLOSURE = re.compile(r"\.(?:func|gowrap|deferwrap)\d+")
 _GENERATED = re.compile(r"\.(?:init|glob)\b|-(?:range\d+|fm)\b")

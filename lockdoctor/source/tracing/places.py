@@ -17,14 +17,14 @@ from lockdoctor.core.report.code_list import (
 )
 from lockdoctor.lint.findings import Cause, LintRule, Violation
 from lockdoctor.lint.release_facts import Handling
-from lockdoctor.lint.tracing.leads import (
+from lockdoctor.source.tracing.leads import (
     Match,
     NameMatches,
     describe_lock_leak,
     describe_session_leak,
 )
-from lockdoctor.lint.tracing.session_map import LockLeak, SessionMap
-from lockdoctor.lint.tracing.trace import CodeAnswer
+from lockdoctor.source.tracing.session_map import LockLeak, SessionMap
+from lockdoctor.source.tracing.trace import CodeAnswer
 
 MAX_FRAMES = 4
 """How many calls of a stack are shown."""

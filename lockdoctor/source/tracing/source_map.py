@@ -9,9 +9,9 @@ from lockdoctor.lint.engine import TOO_DEEP, Analysis, analyze_sources
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, LintRule, Violation
 from lockdoctor.lint.go.repetition import may_repeat
 from lockdoctor.lint.source_files import Source
-from lockdoctor.lint.tracing.caller_sites import LockCallers
-from lockdoctor.lint.tracing.session_map import SessionMap
-from lockdoctor.lint.tracing.session_sites import find_session_sites, outline_files
+from lockdoctor.source.tracing.caller_sites import LockCallers
+from lockdoctor.source.tracing.session_map import SessionMap
+from lockdoctor.source.tracing.session_sites import find_session_sites, outline_files
 
 
 def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
