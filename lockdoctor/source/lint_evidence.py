@@ -45,9 +45,13 @@ from lockdoctor.lint.lock_names.name_patterns import constant
 from lockdoctor.lint.source_files import may_belong_to
 from lockdoctor.processes.local.procfs import read_go_functions
 from lockdoctor.processes.local.script_name import language_of_program
+from lockdoctor.source.tracing.call_list import (
+    list_lock_code,
+    list_session_code,
+    rank_session_leaks,
+)
 from lockdoctor.source.tracing.leads import NameMatches, find_session_lead
 from lockdoctor.source.tracing.locate import Program, match_executable, match_stacks
-from lockdoctor.source.tracing.places import list_lock_code, list_session_code, rank_session_leaks
 from lockdoctor.source.tracing.session_map import CallerSite, SessionMap
 from lockdoctor.source.tracing.trace import CodeAnswer, SessionTracer, trace_leftover
 from lockdoctor.source.tree import Holder

@@ -33,8 +33,8 @@ from lockdoctor.source.lint_evidence import (
     match_name,
     replace_verdict,
 )
-from lockdoctor.source.lock_places import add_trail, select_mentions
-from lockdoctor.source.text_places import list_lease_grants, list_mentions
+from lockdoctor.source.merging import add_trail, select_mentions
+from lockdoctor.source.text_matches import list_lease_grants, list_mentions
 from lockdoctor.source.text_search import find_mentions, measure_shared_bytes
 from lockdoctor.source.tracing.loading import map_any_source
 from lockdoctor.source.tracing.session_map import CallerSite

@@ -19,7 +19,7 @@ from typing import NamedTuple
 from lockdoctor.core.evidence.code import MAX_CANDIDATES
 from lockdoctor.core.evidence.leads import CodeMentions, Mention
 from lockdoctor.core.locks.locks import LockId
-from lockdoctor.core.report.code_list import MAX_PLACES
+from lockdoctor.core.report.code_list import MAX_DETAILED_PLACES
 from lockdoctor.lint.source_files import language_of_file, may_belong_to
 from lockdoctor.source.statements import (
     Statement,
@@ -246,7 +246,7 @@ def _select_places(parts: Sequence[_Part], shared_bytes: int) -> tuple[Mention, 
         rest = [hit for hit in (*part.hits, *part.more_hits) if not hit.is_secondary]
         rest = [hit for hit in rest if hit.is_about_locks] or rest
         lines += [(part, hit) for hit in rest if (hit.file, hit.line) not in listed]
-    return tuple(_to_mention(part, hit) for part, hit in lines[:MAX_PLACES])
+    return tuple(_to_mention(part, hit) for part, hit in lines[:MAX_DETAILED_PLACES])
 
 
 def _choose_parts(parts: Sequence[_Part], shared_bytes: int) -> list[_Part]:
@@ -472,4 +472,4 @@ def _keep_best(hits: Iterable[_Hit], holder: Holder) -> list[_Hit]:
     for hit in sorted(hits, key=lambda hit: (hit.rank(holder), hit.file, hit.line)):
         if may_belong_to(hit.file, holder.language):
             by_line.setdefault((hit.file, hit.line), hit)
-    return list(by_line.values())[:MAX_PLACES]
+    return list(by_line.values())[:MAX_DETAILED_PLACES]

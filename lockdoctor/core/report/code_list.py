@@ -13,7 +13,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodePlace
 
-MAX_PLACES = 20
+MAX_DETAILED_PLACES = 20
 """How many places `show` and --details list, before the helpers."""
 
 MAX_SCAN_PLACES = 4

@@ -53,7 +53,7 @@ from lockdoctor.core.rules.session_growth import (
     measure_growth,
 )
 
-MAX_PLACES = 3
+MAX_LISTED_CAUSES = 3
 """
 How many code locations, or lock names, a piece of evidence lists. The most frequent come first.
 """
@@ -96,7 +96,7 @@ def summarize_exited_creators(
             sessions=len(ended),
             openers=tuple(
                 CreatorPlace(frame.function, frame.place, count)
-                for frame, count in places.most_common(MAX_PLACES)
+                for frame, count in places.most_common(MAX_LISTED_CAUSES)
             ),
         )
 
@@ -187,7 +187,7 @@ def _add_counts(
         before=before.leases,
         over_s=over_s,
         rate_per_s=added / over_s if has_grown else 0.0,
-        locks=find_locks_that_leak_sessions(contexts, prior_runs)[:MAX_PLACES],
+        locks=find_locks_that_leak_sessions(contexts, prior_runs)[:MAX_LISTED_CAUSES],
         is_partial=window.last_counted_at is None,
     )
     evidence = (

@@ -30,7 +30,12 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.model.verdict import RESTART_COST, SESSION_LEAKS, first_evidence
-from lockdoctor.core.report.code_list import MAX_PLACES, CodeList, ListedPlace, split_places
+from lockdoctor.core.report.code_list import (
+    MAX_DETAILED_PLACES,
+    CodeList,
+    ListedPlace,
+    split_places,
+)
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
@@ -94,7 +99,7 @@ def list_lines(
         remark: A sentence to put after the places.
         restart: Sentences to put after the fix, with a leading space.
     """
-    shown, hidden = split_places(listed.places, MAX_PLACES)
+    shown, hidden = split_places(listed.places, MAX_DETAILED_PLACES)
     places = [replace(place, file=_format_path(place.file, root)) for place in shown]
     rows = (" ".join(filter(None, format_place(place))) for place in places)
     text = "\n".join(filter(None, [*rows, count_places(hidden), remark]))

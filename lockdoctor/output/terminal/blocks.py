@@ -12,7 +12,12 @@ from rich.segment import Segment
 from rich.style import Style
 from rich.text import Text
 
-from lockdoctor.core.report.code_list import MAX_PLACES, MAX_SCAN_PLACES, ListedPlace, split_places
+from lockdoctor.core.report.code_list import (
+    MAX_DETAILED_PLACES,
+    MAX_SCAN_PLACES,
+    ListedPlace,
+    split_places,
+)
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
@@ -60,7 +65,7 @@ class PlaceLimit:
 
     def __init__(self, max_places: int = MAX_SCAN_PLACES) -> None:
         self._max_places = max_places
-        self._needs_hint = max_places < MAX_PLACES
+        self._needs_hint = max_places < MAX_DETAILED_PLACES
 
     def lay_out(self, label: str, line: HolderLine, style: str = "none") -> PlaceList:
         """Return a line's list. The first that leaves places out says how to see them."""
@@ -68,7 +73,7 @@ class PlaceLimit:
         count = count_places(hidden)
         if hidden and self._needs_hint:
             self._needs_hint = False
-            _, never_shown = split_places(line.places, MAX_PLACES)
+            _, never_shown = split_places(line.places, MAX_DETAILED_PLACES)
             which = "them" if hidden[1:] else "it"
             count += f"; --details lists {'more' if never_shown else which}"
         return PlaceList(label, line, shown, count, style)

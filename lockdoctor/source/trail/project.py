@@ -27,7 +27,7 @@ FEW_FILES = 12
 MAX_SEARCHED_FILES = 200
 """A word that is in more files than this is followed only in its own directory."""
 
-MAX_PLACES = 40
+MAX_OCCURRENCES = 40
 """How many occurrences of one word or literal are followed."""
 
 _MAX_RARE_FILES = 3
@@ -192,9 +192,9 @@ def _select_places(files: Iterable[File], text: bytes) -> list[tuple[File, int]]
     places = [
         (file, offset)
         for file in files
-        for offset in islice(find_offsets(file.content, text), MAX_PLACES)
+        for offset in islice(find_offsets(file.content, text), MAX_OCCURRENCES)
     ]
-    near = [place for place in places if is_near_lock(*place)][:MAX_PLACES]
+    near = [place for place in places if is_near_lock(*place)][:MAX_OCCURRENCES]
     return list(dict.fromkeys([*near, *places[:FEW_FILES]]))
 
 

@@ -10,8 +10,8 @@ from lockdoctor.core.report.code_list import ListedPlace, TrailPlaces
 from lockdoctor.source.trail.acquirers import Acquirer, Trail
 from lockdoctor.source.trail.functions import find_function
 from lockdoctor.source.trail.languages import find_grammar
-from lockdoctor.source.trail.places import list_general_helpers, list_places
 from lockdoctor.source.trail.project import Project
+from lockdoctor.source.trail.ranking import list_general_helpers, list_places
 from lockdoctor.source.trail.spelling import Name
 from lockdoctor.source.trail.syntax import File
 from lockdoctor.source.tree import Holder, SourceTree

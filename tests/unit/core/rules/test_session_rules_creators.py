@@ -12,7 +12,7 @@ from lockdoctor.core.locks.policy import Thresholds
 from lockdoctor.core.model.verdict import Advice, Confidence, Severity, Verdict, VerdictKind
 from lockdoctor.core.rules.session_context import ScanWindow
 from lockdoctor.core.rules.session_rules import (
-    MAX_PLACES,
+    MAX_LISTED_CAUSES,
     analyze_sessions,
     summarize_exited_creators,
 )
@@ -91,7 +91,9 @@ def test_evidence_is_per_process_with_the_most_frequent_call_site_first() -> Non
 
 
 def test_evidence_lists_at_most_max_places_call_sites() -> None:
-    creators = {LeaseId(n): creator(n, Frame("main.f", f"f.go:{n}")) for n in range(MAX_PLACES + 2)}
+    creators = {
+        LeaseId(n): creator(n, Frame("main.f", f"f.go:{n}")) for n in range(MAX_LISTED_CAUSES + 2)
+    }
     (evidence,) = summarize_exited_creators(creators, creators)
 
-    assert (evidence.sessions, len(evidence.openers)) == (MAX_PLACES + 2, MAX_PLACES)
+    assert (evidence.sessions, len(evidence.openers)) == (MAX_LISTED_CAUSES + 2, MAX_LISTED_CAUSES)

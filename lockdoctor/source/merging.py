@@ -14,7 +14,7 @@ from lockdoctor.core.report.code_list import ListedPlace, TrailPlaces
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.lint.source_files import language_of_file
 from lockdoctor.source.lint_evidence import match_name, match_python_name
-from lockdoctor.source.tracing.places import list_lock_places
+from lockdoctor.source.tracing.call_list import list_lock_places
 from lockdoctor.source.tracing.session_map import CallerSite
 from lockdoctor.source.tree import Holder
 

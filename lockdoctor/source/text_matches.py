@@ -7,7 +7,7 @@ from collections.abc import Collection, Iterator
 from itertools import islice
 
 from lockdoctor.core.evidence.leads import Mention
-from lockdoctor.core.report.code_list import MAX_PLACES, ListedPlace
+from lockdoctor.core.report.code_list import MAX_DETAILED_PLACES, ListedPlace
 from lockdoctor.lint.source_files import language_of_file, may_belong_to
 from lockdoctor.source.tree import SourceTree
 
@@ -52,7 +52,7 @@ def list_lease_grants(tree: SourceTree, languages: Collection[str]) -> list[List
         ):
             # Other libraries have a NewSession too, but a client can also come from another file.
             places = with_etcd if b"etcd" in content.lower() else others
-            places += islice(_list_grants_in(path, content), MAX_PLACES)
+            places += islice(_list_grants_in(path, content), MAX_DETAILED_PLACES)
     return [*with_etcd, *others]
 
 

@@ -4,7 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable, Sequence
 
-from lockdoctor.core.report.code_list import MAX_PLACES, ListedPlace, TrailPlaces, put_callers_first
+from lockdoctor.core.report.code_list import (
+    MAX_DETAILED_PLACES,
+    ListedPlace,
+    TrailPlaces,
+    put_callers_first,
+)
 from lockdoctor.source.trail.acquirers import Acquirer
 from lockdoctor.source.trail.lock_calls import Chain, Step, rank_chain
 from lockdoctor.source.trail.project import count_shared_directories
@@ -118,7 +123,9 @@ def _list_helpers(acquirers: Sequence[Acquirer]) -> list[ListedPlace]:
     # A function such as `start` can keep its lock for another, such as `stop`.
     if first.behind or not (releases(first.function) or first.is_scoped):
         steps += filter(None, [find_releaser(first.chain[-1].function)])
-    steps += [step for acquirer in acquirers[:MAX_PLACES] for step in reversed(acquirer.behind)]
+    steps += [
+        step for acquirer in acquirers[:MAX_DETAILED_PLACES] for step in reversed(acquirer.behind)
+    ]
     by_function = {step.function: step for step in reversed(steps)}
     return [_list(step) for step in dict.fromkeys(steps) if by_function[step.function] == step]
 
