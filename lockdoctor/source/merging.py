@@ -16,13 +16,8 @@ from lockdoctor.lint.source_files import language_of_file
 from lockdoctor.source.lint_evidence import match_name, match_python_name
 from lockdoctor.source.tracing.call_list import list_lock_places
 from lockdoctor.source.tracing.session_map import CallerSite
+from lockdoctor.source.trail.languages import UNPARSED_SUFFIXES
 from lockdoctor.source.tree import Holder
-
-_UNPARSED_SUFFIXES = (
-    *(".kt", ".scala", ".groovy", ".clj"),
-    *(".c", ".cc", ".cpp", ".cxx", ".h", ".hh", ".hpp", ".cs", ".rb", ".php", ".lua", ".sh"),
-)
-"""Programs that can have an etcd client, and that the trail cannot read."""
 
 
 def add_trail(
@@ -82,7 +77,7 @@ def select_mentions(
     def adds_something(mention: Mention) -> bool:
         part = mention.beginning.encode()
         reached_bytes = name.find(part) + len(part.rstrip(b"/:-_.")) if part else len(name)
-        if mention.file.endswith(_UNPARSED_SUFFIXES):
+        if mention.file.endswith(UNPARSED_SUFFIXES):
             is_possible = holder.language in {"", language_of_file(mention.file)}
             return is_possible and reached_bytes >= trail.reached_bytes
         # The trail may only have the prefix, and a setting, an annotation or a subclass the rest.

@@ -38,7 +38,8 @@ from lockdoctor.source.text_matches import list_lease_grants, list_mentions
 from lockdoctor.source.text_search import find_mentions, measure_shared_bytes
 from lockdoctor.source.tracing.loading import map_any_source
 from lockdoctor.source.tracing.session_map import CallerSite
-from lockdoctor.source.tree import Holder, SourceTree, is_source
+from lockdoctor.source.trail.languages import find_grammar, has_parsers
+from lockdoctor.source.tree import Holder, SourceTree
 
 if TYPE_CHECKING:
     from lockdoctor.source.trail.search import TrailSearch
@@ -69,15 +70,15 @@ def load_source(path: Path, warn: Callable[[str], None]) -> Callable[[Report], R
 
 def _import_trail(path: Path, warn: Callable[[str], None]) -> type[TrailSearch] | None:
     """Return the search that parses the source; None without the `lint` extra."""
-    try:
-        from lockdoctor.source.trail.search import TrailSearch  # noqa: PLC0415  # an extra
-    except ImportError:
-        if any(map(is_source, SourceTree(path).program_paths)):
+    if not has_parsers():
+        if any(map(find_grammar, SourceTree(path).program_paths)):
             warn(
                 "--source only searches the text: finding the functions needs the `lint` extra."
                 f" {format_install_hint('lint')}"
             )
         return None
+    from lockdoctor.source.trail.search import TrailSearch  # noqa: PLC0415  # an extra
+
     return TrailSearch
 
 

@@ -9,7 +9,7 @@ from itertools import islice
 from lockdoctor.core.evidence.leads import Mention
 from lockdoctor.core.report.code_list import MAX_DETAILED_PLACES, ListedPlace
 from lockdoctor.lint.source_files import language_of_file, may_belong_to
-from lockdoctor.source.tree import SourceTree
+from lockdoctor.source.tree import SourceTree, read_text
 
 _GRANTS_LEASE = re.compile(rb"\bNewSession\(|\.[Gg]rant\(|\.lease\(")
 """The calls of Go's client, jetcd, python-etcd3, etcd3gw and npm's etcd3 that create a lease."""
@@ -45,11 +45,7 @@ def list_lease_grants(tree: SourceTree, languages: Collection[str]) -> list[List
     others: list[ListedPlace] = []
     for path in filter(language_of_file, tree.program_paths):
         is_wanted = tree.has_time() and any(may_belong_to(path, name) for name in languages)
-        if (
-            is_wanted
-            and (content := tree.read_program_file(path))
-            and _GRANTS_LEASE.search(content)
-        ):
+        if is_wanted and (content := read_text(path)) and _GRANTS_LEASE.search(content):
             # Other libraries have a NewSession too, but a client can also come from another file.
             places = with_etcd if b"etcd" in content.lower() else others
             places += islice(_list_grants_in(path, content), MAX_DETAILED_PLACES)

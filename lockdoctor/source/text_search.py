@@ -374,7 +374,7 @@ class _Search:
         """Search one file, or count it as skipped."""
         language = language_of_file(path)
         self.languages.add(language)
-        content = read_text(path) if is_secondary else self.tree.read_program_file(path)
+        content = read_text(path)
         if content is None:
             self.skipped_files += 1
             return
@@ -431,7 +431,7 @@ class _Search:
             if not (exported and self.has_time()):
                 break
             usable = [it for it in exported if _can_import(path, it.definition.file)]
-            content = (self.tree.read_program_file(path) if usable else None) or b""
+            content = (read_text(path) if usable else None) or b""
             for constant in usable:
                 constant.search_other_file(path, content)
         self.uses |= {it.definition: it.list_certain_uses() for it in exported}

@@ -52,7 +52,6 @@ class SourceTree:
         self._deadline = time.monotonic() + MAX_SEARCH_S
         self._walk = self._list_files()
         self._walked: list[tuple[str, bool]] = []
-        self._sources: dict[str, bytes] = {}
         self.unlisted_files = 0
         """How many symlinks, pipes and unreadable directories the walk has skipped."""
 
@@ -65,13 +64,6 @@ class SourceTree:
         for file in self._walk:
             self._walked.append(file)
             yield file
-
-    def read_program_file(self, path: str) -> bytes | None:
-        """Return a file as `read_text` does. Source code is kept, since each search reads it."""
-        content = self._sources.get(path) or read_text(path)
-        if content and is_source(path):
-            self._sources[path] = content
-        return content
 
     @cached_property
     def program_paths(self) -> list[str]:
@@ -111,11 +103,6 @@ class SourceTree:
         except OSError:
             self.unlisted_files += 1
             return []
-
-
-def is_source(path: str) -> bool:
-    """Return whether a file is source code in a language that --source knows."""
-    return bool(language_of_file(path)) or path.endswith(".rs")
 
 
 def read_text(path: str) -> bytes | None:

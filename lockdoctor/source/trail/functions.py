@@ -59,7 +59,7 @@ class Call(NamedTuple):
     @property
     def creates_object(self) -> bool:
         """Whether it looks like a constructor. In Go, every exported name has a capital."""
-        is_type = self.name[:1].isupper() and not self.code.grammar.imports_directories
+        is_type = self.name[:1].isupper() and not self.code.grammar.capitalizes_functions
         return is_type or says_constructor(self.name)
 
     @property

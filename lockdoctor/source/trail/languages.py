@@ -1,25 +1,31 @@
 """
-The node types that the trail reads in each tree-sitter grammar. A new language is one more table.
+The node types that the trail reads in each tree-sitter grammar, with what else differs by language.
 
 A grammar's `src/node-types.json` lists its types and their fields. All of ours call a declaration's
 parts `name`, `parameters` and `body`, and a call's `arguments`, and the type of every identifier
 ends in `identifier`.
+
+The tables load without the `lint` extra. A grammar is imported when its first file is parsed.
 """
 
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Collection, Mapping
+from collections.abc import Collection, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
+from importlib import import_module
+from importlib.util import find_spec
+from typing import TYPE_CHECKING
 
-import tree_sitter_go
-import tree_sitter_java
-import tree_sitter_javascript
-import tree_sitter_python
-import tree_sitter_rust
-import tree_sitter_typescript
-from tree_sitter import Language, Parser
+if TYPE_CHECKING:
+    from tree_sitter import Parser
+
+UNPARSED_SUFFIXES = (
+    *(".kt", ".scala", ".groovy", ".clj"),
+    *(".c", ".cc", ".cpp", ".cxx", ".h", ".hh", ".hpp", ".cs", ".rb", ".php", ".lua", ".sh"),
+)
+"""Programs that can have an etcd client, and that the trail cannot read."""
 
 _METHOD = rb"(?:<[^()]{0,80}>)?\s*\([^;]{0,400}?\)[^;()\n]{0,80}\s*\{"
 """Matches parameters and the start of a body."""
@@ -32,7 +38,13 @@ class Grammar:
     language: str
     """Files of one language can use each other. It is named as in `language_of_file`."""
     suffixes: Collection[str]
-    load: Callable[[], object]
+    package: str
+    loader: str = "language"
+    """The function in that package that returns the grammar."""
+    clients: tuple[bytes, ...]
+    """What a file contains if it imports an etcd client."""
+    index_files: Collection[str] = ()
+    """Names of files that other code imports by their directory, without the suffix."""
     keywords: tuple[bytes, ...]
     """What can come just before the name of a function or a type."""
     bare_header: re.Pattern[bytes] | None = None
@@ -66,12 +78,16 @@ class Grammar:
     """Types that protect a value in memory. `Mutex::new(name)` does not lock that name."""
     returns_last_expression: bool = False
     has_optional_arguments: bool = False
+    capitalizes_functions: bool = False
+    """Whether a function's name can begin with a capital, which otherwise marks a type."""
     imports_directories: bool = False
     """Whether other code names a file's directory, and not the file, to use it."""
 
     @cached_property
     def parser(self) -> Parser:
-        return Parser(Language(self.load()))
+        from tree_sitter import Language, Parser  # noqa: PLC0415  # an extra
+
+        return Parser(Language(getattr(import_module(self.package), self.loader)()))
 
     @cached_property
     def bindings(self) -> Mapping[str, str]:
@@ -82,7 +98,8 @@ class Grammar:
 GO = Grammar(
     language="Go",
     suffixes=("go",),
-    load=tree_sitter_go.language,
+    package="tree_sitter_go",
+    clients=(b"go.etcd.io", b"coreos/etcd"),
     keywords=(b"func ", b") "),
     strings={"interpreted_string_literal", "raw_string_literal"},
     joins={"binary_expression"},
@@ -100,13 +117,16 @@ GO = Grammar(
     keys={"keyed_element": "key"},
     returns={"return_statement"},
     blocks={"block", "statement_list"},
+    capitalizes_functions=True,
     imports_directories=True,
 )
 
 PYTHON = Grammar(
     language="Python",
     suffixes=("py",),
-    load=tree_sitter_python.language,
+    package="tree_sitter_python",
+    clients=(b"etcd3", b"etcd_client import"),
+    index_files={"__init__"},
     keywords=(b"def ", b"class "),
     strings={"string"},
     joins={"binary_operator", "concatenated_string"},
@@ -134,7 +154,8 @@ PYTHON = Grammar(
 JAVA = Grammar(
     language="Java",
     suffixes=("java",),
-    load=tree_sitter_java.language,
+    package="tree_sitter_java",
+    clients=(b"jetcd",),
     keywords=(b"class ",),
     bare_header=re.compile(_METHOD),
     strings={"string_literal"},
@@ -163,7 +184,9 @@ JAVA = Grammar(
 JAVASCRIPT = Grammar(
     language="JavaScript",
     suffixes=("js", "cjs", "mjs", "jsx"),
-    load=tree_sitter_javascript.language,
+    package="tree_sitter_javascript",
+    clients=(b"etcd3",),
+    index_files={"index"},
     keywords=(b"class ", b"function "),
     bare_header=re.compile(_METHOD + rb"|\s*[=:]\s*(?:async|function|\(|\w+ =>)"),
     strings={"string", "template_string"},
@@ -201,14 +224,19 @@ JAVASCRIPT = Grammar(
 )
 
 TYPESCRIPT = replace(
-    JAVASCRIPT, suffixes=("ts", "cts", "mts"), load=tree_sitter_typescript.language_typescript
+    JAVASCRIPT,
+    suffixes=("ts", "cts", "mts"),
+    package="tree_sitter_typescript",
+    loader="language_typescript",
 )
-TSX = replace(JAVASCRIPT, suffixes=("tsx",), load=tree_sitter_typescript.language_tsx)
+TSX = replace(TYPESCRIPT, suffixes=("tsx",), loader="language_tsx")
 
 RUST = Grammar(
     language="Rust",
     suffixes=("rs",),
-    load=tree_sitter_rust.language,
+    package="tree_sitter_rust",
+    clients=(b"etcd_client::",),
+    index_files={"mod", "lib"},
     keywords=(b"fn ", b"impl ", b"for "),
     strings={"string_literal", "raw_string_literal"},
     joins={"binary_expression", "token_tree"},
@@ -241,3 +269,8 @@ _BY_SUFFIX = {
 
 def find_grammar(path: str) -> Grammar | None:
     return _BY_SUFFIX.get(path.rpartition(".")[2])
+
+
+def has_parsers() -> bool:
+    """Return whether the `lint` extra is installed, with every grammar."""
+    return all(map(find_spec, {"tree_sitter", *(it.package for it in _BY_SUFFIX.values())}))

@@ -254,7 +254,7 @@ def _may_refer_to(use: Code, definition: Code, owner: str) -> bool:
         # `Permission.EXPORT` is no use of `Jobs.EXPORT`, but `jobs.EXPORT` may be.
         name = qualifier.last_name
         is_other_type = name[:1].isupper() and not name.isupper() and name not in {owner, *SELF}
-        return not (is_other_type and owner and not file.grammar.imports_directories)
+        return not (is_other_type and owner and not file.grammar.capitalizes_functions)
     if home.grammar.imports_directories and file.directory != home.directory:
         return False
     return not (is_local(word, find_function(use)) or (file is not home and _defines(file, word)))

@@ -14,7 +14,7 @@ from lockdoctor.source.trail.project import Project
 from lockdoctor.source.trail.ranking import list_general_helpers, list_places
 from lockdoctor.source.trail.spelling import Name
 from lockdoctor.source.trail.syntax import File
-from lockdoctor.source.tree import Holder, SourceTree
+from lockdoctor.source.tree import Holder, SourceTree, read_text
 
 _MAX_AVERAGE_LINE_BYTES = 200
 """A file with longer lines is minified or generated, and nobody would read it."""
@@ -88,7 +88,7 @@ class TrailSearch:
 
     def _read_file(self, path: str) -> File | None:
         grammar = find_grammar(path)
-        content = self._tree.read_program_file(path) if grammar and self._tree.has_time() else None
+        content = read_text(path) if grammar and self._tree.has_time() else None
         if grammar is None or not content:
             return None
         lines = max(_MIN_LINES, content.count(b"\n"))

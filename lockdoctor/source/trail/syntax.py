@@ -25,15 +25,6 @@ _MAX_TARGET_DEPTH = 4
 _CHUNK_BYTES = 4096
 
 _IDENTIFIER = re.compile(rb"[A-Za-z_]\w*")
-_CLIENTS = (
-    b"go.etcd.io",
-    b"coreos/etcd",
-    b"etcd3",
-    b"jetcd",
-    b"etcd_client::",
-    b"etcd_client import",
-)
-_INDEX_FILES = frozenset({"__init__", "index", "mod", "lib"})
 
 
 @dataclass(eq=False)
@@ -63,7 +54,7 @@ class File:
     def module(self) -> str:
         """The name by which other files import it, in lowercase."""
         stem = self.path.rpartition("/")[2].partition(".")[0]
-        is_directory = self.grammar.imports_directories or stem in _INDEX_FILES
+        is_directory = self.grammar.imports_directories or stem in self.grammar.index_files
         return (self.directory.rpartition("/")[2] if is_directory else stem).lower()
 
     @cached_property
@@ -72,7 +63,7 @@ class File:
 
     @cached_property
     def imports_client(self) -> bool:
-        return any(client in self.content for client in _CLIENTS)
+        return any(client in self.content for client in self.grammar.clients)
 
     @cached_property
     def mentions_etcd(self) -> bool:

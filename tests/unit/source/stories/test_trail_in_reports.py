@@ -144,7 +144,7 @@ def test_subclass_that_has_the_names_end_is_listed_beside_the_base_class():
 def test_trail_changes_no_verdict_and_without_the_extra_constants_are_followed(monkeypatch):
     files = {"a.js": "const STOCK = 'shop/locks/stock/';\nfunction count() { lock(STOCK + n); }"}
     with_trail, warnings = scan(files), []
-    monkeypatch.setitem(sys.modules, "lockdoctor.source.trail.search", None)
+    monkeypatch.setitem(sys.modules, "tree_sitter_java", None)
 
     without = scan(files, warn=warnings.append)
 
