@@ -137,7 +137,6 @@ def test_idle_watch_survives_a_balancer_timeout_and_compaction(
 ):
     """The balancer resets the silent stream, and etcd has compacted the prefix's last event."""
     monkeypatch.setattr(watch, "PROGRESS_INTERVAL_S", 0.1)
-    monkeypatch.setattr(watch, "SETTLE_S", 0.02)
     monkeypatch.setattr(watch, "CONFIRM_S", 0.2)
 
     async def scenario(address):

@@ -6,6 +6,7 @@ import asyncio
 import gc
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
+from itertools import dropwhile
 from pathlib import Path
 from typing import Any
 
@@ -17,7 +18,7 @@ from lockdoctor.core.inference.watch_events import KeyPut, WatchEvent, WatchGap,
 from lockdoctor.errors import ClusterUnreachableError
 from lockdoctor.etcd import watch
 from lockdoctor.etcd.client import EtcdCluster
-from tests.support.etcd.connections import connected, writing
+from tests.support.etcd.connections import connected, watchers, writing
 from tests.support.etcd.servers import EtcdServer, EtcdServers, GrpcProxy
 from tests.support.eventually import eventually, run
 
@@ -278,7 +279,7 @@ def test_cancellation_is_never_lost_during_watch_setup(etcd: EtcdServer, prefix:
 
 
 class Lagging:
-    """A Watch call whose events stay on the server, as behind a backlog or on a hung member."""
+    """A Watch call whose events stay on the server, as behind a backlog. Markers pass them."""
 
     def __init__(self, call, **created):
         """Overwrite fields in the header of the first response."""
@@ -288,10 +289,13 @@ class Lagging:
         self.broken = asyncio.Event()
 
     async def read(self):
-        """Return the first response, and then nothing until the stream is broken."""
-        if self._is_created:
-            await self.broken.wait()
-            return grpc.aio.EOF
+        """Return only the responses without events, until the stream is broken."""
+        while self._is_created:
+            response = await self._call.read()
+            if self.broken.is_set():
+                return grpc.aio.EOF
+            if not response.events:
+                return response
         response, self._is_created = await self._call.read(), True
         for name, value in self._created.items():
             setattr(response.header, name, value)
@@ -304,13 +308,12 @@ class Lagging:
 @pytest.mark.parametrize(
     ("created", "confirm_s", "reports_progress"),
     [({}, 600, True), ({"revision": 10**7}, 0, False), ({"member_id": 1}, 0, True)],
-    ids=["briefly late", "large backlog", "another member is polled"],
+    ids=["briefly late", "large backlog", "another member confirms the marker"],
 )
-def test_progress_poll_that_overtakes_events_does_not_skip_them(
+def test_marker_that_overtakes_events_does_not_skip_them(
     etcd, prefix, monkeypatch, created, confirm_s, reports_progress
 ):
     monkeypatch.setattr(watch, "PROGRESS_INTERVAL_S", 0.02)
-    monkeypatch.setattr(watch, "SETTLE_S", 0.01)
     monkeypatch.setattr(watch, "CONFIRM_S", confirm_s)
 
     async def scenario():
@@ -327,7 +330,130 @@ def test_progress_poll_that_overtakes_events_does_not_skip_them(
                 await eventually(lambda: len(polls) > 5, within_s=20)
                 assert bool(events) == reports_progress
                 lagging.broken.set()
+                await writer.put(prefix[:-1] + b"0")  # causes a marker, which ends the read
                 await eventually(lambda: names[-1] in written(events), within_s=20)
         assert written(events) == names
 
     run(scenario())
+
+
+class InTransit:
+    """A Watch call on a slow link: responses arrive in order, but only when allowed."""
+
+    def __init__(self, call):
+        """Hold back all responses but the first."""
+        self._call = call
+        self._is_created = False
+        self.is_flowing = asyncio.Event()
+        self.is_broken = False
+
+    async def read(self):
+        """Return the responses in order."""
+        response = await self._call.read()
+        if self._is_created:
+            await self.is_flowing.wait()
+        self._is_created = True
+        return grpc.aio.EOF if self.is_broken else response
+
+    def __getattr__(self, name):
+        return getattr(self._call, name)
+
+
+@pytest.mark.parametrize("is_broken", [False, True], ids=["arrives", "stream breaks"])
+@pytest.mark.parametrize("is_replay", [False, True], ids=["live", "replay"])
+def test_event_in_transit_is_neither_overtaken_by_progress_nor_skipped(
+    etcd, prefix, monkeypatch, is_replay, is_broken
+):
+    monkeypatch.setattr(watch, "PROGRESS_INTERVAL_S", 0.1)
+    monkeypatch.setattr(watch, "CONFIRM_S", 0)
+
+    async def scenario():
+        async with connected(etcd.endpoint) as cluster, writing(etcd.address) as writer:
+            member, polls = cluster.connection._member, []
+            open_stream, read = member.watch.Watch, member.kv.Range
+            slow = InTransit(open_stream())
+            first = iter([slow])
+            member.watch.Watch = lambda **options: next(first, None) or open_stream(**options)
+            member.kv.Range = lambda request, **options: polls.append(1) or read(request, **options)
+            start = await writer.put(prefix[:-1] + b"0") + 1
+            if is_replay:
+                await writer.put(prefix + b"1")
+            async with watching(cluster, prefix, start) as events:
+                if not is_replay:
+                    slow.is_flowing.set()
+                    await eventually(lambda: bool(events), within_s=20)
+                    slow.is_flowing.clear()
+                    await writer.put(prefix + b"1")
+                last = await writer.put(prefix[:-1] + b"0")
+                polls.clear()
+                await eventually(lambda: len(polls) > 3, within_s=20)
+                assert [event for event in events if event.revision >= start] == []
+
+                slow.is_broken = is_broken
+                slow.is_flowing.set()
+                await eventually(
+                    lambda: written(events) and events[-1].revision >= last, within_s=20
+                )
+        assert written(events) == [prefix + b"1"]
+
+    run(scenario())
+
+
+class SlowRound:
+    """A Watch call on a busy etcd: the replay's first round is slow, and the next never comes."""
+
+    ROUND_S = 0.5
+
+    def __init__(self, call):
+        """Wrap a real call."""
+        self._call = call
+
+    async def read(self):
+        """Return the responses in order, but only the first event."""
+        response = await self._call.read()
+        if response.events:
+            await asyncio.sleep(self.ROUND_S)
+            del response.events[1:]
+        return response
+
+    def __getattr__(self, name):
+        return getattr(self._call, name)
+
+
+def test_no_progress_is_reported_in_the_pause_after_a_slow_round(etcd, prefix, monkeypatch):
+    monkeypatch.setattr(watch, "PROGRESS_INTERVAL_S", 0.05)
+
+    async def scenario():
+        async with connected(etcd.endpoint) as cluster, writing(etcd.address) as writer:
+            revisions = [await writer.put(prefix + name) for name in (b"1", b"2")]
+            stub = cluster.connection._member.watch
+            open_stream = stub.Watch
+            stub.Watch = lambda **options: SlowRound(open_stream(**options))
+            async with watching(cluster, prefix, revisions[0]) as events:
+                await eventually(
+                    lambda: written(events) and isinstance(events[-1], WatchProgress), within_s=20
+                )
+        put, progress, *_ = dropwhile(lambda event: isinstance(event, WatchProgress), events)
+        assert progress.seen_at - put.seen_at > SlowRound.ROUND_S / 2
+
+    run(scenario())
+
+
+def test_markers_leave_no_watchers_behind(etcd_binary, tmp_path, prefix, monkeypatch):
+    monkeypatch.setattr(watch, "PROGRESS_INTERVAL_S", 0.02)
+
+    async def scenario(server):
+        async with (
+            connected(server.endpoint) as cluster,
+            writing(server.address) as writer,
+            watching(cluster, prefix, 1) as events,
+        ):
+            for _ in range(5):
+                revision = await writer.put(prefix[:-1] + b"0")
+                await eventually(
+                    lambda at=revision: events and events[-1].revision == at, within_s=20
+                )
+            await eventually(lambda: watchers(server) == 1, within_s=20)
+
+    with EtcdServer(tmp_path, binary=etcd_binary) as server:
+        run(scenario(server))
