@@ -2,8 +2,10 @@
 
 from __future__ import annotations
 
+import asyncio
+import logging
 from collections.abc import AsyncGenerator, Iterable, Iterator, Sequence
-from contextlib import aclosing
+from contextlib import aclosing, suppress
 from dataclasses import dataclass, field
 from typing import cast
 
@@ -13,6 +15,7 @@ from lockdoctor.commands.guard.leftovers import (
     TTL_ROUNDING_S,
     GuardReport,
     Leftover,
+    ReplayGap,
     Snapshot,
     find_leftover_keys,
     find_leftover_sessions,
@@ -27,14 +30,24 @@ from lockdoctor.core.locks.grouping import group_into_locks, queue_of_key
 from lockdoctor.core.locks.leases import FailedSample, LeadershipProbe, LeaseId, LeaseSample, Sample
 from lockdoctor.core.locks.locks import Hold, Recipe
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.errors import AccessDeniedError, WrongClusterError
+from lockdoctor.errors import (
+    AccessDeniedError,
+    ClusterTimeoutError,
+    ClusterUnreachableError,
+    WrongClusterError,
+)
 from lockdoctor.processes.correlate import find_creators
 from lockdoctor.processes.source_types import ProcessData, ProcessSource
+
+log = logging.getLogger("lockdoctor.sampler")
 
 FIRST_PAUSE_S = 0.1
 """The first pause between two snapshots. It doubles each time."""
 MAX_PAUSE_S = 0.5
 """The longest pause between two snapshots, so that a lease is seen before it expires."""
+
+MAX_REPLAY_STALL_S = 60.0
+"""The replay of the command's writes is given up if it reaches no new revision for this long."""
 
 NEVER_REVOKING_RECIPES = frozenset({Recipe.PYTHON_ETCD3, Recipe.SINGLE_KEY})
 """
@@ -94,7 +107,7 @@ async def find_leftovers(
         sources: The processes that may have created the sessions. They are read once, at the end.
     """
     after = await _retake_snapshot(cluster, request, before)
-    writes = await _replay_writes(cluster, request, before, after)
+    writes = await _replay_writes(cluster, clock, request, before, after)
     sampler = _LeaseSampler(cluster, clock, before, after)
     new_leases = find_new_leases(before, after, writes.leases) - writes.never_revoked
     # Take the first sample of the new leases, and of old leases that now have a key.
@@ -123,7 +136,10 @@ async def find_leftovers(
         prefixes=request.prefixes,
         leftovers=tuple(sorted(leftovers.values(), key=leftover_sort_key)),
         watched_s=clock.now() - started_at,
-        has_written=writes.has_written,
+        # A gap may hide writes, so "none" becomes "unknown".
+        has_written=None if writes.gap and not writes.has_written else writes.has_written,
+        replay_gap=writes.gap,
+        may_have_missed_sessions=writes.gap is not None and not request.is_exclusive,
         unattributed_count=len(list(sampler.sessions(new_leases - own_leases))),
         creators=find_creators(processes),
         coverage_gaps=processes.coverage_gaps,
@@ -205,36 +221,73 @@ async def _retake_snapshot(cluster: Cluster, request: GuardRequest, before: Snap
 class _Writes:
     """What was written under the guarded prefixes between two snapshots."""
 
-    has_written: bool | None = False
-    """Whether any key was written; None if that is unknown because of compaction."""
+    advanced_at: float
+    """When the replay began, or last reached a new revision."""
+    gap: ReplayGap | None = None
+    """Why some writes may be missing here."""
+    has_written: bool = False
+    """Whether any key was seen to be written."""
     leases: set[LeaseId] = field(default_factory=set)
     """The leases of all keys that were written."""
     never_revoked: set[LeaseId] = field(default_factory=set)
     """The leases of clients that release a lock without revoking its lease. These are not leaks."""
 
+    def add(self, event: WatchEvent, policy: Policy) -> None:
+        """Record one event of the replay."""
+        if isinstance(event, WatchGap):
+            self.gap = ReplayGap.COMPACTED
+        elif not isinstance(event, WatchProgress):
+            self.has_written = True
+        if isinstance(event, KeyPut) and event.key.has_lease:
+            self.leases.add(event.key.lease_id)
+            recipe = queue_of_key(event.key, policy.recipes).recipe
+            if recipe in NEVER_REVOKING_RECIPES and event.key.value:
+                self.never_revoked.add(event.key.lease_id)
+
 
 async def _replay_writes(
-    cluster: Cluster, request: GuardRequest, before: Snapshot, after: Snapshot
+    cluster: Cluster, clock: Clock, request: GuardRequest, before: Snapshot, after: Snapshot
 ) -> _Writes:
     """Replay the changes between two snapshots with a watch, to see keys that came and went."""
-    writes = _Writes()
+    writes = _Writes(advanced_at=clock.now())
     if after.revision <= before.revision:
         return writes
-    for prefix in request.prefixes:
-        events = cast("AsyncGenerator[WatchEvent]", cluster.watch(prefix, before.revision + 1))
-        async with aclosing(events):
-            async for event in events:
-                if isinstance(event, WatchGap):
-                    # The gap may hide writes, so "none" becomes "unknown".
-                    writes.has_written = writes.has_written or None
-                    continue
-                if not isinstance(event, WatchProgress):
-                    writes.has_written = True
-                if isinstance(event, KeyPut) and event.key.has_lease:
-                    writes.leases.add(event.key.lease_id)
-                    recipe = queue_of_key(event.key, request.policy.recipes).recipe
-                    if recipe in NEVER_REVOKING_RECIPES and event.key.value:
-                        writes.never_revoked.add(event.key.lease_id)
-                if event.revision >= after.revision:
-                    break
+    replay = asyncio.ensure_future(_collect_writes(cluster, request, before, after, writes))
+    stall = asyncio.ensure_future(_wait_for_stall(clock, writes))
+    try:
+        await asyncio.wait({replay, stall}, return_when=asyncio.FIRST_COMPLETED)
+        if not replay.done():
+            log.debug("the replay reached no new revision for %.0fs", MAX_REPLAY_STALL_S)
+            writes.gap = ReplayGap.UNFINISHED
+    finally:
+        stall.cancel()
+        replay.cancel()
+        with suppress(asyncio.CancelledError):
+            await replay
     return writes
+
+
+async def _wait_for_stall(clock: Clock, writes: _Writes) -> None:
+    while (left_s := writes.advanced_at + MAX_REPLAY_STALL_S - clock.now()) > 0:
+        await clock.sleep(left_s)
+
+
+async def _collect_writes(
+    cluster: Cluster, request: GuardRequest, before: Snapshot, after: Snapshot, writes: _Writes
+) -> None:
+    """Add each prefix's events to `writes`, until its watch has reached the later snapshot."""
+    try:
+        for prefix in request.prefixes:
+            revision = before.revision
+            events = cast("AsyncGenerator[WatchEvent]", cluster.watch(prefix, revision + 1))
+            async with aclosing(events):
+                async for event in events:
+                    writes.add(event, request.policy)
+                    if not isinstance(event, WatchGap) and event.revision > revision:
+                        revision, writes.advanced_at = event.revision, event.seen_at
+                    if revision >= after.revision:
+                        break
+    except (ClusterTimeoutError, ClusterUnreachableError) as error:
+        # The events can clog a slow link so that the watch fails, although small requests work.
+        log.debug("the replay failed: %s", error)
+        writes.gap = ReplayGap.UNFINISHED

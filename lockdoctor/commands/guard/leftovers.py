@@ -197,6 +197,15 @@ class BaselineEntry(Struct, frozen=True, kw_only=True):
         return f"{self.count} {self.kind.value} {self.name}".rstrip()
 
 
+class ReplayGap(enum.Enum):
+    """Why the writes of a command could not all be replayed."""
+
+    COMPACTED = enum.auto()
+    """etcd has compacted some. A suite may do that on purpose, so it does not fail the run."""
+    UNFINISHED = enum.auto()
+    """etcd stopped sending them, or was too slow."""
+
+
 class GuardReport(Struct, frozen=True, kw_only=True):
     """What a command left behind in etcd."""
 
@@ -206,7 +215,11 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     watched_s: float
     """How long the leftovers were sampled."""
     has_written: bool | None
-    """Whether any guarded key was written during the command; None if compaction hides that."""
+    """Whether any guarded key was written during the command; None if a gap hides that."""
+    replay_gap: ReplayGap | None = None
+    """Why some writes may be unknown; None if all were replayed."""
+    may_have_missed_sessions: bool = False
+    """Whether that gap matters: on a shared etcd, only its writes show whose a session is."""
     expired: tuple[Leftover, ...] = ()
     """The locks that expired without a release. --fail-on-expiry moves them to `leftovers`."""
     may_have_missed_expiries: bool = False

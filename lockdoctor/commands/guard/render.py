@@ -9,7 +9,7 @@ from xml.etree import ElementTree as ET
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.guard.leftovers import GuardReport, Leftover, LeftoverKind
+from lockdoctor.commands.guard.leftovers import GuardReport, Leftover, LeftoverKind, ReplayGap
 from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.formatting import brief_name, count, display_name, lease_name, safe
@@ -37,6 +37,11 @@ _NOUNS = {
     LeftoverKind.WAITER: "waiter",
     LeftoverKind.KEY: "leased key",
     LeftoverKind.SESSION: "keyless lease",
+}
+
+_REPLAY_GAP_CAUSES = {
+    ReplayGap.COMPACTED: "etcd has compacted its history",
+    ReplayGap.UNFINISHED: "etcd did not finish replaying them",
 }
 
 
@@ -73,6 +78,8 @@ def format_summary(report: GuardReport) -> str:
     rows, scope = (*report.leftovers, *report.expired), _format_scope(report)
     if not rows:
         new = "new " if report.accepted_count else ""
+        if report.may_have_missed_sessions:
+            return f"The command left no {new}locks {scope}, but may have left sessions."
         return f"The command left no {new}locks or sessions {scope}."
     counts = Counter(leftover.kind for leftover in rows if not leftover.has_expired)
     left = ", ".join(count(counts[kind], noun) for kind, noun in _NOUNS.items() if counts[kind])
@@ -104,6 +111,12 @@ def format_notes(report: GuardReport) -> Iterator[str]:
         yield (
             f"The command wrote no keys {_format_scope(report)}. If its results were cached, run it"
             " again (Go: -count=1)."
+        )
+    if report.replay_gap:
+        yield (
+            f"The command's writes {_format_scope(report)} are"
+            f" {'partly ' if report.has_written else ''}unknown, because"
+            f" {_REPLAY_GAP_CAUSES[report.replay_gap]}."
         )
     if report.may_have_missed_expiries:
         yield "Expired locks may have been missed, because the watch on etcd was interrupted."

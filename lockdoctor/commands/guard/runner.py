@@ -25,6 +25,7 @@ from lockdoctor.commands.guard.expiries import ExpiryWatch
 from lockdoctor.commands.guard.leftovers import (
     BaselineEntry,
     GuardReport,
+    ReplayGap,
     Snapshot,
     leftover_sort_key,
 )
@@ -264,4 +265,7 @@ def _report_result(
         return command_status
     if flags.require_writes and report.has_written is False:
         return ExitStatus.NOT_EXAMINED
-    return ExitStatus.FINDINGS if report.leftovers else ExitStatus.NOTHING_FOUND
+    if report.leftovers:
+        return ExitStatus.FINDINGS
+    is_unfinished = report.replay_gap is ReplayGap.UNFINISHED
+    return ExitStatus.NOT_EXAMINED if is_unfinished else ExitStatus.NOTHING_FOUND

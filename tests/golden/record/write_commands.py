@@ -3,11 +3,13 @@
 from __future__ import annotations
 
 import subprocess
+from collections.abc import AsyncIterator
 from functools import partial
 from pathlib import Path
 
 import pytest
 
+from lockdoctor.etcd.client import EtcdCluster
 from tests.golden.record.cluster import queue_up
 from tests.golden.record.shell import Shell
 
@@ -94,6 +96,26 @@ def guard(shell: Shell) -> None:
     shell.show("expired", "guard.xml")
     shell.cluster.at(shell.clock.now() + 1.5, shell.cluster.change_leader)
     _run_guard(shell, "expired", "lockdoctor guard --prefix /suite/ -- true", lasts_s=9)
+    _guard_with_unknown_writes(shell)
+
+
+def _guard_with_unknown_writes(shell: Shell) -> None:
+    """Hide a command's writes: by a compaction, and then by a watch that delivers nothing."""
+    line = "lockdoctor guard --prefix /suite/ --require-writes -- true"
+
+    async def stay_silent(*_: object) -> AsyncIterator[None]:
+        await shell.clock.sleep(3600)
+        yield
+
+    def write() -> None:
+        shell.cluster.put(b"/suite/data")
+
+    shell.cluster.at(shell.clock.now() + 1.5, lambda: (write(), shell.cluster.compact()))
+    _run_guard(shell, "unknown", line, lasts_s=3)
+    shell.cluster.at(shell.clock.now() + 1.5, write)
+    with pytest.MonkeyPatch.context() as patch:
+        patch.setattr(EtcdCluster, "watch", stay_silent)
+        _run_guard(shell, "unknown", line, lasts_s=3)
 
 
 def _run_guard(shell: Shell, page: str, line: str, *, lasts_s: float) -> None:

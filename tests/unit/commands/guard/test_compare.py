@@ -4,16 +4,25 @@ from __future__ import annotations
 
 import asyncio
 import uuid
-from collections.abc import Callable
+from collections.abc import AsyncIterator, Callable
+from functools import partial
+from unittest.mock import Mock
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.commands.guard.baseline import apply_baseline, parse_baseline
-from lockdoctor.commands.guard.compare import GuardRequest, find_leftovers, take_snapshot
-from lockdoctor.commands.guard.leftovers import GuardReport, LeftoverKind
+from lockdoctor.commands.guard.compare import (
+    MAX_REPLAY_STALL_S,
+    GuardRequest,
+    find_leftovers,
+    take_snapshot,
+)
+from lockdoctor.commands.guard.leftovers import GuardReport, LeftoverKind, ReplayGap
+from lockdoctor.core.inference.watch_events import WatchEvent, WatchProgress
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.errors import WrongClusterError
+from lockdoctor.errors import AccessDeniedError, ClusterUnreachableError, WrongClusterError
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 LOCK, SESSION = LeftoverKind.LOCK, LeftoverKind.SESSION
@@ -168,6 +177,81 @@ def test_unrelated_leases_are_looked_up_about_once() -> None:
 
     assert run_guard(command).unattributed_count == 1000
     assert clusters[0].lookups < 1100
+
+
+def leak_session(cluster: FakeCluster) -> None:
+    """Write data, then unlock without closing the session."""
+    cluster.put(b"/a/data")
+    cluster.delete(f"/a/x/{acquire(cluster, is_renewed=True):x}".encode())
+
+
+def leak_session_with_slow_replay(*delays_s: float) -> Callable[[FakeCluster], None]:
+    """Return a command that leaks a session, whose first events each take this long to arrive."""
+
+    def command(cluster: FakeCluster) -> None:
+        watch = cluster.watch
+
+        async def watch_slowly(prefix: bytes, revision: int) -> AsyncIterator[WatchEvent]:
+            delays = iter(delays_s)
+            async for event in watch(prefix, revision):
+                await cluster.clock.sleep(next(delays, 0))
+                yield replace(event, seen_at=cluster.clock.now())
+
+        leak_session(cluster)
+        cluster.watch = watch_slowly  # type: ignore[assignment,method-assign]
+
+    return command
+
+
+def test_slow_replay_that_keeps_advancing_finds_the_session() -> None:
+    report = run_guard(leak_session_with_slow_replay(*[MAX_REPLAY_STALL_S - 1] * 3))
+
+    assert [leftover.kind for leftover in report.leftovers] == [SESSION]
+    assert (report.replay_gap, report.may_have_missed_sessions) == (None, False)
+
+
+@pytest.mark.parametrize(("arrived", "has_written"), [((), None), ((0,), True)])
+def test_stalled_replay_leaves_the_writes_unknown(
+    arrived: tuple[float, ...], *, has_written: bool | None
+) -> None:
+    report = run_guard(leak_session_with_slow_replay(*arrived, MAX_REPLAY_STALL_S + 1))
+
+    assert (report.leftovers, report.has_written) == ((), has_written)
+    assert (report.replay_gap, report.may_have_missed_sessions) == (ReplayGap.UNFINISHED, True)
+
+
+def test_progress_that_never_reaches_the_end_of_the_command_is_a_stall() -> None:
+    def command(cluster: FakeCluster) -> None:
+        async def watch_lagging_member(_: bytes, revision: int) -> AsyncIterator[WatchEvent]:
+            while True:
+                await cluster.clock.sleep(1)
+                yield WatchProgress(seen_at=cluster.clock.now(), revision=revision - 1)
+
+        leak_session(cluster)
+        cluster.watch = watch_lagging_member  # type: ignore[assignment,method-assign]
+
+    assert run_guard(command).replay_gap is ReplayGap.UNFINISHED
+
+
+def test_failed_replay_still_lists_the_locks_but_a_denied_one_raises() -> None:
+    def leak_lock(error: Exception, cluster: FakeCluster) -> None:
+        acquire(cluster)
+        cluster.watch = Mock(side_effect=error)  # type: ignore[method-assign]
+
+    report = run_guard(partial(leak_lock, ClusterUnreachableError("No answer.")))
+
+    assert ([left.kind for left in report.leftovers], report.has_written) == ([LOCK], None)
+    assert report.replay_gap is ReplayGap.UNFINISHED
+    with pytest.raises(AccessDeniedError):
+        run_guard(partial(leak_lock, AccessDeniedError("Denied.")))
+
+
+@pytest.mark.parametrize("is_alone", [True, False])
+def test_compaction_can_hide_a_session_only_on_a_shared_etcd(*, is_alone: bool) -> None:
+    report = run_guard(lambda c: (leak_session(c), c.compact()), is_alone=is_alone)
+
+    assert (report.has_written, report.replay_gap) == (None, ReplayGap.COMPACTED)
+    assert (bool(report.leftovers), report.may_have_missed_sessions) == (is_alone, not is_alone)
 
 
 def leave_keys(*keys: bytes) -> Callable[[FakeCluster], object]:
