@@ -30,7 +30,7 @@ from lockdoctor.core.inference.ttl_resets import build_trace
 from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
 from lockdoctor.core.locks.grouping import group_into_locks
 from lockdoctor.core.locks.leases import FailedSample, LeaseId, Sample
-from lockdoctor.core.locks.locks import Hold, KeySnapshot, LockKey
+from lockdoctor.core.locks.locks import Hold, KeySnapshot, Kind, LockKey
 from lockdoctor.errors import LockdoctorError, WrongClusterError
 from lockdoctor.scan.keys.key_watcher import KeyWatcher
 from lockdoctor.scan.leases.next_holders import may_have_expired
@@ -109,7 +109,7 @@ class ExpiryWatch:
                 await task
 
     async def add_expired(self, report: GuardReport) -> GuardReport:
-        """Return the report with the expired locks that are not already among its leftovers."""
+        """Return the report with the expired locks and keys that are not among its leftovers."""
         left = {leftover.identity for leftover in report.leftovers}
         # A new key that is not a leftover is gone, so wait until the watch has seen how it ended.
         give_up_at = self._clock.now() + MAX_SILENCE_S
@@ -118,10 +118,13 @@ class ExpiryWatch:
                 self._note_gap("the watch did not catch up")
                 break
             await self._clock.sleep(POLL_S)
-        expired = (lock for hold, lock in self._expired.items() if hold not in left)
+        expired = [holder for hold, holder in self._expired.items() if hold not in left]
+        locks = (holder for holder in expired if holder.kind is LeftoverKind.LOCK)
+        unknown_keys = {holder.name for holder in expired if holder.kind is LeftoverKind.KEY}
         return replace(
             report,
-            expired=tuple(sorted(expired, key=leftover_sort_key)),
+            expired=tuple(sorted(locks, key=leftover_sort_key)),
+            expired_unknown_keys=tuple(sorted(unknown_keys)),
             may_have_missed_expiries=self._has_gap,
         )
 
@@ -206,13 +209,18 @@ class ExpiryWatch:
         self._samples = {lease: self._samples[lease] for lease in leases & self._samples.keys()}
 
     def _find_holders(self, leases: set[LeaseId]) -> Iterator[tuple[Hold, Leftover]]:
-        """Yield the new holders on these leases, as leftovers. Waiters and other keys are not."""
+        """
+        Yield the new holders on these leases, as leftovers. Waiters and registrations are not.
+
+        A key of unknown kind may be a holder: npm's etcd3 locks with a plain key, like `/ship/2`.
+        """
         for prefix, snapshot in self._keys.items() if leases else ():
             for lock in group_into_locks(snapshot.keys, prefix, self._request.policy):
                 for key in lock.contenders:
                     if key.lease_id in leases and key.hold in self._new_keys:
                         leftover = build_leftover(lock, key, None)
-                        if leftover and leftover.kind is LeftoverKind.LOCK:
+                        is_unknown = lock.kind is Kind.UNKNOWN
+                        if leftover and (leftover.kind is LeftoverKind.LOCK or is_unknown):
                             yield key.hold, leftover
 
     def _decide_end(self, holder: Leftover, gone_at: float) -> None:

@@ -77,7 +77,7 @@ class Leftover(Struct, frozen=True, kw_only=True):
     has_guessed_kind: bool = False
     """It is a lock or a key by its name alone, so another release may have called it the other."""
     has_expired: bool = False
-    """It is a lock that is gone, because its lease expired before anyone released it."""
+    """It is gone, because its lease expired before anyone released it."""
 
     @property
     def identity(self) -> Hold | LeaseId:
@@ -222,6 +222,8 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     """Whether that gap matters: on a shared etcd, only its writes show whose a session is."""
     expired: tuple[Leftover, ...] = ()
     """The locks that expired without a release. --fail-on-expiry moves them to `leftovers`."""
+    expired_unknown_keys: tuple[bytes, ...] = ()
+    """The keys of unknown kind that expired. They may be locks, or data with a TTL."""
     may_have_missed_expiries: bool = False
     """Whether the locks were not watched for the whole command."""
     unattributed_count: int = 0

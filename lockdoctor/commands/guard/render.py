@@ -29,6 +29,9 @@ from lockdoctor.output.terminal.table import Column, PlainTable
 MAX_LISTED = 20
 """How many leftovers the table shows. JSON and JUnit list them all."""
 
+MAX_NAMED_KEYS = 3
+"""How many expired keys of unknown kind a note names."""
+
 TABLE_WIDTH = 1000
 """The table usually goes to a CI log, where full names matter more than line length."""
 
@@ -102,6 +105,11 @@ def format_details(report: GuardReport) -> Iterator[str]:
         yield "A stopped keepalive usually means a missing Unlock or Close."
     if report.expired:
         yield "To count expired locks as leftovers, add --fail-on-expiry."
+    if any(leftover.has_expired for leftover in report.leftovers):
+        yield (
+            "If a test lets a lock expire on purpose, accept it with --baseline FILE."
+            " --write-baseline saves this run's leftovers there."
+        )
     yield from format_notes(report)
 
 
@@ -118,6 +126,8 @@ def format_notes(report: GuardReport) -> Iterator[str]:
             f" {'partly ' if report.has_written else ''}unknown, because"
             f" {_REPLAY_GAP_CAUSES[report.replay_gap]}."
         )
+    if report.expired_unknown_keys:
+        yield _format_expired_unknown_keys(report.expired_unknown_keys)
     if report.may_have_missed_expiries:
         yield "Expired locks may have been missed, because the watch on etcd was interrupted."
     if report.has_unusable_source:
@@ -133,6 +143,16 @@ def format_notes(report: GuardReport) -> Iterator[str]:
     for entry in report.unused_entries:
         yield f"Unused baseline entry: {safe(entry.line)}"
     yield from map(gap_text, report.coverage_gaps)
+
+
+def _format_expired_unknown_keys(keys: tuple[bytes, ...]) -> str:
+    names = ", ".join(map(brief_name, keys[:MAX_NAMED_KEYS]))
+    more = f" and {len(keys) - MAX_NAMED_KEYS:,} more" if len(keys) > MAX_NAMED_KEYS else ""
+    return (
+        f"{count(len(keys), 'key')} of unknown kind expired: {names}{more}. To check such keys as"
+        ' locks, add a [[lock]] with their name or pattern and kind = "lock" to lockdoctor.toml.'
+        ' For data, use kind = "ignore".'
+    )
 
 
 def _format_scope(report: GuardReport) -> str:

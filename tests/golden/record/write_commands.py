@@ -98,6 +98,15 @@ def guard(shell: Shell) -> None:
     _run_guard(shell, "expired", "lockdoctor guard --prefix /suite/ -- true", lasts_s=9)
     _guard_with_unknown_writes(shell)
 
+    def leak_plain_keys(count: int) -> None:
+        for number in range(count):
+            shell.cluster.put(b"/suite/ship/%d" % number, lease_id=shell.cluster.grant(5))
+
+    for count in (1, 5):
+        shell.cluster.at(shell.clock.now() + 1.5, partial(leak_plain_keys, count))
+        line = "lockdoctor guard --prefix /suite/ --fail-on-expiry -- true"
+        _run_guard(shell, "expired", line, lasts_s=9)
+
 
 def _guard_with_unknown_writes(shell: Shell) -> None:
     """Hide a command's writes: by a compaction, and then by a watch that delivers nothing."""

@@ -8,14 +8,16 @@ import uuid
 from collections.abc import Callable
 from contextlib import nullcontext
 from functools import partial
+from pathlib import Path
 
 import pytest
 
 from lockdoctor.commands.guard.compare import GuardRequest, find_leftovers, take_snapshot
 from lockdoctor.commands.guard.expiries import MAX_KEPT_EVENTS, ExpiryWatch
 from lockdoctor.commands.guard.leftovers import GuardReport
+from lockdoctor.config.file import read_config
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.policy import Policy
+from lockdoctor.core.locks.policy import Limits, Policy
 from lockdoctor.errors import ClusterUnreachableError
 from tests.support.fakes.cluster import REVOKED_AFTER_S, FakeClock, FakeCluster
 
@@ -33,6 +35,7 @@ class Suite:
         self.cluster = FakeCluster(self.clock)
         self.outage_s = (0, 0)
         """When etcd becomes unreachable, and when it is back."""
+        self.policy = Policy()
         self._began_at = self.clock.now()
 
     def at(self, after_s: float, action: Callable[[], object]) -> None:
@@ -64,7 +67,7 @@ class Suite:
     async def _run(self, lasts_s: float) -> GuardReport:
         cluster, clock = self.cluster, self.clock
         request = GuardRequest(
-            prefixes=(b"/a/", b"/locks/"), policy=Policy(), window_s=60, is_exclusive=False
+            prefixes=(b"/a/", b"/locks/"), policy=self.policy, window_s=60, is_exclusive=False
         )
         before = await take_snapshot(cluster, request)
         watch = ExpiryWatch(lambda: nullcontext(cluster), clock, request, before)
@@ -106,6 +109,44 @@ def test_single_key_locks_are_listed_but_not_registrations() -> None:
         suite.at(1, lambda key=key: suite.cluster.put(key, b"w1", suite.cluster.grant(TTL_S)))  # type: ignore[misc]
 
     assert outcome(suite.run()) == ([b"/a/lock/job1", b"/locks/orders"], False)
+
+
+def lock_like_npm(suite: Suite, key: bytes, *, at_s: float) -> LeaseId:
+    """Schedule the acquire() of npm's etcd3, which writes an empty key with the lock's name."""
+    lease = LeaseId(next(suite.cluster.new_ids))
+    suite.at(at_s, partial(suite.cluster.grant, TTL_S, lease))
+    suite.at(at_s, partial(suite.cluster.put, key, b"", lease))
+    return lease
+
+
+def test_keys_of_unknown_kind_are_named_once_and_only_if_they_expired() -> None:
+    suite = Suite()
+    suite.at(3, partial(suite.cluster.revoke, lock_like_npm(suite, b"/a/ship/1", at_s=1)))
+    for at_s in (1, 2 * TTL_S):
+        lock_like_npm(suite, b"/a/ship/2", at_s=at_s)
+    lock_like_npm(suite, b"/a/ship/left", at_s=LONG_S - 1)
+
+    report = suite.run()
+
+    assert (report.expired_unknown_keys, outcome(report)) == ((b"/a/ship/2",), ([], False))
+    assert [leftover.name for leftover in report.leftovers] == [b"/a/ship/left"]
+
+
+@pytest.mark.parametrize(
+    ("kind", "locks"), [("lock", [b"/a/ship/2"]), ("ignore", []), ("registration", [])]
+)
+def test_expired_key_is_no_longer_unknown_once_it_is_declared(
+    tmp_path: Path, kind: str, locks: list[bytes]
+) -> None:
+    path = tmp_path / "lockdoctor.toml"
+    path.write_text(f'[[lock]]\npattern = "/a/ship/*"\nkind = "{kind}"\n')
+    suite = Suite()
+    suite.policy = read_config(path).build_policy(Limits())
+    lock_like_npm(suite, b"/a/ship/2", at_s=1)
+
+    report = suite.run()
+
+    assert (report.expired_unknown_keys, outcome(report)) == ((), (locks, False))
 
 
 def test_waiter_that_expires_is_listed_only_if_it_had_acquired_the_lock() -> None:
