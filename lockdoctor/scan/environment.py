@@ -40,6 +40,6 @@ class ScanEnvironment(Struct, frozen=True):
     read_expiry_state: ReadExpiryState | None = None
     """Reads etcd's count of expired leases, which shows how holds ended when there is no watch."""
     add_code: Callable[[Report], Report] | None = None
-    """Adds the code locations from --source to the report, before the run is stored."""
+    """Adds lint's evidence from --source to the report, before the run is stored."""
     has_exited: Callable[[ProcessId], bool] = liveness.has_exited
     """Returns whether a process that was found to own a lease has since exited."""

@@ -2,10 +2,8 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Iterable, Mapping, Sequence
-from functools import cache
+from collections.abc import Callable, Iterable
 from pathlib import Path
-from typing import TYPE_CHECKING
 
 from msgspec.structs import replace
 
@@ -20,7 +18,7 @@ from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, CodeMentions, Fit
 from lockdoctor.core.locks.locks import Kind, LockId, Recipe
 from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, first_evidence
-from lockdoctor.core.report.code_list import CodeList, ListedPlace, TrailPlaces
+from lockdoctor.core.report.code_list import CodeList, ListedPlace
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import select_traced_keys
@@ -34,124 +32,101 @@ from lockdoctor.source.lint_evidence import (
     replace_verdict,
 )
 from lockdoctor.source.merging import add_trail, select_mentions
+from lockdoctor.source.parsing import list_gaps, parse_source
 from lockdoctor.source.text_matches import list_lease_grants, list_mentions
 from lockdoctor.source.text_search import find_mentions, measure_shared_bytes
 from lockdoctor.source.tracing.loading import map_any_source
 from lockdoctor.source.tracing.session_map import CallerSite
 from lockdoctor.source.trail.languages import find_grammar, has_parsers
-from lockdoctor.source.tree import Holder, SourceTree
-
-if TYPE_CHECKING:
-    from lockdoctor.source.trail.search import TrailSearch
+from lockdoctor.source.tree import NO_LIMIT, RunLimit, SourceTree, WantedName
 
 
-def load_source(path: Path, warn: Callable[[str], None]) -> Callable[[Report], Report]:
-    """
-    Lint the --source directory, and return a function that adds the result to a report.
+class Source:
+    """The directory of --source."""
 
-    Raises:
-        ConfigError: The source cannot be read.
-    """
-    sessions = map_any_source(path, warn)
-    start_trail = _import_trail(path, warn)
-    callers = sessions.callers if sessions else ()
+    def __init__(self, path: Path, warn: Callable[[str], None]) -> None:
+        """
+        Lint the directory.
 
-    def add_code(report: Report) -> Report:
-        if sessions is not None:
-            report = add_lint_evidence(report, sessions)
-        tree = SourceTree(path)
-        report = _CodeSearch(tree, start_trail(tree) if start_trail else None, callers).add_to(
-            report
-        )
-        return replace(report, source_root=str(path if path.is_dir() else path.parent))
-
-    return add_code
-
-
-def _import_trail(path: Path, warn: Callable[[str], None]) -> type[TrailSearch] | None:
-    """Return the search that parses the source; None without the `lint` extra."""
-    if not has_parsers():
-        if any(map(find_grammar, SourceTree(path).program_paths)):
+        Raises:
+            ConfigError: The source cannot be read.
+        """
+        self._path = path
+        self._sessions = map_any_source(path, warn)
+        if not has_parsers() and any(map(find_grammar, SourceTree(path).program_paths)):
             warn(
                 "--source only searches the text: finding the functions needs the `lint` extra."
                 f" {format_install_hint('lint')}"
             )
-        return None
-    from lockdoctor.source.trail.search import TrailSearch  # noqa: PLC0415  # an extra
 
-    return TrailSearch
+    def add_evidence(self, report: Report) -> Report:
+        """Return the report with lint's evidence. A run stores some of that, and reads no file."""
+        if self._sessions is not None:
+            report = add_lint_evidence(report, self._sessions)
+        root = self._path if self._path.is_dir() else self._path.parent
+        return replace(report, source_root=str(root))
 
-
-class _CodeSearch:
-    """Searches the source for what lint has not found."""
-
-    def __init__(
-        self, tree: SourceTree, trail: TrailSearch | None, callers: Sequence[CallerSite]
-    ) -> None:
-        self._tree, self._trail, self._callers = tree, trail, callers
-        # Thousands of locks can share the same few lines.
-        self._name_function = cache(self._add_function_name)
-
-    def add_to(self, report: Report) -> Report:
-        """Return the report with the places for suspects, unrecognized keys and leases."""
+    def add_lists(self, report: Report, limit: RunLimit = NO_LIMIT) -> Report:
+        """Search the files, and return the report with the places for its locks and leases."""
+        callers = self._sessions.callers if self._sessions else ()
         verdicts = _select_verdicts(report)
-        if verdicts:
-            report = self._add_locks(report, verdicts)
-        return replace(report, session_code=self._add_lease_grants(report))
-
-    def _add_locks(self, report: Report, verdicts: Mapping[LockId, Verdict]) -> Report:
         locks = {lock.lock.id: lock for lock in report.all_locks if lock.lock.id in verdicts}
-        holders = {key: find_holder(lock, report) for key, lock in locks.items()}
-        names = sorted({lock.lock.name for lock in report.all_locks})
-        unanswered = {
-            key: holders[key]
+        scanned = sorted({lock.lock.name for lock in report.all_locks})
+        names = {
+            key: WantedName(
+                key.name, find_holder(lock, report), measure_shared_bytes(key.name, scanned)
+            )
             for key, lock in locks.items()
-            if _needs_text_search(lock, verdicts[key], self._callers)
         }
-        # The text search goes first, since its results are evidence, and time may run out.
-        mentions = find_mentions(self._tree, unanswered, names) if unanswered else {}
+        unanswered = {
+            key: names[key].holder
+            for key, lock in locks.items()
+            if _needs_text_search(lock, verdicts[key], callers)
+        }
+        tree = SourceTree(self._path, limit)
+        mentions = find_mentions(tree, unanswered, scanned) if unanswered else {}
+        grants = _list_lease_grants(tree, report)
+        matches = (place for found in mentions.values() for place in list_mentions(found.places))
+        parsed = parse_source(self._path, list(names.values()), [*matches, *grants], limit)
         lists = dict(report.lock_code)
         for key, lock in locks.items():
             listed, found = lists.get(key, CodeList()), mentions.get(key, CodeMentions())
-            trail = self._follow(key.name, holders[key], names)
-            places = add_trail(listed.places, trail, lock, verdicts[key], self._callers)
-            matches = list_mentions(select_mentions(found.places, key.name, trail, holders[key]))
-            if self._trail and not places and lock.lock.kind is Kind.LOCK:
-                helpers = self._trail.list_helpers(holders[key])
-                places = [replace(helper, is_helper=True) for helper in helpers]
-            lists[key] = listed.with_places([*places, *map(self._name_function, matches)])
+            trail = parsed.find_trail(names[key])
+            places = add_trail(listed.places, trail, lock, verdicts[key], callers)
+            selected = select_mentions(found.places, key.name, trail, names[key].holder)
+            if not places and lock.lock.kind is Kind.LOCK:
+                places = [replace(helper, is_helper=True) for helper in trail.helpers]
+            lists[key] = listed.with_places(
+                [*places, *map(parsed.name_function, list_mentions(selected))]
+            )
             if key in mentions:
                 locks[key] = _add_mentions(lock, verdicts[key], found)
+        sessions = report.session_code
         return replace(
             report,
-            lock_groups=tuple(locks.get(lock.lock.id, lock) for lock in report.all_locks),
+            lock_groups=tuple(locks.get(lock.lock.id, lock) for lock in report.all_locks)
+            if locks
+            else report.lock_groups,
             lock_code={key: it for key, it in lists.items() if it.places or it.stack},
+            session_code=sessions.with_places(
+                [*sessions.places, *map(parsed.name_function, grants)]
+            ),
+            coverage_gaps=(*report.coverage_gaps, *list_gaps(tree, parsed, limit)),
         )
 
-    def _follow(self, name: bytes, holder: Holder, names: Sequence[bytes]) -> TrailPlaces:
-        if self._trail is None or not self._tree.has_time():
-            return TrailPlaces()
-        return self._trail.list_places(name, holder, measure_shared_bytes(name, names))
 
-    def _add_lease_grants(self, report: Report) -> CodeList:
-        """Add the lines that create a session or a lease, if lint cannot explain a session leak."""
-        verdicts = [verdict for verdict in report.session_verdicts if verdict.kind in SESSION_LEAKS]
-        listed = report.session_code
-        if not verdicts or any(place.is_finding for place in listed.places):
-            return listed
-        leases = {lease for verdict in verdicts for lease in verdict.leases}
-        languages = {
-            "Go" if process.leases else language_of_program(process.program)
-            for process in report.local_processes or ()
-            if not leases.isdisjoint(process.leases | process.reply_leases)
-        }
-        grants = list_lease_grants(self._tree, languages or {""})
-        return listed.with_places([*listed.places, *map(self._name_function, grants)])
-
-    def _add_function_name(self, match: ListedPlace) -> ListedPlace:
-        if self._trail is None or not self._tree.has_time():
-            return match
-        return replace(match, function=self._trail.find_function_name(match.file, match.line))
+def _list_lease_grants(tree: SourceTree, report: Report) -> list[ListedPlace]:
+    """List the lines that create a session or a lease, if lint cannot explain a session leak."""
+    verdicts = [verdict for verdict in report.session_verdicts if verdict.kind in SESSION_LEAKS]
+    if not verdicts or any(place.is_finding for place in report.session_code.places):
+        return []
+    leases = {lease for verdict in verdicts for lease in verdict.leases}
+    languages = {
+        "Go" if process.leases else language_of_program(process.program)
+        for process in report.local_processes or ()
+        if not leases.isdisjoint(process.leases | process.reply_leases)
+    }
+    return list_lease_grants(tree, languages or {""})
 
 
 def _select_verdicts(report: Report) -> dict[LockId, Verdict]:

@@ -29,7 +29,7 @@ from lockdoctor.source.statements import (
     list_aliases,
     list_uses,
 )
-from lockdoctor.source.tree import Holder, SourceTree, read_text
+from lockdoctor.source.tree import LARGE_FILE_BYTES, Holder, SourceTree, measure_file, read_text
 
 _MIN_BEGINNING_CHARS = 3
 """A beginning with fewer letters and digits, such as `/` or `v1/`, is in every program."""
@@ -45,6 +45,9 @@ _MAX_NAMESPACES = 8
 
 _MAX_USES = 2
 """How many uses of one constant are shown."""
+
+_USES_S = 2.0
+"""The extra time for finding the uses of constants, if the search for texts has used up its own."""
 
 _NAMESPACE_END = re.compile(rb"(?<=.)(?=/)|(?<=[/:])")
 """Where a prefix that a client adds can end."""
@@ -170,12 +173,12 @@ def find_mentions(
             for way in spellings[lock]
             if (hits := list_hits(way.text, holder))
         ]
-        is_missing = holder.language not in search.languages and not search.is_cut_short
+        is_missing = holder.language not in search.languages and not tree.is_cut_short
         mentions[lock] = CodeMentions(
             places=_select_places(parts, measure_shared_bytes(lock.name, names)),
             searched_files=search.searched_files,
             skipped_files=search.skipped_files + tree.unlisted_files,
-            is_cut_short=search.is_cut_short,
+            is_cut_short=tree.is_cut_short,
             missing_language=holder.language if is_missing else "",
         )
     return mentions
@@ -346,7 +349,6 @@ class _Search:
     """The languages of all the files."""
     searched_files: int = 0
     skipped_files: int = 0
-    is_cut_short: bool = False
 
     def __post_init__(self) -> None:
         # A file without the shortest beginning of a name has no longer one either.
@@ -357,18 +359,13 @@ class _Search:
 
     def run(self) -> None:
         """Search every file for the texts, and then the program for the constants with them."""
-        for path, is_secondary in self.tree.walk():
-            if not self.has_time():
-                return
+        for path, is_secondary in _put_large_files_last(self.tree.walk()):
+            if not self.tree.has_time():
+                break
             self._search_file(path, is_secondary=is_secondary)
         best = (hits[:MAX_CANDIDATES] for groups in self.hits.values() for hits in groups.values())
         found = chain.from_iterable(best)
         self._find_uses({hit for hit in found if hit.constant and not hit.is_secondary})
-
-    def has_time(self) -> bool:
-        """Return whether the search may go on, and note if it was cut short."""
-        self.is_cut_short = not self.tree.has_time()
-        return not self.is_cut_short
 
     def _search_file(self, path: str, *, is_secondary: bool) -> None:
         """Search one file, or count it as skipped."""
@@ -415,7 +412,7 @@ class _Search:
         """Find each constant's uses in its own file, or else in the program's other files."""
         exported: list[_Constant] = []
         for hit in definitions:
-            content = (read_text(hit.file) if self.has_time() else None) or b""
+            content = (read_text(hit.file) if self.tree.has_time(_USES_S) else None) or b""
             if count_definitions(content, hit.constant) > 1:
                 continue
             constant = _Constant(hit, find_owner(content, hit.line))
@@ -428,7 +425,7 @@ class _Search:
             else:
                 exported.append(constant)
         for path in self.program_files:
-            if not (exported and self.has_time()):
+            if not (exported and self.tree.has_time(_USES_S)):
                 break
             usable = [it for it in exported if _can_import(path, it.definition.file)]
             content = (read_text(path) if usable else None) or b""
@@ -449,6 +446,16 @@ class _Search:
                 for use in best
             ] or [hit]
         return [*_keep_best(hits, holder), *found[MAX_CANDIDATES:]]
+
+
+def _put_large_files_last(files: Iterable[tuple[str, bool]]) -> Iterator[tuple[str, bool]]:
+    large = []
+    for file in files:
+        if measure_file(file[0]) < LARGE_FILE_BYTES:
+            yield file
+        else:
+            large.append(file)
+    yield from large
 
 
 def _can_import(path: str, definition: str) -> bool:

@@ -3,12 +3,15 @@
 from __future__ import annotations
 
 import codecs
+import contextlib
 import heapq
+import math
 import os
 import re
 import time
-from collections.abc import Iterator
+from collections.abc import Callable, Iterator
 from functools import cached_property
+from itertools import takewhile
 from pathlib import Path
 from typing import NamedTuple
 
@@ -17,7 +20,14 @@ from lockdoctor.files.inputs import SEARCHED, read_bytes
 from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file
 
 MAX_SEARCH_S = 15
-"""The search holds up the report, and a wrong directory can be a whole disk."""
+"""
+How long the text search may take, and then the trail.
+
+They hold up the report, and a wrong directory can be a whole disk.
+"""
+
+LARGE_FILE_BYTES = 200 << 10
+"""A larger file is usually generated. It is the first to go if time or memory is short."""
 
 _FOREIGN_DIRECTORIES = SKIPPED_DIRECTORIES | {"site-packages", "venv", "target", "build", "dist"}
 """Vendored code, and the output of builds."""
@@ -44,46 +54,68 @@ class Holder(NamedTuple):
         return f"/{path.rpartition('.')[0]}".endswith("/" + main.replace(".", "/"))
 
 
+class WantedName(NamedTuple):
+    """A lock's name to search for."""
+
+    text: bytes
+    holder: Holder = Holder()
+    shared_bytes: int = 0
+    """The length of the beginning that most of the scanned locks share."""
+
+
+class Line(NamedTuple):
+    """A line of a file."""
+
+    file: str
+    number: int
+
+
+class RunLimit(NamedTuple):
+    """What can end a search before its own time is up."""
+
+    ends_at: float = math.inf
+    """The end of --timeout, as a time.monotonic() value."""
+    is_interrupted: Callable[[], bool] = lambda: False
+
+
+NO_LIMIT = RunLimit()
+
+
 class SourceTree:
     """The files under a directory, or one file. All searches of it share one time limit."""
 
-    def __init__(self, root: Path) -> None:
+    def __init__(self, root: Path, limit: RunLimit = NO_LIMIT) -> None:
         self._root = root
-        self._deadline = time.monotonic() + MAX_SEARCH_S
-        self._walk = self._list_files()
-        self._walked: list[tuple[str, bool]] = []
+        self._deadline = min(limit.ends_at, time.monotonic() + MAX_SEARCH_S)
+        self._is_interrupted = limit.is_interrupted
+        self.is_cut_short = False
+        """Whether a search has stopped because the time was up."""
         self.unlisted_files = 0
-        """How many symlinks, pipes and unreadable directories the walk has skipped."""
+        """How many symlinks, pipes and unreadable directories the last walk has skipped."""
 
-    def has_time(self) -> bool:
-        return time.monotonic() <= self._deadline
-
-    def walk(self) -> Iterator[tuple[str, bool]]:
-        """Yield each regular file, vendored ones last, and whether it is outside the program."""
-        yield from self._walked
-        for file in self._walk:
-            self._walked.append(file)
-            yield file
+    def has_time(self, extra_s: float = 0.0) -> bool:
+        """Return whether a search may go on, and note if it may not."""
+        is_over = time.monotonic() > self._deadline + extra_s or self._is_interrupted()
+        self.is_cut_short |= is_over
+        return not is_over
 
     @cached_property
     def program_paths(self) -> list[str]:
         """The files that are neither tests, documents nor vendored code."""
-        paths = []
-        for path, is_secondary in self.walk():
-            if not self.has_time():
-                break
-            if not is_secondary:
-                paths.append(path)
-        return sorted(paths)
+        files = takewhile(lambda _: self.has_time(), self.walk(with_vendored=False))
+        return sorted(path for path, is_secondary in files if not is_secondary)
 
-    def _list_files(self) -> Iterator[tuple[str, bool]]:
-        top = os.path.normpath(self._root)
+    def walk(self, *, with_vendored: bool = True) -> Iterator[tuple[str, bool]]:
+        """Yield each regular file, vendored ones last, and whether it is outside the program."""
+        top, self.unlisted_files = os.path.normpath(self._root), 0
         if not self._root.is_dir():
             yield top, False
             return
         todo = [(False, "")]
         while todo:
             is_foreign, directory = heapq.heappop(todo)
+            if is_foreign and not with_vendored:
+                return
             for entry in self._list(os.path.join(top, directory)):  # noqa: PTH118  # Path is slow
                 relative = directory + entry.name
                 if entry.is_dir(follow_symlinks=False):
@@ -103,6 +135,14 @@ class SourceTree:
         except OSError:
             self.unlisted_files += 1
             return []
+
+
+def measure_file(path: str) -> int:
+    """Return how many bytes `read_text` would return at most."""
+    with contextlib.suppress(OSError):
+        if (size := os.stat(path).st_size) <= SEARCHED.max_bytes:  # noqa: PTH116  # Path is slow
+            return size
+    return 0
 
 
 def read_text(path: str) -> bytes | None:

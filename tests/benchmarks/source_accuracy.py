@@ -19,11 +19,11 @@ from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import MAX_CANDIDATES
 from lockdoctor.core.locks.locks import Recipe
-from lockdoctor.source.source_evidence import load_source
 from tests.benchmarks.lint_accuracy import interval, rows
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
 from tests.support.output.screen import code_lines
+from tests.support.source import add_source
 
 _PLACE = re.compile(r"^(\S+):(\d+) ", re.MULTILINE)
 _LAYOUTS = {"/tooz/locks": "tooz", "/locks/": "etcd3gw"}
@@ -37,8 +37,7 @@ def describe_code(checkout: Path, name: str) -> str:
     with contextlib.ExitStack() as stack:
         stack.callback(os.chdir, Path.cwd())
         os.chdir(checkout)  # a report's paths are relative
-        add_code = load_source(Path(), lambda _: None)
-        return code_lines(add_code(a_report(leak)))[0].text
+        return code_lines(add_source(Path(), a_report(leak), lambda _: None))[0].text
 
 
 def is_in_function(file: str, line: int, functions: str) -> bool:

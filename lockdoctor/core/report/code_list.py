@@ -46,6 +46,8 @@ class TrailPlaces(Struct, frozen=True):
     """The function that acquires the lock for them, the one that releases it, and then the rest."""
     reached_bytes: int = 0
     """How far into the name the strings reach that lead to the first holder."""
+    skipped_files: int = 0
+    """How many files were left out because the source is too large."""
 
 
 class CodeList(Struct, frozen=True, kw_only=True):

@@ -67,6 +67,8 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
         return abandoned
     answer = find_code_answer(finding)
     listed, root = find_code_list(finding, report), report.source_root
+    if isinstance(answer, CodeMentions) and answer.is_cut_short:
+        answer = None  # a coverage gap says that once, for all locks
     if not listed.places:
         if isinstance(answer, CodeUndecided | CodeMentions):
             return [HolderLine(CODE, answer.describe()), *list_lines(listed, root)]

@@ -178,7 +178,7 @@ class Trail:
         todo = deque(map(_Value, starts))
         seen = {value.code for value in todo}
         for _ in range(MAX_VALUES):
-            if not (todo and todo[0].code.file.has_time()):
+            if not todo:
                 return
             value = todo.popleft()
             use = read_use(value.code)

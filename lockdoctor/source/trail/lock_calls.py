@@ -99,7 +99,7 @@ class LockCalls:
 
     def _descend(self, call: Call, argument: Code | None, budget: _Budget) -> Chain:
         """Return the chain behind a call; empty if it runs no locking function of the project."""
-        if not (budget.functions and call.code.file.has_time()):
+        if not budget.functions:
             return ()
         rest, chains = budget._replace(functions=budget.functions - 1), []
         for function in self._project.find_definitions(call):

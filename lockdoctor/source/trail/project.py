@@ -5,7 +5,7 @@ from __future__ import annotations
 import os
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from functools import cache, lru_cache
 from itertools import islice, takewhile
 
@@ -33,6 +33,9 @@ MAX_OCCURRENCES = 40
 _MAX_RARE_FILES = 3
 """A literal that is in more files than this is a common word."""
 
+_MAX_FILTER_WORDS = 40
+"""Up to this many words are faster to look for one by one than all of a file's strings."""
+
 _NEAR_BYTES = 200
 _NEAR_WORDS = (b"lock", b"mutex", b"acquire")
 
@@ -42,15 +45,22 @@ _MODULE_NAME = re.compile(rb"\w+(?:-\w+)*")
 class Project:
     """The files of one language. Without types or imports, identifiers are matched by name."""
 
-    def __init__(self, files: Iterable[File]) -> None:
+    def __init__(self, files: Iterable[File], words: Collection[bytes]) -> None:
+        """
+        Index the files.
+
+        Args:
+            words: Those of all the locks' names. A string that begins with another is not indexed.
+        """
         self._files = list(files)
         self._by_literal: dict[bytes, list[File]] = defaultdict(list)
         self._by_module: dict[bytes, list[File]] = defaultdict(list)
         for file in self._files:
             self._by_module[os.fsencode(file.module)].append(file)
-            for literal in set(LITERAL.findall(file.content)):
-                if _may_be_name(literal):
-                    self._by_literal[literal].append(file)
+            if len(words) > _MAX_FILTER_WORDS or any(word in file.content for word in words):
+                for literal in set(LITERAL.findall(file.content)):
+                    if _may_be_name(literal) and find_first_word(literal) in words:
+                        self._by_literal[literal].append(file)
         self._by_first_word: dict[bytes, list[bytes]] = defaultdict(list)
         for literal in self._by_literal:
             self._by_first_word[find_first_word(literal)].append(literal)

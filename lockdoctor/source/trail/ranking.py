@@ -24,8 +24,6 @@ def list_places(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -
     Args:
         scripts: The files that may be the script or the main class of the holder's process.
     """
-    if not found:
-        return TrailPlaces()
     acquirers = _rank(found, name, scripts)
     holders, helpers = _list_holders(acquirers, name), _list_helpers(acquirers)
     listed = {(place.file, place.function) for place in holders}

@@ -2,11 +2,16 @@
 
 from __future__ import annotations
 
+from bisect import bisect
 from collections import defaultdict
-from collections.abc import Hashable
+from collections.abc import Collection, Hashable, Iterator, Mapping, Sequence
 from functools import cache, cached_property
+from itertools import accumulate
+from pathlib import Path
 
-from lockdoctor.core.report.code_list import ListedPlace, TrailPlaces
+from msgspec.structs import replace
+
+from lockdoctor.core.report.code_list import TrailPlaces
 from lockdoctor.source.trail.acquirers import Acquirer, Trail
 from lockdoctor.source.trail.functions import find_function
 from lockdoctor.source.trail.languages import find_grammar
@@ -14,7 +19,18 @@ from lockdoctor.source.trail.project import Project
 from lockdoctor.source.trail.ranking import list_general_helpers, list_places
 from lockdoctor.source.trail.spelling import Name
 from lockdoctor.source.trail.syntax import File
-from lockdoctor.source.tree import Holder, SourceTree, read_text
+from lockdoctor.source.tree import (
+    LARGE_FILE_BYTES,
+    Holder,
+    Line,
+    SourceTree,
+    WantedName,
+    measure_file,
+    read_text,
+)
+
+MAX_PROJECT_BYTES = 50 << 20
+"""How much source of one language is kept in memory. Beyond that, the largest files are skipped."""
 
 _MAX_AVERAGE_LINE_BYTES = 200
 """A file with longer lines is minified or generated, and nobody would read it."""
@@ -23,24 +39,39 @@ _MIN_LINES = 10
 """A shorter file counts as this long, so that one long string does not make it minified."""
 
 
+def follow_names(
+    root: Path, names: Sequence[WantedName], mentions: Collection[Line]
+) -> Iterator[tuple[WantedName, TrailPlaces] | tuple[Line, str]]:
+    """Yield the places for each name, and then the function of each line that mentions one."""
+    search = TrailSearch(root, [name.text for name in names], {line.file for line in mentions})
+    yield from ((name, search.list_places(name)) for name in names)
+    yield from ((line, search.find_function_name(*line)) for line in mentions)
+
+
 class TrailSearch:
-    """Follows the names of locks through one source tree."""
+    """Follows the names of locks through one source tree. Run it with `run_isolated`."""
 
-    def __init__(self, tree: SourceTree) -> None:
-        self._tree = tree
-        self._results: dict[Hashable, TrailPlaces] = {}
-        self._read = cache(self._read_file)
-        self._load = cache(self._load_language)
-        self.list_helpers = cache(self._list_helpers)
-
-    def list_places(self, text: bytes, holder: Holder, shared_bytes: int) -> TrailPlaces:
+    def __init__(self, root: Path, names: Collection[bytes], mentioning: Collection[str]) -> None:
         """
-        Return the places for a lock's name, in the language of its holder if that is known.
+        Prepare a search. Nothing is read yet.
 
         Args:
-            shared_bytes: The length of the beginning that most of the scanned locks share.
+            names: All the names that will be followed. Only their strings are indexed.
+            mentioning: The files with a text match, which are read however large the tree is.
         """
-        name, trails = Name(text, shared_bytes), self._list_trails(holder)
+        self._tree = SourceTree(root)
+        self._words = {word for name in names for word in Name(name, 0).words}
+        self._mentioning = mentioning
+        self._skipped_files = 0
+        self._results: dict[Hashable, TrailPlaces] = {}
+        self._read = cache(_read_file)
+        self._load = cache(self._load_language)
+        self._list_helpers = cache(self._list_general_helpers)
+
+    def list_places(self, wanted: WantedName) -> TrailPlaces:
+        """Return the places for a lock's name, in the language of its holder if that is known."""
+        name, holder = Name(wanted.text, wanted.shared_bytes), wanted.holder
+        trails = self._list_trails(holder)
         # The locks of a family differ only in an ID that no string spells, so they share a result.
         parts = tuple(trail.list_parts(name) for trail in trails)
         key = parts, holder, name.shared_bytes, name.last_separator
@@ -52,13 +83,14 @@ class TrailSearch:
             for _, trail in sorted(spelling, key=lambda pair: -pair[0]):
                 found += trail.find_acquirers(name, found)
             scripts = list(filter(holder.runs, self._tree.program_paths))
-            self._results[key] = list_places(found, name, scripts)
+            places = list_places(found, name, scripts) if found else self._list_helpers(holder)
+            self._results[key] = replace(places, skipped_files=self._skipped_files)
         return self._results[key]
 
-    def _list_helpers(self, holder: Holder) -> list[ListedPlace]:
+    def _list_general_helpers(self, holder: Holder) -> TrailPlaces:
         """Return the functions that can acquire any lock, for a name that the source lacks."""
-        trails = self._list_trails(holder)
-        return list_general_helpers(it for trail in trails for it in trail.find_general_helpers())
+        chains = (it for trail in self._list_trails(holder) for it in trail.find_general_helpers())
+        return TrailPlaces(helpers=list_general_helpers(chains))
 
     def find_function_name(self, path: str, line: int) -> str:
         """Return the name of the function that contains a line; "" if that is not known."""
@@ -84,13 +116,25 @@ class TrailSearch:
         return by_language
 
     def _load_language(self, language: str) -> Trail:
-        return Trail(Project(filter(None, map(self._read, self._paths[language]))))
+        paths = self._paths[language]
+        kept = self._select_within_memory({path: measure_file(path) for path in paths})
+        self._skipped_files += len(paths) - len(kept)
+        return Trail(Project(filter(None, map(self._read, sorted(kept))), self._words))
 
-    def _read_file(self, path: str) -> File | None:
-        grammar = find_grammar(path)
-        content = read_text(path) if grammar and self._tree.has_time() else None
-        if grammar is None or not content:
-            return None
-        lines = max(_MIN_LINES, content.count(b"\n"))
-        is_minified = len(content) > _MAX_AVERAGE_LINE_BYTES * lines
-        return None if is_minified else File(path, content, grammar, self._tree.has_time)
+    def _select_within_memory(self, sizes: Mapping[str, int]) -> list[str]:
+        """Return all files if they fit. Otherwise keep those with a text match, and small ones."""
+        if sum(sizes.values()) <= MAX_PROJECT_BYTES:
+            return list(sizes)
+        paths = [it for it in sizes if it in self._mentioning or sizes[it] < LARGE_FILE_BYTES]
+        paths.sort(key=lambda path: (path not in self._mentioning, sizes[path]))
+        return paths[: bisect(list(accumulate(map(sizes.__getitem__, paths))), MAX_PROJECT_BYTES)]
+
+
+def _read_file(path: str) -> File | None:
+    grammar = find_grammar(path)
+    content = read_text(path) if grammar else None
+    if grammar is None or not content:
+        return None
+    lines = max(_MIN_LINES, content.count(b"\n"))
+    is_minified = len(content) > _MAX_AVERAGE_LINE_BYTES * lines
+    return None if is_minified else File(path, content, grammar)

@@ -22,8 +22,6 @@ _MAX_IDENTIFIERS = 200
 _MAX_TARGET_DEPTH = 4
 """How deep a name can be in an assignment's target, as in `(a, self.b) = ...`."""
 
-_CHUNK_BYTES = 4096
-
 _IDENTIFIER = re.compile(rb"[A-Za-z_]\w*")
 
 
@@ -34,17 +32,11 @@ class File:
     path: str
     content: bytes
     grammar: Grammar
-    has_time: Callable[[], bool]
 
     @cached_property
     def root(self) -> Code:
         """The whole syntax tree. What does not parse becomes ERROR nodes, which mean nothing."""
-
-        # Recovering from syntax errors can take very long, so the file ends when time is up.
-        def read(offset: int, _point: object) -> bytes:
-            return self.content[offset : offset + _CHUNK_BYTES] if self.has_time() else b""
-
-        return Code(self, self.grammar.parser.parse(read).root_node)
+        return Code(self, self.grammar.parser.parse(self.content).root_node)
 
     @cached_property
     def directory(self) -> str:
@@ -67,7 +59,7 @@ class File:
 
     @cached_property
     def mentions_etcd(self) -> bool:
-        return b"etcd" in self.lowercase or "etcd" in self.path.lower()
+        return b"etcd" in self.content.lower() or "etcd" in self.path.lower()
 
     def find_node(self, start: int, end: int) -> Code:
         """Return the smallest node that spans some bytes."""
@@ -87,7 +79,8 @@ def find_offsets(
     content: bytes, text: bytes, start: int = 0, end: int | None = None
 ) -> Iterator[int]:
     """Yield where a text is, except as a part of a longer identifier. This needs no parsing."""
-    while (start := content.find(text, start, end)) >= 0:
+    # In half-typed code such as `locks.(name)`, a grammar supplies an identifier without text.
+    while text and (start := content.find(text, start, end)) >= 0:
         after = start + len(text)
         # Python's `f"..."` has a letter before its literal.
         is_longer = _is_word(content[start - 1 : start]) or _is_word(content[after : after + 1])

@@ -592,3 +592,18 @@ def test_huge_name_is_found_by_its_beginning_at_once(tmp_path):
 
     assert search(tmp_path, {"a.js": ACQUIRES}, lock) == [("a.js", 1, "/locks/payouts")]
     assert time.process_time() - started_at < 0.3
+
+
+def test_large_files_cannot_use_up_the_time_for_a_constants_uses(tmp_path, monkeypatch):
+    files = {f"a{n}.js": "//\n" * 70_000 for n in range(3)}
+    files["src/keys.js"] = f"export const PAY_KEY = '{PAYOUTS.name.decode()}';"
+    files["src/job.js"] = "import { PAY_KEY } from './keys';\nlock(PAY_KEY);"
+    write(tmp_path, files)
+    ticks = itertools.chain([0, 0, 0], itertools.repeat(MAX_SEARCH_S + 1))
+    clock = SimpleNamespace(monotonic=lambda: next(ticks))
+    monkeypatch.setattr("lockdoctor.source.tree.time", clock)
+
+    found = find_mentions(SourceTree(tmp_path), {PAYOUTS: Holder()})[PAYOUTS]
+
+    assert [place.file for place in found.places] == [str(tmp_path / "src/job.js")]
+    assert found.is_cut_short

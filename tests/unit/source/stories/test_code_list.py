@@ -16,13 +16,13 @@ from lockdoctor.output.json.evidence import evidence_json
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import View, scan_parts
-from lockdoctor.source.source_evidence import load_source
 from tests.support.factories.output import page
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_leak, leaked_sessions
 from tests.support.factories.reports import a_report, a_session
 from tests.support.lint.lock_module import HEAD, HELPERS
 from tests.support.output.screen import code_lines
+from tests.support.source import add_source
 
 NAME = b"/locks/stock/7"
 LOCK = a_leak(NAME)
@@ -40,7 +40,7 @@ def scan(files, report=None, source="."):
     for name, text in files.items():
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text(text)
-    return load_source(Path(source), print)(report or a_report(LOCK))
+    return add_source(Path(source), report or a_report(LOCK))
 
 
 def module(code, helpers=HELPERS):

@@ -19,11 +19,11 @@ from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.errors import ConfigError
-from lockdoctor.source.source_evidence import load_source
 from tests.support.factories.report_examples import a_healthy_lock, a_leak
 from tests.support.factories.reports import a_report
 from tests.support.lint.go_source import HEAD
 from tests.support.output.screen import code_lines
+from tests.support.source import add_source
 
 LOCK = a_leak(b"/locks/payouts")
 JAVA = 'class Settlement {\n  String name = "/locks/payouts"; // secret\n}\n'
@@ -59,7 +59,7 @@ def scan(root, files, lock=LOCK, path=".", **fields):
     for name, text in files.items():
         (root / name).write_text(text)
     warnings = []
-    return load_source(root / path, warnings.append)(a_report(lock, **fields)), warnings
+    return add_source(root / path, a_report(lock, **fields), warnings.append), warnings
 
 
 def added(report):
@@ -230,7 +230,7 @@ def test_path_that_is_no_source_is_refused_before_the_scan(path, tmp_path):
     os.mkfifo(tmp_path / "pipe")
 
     with pytest.raises(ConfigError, match=path):
-        load_source(tmp_path / path, print)
+        add_source(tmp_path / path, a_report(LOCK))
 
 
 REPORTS = """import etcd3

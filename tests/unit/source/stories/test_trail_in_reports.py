@@ -10,11 +10,11 @@ from lockdoctor.core.evidence.process_data import LocalProcess
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.output.terminal.show import show_parts
 from lockdoctor.output.terminal.summary import scan_parts
-from lockdoctor.source.source_evidence import load_source
 from tests.support.factories.output import page
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
 from tests.support.lint.go_source import HEAD
+from tests.support.source import add_source
 
 LOCK = a_leak(b"shop/locks/stock/7")
 LOCKS_JS = """const { Etcd3 } = require('etcd3');
@@ -32,7 +32,7 @@ def scan(files, lock=LOCK, warn=print, **fields):
     for name, text in files.items():
         Path(name).parent.mkdir(parents=True, exist_ok=True)
         Path(name).write_text(text)
-    return load_source(Path(), warn)(a_report(lock, **fields))
+    return add_source(Path(), a_report(lock, **fields), warn)
 
 
 def places(report):

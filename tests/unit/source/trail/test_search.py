@@ -1,17 +1,18 @@
 """The trail from a lock's name to its functions: each kind of hop, in each language."""
 
+import random
+import re
 from pathlib import Path
-from types import SimpleNamespace
 
 import pytest
-from hypothesis import given
+from hypothesis import given, settings
 from hypothesis import strategies as st
 
 from lockdoctor.source.trail.acquirers import MAX_HOPS
 from lockdoctor.source.trail.languages import GO, JAVA, JAVASCRIPT, PYTHON, RUST, TSX, TYPESCRIPT
 from lockdoctor.source.trail.search import TrailSearch
-from lockdoctor.source.tree import MAX_SEARCH_S, Holder, SourceTree
-from tests.support.effort import examples
+from lockdoctor.source.tree import Holder, WantedName
+from tests.support.effort import ALL_EXAMPLES, examples
 
 NAME = b"/shop/locks/stock/7"
 UNKNOWN = Holder()
@@ -22,11 +23,15 @@ def in_checkout(tmp_path, monkeypatch):
     monkeypatch.chdir(tmp_path)
 
 
+def search(root, name):
+    return TrailSearch(root, [name.text], ()).list_places(name)
+
+
 def follow(files, name=NAME, holder=UNKNOWN, shared_bytes=0):
     for path, text in files.items():
         Path(path).parent.mkdir(parents=True, exist_ok=True)
         Path(path).write_bytes(text if isinstance(text, bytes) else text.encode())
-    return TrailSearch(SourceTree(Path())).list_places(name, holder, shared_bytes)
+    return search(Path(), WantedName(name, holder, shared_bytes))
 
 
 def holders(*args, **options):
@@ -347,9 +352,9 @@ def test_trail_stays_in_the_holders_program(holder, expected):
 
 @pytest.mark.parametrize(("name", "expected"), [("name", ["take", "giveBack"]), ("'users'", [])])
 def test_general_helper_is_one_that_locks_any_name(name, expected):
-    follow({"locks.js": HELPERS["a.js"].replace("`/shop/locks/${kind}/${id}`", name)})
+    files = {"locks.js": HELPERS["a.js"].replace("`/shop/locks/${kind}/${id}`", name)}
 
-    helpers = TrailSearch(SourceTree(Path())).list_helpers(UNKNOWN)
+    helpers = follow(files, b"/elsewhere/7").helpers
 
     assert [place.function for place in helpers] == expected
 
@@ -446,18 +451,6 @@ def test_troublesome_file_hides_no_other(trouble):
     assert holders({"a.py": trouble, "b.py": "def count(): c.lock('stock/7')"})[0] == "count"
 
 
-def test_search_ends_when_its_time_is_up(monkeypatch):
-    clock = SimpleNamespace(monotonic=lambda: 0.0)
-    monkeypatch.setattr("lockdoctor.source.tree.time", clock)
-    Path("a.py").write_text("def count(): c.lock('stock/7')\ndef bill(): c.lock('users/7')")
-    search = TrailSearch(SourceTree(Path()))
-
-    in_time = search.list_places(NAME, UNKNOWN, 0)
-    clock.monotonic = lambda: MAX_SEARCH_S + 1.0
-
-    assert (len(in_time.holders), search.list_places(b"users/7", UNKNOWN, 0).holders) == (1, ())
-
-
 @pytest.mark.parametrize("grammar", [GO, PYTHON, JAVA, JAVASCRIPT, TYPESCRIPT, TSX, RUST])
 def test_table_has_only_types_and_fields_of_its_grammar(grammar):
     # JavaScript and TypeScript share a table.
@@ -500,8 +493,37 @@ def test_each_place_in_damaged_code_is_a_line_with_what_it_claims(tmp_path_facto
     path = tmp_path_factory.getbasetemp() / f"damaged{Path(name).suffix}"
     path.write_text(text)
 
-    found = TrailSearch(SourceTree(path)).list_places(NAME, UNKNOWN, 0)
+    found = search(path, WantedName(NAME))
 
     for place in (*found.holders, *found.helpers):
         called = place.fact.rpartition(" ")[2] or place.function
         assert called in text.split("\n")[place.line - 1]
+
+
+HALF_TYPED = {
+    "a.py": "def f(n):\n    held = locks.(key('stock/' + n))",
+    "A.java": 'class A { void f(int n) { var held = locks.(key("stock/" + n)); } }',
+    "a.rs": 'fn f(n: u32) { let held = locks.(key("stock/", n)); }',
+}
+
+
+@pytest.mark.parametrize("path", HALF_TYPED)
+def test_call_without_a_name_ends_the_trail(path):
+    files = {path: HALF_TYPED[path], "b.py": "def count(): c.lock('stock/7')"}
+
+    assert holders(files)[0] == "count"
+
+
+@pytest.mark.parametrize("path", HELPERS)
+def test_search_ends_whichever_token_is_deleted_or_swapped(path):
+    tokens = re.findall(r"\s*(?:\w+|.)", HELPERS[path])
+    edits = [(at, []) for at in range(len(tokens))]
+    edits += [(at, [tokens[at + 1], tokens[at]]) for at in range(len(tokens) - 1)]
+    count = len(edits) * settings().max_examples // ALL_EXAMPLES
+
+    for at, replacement in random.Random(path).sample(edits, min(count, len(edits))):  # noqa: S311
+        text = "".join([*tokens[:at], *replacement, *tokens[at + max(1, len(replacement)) :]])
+
+        found = follow({path: text})
+
+        assert all(it.line <= text.count("\n") + 1 for it in (*found.holders, *found.helpers))

@@ -1,0 +1,13 @@
+"""Adds what --source shows to a report, as a scan does."""
+
+from unittest import mock
+
+from lockdoctor.source.isolation import Outcome
+from lockdoctor.source.source_evidence import Source
+
+
+def add_source(path, report, warn=print, **options):
+    """Run the trail in this process, which is faster, and raises its errors."""
+    source = Source(path, warn)
+    with mock.patch("lockdoctor.source.parsing.run_isolated", lambda work, _: Outcome([*work()])):
+        return source.add_lists(source.add_evidence(report), **options)
