@@ -15,7 +15,7 @@ from lockdoctor.core.model.verdict import LOCK_LEAKS, VerdictKind
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
-from lockdoctor.output.messages.findings import finding_context
+from lockdoctor.output.messages.findings import HOW_TO_TELL, finding_context
 from lockdoctor.output.messages.steps import Step, line_steps
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
@@ -72,8 +72,11 @@ def block_lines(block: Block, steps: Sequence[Step] | None = None) -> list[str]:
 
     If `steps` is given, it replaces the block's own steps.
     """
+    steps = block.steps if steps is None else steps
     known = line_steps((*block.holder, *block.code))
-    return [format_step(step) for step in (*known, *(block.steps if steps is None else steps))]
+    # Once the holder is known, no step says to look first, and the hold may be a healthy job.
+    caution = [HOW_TO_TELL] if steps and block.is_log_next else []
+    return [*map(format_step, known), *caution, *map(format_step, steps)]
 
 
 def format_step(step: Step) -> str:

@@ -58,7 +58,7 @@ from lockdoctor.output.messages.cluster_map import (
     MAP_TITLE,
     instance_rows,
 )
-from lockdoctor.output.messages.findings import finding_headline
+from lockdoctor.output.messages.findings import HOW_TO_TELL, finding_headline
 from lockdoctor.output.messages.process_details import process_lines
 from lockdoctor.output.messages.reasons import explain_session, explain_verdict
 from lockdoctor.output.messages.run_notes import describe_run
@@ -312,6 +312,8 @@ def _with_chart(chart: Markup | None, *content: Markup | None) -> Markup:
 def _finding_paragraph(block: Block) -> Markup:
     """Build a finding's paragraph, with its acceptance and the lines of any deadlock cycle."""
     text, *cycle = block.describe().split("\n")
+    if block.is_log_next:
+        text += f" {HOW_TO_TELL}"
     if accepted := block.finding.verdict.accepted:
         text += f" Accepted until {accepted.until}: {safe(accepted.reason)}"
     return join_markup((tag("p", text), bullet_list(cycle)))

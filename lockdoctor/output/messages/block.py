@@ -112,6 +112,11 @@ class Block(Struct, frozen=True, dict=True):
         has_excuse = self.situation not in RELEASABLE or self.is_finishing
         return not has_excuse and self.leak_sign not in PROOFS
 
+    @property
+    def is_log_next(self) -> bool:
+        """Whether the holder is known, and its log is the next way to tell a leak from a job."""
+        return self.is_unproven and is_holder_known(self.finding, self.report)
+
     @cached_property
     def is_long_hold(self) -> bool:
         """Whether the finding is a possible leak whose lease will not expire soon."""

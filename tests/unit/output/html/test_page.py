@@ -7,10 +7,12 @@ from pathlib import Path
 
 import pytest
 
+from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.html.locks import MAX_MEMBERS
 from lockdoctor.output.html.page import MAX_FINDINGS
+from tests.support.factories import checks
 from tests.support.factories.report_examples import (
     a_deadlock,
     a_healthy_lock,
@@ -94,3 +96,15 @@ def test_every_kind_of_report_renders_a_self_contained_page(
 
     assert not re.search(r'(src|href)\s*=(?!"#)|@import|url\(', page)
     assert subject is None or "<article" in page
+
+
+@pytest.mark.parametrize(
+    ("lock", "is_said"), [(checks.a_suspect(warns=True), True), (checks.a_leak(), False)]
+)
+def test_card_points_to_a_known_holders_log_unless_the_leak_is_proven(lock, is_said, tmp_path):
+    key = lock.lock.holder
+    seen = SeenHolder(hold=key.hold, process="orders (pid 9414)", host="web-3", seen_at=0.0)
+
+    page = write_page(tmp_path, a_report(lock, seen_holders={key.lease_id: seen})).read_text()
+
+    assert ("log for progress" in page) is is_said

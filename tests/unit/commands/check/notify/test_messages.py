@@ -11,11 +11,13 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.check import changes
+from lockdoctor.commands.check.finding_details import finding_lines
 from lockdoctor.commands.check.notify.messages import format_chat, format_mail
 from lockdoctor.commands.check.notify.payloads import alerts_json, webhook_json
 from lockdoctor.commands.check.notify.state_machine import rank_alert
 from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.messages.findings import HOW_TO_TELL
 from tests.support.commands.incident import revoke_steps
 from tests.support.factories.checks import a_check_result, a_leak, a_suspect
 from tests.support.factories.notifications import PROGRAM, REPEAT_S, Recipient
@@ -170,6 +172,56 @@ def test_every_destination_names_a_known_holder():
     for text in (*texts, change["holder"], alert["annotations"]["description"]):
         assert "orders (pid 9414) on web-3" in text
     assert change["revoke_command"] == "lockdoctor revoke /my-lock/orders"
+
+
+def with_known_holder(*locks):
+    """Build a check after a scan has found the process that holds these locks."""
+    seen = {
+        key.lease_id: SeenHolder(hold=key.hold, process="a (pid 9414)", host="web-3", seen_at=NOON)
+        for key in (lock.lock.holder for lock in locks)
+    }
+    return a_check_result(*locks, seen_holders=seen)
+
+
+def list_texts(check):
+    """Return what cron's mail, a chat, Alertmanager and a plugin's output say about a check."""
+    to_people = Recipient().receive(check)
+    (alert,) = alerts_json(Recipient(PROGRAM).receive(check))
+    return [
+        format_mail(to_people).body,
+        format_chat(to_people).body,
+        alert["annotations"]["description"],
+        "\n".join(finding_lines(check.effective_findings[0], check.report)),
+    ]
+
+
+@pytest.mark.parametrize("lock", [a_suspect(warns=True), a_suspect(waiters=1)])
+def test_known_holders_log_comes_before_the_revoke_of_an_unproven_leak(lock):
+    for text in list_texts(with_known_holder(lock)):
+        assert text.index("pid 9414") < text.index(HOW_TO_TELL) < text.index("lockdoctor revoke")
+
+
+@pytest.mark.parametrize(
+    "check",
+    [with_known_holder(a_leak()), a_check_result(a_suspect(warns=True))],
+    ids=["over its limit", "holder is still to be found"],
+)
+def test_other_findings_do_not_point_to_a_log(check):
+    for text in list_texts(check):
+        assert "lockdoctor revoke" in text
+        assert HOW_TO_TELL not in text
+
+
+def test_briefly_listed_lock_with_a_known_holder_has_no_revoke_without_its_log():
+    names = [b"/my-lock/%c" % letter for letter in b"12ghijklm"]  # a family, and too many others
+    check = with_known_holder(*(a_suspect(name, warns=True) for name in names))
+
+    body = format_mail(Recipient().receive(check)).body
+
+    assert re.findall(r"holder's log|lockdoctor revoke", body) == [
+        "holder's log",
+        "lockdoctor revoke",
+    ] * len(names)
 
 
 def restart_advice(cron, *leases):
