@@ -83,7 +83,7 @@ class ReportedBefore(Evidence, frozen=True, tag="reported-before"):
     """Previous holds of this lock, or of its family, were reported as findings and have ended."""
 
     times: int
-    """The number of reported holds, including the current one. Holds that overlapped count once."""
+    """The number of holds that were reported or force-released, including the current one."""
     within_s: float
     is_exact: bool
     """False if the history has dropped some of those holds."""

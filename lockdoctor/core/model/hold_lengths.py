@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import math
 import re
 from collections import defaultdict
 from collections.abc import Iterable, Iterator, Mapping, ValuesView
@@ -146,14 +145,18 @@ class PastHold(Struct, frozen=True, kw_only=True):
         return self.ending is Ending.RELEASED and self.length_bounds_s[1] < MAX_SHORT_HOLD_S
 
     @property
+    def was_stuck(self) -> bool:
+        """Whether the hold was probably stuck: it was reported, or force-released."""
+        return self.was_reported or self.ending is Ending.FORCE_RELEASED
+
+    @property
     def resets_short_holds(self) -> bool:
         """
         Whether this hold shows that longer holds are normal, which resets the count of short holds.
 
         A hold that was reported or force-released was probably stuck, so it does not count.
         """
-        was_stuck = self.was_reported or self.ending is Ending.FORCE_RELEASED
-        return not was_stuck and self.length_bounds_s[0] >= MAX_SHORT_HOLD_S
+        return not self.was_stuck and self.length_bounds_s[0] >= MAX_SHORT_HOLD_S
 
 
 class HoldBounds(Struct, frozen=True, kw_only=True):
@@ -242,39 +245,34 @@ class HoldRecord(Struct, frozen=True, dict=True):
 
     def count_recurrences(self, lock: LockId, held_s: float, now: float) -> ReportedBefore | None:
         """
-        Count how often the family was reported recently, including a lock's current hold.
+        Count the family's recent holds that were stuck, including a lock's current hold.
 
-        One fault can leak many locks of a family at once, so holds that overlap count once.
+        A hold that was force-released before any check warned counts too. Otherwise a mail could
+        say "2nd time" beside "5 similar locks were force-released".
 
         Args:
             held_s: The proven age of the current hold.
 
         Returns:
-            None if this is the first time.
+            None if no reported hold preceded this one. Locks that leak at once are no recurrence.
         """
-        times, earlier = 1, []
-        began_at, first_lock = now - held_s, lock
-        for past in reversed(self.reported):
-            if past.ended_at < now - RECURRENCE_WINDOW_S:
-                break
-            # Two holds of the same lock never overlap, even if their times suggest it: `ended_at`
-            # is when a run found the key gone, which can be after the next hold began.
-            if past.ended_at <= began_at or past.lock == first_lock:
-                times += 1
-                began_at = math.inf
-            if past.ended_at - past.at_least_s < began_at:
-                began_at, first_lock = past.ended_at - past.at_least_s, past.lock
-            if times > 1:
-                earlier.append(past)
-        if not earlier:
+        since_at = now - RECURRENCE_WINDOW_S
+        stuck = [past for past in self.holds if past.was_stuck]
+        earlier = [past for past in stuck if past.ended_at >= since_at]
+        reported = (past for past in earlier if past.was_reported)
+        # Two holds of the same lock never overlap, even if their times suggest it: `ended_at` is
+        # when a run found the key gone, which can be after the next hold began.
+        if not any(past.ended_at <= now - held_s or past.lock == lock for past in reported):
             return None
         is_one_lock = all(past.lock == lock for past in earlier)
-        has_dropped = sum(past.count for past in self.reported) > len(self.reported)
+        has_dropped = any(past.count > 1 for past in stuck)
         kept_since_at = self.reported[-KEPT_REPORTED:][0].ended_at
+        # Other dropped holds are left out, because they may have been within the current limit.
+        counts = (past.count if past.ending is Ending.FORCE_RELEASED else 1 for past in earlier)
         return ReportedBefore(
-            times=times,
+            times=1 + sum(counts),
             within_s=RECURRENCE_WINDOW_S,
-            is_exact=not has_dropped or kept_since_at < now - RECURRENCE_WINDOW_S,
+            is_exact=not has_dropped or kept_since_at < since_at,
             shortest_s=min(past.at_least_s for past in earlier),
             longest_s=max(past.at_least_s for past in earlier),
             family=b"" if is_one_lock else family_pattern(lock.name),

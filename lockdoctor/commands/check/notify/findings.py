@@ -43,7 +43,7 @@ from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.formatting import brief_name, safe
 from lockdoctor.core.locks.locks import Hold, Kind
 from lockdoctor.core.locks.policy import is_under_prefix
-from lockdoctor.core.model.hold_lengths import RECURRENCE_WINDOW_S, family_pattern
+from lockdoctor.core.model.hold_lengths import RECURRENCE_WINDOW_S, PastHold, family_pattern
 from lockdoctor.core.model.verdict import AlertStage, Verdict, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport, expand_locks
 from lockdoctor.core.report.notes import HistoryReplaced
@@ -184,17 +184,17 @@ def _is_outlier(lock: LockReport | None, hold: Hold | None) -> bool:
     return len(lengths_s) >= MIN_REPORTED_HOLDS and lock.held_s >= OUTLIER_FACTOR * max(lengths_s)
 
 
-def count_force_released(finding: Finding, now: float) -> int:
-    """Count the holds of a finding's lock family that lockdoctor force-released recently."""
+def list_force_released(finding: Finding, now: float) -> list[PastHold]:
+    """Return the holds of a finding's lock family that lockdoctor force-released recently."""
     lock = finding.lock
     if lock is None or lock.record is None or lock.lock.holder is None:
-        return 0
-    return sum(
-        past.count
+        return []
+    return [
+        past
         for past in lock.record.holds
         if past.ending is Ending.FORCE_RELEASED and now - past.ended_at < RECURRENCE_WINDOW_S
         if past.hold != lock.lock.holder.hold  # `revoke --undo` lets a quarantined hold continue
-    )
+    ]
 
 
 def find_source_lock(verdict: Verdict) -> bytes | None:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.check.notify.findings import count_force_released
+from lockdoctor.commands.check.notify.findings import list_force_released
 from lockdoctor.commands.check.notify.model import (
     FAILURE_SUBJECT,
     SESSIONS_SUBJECT,
@@ -174,11 +174,24 @@ def _describe_past(change: Change, finding: Finding, now: float) -> Iterator[str
         yield "It may be hung: no earlier reported hold was seen to last more than half as long."
     if recurrence and not (change.outcome and recurrence.times == 2):  # noqa: PLR2004  # don't repeat the line above
         yield recurrence.describe_earlier()
-    freed = count_force_released(finding, now)
-    # The lines above already mention a force-release of the same lock.
-    is_mentioned = first_evidence([underlying_leak(finding).verdict], FreedBefore) is not None
-    if freed > 1 or (freed and not is_mentioned):
-        yield f"{count(freed, 'earlier hold was', 'earlier holds were')} force-released."
+    yield from _describe_force_releases(finding, now)
+
+
+def _describe_force_releases(finding: Finding, now: float) -> Iterator[str]:
+    """Yield how many holds of the family were force-released, and whether they were this lock's."""
+    freed = list_force_released(finding, now)
+    if not (freed and finding.lock):
+        return
+    name, names = finding.lock.lock.name, {past.lock.name for past in freed}
+    total = sum(past.count for past in freed)
+    if names == {name}:
+        # The lines above already mention a force-release of the same lock.
+        if total > 1 or not first_evidence([underlying_leak(finding).verdict], FreedBefore):
+            yield f"{count(total, 'earlier hold was', 'earlier holds were')} force-released."
+    elif len(names - {name}) == total:
+        yield f"{count(total, 'similar lock was', 'similar locks were')} force-released."
+    else:
+        yield f"{total:,} holds of {brief_name(family_pattern(name))} were force-released."
 
 
 def name_new_locks(changes: Sequence[Change]) -> list[str]:

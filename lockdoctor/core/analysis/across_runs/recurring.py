@@ -10,6 +10,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.holds import KeptOut, ReportedBefore, SeenInEarlierRuns, UsualLength
+from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.evidence.renewals import NotRenewed
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.locks.locks import Hold, LockId
@@ -55,9 +56,15 @@ def add_family_history(report: LockReport, now: float) -> LockReport:
         # Do not count the current hold as one of its own previous holds.
         record = HoldRecord(tuple(past for past in record.holds if past.hold != holder.hold))
     # Ignore previous holds within the current limit. They were normal jobs, even if they were
-    # reported before the limit was set.
+    # reported before the limit was set, unless someone force-released them.
     limit_s = report.max_hold_s or 0.0
-    too_long = HoldRecord(tuple(past for past in record.reported if past.at_least_s >= limit_s))
+    too_long = HoldRecord(
+        tuple(
+            past
+            for past in record.holds
+            if past.at_least_s >= limit_s or past.ending is Ending.FORCE_RELEASED
+        )
+    )
     short_holds = first_evidence(report.verdicts, ShortHolds)
     # If the evidence already gives the lock's own short holds, the usual length would be redundant.
     usual = None if short_holds and short_holds.is_own else record.usual

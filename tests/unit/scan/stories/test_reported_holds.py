@@ -268,11 +268,12 @@ def count(spans, held_s=60.0, now=8 * DAY):
         ([(0, 7 * DAY + 1, 900)], None),
         ([(1, 30, 900)], None),  # it ended during the current hold: the same incident
         ([(0, 30, 900)], (2, b"")),  # a run found it gone only after the next one had begun
-        ([(1, DAY, 900), (2, DAY + 300, 900), (3, DAY + 1000, 900)], (2, b"/t/*")),
+        ([(1, DAY, 900), (2, DAY + 300, 900), (3, DAY + 1000, 900)], (4, b"/t/*")),
+        ([(1, 30, 900), (2, 600, 900)], (3, b"/t/*")),  # a chain of overlaps up to the current hold
         ([(1, DAY, 900), (2, 2 * DAY, 900)], (3, b"/t/*")),
     ],
 )
-def test_holds_that_overlap_are_one_recurrence(spans, expected):
+def test_each_hold_counts_once_one_has_ended_before_the_current_hold(spans, expected):
     fact = count(spans)
 
     assert (fact and (fact.times, fact.family)) == expected

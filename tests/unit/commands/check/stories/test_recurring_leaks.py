@@ -95,7 +95,72 @@ def test_third_mail_doubts_a_leak_only_if_no_earlier_hold_was_force_released(
     accounts.check_until_mailed(name)
 
     assert re.search(r"lockdoctor (\w+)", accounts.mails[-1])[1] == first_step
-    assert ("2 earlier holds were force-released." in accounts.mails[-1]) is is_freed
+    assert ("2 similar locks were force-released." in accounts.mails[-1]) is is_freed
+
+
+def revoke(accounts, name):
+    accounts.run(f"revoke {name}", typed=f"{name}\n")
+
+
+def read_counts(mail):
+    """Return which time a mail's first finding is, and how many holds were force-released."""
+    nth = re.search(r"(\d+)\w\w time in 7d", mail)
+    freed = re.search(r"^(\d+) .* force-released\.$", mail, re.MULTILINE)
+    return int(nth[1]) if nth else None, int(freed[1]) if freed else None
+
+
+def test_overlapping_holds_are_counted_like_their_force_releases(accounts):
+    names = [accounts.hold()]
+    accounts.check_until_mailed(names[0])
+    for _ in range(3):
+        names.append(accounts.hold())
+        accounts.check_until_mailed(names[-1])
+        revoke(accounts, names[-2])
+    revoke(accounts, names[-1])
+    accounts.check()
+
+    accounts.check_until_mailed(accounts.hold())
+
+    assert read_counts(accounts.mails[-1]) == (5, 4)
+
+
+def test_hold_that_was_freed_before_any_warning_counts_from_the_second_mail_on(accounts):
+    name = accounts.hold()
+    accounts.cluster.clock.advance(1)
+    revoke(accounts, name)
+    counts = []
+    for _ in range(2):
+        name = accounts.hold()
+        accounts.check_until_mailed(name)
+        counts.append(read_counts(accounts.mails[-1]))
+        revoke(accounts, name)
+        accounts.check()
+
+    assert counts == [(None, 1), (3, 2)]
+
+
+@pytest.mark.parametrize(
+    ("freed", "sentence"),
+    [
+        ([2], "1 similar lock was force-released."),
+        ([1, 1], "2 earlier holds were force-released."),
+        ([2, 2], "2 holds of /accounts/* were force-released."),
+        ([1, 2], "2 holds of /accounts/* were force-released."),
+    ],
+)
+def test_mail_tells_a_locks_own_force_releases_from_those_of_similar_locks(
+    accounts, freed, sentence
+):
+    for number in freed:
+        name = accounts.hold(name=f"/accounts/{number}")
+        accounts.check()
+        revoke(accounts, name)
+    accounts.check()
+    accounts.hold(name="/accounts/1")
+
+    mails = accounts.check() + accounts.check()
+
+    assert sentence in mails.splitlines()
 
 
 def test_reference_leak_runs_from_scan_through_revoke_and_init_to_its_next_mail(tmp_path, capfd):
