@@ -106,6 +106,12 @@ class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The last few locks that were named in messages."""
     ended_count: int = 0
     """How many of the incident's findings ended while others were still open."""
+    ended_names: tuple[bytes, ...] = ()
+    """
+    The last few locks of those findings that a message had reported, latest first.
+
+    1.1.0 and earlier drop them when they rewrite the record, and keep only the count.
+    """
     closed_at: float | None = None
 
 

@@ -233,7 +233,17 @@ def describe_incident(alert: Alert) -> Iterator[str]:
 def _count_ended(alert: Alert) -> Iterator[str]:
     if alert.incident and (ended := alert.incident.ended_count):
         verb = "has" if ended == 1 else "have"
-        yield f"{count(ended, 'other finding')} on {_family(alert)} {verb} ended."
+        text = f"{count(ended, 'other finding')} on {_family(alert)} {verb} ended"
+        if names := _name_ended(alert):
+            text += f"{':' if len(names) == ended else ', including'} {', '.join(names)}"
+        yield f"{text}."
+
+
+def _name_ended(alert: Alert) -> list[str]:
+    """Name the locks whose findings ended without a message, unless the alert is about them too."""
+    present = {change.notification.lock_name for change in alert.changes}
+    ended = alert.incident.ended_names if alert.incident else ()
+    return [brief_name(name) for name in ended if name not in present]
 
 
 def _write_end(alert: Alert, now: float) -> Paragraph:
@@ -268,6 +278,7 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
         is_named = incident is None or change.notification.lock_name in incident.named
         if is_named and (line := describe_outcome(change)):
             lines.append(f"  {_name(change.notification)}: {line}")
+    lines += (f"  {ended}: The finding ended earlier." for ended in _name_ended(alert))
     # If the alert closes no incident, other locks of the family may still be stuck.
     names = [_name(change.notification) for change in alert.changes]
     return Paragraph(

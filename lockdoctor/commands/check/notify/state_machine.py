@@ -108,6 +108,9 @@ It is quiet while none of its findings is as severe as its last alert.
 MAX_NAMED_LOCKS = 5
 """How many locks of a family a message describes."""
 
+MAX_ENDED_NAMES = 3
+"""How many locks a message names among those whose findings ended while others were open."""
+
 _REMEMBERED_NAMES = 4 * MAX_NAMED_LOCKS
 
 OTHER_HOST_S = 15 * MINUTE_S
@@ -385,6 +388,18 @@ def _reset_cap(incident: Incident) -> Incident:
     return replace(incident, further_messages=0, suspect_messages=0, returns=0)
 
 
+def _add_ended(incident: Incident, silent_ends: Sequence[Change]) -> Incident:
+    """Remember the findings that ended without a message, for the incident's next one."""
+    ended = [end for end in silent_ends if end.event is Event.ENDED]
+    reported = (end.notification.lock_name for end in ended if end.notified)
+    names = tuple(dict.fromkeys(filter(None, (*reported, *incident.ended_names))))
+    return replace(
+        incident,
+        ended_count=incident.ended_count + len(ended),
+        ended_names=names[:MAX_ENDED_NAMES],
+    )
+
+
 class _IncidentPlanner:
     """Decides which alerts mail and chat get for one incident."""
 
@@ -412,8 +427,7 @@ class _IncidentPlanner:
         self._ends_to_notify = [change for change in ends if self._should_notify(change)]
         self.silent_ends = [change for change in ends if not self._should_notify(change)]
         if self.incident and self.is_open:
-            ended = sum(change.event is Event.ENDED for change in self.silent_ends)
-            self.incident = replace(self.incident, ended_count=self.incident.ended_count + ended)
+            self.incident = _add_ended(self.incident, self.silent_ends)
 
     @property
     def is_open(self) -> bool:
@@ -596,6 +610,7 @@ class _IncidentPlanner:
                 suspect_messages=before.suspect_messages + (is_further and not is_urgent),
                 returns=before.returns,
                 ended_count=before.ended_count,
+                ended_names=before.ended_names,
             )
         elif before and name is not None and name not in before.named:
             returns = before.returns + 1

@@ -113,7 +113,7 @@ def test_last_finding_that_a_limit_excuses_tells_that_the_others_have_ended(tmp_
     assert cron.run_for(5) == {}
     cron.set_limits(b"/l/1", max_hold_s=5400.0)
 
-    assert only(cron.run_for(5)).endswith("\n1 other finding on /l/* has ended.\n")
+    assert only(cron.run_for(5)).endswith("\n1 other finding on /l/* has ended: /l/2.\n")
 
 
 def test_leak_that_returns_is_resolved_with_its_new_holder_and_then_counted(cron):

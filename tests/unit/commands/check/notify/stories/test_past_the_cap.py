@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import re
+
 import pytest
 from msgspec.structs import replace
 
@@ -216,3 +218,46 @@ def test_revoke_changes_nothing_for_a_webhook():
         told.append([events(recipient, minute, suspect(2)) for minute in (5, 45)])
 
     assert told == [[["ended"], []]] * 2
+
+
+def reminder(recipient, *locks):
+    return format_mail(recipient.receive(a_check_result(*locks), NOON + 2 * REPEAT_S)).body
+
+
+def name_ended(body):
+    """Return how many findings a mail says have ended, and the numbers of those that it names."""
+    found = re.search(r"(\d+) other findings? on \S+ ha\w+ ended(.*)", body)
+    return int(found[1]), [int(number) for number in re.findall(r"/(\d+)/", found[2])]
+
+
+def test_mail_names_the_last_three_reported_locks_that_ended_beside_an_open_one():
+    recipient, locks = Recipient(), list(map(suspect, range(5)))
+    for minute in range(5):
+        events(recipient, minute, *locks[: 5 - minute])
+
+    assert name_ended(reminder(recipient, locks[0])) == (4, [1, 2, 3])
+
+
+def test_ended_lock_is_only_counted_if_no_mail_reported_it_or_it_is_open_again():
+    recipient, (first, second) = capped(still_open=2)
+    assert events(recipient, 1, first, suspect(9)) == []
+
+    assert name_ended(reminder(recipient, first, second)) == (4, [2, 3])
+
+
+def test_findings_that_ended_under_1_1_0_are_only_counted():
+    """1.1.0 drops `ended_names`, which it does not know."""
+    recipient, (first,) = capped()
+    events(recipient, 1, first)
+    (incident,) = recipient.record.incidents
+    recipient.record = replace(recipient.record, incidents=(replace(incident, ended_names=()),))
+
+    assert name_ended(reminder(recipient, first)) == (3, [])
+
+
+def test_familys_resolution_names_a_reported_lock_that_ended_earlier():
+    recipient = Recipient()
+    events(recipient, 0, suspect(1), suspect(2))
+    assert events(recipient, 5, suspect(1)) == []
+
+    assert re.findall(r"/(\d+)/", mail(recipient, 10).body) == ["1", "2"]
