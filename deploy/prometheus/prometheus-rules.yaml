@@ -13,6 +13,8 @@ groups:
       # pile-up, or locks beyond the 100 that are named) get one alert per prefix and verdict.
       # Anyone who can write to etcd chooses a lock's name. So the summary drops what would mention
       # people in a chat, and a name appears in a command only if it is safe to paste.
+      # The summary also looks up lockdoctor_lock_blocking with the alert's labels. That series is
+      # missing if a lock's waiters cannot be seen, and the summary then says nothing about them.
       #
       # For example a leaked lock with waiters, a deadlock, or a large session leak.
       - alert: EtcdLockFindingCritical
@@ -27,6 +29,10 @@ groups:
             {{ if $labels.lock }}{{ $labels.lock | reReplaceAll "[@<]" "?" }}:{{ else }}{{ $value }} x{{ end }}
             {{ $labels.verdict }} in etcd {{ $labels.cluster }}
             {{- if and $labels.prefix (not $labels.lock) }} under {{ $labels.prefix }}{{ end }}
+            {{- if $labels.lock }}{{ $same := "" }}
+            {{- range $name, $text := $labels }}{{ if match "^\\w+$" $name }}{{ $same = printf "%s%s=%q," $same $name $text }}{{ end }}{{ end }}
+            {{- with printf "max_over_time(lockdoctor_lock_blocking{%s}[3m])" $same | query }}
+            {{- if . | first | value }}, blocking other clients{{ else }}, no waiters seen{{ end }}{{ end }}{{ end }}
           description: >-
             Run `lockdoctor {{ if match "^[\\w/][\\w/.:-]*$" $labels.lock }}show {{ $labels.lock }}{{ else }}scan{{ end }}`
             on {{ $labels.instance }} to see the holder and its waiters.
@@ -47,6 +53,10 @@ groups:
             {{ if $labels.lock }}{{ $labels.lock | reReplaceAll "[@<]" "?" }}:{{ else }}{{ $value }} x{{ end }}
             {{ $labels.verdict }} in etcd {{ $labels.cluster }}
             {{- if and $labels.prefix (not $labels.lock) }} under {{ $labels.prefix }}{{ end }}
+            {{- if $labels.lock }}{{ $same := "" }}
+            {{- range $name, $text := $labels }}{{ if match "^\\w+$" $name }}{{ $same = printf "%s%s=%q," $same $name $text }}{{ end }}{{ end }}
+            {{- with printf "max_over_time(lockdoctor_lock_blocking{%s}[3m])" $same | query }}
+            {{- if . | first | value }}, blocking other clients{{ else }}, no waiters seen{{ end }}{{ end }}{{ end }}
           description: >-
             Run `lockdoctor {{ if match "^[\\w/][\\w/.:-]*$" $labels.lock }}show {{ $labels.lock }}{{ else }}scan{{ end }}`
             on {{ $labels.instance }} to see the holder and its waiters.

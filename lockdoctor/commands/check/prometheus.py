@@ -58,6 +58,8 @@ class LockFinding(NamedTuple):
     rank: int
     """1 for the lock's worst finding, 2 for the next, and so on. Only rank 1 triggers an alert."""
     held_s: float
+    is_blocking: bool | None
+    """Whether other clients wait for the lock, or did in this hold; None if they cannot be seen."""
 
 
 def lock_findings(report: Report) -> list[LockFinding]:
@@ -67,8 +69,9 @@ def lock_findings(report: Report) -> list[LockFinding]:
     for verdict, lock in report.located_findings:
         if lock and (key := (lock_title(lock.lock), verdict.kind.value)) not in found:
             ranks[key[0]] += 1
+            blocks = None if lock.lock.hides_waiters and not lock.is_blocking else lock.is_blocking
             found[key] = LockFinding(
-                printable(lock.prefix), *key, verdict.severity, ranks[key[0]], lock.held_s
+                printable(lock.prefix), *key, verdict.severity, ranks[key[0]], lock.held_s, blocks
             )
     return list(found.values())
 
@@ -133,6 +136,11 @@ class CheckGauges:
         }
         help_text = "Findings by lock: 1 for a lock's worst finding, 2 for its next, and so on."
         self.set_labeled("lock_finding", help_text, finding.rank, {**labels, **own})
+        # Not a label of lock_finding: a change in the queue would then end one alert and start
+        # another. The rules read it only in their annotations.
+        if finding.is_blocking is not None:
+            help_text = "1 if other clients wait for a finding's lock, or did in this hold, else 0."
+            self.set_labeled("lock_blocking", help_text, finding.is_blocking, {**labels, **own})
 
     def _add_run(self, check: AnyCheckResult, *, up: bool, at: float) -> None:
         self.set("up", "1 if the scan of etcd completed, else 0.", up)

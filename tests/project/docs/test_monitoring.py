@@ -17,7 +17,8 @@ from lockdoctor.commands.check.prometheus import write_prometheus
 from lockdoctor.commands.serve.metrics import Exporter
 from lockdoctor.core.analysis.live_events import ScanHealth
 from lockdoctor.core.locks.alarms import ClusterAlarm
-from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, VerdictKind
+from lockdoctor.core.locks.locks import Lock
+from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, Severity, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from tests.project.docs.alerts import MATCHER, Sample, assert_firing, rules, run_promtool, samples
@@ -302,6 +303,75 @@ def test_alert_names_the_lock_and_a_command_that_is_safe_to_paste(
     check = {"alertname": alert, "eval_time": "11m", "exp_alerts": [expected]}
 
     run_promtool([Sample(metric, labels, 1)], {"alert_rule_test": [check]})
+
+
+def an_alert(sample: Sample, remark: str) -> dict[str, Any]:
+    """Return the alert that promtool should find for a series of lockdoctor_lock_finding."""
+    lock, verdict = sample.labels["lock"], sample.labels["verdict"]
+    command = f"show {lock}" if re.fullmatch(r"[\w/-]+", lock) else "scan"
+    return {
+        "exp_labels": {"instance": "ops-1:9100", **sample.labels},
+        "exp_annotations": {
+            "summary": f"{lock}: {verdict} in etcd production{remark}",
+            "description": f"Run `lockdoctor {command}` on ops-1:9100 to see the holder and its"
+            " waiters. Add the service's --config, and its --cluster if it has one.",
+            "runbook_url": f"https://example.org/lockdoctor/docs/verdicts.md#{verdict}",
+        },
+    }
+
+
+def assert_remarks(metrics: list[Sample], remarks: list[str], after: str = "11m") -> None:
+    """Assert how the summary of each lock's alert ends, in the order of the locks' names."""
+    found = (one for one in metrics if one.name == "lockdoctor_lock_finding" and one.value == 1)
+    worst = sorted(found, key=lambda sample: sample.labels["lock"])
+    alert = CRITICAL if worst[0].labels["severity"] == "critical" else WARNING
+    expected = [an_alert(*pair) for pair in zip(worst, remarks, strict=True)]
+    check = {"alertname": alert, "eval_time": after, "exp_alerts": expected}
+    run_promtool(metrics, {"alert_rule_test": [check]})
+
+
+BLOCKS, NO_WAITERS = ", blocking other clients", ", no waiters seen"
+
+
+def checked(*locks: LockReport) -> list[Sample]:
+    return page(a_check_result(*locks))
+
+
+def served_for(*locks: LockReport) -> list[Sample]:
+    states = {"production": a_live_state(a_report(*locks))}
+    return samples(Exporter(10).render(states, last_reload_succeeded=True).decode())
+
+
+@pytest.mark.parametrize("severity", [Severity.WARNING, Severity.CRITICAL])
+@pytest.mark.parametrize("export", [checked, served_for])
+def test_alert_says_whether_its_lock_blocks_others(export: Any, severity: Severity) -> None:
+    def stuck(lock: Lock, **fields: Any) -> LockReport:
+        return replace(a_lock_report(lock, a_verdict(lock=lock, severity=severity)), **fields)
+
+    metrics = export(
+        stuck(a_lock(b"/my-lock/a", waiters=2)),
+        stuck(a_lock(b"/my-lock/b")),
+        stuck(a_lock(b"/my-lock/c"), gave_up_earlier=3),
+        stuck(a_lock(b"/my-lock/d"), blocking_for_s=600.0),  # only an earlier run saw a waiter
+        stuck(replace(a_lock(b"/my-lock/e"), has_queue=False)),  # its waiters write no key
+        stuck(a_lock(b'/my-lock/f"} or \\ %s {{\xff\n\xc3\xa9', waiters=1)),
+    )
+
+    assert_remarks(metrics, [BLOCKS, NO_WAITERS, BLOCKS, BLOCKS, "", BLOCKS])
+
+
+def test_alert_reads_only_the_gauge_with_all_of_its_labels() -> None:
+    both = [
+        Sample(sample.name, {**sample.labels, "dc": dc}, sample.value)
+        for dc, lock in (("ams", a_lock(waiters=1)), ("fra", a_lock()))
+        for sample in checked(a_lock_report(lock))
+    ]
+
+    assert_remarks(both, [BLOCKS, NO_WAITERS])
+
+
+def test_alert_keeps_its_summary_while_its_exporter_restarts() -> None:
+    assert_remarks(a_target("lockdoctor", "ops-1:9100", LEAK, dies_at=11), [BLOCKS], after="12m")
 
 
 def test_dashboard_panels_are_unique_and_do_not_overlap() -> None:

@@ -134,6 +134,9 @@ def test_only_the_worst_and_oldest_findings_name_their_lock() -> None:
     named = {dict(labels)["lock"] for name, labels in gauges if name == "lockdoctor_lock_finding"}
     assert len(named) == MAX_LOCK_SERIES
     assert {"/my-lock/orders", names[-1].decode()} <= named
+    assert {labels for name, labels in gauges if name == "lockdoctor_lock_blocking"} == {
+        labels for name, labels in gauges if name == "lockdoctor_lock_finding"
+    }
 
 
 def test_a_label_named_lock_is_kept_in_place_of_the_lock_names() -> None:
