@@ -36,7 +36,10 @@ from lockdoctor.config.user_flags import build_user_flags, format_limit_flags
 from lockdoctor.core.formatting import display_name, duration
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.actions import Action, Result
+from lockdoctor.core.locks.grouping import QueueId, build_released_lock
 from lockdoctor.core.locks.leases import try_parse_lease_id
+from lockdoctor.core.locks.locks import Kind, LockId
+from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.notes import UnmatchedTable
 from lockdoctor.core.report.report import Report
@@ -534,7 +537,7 @@ async def _watch_handovers(
 def _list_unmonitored_locks(
     run: _RevokeRun, report: RemediationReport, offered: Iterable[Target]
 ) -> list[ApprovedHold]:
-    """Return the freed holds and then the skipped ones, unless the config gives them a limit."""
+    """Return the freed holds and then the skipped ones, unless the config already covers them."""
     configured = run.setup.config.build_policy({})
     freed = [result.target for result in report.results if result.result is Result.DONE]
     # A skipped lock may be a long job. Unless `init` asks about it, a leak's warning covers it.
@@ -542,7 +545,15 @@ def _list_unmonitored_locks(
     has_kind_flag = "kind" in run.setup.policy.overrides
     targets = [*freed, *offered] if freed and not has_kind_flag else freed
     holds = (hold for target in targets for hold in target.approved_holds)
-    return [hold for hold in holds if hold.is_holder and not configured.has_limit(hold.lock.name)]
+    return [hold for hold in holds if hold.is_holder and not _is_monitored(hold.lock, configured)]
+
+
+def _is_monitored(lock: LockId, configured: Policy) -> bool:
+    """Return whether the config gives a lock a limit, or a warning that checks will act on."""
+    warning_s = configured.settings_for(lock.name).limits.get("suspect_after_s", math.inf)
+    # Checks skip a key of unknown kind whatever its warning, so `init` must still declare it.
+    is_checked = build_released_lock(QueueId(*lock), configured).kind is not Kind.UNKNOWN
+    return configured.has_limit(lock.name) or (math.isfinite(warning_s) and is_checked)
 
 
 def _print(run: _RevokeRun, parts: Iterable[RenderableType]) -> None:

@@ -15,6 +15,7 @@ from tests.golden.record.machine import machine
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 FREE = "revoke /l/job --max-hold 5s --yes"
+WARNING = '[[lock]]\npattern = "/l/*"\nsuspect_after = "2m"\n'
 
 
 def join(cluster: FakeCluster) -> None:
@@ -88,9 +89,17 @@ def test_empty_plan_is_saved_but_not_suggested(capfd: pytest.CaptureFixture[str]
         ("revoke /l/key --kind lock", "", "lockdoctor init /l/key --kind lock"),
         ("revoke /l/job --force --yes", "", None),
         ("revoke /l/job", '[[lock]]\nname = "/l/job"\nmax_hold = "5s"\n', None),
+        ("revoke /l/job", WARNING, None),
+        ("revoke /l/job", '[[prefix]]\nprefix = "/l/"\nsuspect_after = "2m"\n', None),
+        ("revoke /l/job", 'suspect_after = "2m"\n', None),
+        ("revoke /l/job", WARNING.replace("2m", "off"), "lockdoctor init /l/job/"),
+        ("revoke /l/job", WARNING.replace("/l/", "/other/"), "lockdoctor init /l/job/"),
+        # Checks skip a key of unknown kind, whatever its warning.
+        ("revoke /l/key --kind lock", WARNING, "lockdoctor init /l/key --kind lock"),
+        ("revoke /l/key", f'{WARNING}kind = "lock"\n', None),
     ],
 )
-def test_prompt_suggests_init_for_a_freed_lock_without_a_limit(incident, line, config, step):
+def test_prompt_suggests_init_for_a_lock_without_a_limit_or_warning(incident, line, config, step):
     Path("lockdoctor.toml").write_text(config)
     incident.lock("/l/job")
     incident.cluster.put(b"/l/key", b"worker-1", incident.cluster.session(15))
