@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import html
+import re
 from collections.abc import Collection, Iterable, Sequence
 
 from lockdoctor.output.rows import EMPTY_CELL
@@ -10,6 +11,12 @@ from lockdoctor.output.status import Tone
 
 _BLANKS = frozenset({EMPTY_CELL, "0"})
 """The cell values that count as empty."""
+
+_NAME_HEADINGS = frozenset({"Lock", "Name"})
+"""The columns whose cells are key names."""
+
+_TAG_OR_SLASH = re.compile(r"(<[^>]*>)|(?<=[^> ])/(?=[^<])")
+"""Matches a whole tag, or a slash in the text that neither begins nor ends a name."""
 
 
 class Markup(str):
@@ -103,7 +110,9 @@ def grouped_table(
     ]
 
     def cell(text: str, heading: str, css: str) -> Markup:
-        return tag("td", text, class_=f"{css} none" if text in _BLANKS else css, data_label=heading)
+        css = f"{css} none" if text in _BLANKS else css
+        content = _allow_breaks_after_slashes(text) if heading in _NAME_HEADINGS else text
+        return tag("td", content, class_=css, data_label=heading)
 
     def table_row(row: Sequence[str]) -> Markup:
         if len(row) == 1:
@@ -117,6 +126,11 @@ def grouped_table(
         for index, group in enumerate(groups)
     )
     return tag("div", tag("table", tag("thead", head), *bodies, class_=kind), class_="table")
+
+
+def _allow_breaks_after_slashes(name: str) -> Markup:
+    """Let a name wrap after its slashes. Otherwise a browser breaks it anywhere, even in an ID."""
+    return Markup(_TAG_OR_SLASH.sub(lambda found: found[1] or "/<wbr>", _escape(name)))
 
 
 def _escape(text: str) -> str:

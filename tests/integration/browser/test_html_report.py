@@ -243,3 +243,31 @@ def test_html_in_names_is_escaped(browser: Browser, tmp_path: Path) -> None:
     assert browser.js("document.title") == f"lockdoctor: {EVIL.decode()}"
     assert browser.js("document.querySelector('h1').innerText") == EVIL.decode()
     assert browser.js("document.querySelectorAll('main script, img, [onclick]').length") == 0
+
+
+LINES_OF_NAMES = """[...document.querySelectorAll('.locks td.lock')].map(cell => {
+  const lines = new Map(), range = document.createRange();
+  const texts = document.createTreeWalker(cell, NodeFilter.SHOW_TEXT);
+  while (texts.nextNode()) {
+    [...texts.currentNode.data].forEach((letter, index) => {
+      range.setStart(texts.currentNode, index);
+      range.setEnd(texts.currentNode, index + 1);
+      const top = Math.round(range.getBoundingClientRect().top);
+      lines.set(top, (lines.get(top) ?? '') + letter);
+    });
+  }
+  return [...lines.values()];
+})"""
+
+
+@pytest.mark.parametrize("width", [375, 1200])
+def test_name_that_does_not_fit_breaks_only_after_a_slash(width, browser, tmp_path):
+    name = b"/billing" + b"/accounts/2004" * 6
+    lock = a_lock_report(a_lock(name, holder=a_key(lock=name)))
+    browser.open(write_page(tmp_path, a_report(lock, prefixes=(b"/billing/",))), width)
+
+    ((*first, last),) = browser.js(LINES_OF_NAMES)
+
+    assert {line[-1] for line in first} == {"/"}
+    assert "".join((*first, last)) == name.decode()
+    assert type_filter(browser, "accounts/2004/accounts") == [name.decode()]

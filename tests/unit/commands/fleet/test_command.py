@@ -68,7 +68,7 @@ def test_html_output_lists_clusters_and_findings(
 
     assert main(["fleet", "--html", str(page)]) == 1
 
-    text = page.read_text()
+    text = page.read_text().replace("<wbr>", "")
     for line in ("3 clusters: 2 with findings", "etcd-3:2379", "/my-lock/orders", ">leaked<"):
         assert line in text
     assert str(page) in capsys.readouterr().err

@@ -20,7 +20,7 @@ HOLD = a_past_hold(1, 900.0, lock=LOCK, ended_at=NOON - 60, was_reported=True)
 
 
 def count_rows(site):
-    return site.get("/").text.count("/gone</a>")
+    return site.get("/").text.replace("<wbr>", "").count("/gone</a>")
 
 
 @pytest.mark.parametrize(
