@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from functools import partial
 
 import pytest
@@ -90,3 +91,15 @@ def test_only_a_confirmed_revoke_lifts_the_cap(accounts, flags, typed, is_lifted
             accounts.cluster.stop_renewing(accounts.leases[name])
 
     assert (accounts.check_until_mailed(accounts.hold()) == 0) is is_lifted
+
+
+def test_each_of_two_revokes_between_checks_is_resolved_beside_an_open_leak(accounts):
+    *revoked, still_leaked = (accounts.hold() for _ in range(3))
+    accounts.check_until_mailed(still_leaked)
+    for name in revoked:
+        accounts.run(f"revoke {name}", typed=f"{name}\n")
+
+    title = accounts.check().splitlines()[0]
+
+    assert title.startswith("RESOLVED")
+    assert sorted(re.findall(r"/accounts/\d+", title)) == revoked
