@@ -1,10 +1,16 @@
-"""Checks revoke.md against the write policy. Regenerate it with `pytest FILE --update`."""
+"""
+Checks revoke.md against the write policy. Regenerate it with `pytest FILE --update`.
+
+Each rule's example is written in the page itself, and --update keeps it.
+"""
 
 from __future__ import annotations
 
 import inspect
 import re
 import uuid
+
+import pytest
 
 from lockdoctor.core.write_policy import rules
 from tests.support.commands.incident import open_incident
@@ -14,8 +20,8 @@ REFERENCE = ROOT / "docs/reference/revoke.md"
 EXAMPLE = "lockdoctor revoke --prefix /locks/ --max-hold 30s --how release --yes"
 CELLS = {
     rules.OK: "",
-    rules.ASK: "ask or refuse",
-    rules.OFFER: "ask or skip",
+    rules.ASK: "ask (script: refuse)",
+    rules.OFFER: "ask (script: skip)",
     rules.SKIP: "skip",
     rules.REFUSE: "refuse",
 }
@@ -33,23 +39,33 @@ def run_example(directory, capfd):
     return f"```console\n$ {EXAMPLE}\n{screen}\n...\n```\n"
 
 
-def format_table(table, headings):
-    lines = [f"| rule | the risk | {' | '.join(headings)} | `--force` |"]
-    lines.append("| --- " * (len(headings) + 3) + "|")
+def read_examples(part):
+    """Return the example of each rule in one of the page's tables."""
+    page = REFERENCE.read_text(encoding="utf-8")
+    table = page.partition(f"<!-- generated: {part} -->\n")[2].partition("<!-- end -->")[0]
+    rows = (line.split("|") for line in table.splitlines())
+    return {name.strip(): example.strip() for _, name, _, example, *_ in rows}
+
+
+def format_table(part, table, headings):
+    examples = read_examples(part)
+    lines = [f"| rule | the risk | example | {' | '.join(headings)} | `--force` |"]
+    lines.append("| --- " * (len(headings) + 4) + "|")
     for rule in table:
         scenario = " ".join(inspect.getdoc(rule.find_risk).partition("\n\n")[0].split())
         responses = (rule.by_name, rule.by_prefix, rule.by_whole_prefix)[: len(headings)]
         name = rule.find_risk.__name__.replace("_", " ")
         force = "lifts it" if rule.is_forceable else ""
-        lines.append(f"| {' | '.join([name, scenario, *map(CELLS.get, responses), force])} |")
+        cells = [name, scenario, examples.get(name, ""), *map(CELLS.get, responses), force]
+        lines.append(f"| {' | '.join(cells)} |")
     return "\n".join(lines).replace("|  |", "| |").replace("|  |", "| |") + "\n"
 
 
 def test_revoke_reference_is_up_to_date(pytestconfig, tmp_path, capfd):
     parts = {
         "example": run_example(tmp_path, capfd),
-        "keys": format_table(rules.KEY_RULES, ["by name", "by prefix", "`--whole-prefix`"]),
-        "leases": format_table(rules.SESSION_RULES, ["by ID", "`--sessions`"]),
+        "keys": format_table("keys", rules.KEY_RULES, ["by name", "by prefix", "`--whole-prefix`"]),
+        "leases": format_table("leases", rules.SESSION_RULES, ["by ID", "`--sessions`"]),
     }
     page, count = re.subn(
         r"(<!-- generated: (\w+) -->\n).*?(<!-- end -->)",
@@ -64,3 +80,8 @@ def test_revoke_reference_is_up_to_date(pytestconfig, tmp_path, capfd):
     assert REFERENCE.read_text(encoding="utf-8") == page, (
         "to write it: pytest tests/project/docs/test_revoke_reference.py --update"
     )
+
+
+@pytest.mark.parametrize("part", ["keys", "leases"])
+def test_every_rule_has_an_example(part):
+    assert [name for name, example in read_examples(part).items() if not example] == []
