@@ -28,8 +28,8 @@ from lockdoctor.core.evidence.process_data import (
     SessionCreator,
 )
 from lockdoctor.core.evidence.processes import ProcessSessions
-from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.locks.locks import Kind, LockId, Recipe
+from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
+from lockdoctor.core.locks.locks import Kind, Lock, LockId, Recipe
 from lockdoctor.core.model.verdict import (
     SESSION_LEAKS,
     Confidence,
@@ -77,7 +77,7 @@ MIN_RELEASES = 3
 
 def find_holder(lock: LockReport, report: Report) -> Holder:
     """Return the holder's language and script, as far as any run has found its process."""
-    lease = lock.lock.keys[0].lease_id
+    lease = lock.lock.keys[0].lease_id if lock.lock.keys else NO_LEASE
     for process in report.local_processes or ():
         if lease in process.leases:  # read from the memory of a Go client
             return Holder("Go")
@@ -87,27 +87,27 @@ def find_holder(lock: LockReport, report: Report) -> Holder:
     return Holder(language_of_program(seen.program), seen.script) if seen else Holder()
 
 
-def match_name(lock: LockReport, callers: Iterable[CallerSite]) -> NameMatches:
+def match_name(lock: Lock, callers: Iterable[CallerSite]) -> NameMatches:
     """Return the calls that could have acquired a lock, judging by its name and key layout."""
-    name = lock.lock.name.decode(errors="replace")
-    if lock.lock.recipe is Recipe.GO_MUTEX:
+    name = lock.name.decode(errors="replace")
+    if lock.recipe is Recipe.GO_MUTEX:
         return NameMatches([site for site in callers if site.place.file.endswith(".go")], name)
     matches = match_python_name(lock, callers)
     # A call without a leak that fits every name, such as `client.lock(name)`, says nothing.
     return matches if matches.can_leak or matches.is_name_spelled else NameMatches((), name)
 
 
-def match_python_name(lock: LockReport, callers: Iterable[CallerSite]) -> NameMatches:
+def match_python_name(lock: Lock, callers: Iterable[CallerSite]) -> NameMatches:
     """Return the Python calls that fit a lock; none if its key is not a Python client's."""
-    name = lock.lock.name.decode(errors="replace")
-    is_python = lock.lock.recipe is Recipe.PYTHON_ETCD3 or lock.lock.layout == "etcd3gw"
+    name = lock.name.decode(errors="replace")
+    is_python = lock.recipe is Recipe.PYTHON_ETCD3 or lock.layout == "etcd3gw"
     sites = [site for site in callers if is_python and site.place.file.endswith(".py")]
     # python-etcd3 and etcd3gw prepend /locks/ to each name, unless the program sets another prefix.
     given = name.removeprefix("/locks/")
     # A helper may have callers outside the source, so only a call with this name rules it out.
     if any(constant(given) in {*site.names, *site.passed_names} for site in sites):
         sites = [site for site in sites if any(it.matches(given) for it in site.passed_names)]
-    return NameMatches(sites, given, has_namespaces=given == name)
+    return NameMatches(sites, given, prefix_bytes=len(name) - len(given))
 
 
 def find_holder_verdict(lock: LockReport) -> Verdict | None:
@@ -232,7 +232,7 @@ class _ReportTracer:
         callers = self._select_callers(owner, holder.lease_id)
         if language := find_holder(lock, self._report).language:
             callers = [site for site in callers if may_belong_to(site.place.file, language)]
-        matches = match_name(lock, callers)
+        matches = match_name(lock.lock, callers)
         leads = _find_leads(lock, verdict, matches, answer)
         # Avoid duplicates: the history may already have added the same shared-session evidence.
         traced = traced.with_evidence(*(lead for lead in leads if lead not in traced.evidence))

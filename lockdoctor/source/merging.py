@@ -1,86 +1,88 @@
-"""Joins the places that lint, the trail and the text search have found for one lock."""
+"""Merges the places that lint, the trail and the text search have found for one lock."""
 
 from __future__ import annotations
 
 from collections.abc import Collection, Iterable, Sequence
 
+from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.code import CodeUndecided, LeakingCode, StillRunning
 from lockdoctor.core.evidence.leads import Mention
-from lockdoctor.core.locks.locks import Recipe
-from lockdoctor.core.model.verdict import Verdict
-from lockdoctor.core.report.code_list import ListedPlace, TrailPlaces
-from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.code_list import CodeList, ListedPlace, Role, TrailPlaces
 from lockdoctor.lint.source_files import language_of_file
-from lockdoctor.source.lint_evidence import match_name, match_python_name
-from lockdoctor.source.tracing.call_list import list_lock_places
-from lockdoctor.source.tracing.session_map import CallerSite
 from lockdoctor.source.trail.languages import UNPARSED_SUFFIXES
-from lockdoctor.source.tree import Holder
+from lockdoctor.source.tree import WantedName
 
 
-def add_trail(
-    listed: Sequence[ListedPlace],
-    trail: TrailPlaces,
-    lock: LockReport,
-    verdict: Verdict,
-    callers: Sequence[CallerSite],
-) -> list[ListedPlace]:
+class LintPlaces(Struct, frozen=True):
+    """What lint knows about one lock."""
+
+    listed: CodeList = CodeList()
+    ruled_out: Collection[tuple[str, str]] = ()
+    """The files and functions of the calls that lint has compared with the name or the process."""
+    helpers: Sequence[ListedPlace] = ()
+    """Calls that fit any name. They are listed only if the trail leads through them."""
+
+
+def merge_places(lint: LintPlaces, trail: TrailPlaces, matches: Iterable[ListedPlace]) -> CodeList:
     """
-    Return lint's places for a lock, followed by those that only the trail has found.
+    Return a lock's one list.
 
-    Args:
-        callers: All the calls that lint knows to acquire some lock.
+    lint's findings come first, and the other places follow by their role. Among holders, one that
+    is on the lock's stack comes first, and then those whose strings reach farthest into the name.
+    A tie keeps each search's own order, with lint's before the trail's.
     """
-    known = {*map(_identify, listed), *_list_ruled_out(lock, verdict, callers)}
-    holders = [place for place in trail.holders if _identify(place) not in known]
-    if not holders:
-        return list(listed)  # lint has followed the helpers too
-    # lint says more about a helper than the trail does, such as how it releases the lock.
-    python_calls = list_lock_places(match_python_name(lock, callers))
-    by_function = {_identify(place): place for place in reversed([*listed, *python_calls])}
-    helpers = [by_function.get(_identify(place), place) for place in trail.helpers]
-    helpers.sort(key=lambda place: place not in listed)  # a scan must still show lint's
-    first = [place for place in listed if place.is_finding or place not in helpers]
-    return [*first, *holders, *(replace(place, is_helper=True) for place in helpers)]
+    listed = lint.listed
+    running = {frame.function_id for frame in listed.stack}
+    best_reach = max((place.reached_bytes for place in listed.places), default=0)
+
+    def rank(place: ListedPlace) -> tuple[int, bool, int]:
+        is_holder = place.role is Role.HOLDER
+        # Leaks in calls that fit the name less well could push out all those that fit it best.
+        fits_less = is_holder and place.reached_bytes < best_reach
+        if place.is_finding and (place.function == listed.fixed_function or not fits_less):
+            return 0, False, 0
+        return place.role, not (is_holder and place.function_id in running), -place.reached_bytes
+
+    return listed.with_places(sorted([*_join_calls(lint, trail), *matches], key=rank))
 
 
-def _list_ruled_out(
-    lock: LockReport, verdict: Verdict, callers: Sequence[CallerSite]
-) -> Iterable[tuple[str, str]]:
-    """Return the Go functions that lint has compared with a lock's name or with its process."""
-    if lock.lock.recipe is not Recipe.GO_MUTEX:
-        return ()
-    is_traced = any(
-        isinstance(fact, LeakingCode | StillRunning | CodeUndecided) for fact in verdict.evidence
-    )
-    if not (is_traced or match_name(lock, callers).is_name_spelled):
-        return ()
-    sites = [site for site in callers if site.place.file.endswith(".go")]
-    passing = {(it.place.file, it.function) for site in sites for it in site.name_sources}
-    return {(site.place.file, site.function) for site in sites} | passing
+def _join_calls(lint: LintPlaces, trail: TrailPlaces) -> list[ListedPlace]:
+    """List each function once. lint knows how it releases the lock, and the trail its role."""
+    known = {place.function_id for place in lint.listed.places}
+    added = [it for it in trail.holders if it.function_id not in known]
+    added = [it for it in added if it.function_id not in lint.ruled_out]
+    # Without a new holder, lint has followed the helpers too.
+    helpers = trail.helpers if added or not known else ()
+    reaches = {place.function_id: place.reached_bytes for place in reversed(trail.holders)}
+    helper_ids = {place.function_id for place in helpers}
 
+    def update(place: ListedPlace) -> ListedPlace:
+        if place.role is not Role.HOLDER:
+            return place
+        if place.function_id in helper_ids:
+            return replace(place, role=Role.HELPER, reached_bytes=0)
+        reached_bytes = max(place.reached_bytes, reaches.get(place.function_id, 0))
+        return replace(place, reached_bytes=reached_bytes)
 
-def _identify(place: ListedPlace) -> tuple[str, str]:
-    # A dump's name for a function literal is that of its function, and `.func1`.
-    return place.file, place.function.partition(".")[0]
+    if known.isdisjoint(helper_ids):  # otherwise lint describes the helper that matters
+        described = {place.function_id: place for place in reversed(lint.helpers)}
+        added += [described.get(place.function_id, place) for place in helpers]
+    return list(map(update, [*lint.listed.places, *added]))
 
 
 def select_mentions(
-    mentions: Collection[Mention], name: bytes, trail: TrailPlaces, holder: Holder
+    mentions: Iterable[Mention], name: WantedName, trail: TrailPlaces
 ) -> list[Mention]:
-    """Return the text matches that are worth a place beside the holders that the trail found."""
-    if not trail.holders:
-        return list(mentions)
+    """Return the text matches that are worth a place beside the functions that the trail found."""
 
     def adds_something(mention: Mention) -> bool:
         part = mention.beginning.encode()
-        reached_bytes = name.find(part) + len(part.rstrip(b"/:-_.")) if part else len(name)
+        reached = name.text.find(part) + len(part.rstrip(b"/:-_.")) if part else len(name.text)
         if mention.file.endswith(UNPARSED_SUFFIXES):
-            is_possible = holder.language in {"", language_of_file(mention.file)}
-            return is_possible and reached_bytes >= trail.reached_bytes
+            is_possible = name.holder.language in {"", language_of_file(mention.file)}
+            return is_possible and reached >= trail.reached_bytes
         # The trail may only have the prefix, and a setting, an annotation or a subclass the rest.
-        return reached_bytes > trail.reached_bytes
+        return reached > trail.reached_bytes
 
-    return list(filter(adds_something, mentions))
+    return list(filter(adds_something, mentions) if trail.reached_bytes else mentions)

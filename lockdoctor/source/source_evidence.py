@@ -16,14 +16,15 @@ from lockdoctor.core.evidence.code import (
 )
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, CodeMentions, Fit
-from lockdoctor.core.locks.locks import Kind, LockId, Recipe
+from lockdoctor.core.locks.locks import Lock, LockId, Recipe
 from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, first_evidence
-from lockdoctor.core.report.code_list import CodeList, ListedPlace
+from lockdoctor.core.report.code_list import CodeList
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import select_traced_keys
 from lockdoctor.errors import format_install_hint
 from lockdoctor.processes.local.script_name import language_of_program
+from lockdoctor.source.code_search import CodeSearch, WantedLock
 from lockdoctor.source.lint_evidence import (
     add_lint_evidence,
     find_holder,
@@ -31,14 +32,11 @@ from lockdoctor.source.lint_evidence import (
     match_name,
     replace_verdict,
 )
-from lockdoctor.source.merging import add_trail, select_mentions
-from lockdoctor.source.parsing import list_gaps, parse_source
-from lockdoctor.source.text_matches import list_lease_grants, list_mentions
-from lockdoctor.source.text_search import find_mentions, measure_shared_bytes
 from lockdoctor.source.tracing.loading import map_any_source
 from lockdoctor.source.tracing.session_map import CallerSite
+from lockdoctor.source.tracing.trace import CodeAnswer
 from lockdoctor.source.trail.languages import find_grammar, has_parsers
-from lockdoctor.source.tree import NO_LIMIT, RunLimit, SourceTree, WantedName
+from lockdoctor.source.tree import NO_LIMIT, RunLimit, SourceTree
 
 
 class Source:
@@ -53,6 +51,7 @@ class Source:
         """
         self._path = path
         self._sessions = map_any_source(path, warn)
+        self._callers = self._sessions.callers if self._sessions else ()
         if not has_parsers() and any(map(find_grammar, SourceTree(path).program_paths)):
             warn(
                 "--source only searches the text: finding the functions needs the `lint` extra."
@@ -61,72 +60,71 @@ class Source:
 
     def add_evidence(self, report: Report) -> Report:
         """Return the report with lint's evidence. A run stores some of that, and reads no file."""
-        if self._sessions is not None:
-            report = add_lint_evidence(report, self._sessions)
-        root = self._path if self._path.is_dir() else self._path.parent
-        return replace(report, source_root=str(root))
+        return add_lint_evidence(report, self._sessions) if self._sessions else report
 
-    def add_lists(self, report: Report, limit: RunLimit = NO_LIMIT) -> Report:
-        """Search the files, and return the report with the places for its locks and leases."""
-        callers = self._sessions.callers if self._sessions else ()
+    def add_lists(
+        self, report: Report, limit: RunLimit = NO_LIMIT, *, for_every_lock: bool = False
+    ) -> Report:
+        """
+        Search the files, and return the report with the places for its locks and leases.
+
+        Args:
+            for_every_lock: Whether the user has named the locks. Otherwise only suspects and
+                unrecognized keys get a list.
+        """
         verdicts = _select_verdicts(report)
-        locks = {lock.lock.id: lock for lock in report.all_locks if lock.lock.id in verdicts}
-        scanned = sorted({lock.lock.name for lock in report.all_locks})
-        names = {
-            key: WantedName(
-                key.name, find_holder(lock, report), measure_shared_bytes(key.name, scanned)
-            )
-            for key, lock in locks.items()
-        }
-        unanswered = {
-            key: names[key].holder
-            for key, lock in locks.items()
-            if _needs_text_search(lock, verdicts[key], callers)
-        }
-        tree = SourceTree(self._path, limit)
-        mentions = find_mentions(tree, unanswered, scanned) if unanswered else {}
-        grants = _list_lease_grants(tree, report)
-        matches = (place for found in mentions.values() for place in list_mentions(found.places))
-        parsed = parse_source(self._path, list(names.values()), [*matches, *grants], limit)
-        lists = dict(report.lock_code)
-        for key, lock in locks.items():
-            listed, found = lists.get(key, CodeList()), mentions.get(key, CodeMentions())
-            trail = parsed.find_trail(names[key])
-            places = add_trail(listed.places, trail, lock, verdicts[key], callers)
-            selected = select_mentions(found.places, key.name, trail, names[key].holder)
-            if not places and lock.lock.kind is Kind.LOCK:
-                places = [replace(helper, is_helper=True) for helper in trail.helpers]
-            lists[key] = listed.with_places(
-                [*places, *map(parsed.name_function, list_mentions(selected))]
-            )
-            if key in mentions:
-                locks[key] = _add_mentions(lock, verdicts[key], found)
+        wanted = [
+            self._describe_lock(lock, verdicts.get(lock.lock.id), report)
+            for lock in report.all_locks
+            if for_every_lock or lock.lock.id in verdicts
+        ]
+        languages = _list_leaking_languages(report)
+        search = CodeSearch(self._path, self._callers, limit)
+        report = replace(report, source_root=search.directory)
+        if not (wanted or languages):
+            return report
+        scanned = (lock.lock.name for lock in report.all_locks)
+        found = search.run(wanted, scanned, languages)
+        locks = (
+            _add_mentions(lock, verdicts.get(lock.lock.id), found.mentions.get(lock.lock.id))
+            for lock in report.all_locks
+        )
         sessions = report.session_code
         return replace(
             report,
-            lock_groups=tuple(locks.get(lock.lock.id, lock) for lock in report.all_locks)
-            if locks
-            else report.lock_groups,
-            lock_code={key: it for key, it in lists.items() if it.places or it.stack},
-            session_code=sessions.with_places(
-                [*sessions.places, *map(parsed.name_function, grants)]
-            ),
-            coverage_gaps=(*report.coverage_gaps, *list_gaps(tree, parsed, limit)),
+            lock_groups=tuple(locks),
+            lock_code={key: it for key, it in found.lists.items() if it != CodeList()},
+            session_code=sessions.with_places([*sessions.places, *found.grants]),
+            coverage_gaps=(*report.coverage_gaps, *found.gaps),
+        )
+
+    def _describe_lock(
+        self, lock: LockReport, verdict: Verdict | None, report: Report
+    ) -> WantedLock:
+        holder = find_holder(lock, report)
+        if verdict is None:
+            return WantedLock.by_name(lock.lock, holder, self._callers)
+        return WantedLock(
+            lock.lock,
+            holder,
+            report.lock_code.get(lock.lock.id, CodeList()),
+            is_traced=any(isinstance(fact, CodeAnswer) for fact in verdict.evidence),
+            needs_text_search=_needs_text_search(lock.lock, verdict, self._callers),
         )
 
 
-def _list_lease_grants(tree: SourceTree, report: Report) -> list[ListedPlace]:
-    """List the lines that create a session or a lease, if lint cannot explain a session leak."""
+def _list_leaking_languages(report: Report) -> set[str]:
+    """Return the languages in which to look for a session leak that lint cannot explain."""
     verdicts = [verdict for verdict in report.session_verdicts if verdict.kind in SESSION_LEAKS]
     if not verdicts or any(place.is_finding for place in report.session_code.places):
-        return []
+        return set()
     leases = {lease for verdict in verdicts for lease in verdict.leases}
     languages = {
         "Go" if process.leases else language_of_program(process.program)
         for process in report.local_processes or ()
         if not leases.isdisjoint(process.leases | process.reply_leases)
     }
-    return list_lease_grants(tree, languages or {""})
+    return languages or {""}
 
 
 def _select_verdicts(report: Report) -> dict[LockId, Verdict]:
@@ -140,9 +138,11 @@ def _select_verdicts(report: Report) -> dict[LockId, Verdict]:
     return {key: verdict for key, verdict in verdicts if verdict}
 
 
-def _add_mentions(lock: LockReport, verdict: Verdict, found: CodeMentions) -> LockReport:
+def _add_mentions(
+    lock: LockReport, verdict: Verdict | None, found: CodeMentions | None
+) -> LockReport:
     """Return a lock with the result of the text search as evidence, unless there is better."""
-    if any(map(_is_answer, verdict.evidence)):
+    if verdict is None or found is None or any(map(_is_answer, verdict.evidence)):
         return lock
     found = _drop_listed_calls(replace(found, places=found.places[:MAX_CANDIDATES]), verdict)
     # If the search found nothing, say so only if there is nothing better to show. A lead is
@@ -152,11 +152,11 @@ def _add_mentions(lock: LockReport, verdict: Verdict, found: CodeMentions) -> Lo
     return replace_verdict(lock, verdict, verdict.with_evidence(found))
 
 
-def _needs_text_search(lock: LockReport, verdict: Verdict, callers: Iterable[CallerSite]) -> bool:
+def _needs_text_search(lock: Lock, verdict: Verdict, callers: Iterable[CallerSite]) -> bool:
     """Return whether neither a lock's process nor its name has led to the call that acquires it."""
     if any(isinstance(fact, LeakingCode | StillRunning) for fact in verdict.evidence):
         return False
-    if lock.lock.recipe is Recipe.GO_MUTEX:
+    if lock.recipe is Recipe.GO_MUTEX:
         has_calls = _has_lead(verdict) or any(map(_is_answer, verdict.evidence))
         return not (has_calls and match_name(lock, callers).is_name_spelled)
     # In Python, the call may be in a helper, whose callers lint does not list.

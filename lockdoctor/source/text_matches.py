@@ -3,11 +3,11 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterable, Iterator
 from itertools import islice
 
 from lockdoctor.core.evidence.leads import Mention
-from lockdoctor.core.report.code_list import MAX_DETAILED_PLACES, ListedPlace
+from lockdoctor.core.report.code_list import MAX_DETAILED_PLACES, ListedPlace, Role
 from lockdoctor.lint.source_files import language_of_file, may_belong_to
 from lockdoctor.source.tree import SourceTree, read_text
 
@@ -21,17 +21,22 @@ _NOT_PYTHON_CODE = re.compile(rb"#[^\n]*|" + _STRINGS, re.DOTALL)
 _NOT_CODE = re.compile(rb"//[^\n]*|/\*.*?(?:\*/|\Z)|`[^`]*`?|" + _STRINGS, re.DOTALL)
 
 
-def list_mentions(mentions: Collection[Mention]) -> list[ListedPlace]:
-    """List the lines that mention a lock, and after them the constants that they use."""
-    places, constants = [], []
+def list_mentions(mentions: Iterable[Mention]) -> Iterator[ListedPlace]:
+    """Yield the lines that mention a lock, or use a constant that does."""
     for mention in mentions:
         verb = "mentions" if mention.constant_line is None else "uses a constant with"
-        fact = f"{verb} {mention.describe_part()}"
-        places.append(ListedPlace(mention.file, mention.line, fact=fact))
+        yield _list_match(mention.file, mention.line, f"{verb} {mention.describe_part()}")
+
+
+def list_constants(mentions: Iterable[Mention]) -> Iterator[ListedPlace]:
+    """Yield the lines that define the constants which some mentions use."""
+    for mention in mentions:
         if mention.constant_line is not None:
-            file, line = mention.constant_file, mention.constant_line
-            constants.append(ListedPlace(file, line, fact="defines that constant"))
-    return [*places, *constants]
+            yield _list_match(mention.constant_file, mention.constant_line, "defines that constant")
+
+
+def _list_match(file: str, line: int, fact: str) -> ListedPlace:
+    return ListedPlace(file, line, fact=fact, role=Role.MENTION)
 
 
 def list_lease_grants(tree: SourceTree, languages: Collection[str]) -> list[ListedPlace]:
@@ -57,4 +62,4 @@ def _list_grants_in(path: str, content: bytes) -> Iterator[ListedPlace]:
     code = not_code.sub(lambda match: b"\n" * match[0].count(b"\n"), content)
     for number, line in enumerate(code.split(b"\n"), 1):
         if call := _GRANTS_LEASE.search(line):
-            yield ListedPlace(path, number, fact=f"calls {call[0].decode().strip('.(')}")
+            yield _list_match(path, number, f"calls {call[0].decode().strip('.(')}")

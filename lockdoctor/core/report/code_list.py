@@ -6,6 +6,7 @@ The list is only for display. It is no evidence, so it changes no status, and is
 
 from __future__ import annotations
 
+import enum
 from collections.abc import Iterable, Sequence
 
 from msgspec import Struct
@@ -20,6 +21,21 @@ MAX_SCAN_PLACES = 4
 """How many places a scan lists, before the helpers."""
 
 
+class Role(enum.IntEnum):
+    """What a place has to do with a lock, in the order of the list."""
+
+    TRACED = enum.auto()
+    """The holder's process points to it."""
+    HOLDER = enum.auto()
+    """Its function may hold the lock."""
+    MENTION = enum.auto()
+    """It is only a text match."""
+    OTHER_BACK_END = enum.auto()
+    """Its function may lock the name, but not on etcd."""
+    HELPER = enum.auto()
+    """Its function acquires or releases the lock for the others."""
+
+
 class ListedPlace(Struct, frozen=True):
     """A line that acquires a lock or mentions its name, and what is known about it."""
 
@@ -29,12 +45,22 @@ class ListedPlace(Struct, frozen=True):
     """Empty outside any function, and if the file was not parsed."""
     fact: str = ""
     """What the code does, such as `release is deferred`; empty if no fact is certain."""
+    role: Role = Role.HOLDER
+    reached_bytes: int = 0
+    """For a holder: how far into the lock's name the strings reach that lead to it."""
     is_finding: bool = False
     """Whether the fact is a lint finding."""
     is_deferred: bool = False
     """Whether the fact is only that the release always runs, so that a count can replace it."""
-    is_helper: bool = False
-    """Whether the function acquires or releases the lock for the functions before it."""
+
+    @property
+    def is_helper(self) -> bool:
+        return self.role is Role.HELPER
+
+    @property
+    def function_id(self) -> tuple[str, str]:
+        """Its file and function. A dump adds `.func1` to the name for a function literal."""
+        return self.file, self.function.partition(".")[0]
 
 
 class TrailPlaces(Struct, frozen=True):
@@ -45,7 +71,7 @@ class TrailPlaces(Struct, frozen=True):
     helpers: Sequence[ListedPlace] = ()
     """The function that acquires the lock for them, the one that releases it, and then the rest."""
     reached_bytes: int = 0
-    """How far into the name the strings reach that lead to the first holder."""
+    """How far into the name the strings reach that lead to the first function."""
     skipped_files: int = 0
     """How many files were left out because the source is too large."""
 
@@ -54,6 +80,8 @@ class CodeList(Struct, frozen=True, kw_only=True):
     """The places for one lock or for the keyless leases, most likely first."""
 
     places: tuple[ListedPlace, ...] = ()
+    remark: str = ""
+    """A sentence to follow the places, such as that nothing mentions the name. Safe to print."""
     fix: str = ""
     """The fix for one of the findings, as the rest of a sentence."""
     fixed_function: str = ""
@@ -73,15 +101,10 @@ def split_places(
     places: Sequence[ListedPlace], max_places: int
 ) -> tuple[list[ListedPlace], list[ListedPlace]]:
     """Return the places to show and the rest. Half as many helpers as other places are shown."""
-    others = [place for place in places if not place.is_helper]
-    helpers = [place for place in places if place.is_helper]
-    max_helpers = max_places // 2
-    shown = [*others[:max_places], *helpers[:max_helpers]]
-    return shown, [*others[max_places:], *helpers[max_helpers:]]
-
-
-def put_callers_first(
-    callers: Sequence[ListedPlace], helpers: Sequence[ListedPlace]
-) -> list[ListedPlace]:
-    """Put a helper after its callers, but early enough for a scan to show it: it may leak."""
-    return [*callers[: MAX_SCAN_PLACES - 1], *helpers, *callers[MAX_SCAN_PLACES - 1 :]]
+    room = {False: max_places, True: max_places // 2}
+    shown: list[ListedPlace] = []
+    hidden: list[ListedPlace] = []
+    for place in places:
+        (shown if room[place.is_helper] > 0 else hidden).append(place)
+        room[place.is_helper] -= 1
+    return shown, hidden

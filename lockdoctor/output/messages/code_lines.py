@@ -67,20 +67,12 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
         return abandoned
     answer = find_code_answer(finding)
     listed, root = find_code_list(finding, report), report.source_root
-    if isinstance(answer, CodeMentions) and answer.is_cut_short:
-        answer = None  # a coverage gap says that once, for all locks
-    if not listed.places:
-        if isinstance(answer, CodeUndecided | CodeMentions):
-            return [HolderLine(CODE, answer.describe()), *list_lines(listed, root)]
-        return list_lines(listed, root) or list(_creator_lines(finding))
-    if (
-        isinstance(answer, CodeMentions)
-        and not answer.places
-        and all(it.is_helper for it in listed.places)
-    ):
-        return list_lines(listed, root, answer.sentence())
+    if not listed.places and isinstance(answer, CodeUndecided):
+        listed = replace(listed, remark=answer.describe())
+    elif listed.places and (doubt := _doubt(finding, listed, is_brief=is_brief)):
+        listed = replace(listed, remark=doubt)
     restart = _describe_restart(finding, report) if listed.fix and not is_brief else ""
-    return list_lines(listed, root, _doubt(finding, listed, is_brief=is_brief), restart)
+    return list_lines(listed, root, restart) or list(_creator_lines(finding))
 
 
 def find_code_list(finding: Finding, report: Report) -> CodeList:
@@ -90,22 +82,20 @@ def find_code_list(finding: Finding, report: Report) -> CodeList:
     return report.session_code if finding.verdict.kind in SESSION_LEAKS else _NO_CODE
 
 
-def list_lines(
-    listed: CodeList, root: str, remark: str = "", restart: str = ""
-) -> list[HolderLine]:
+def list_lines(listed: CodeList, root: str, restart: str = "") -> list[HolderLine]:
     """
     Return the lines for a list of places.
 
     Args:
         root: The directory of --source.
-        remark: A sentence to put after the places.
         restart: Sentences to put after the fix, with a leading space.
     """
     shown, hidden = split_places(listed.places, MAX_DETAILED_PLACES)
     places = [replace(place, file=_format_path(place.file, root)) for place in shown]
+    remark = listed.remark
     rows = (" ".join(filter(None, format_place(place))) for place in places)
     text = "\n".join(filter(None, [*rows, count_places(hidden), remark]))
-    lines = [HolderLine(CODE, text, places=(*places, *hidden), remark=remark)] if places else []
+    lines = [HolderLine(CODE, text, places=(*places, *hidden), remark=remark)] if text else []
     if listed.stack:
         lines.append(HolderLine(STACK, " < ".join(map(_format_frame, listed.stack))))
     if listed.fix:

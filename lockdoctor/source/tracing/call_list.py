@@ -9,12 +9,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.code import CodePlace, CodeUndecided, LeakingCode, StillRunning
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.leads import CodeLead
-from lockdoctor.core.report.code_list import (
-    MAX_SCAN_PLACES,
-    CodeList,
-    ListedPlace,
-    put_callers_first,
-)
+from lockdoctor.core.report.code_list import CodeList, ListedPlace, Role
 from lockdoctor.lint.findings import Cause, LintRule, Violation
 from lockdoctor.lint.release_facts import Handling
 from lockdoctor.source.tracing.leads import (
@@ -48,8 +43,7 @@ def list_lock_code(
         leaks: All the findings that can explain an open session.
         leak: The finding whose fix to show.
     """
-    running = {(frame.file, frame.function.partition(".")[0]) for frame in stack}
-    places = sorted(list_lock_places(matches), key=lambda it: (it.file, it.function) not in running)
+    places = list_lock_places(matches)
     if isinstance(answer, CodeUndecided) and not matches.is_name_spelled:
         places += _list_candidates(answer, leaks)
     is_in_stack = isinstance(answer, StillRunning) and stack and not answer.parked_in
@@ -100,7 +94,7 @@ def list_lock_places(matches: NameMatches) -> list[ListedPlace]:
 
 
 def _list_call(match: Match, matches: NameMatches) -> list[ListedPlace]:
-    """List one call, with the callers that pass it the name and a helper that leaks."""
+    """List one call, and a helper of it that leaks."""
     site, leak = match.site, match.site.leak
     handling, fact = site.release_fact
     if leak is not None and not leak.is_in_helper:
@@ -115,27 +109,20 @@ def _list_call(match: Match, matches: NameMatches) -> list[ListedPlace]:
             place.line,
             site.function,
             fact,
+            reached_bytes=match.reached_bytes,
             is_finding=leak is not None and not leak.is_in_helper,
             is_deferred=leak is None and handling is Handling.DEFERRED,
         )
     ]
     if leak is not None and leak.is_in_helper:
         place, fact = leak.cause.place, describe_lock_leak(leak, site.release)
-        helper = ListedPlace(place.file, place.line, leak.cause.function, fact, is_finding=True)
         # A bug in the helper's release cannot be why a caller that never releases has the lock.
-        places = [*places, helper] if handling is Handling.NOT_RELEASED else [helper, *places]
-    callers = list(_list_name_sources(match, matches))
-    return [*places, *callers] if leak else put_callers_first(callers, places)
-
-
-def _list_name_sources(match: Match, matches: NameMatches) -> Iterator[ListedPlace]:
-    """Yield the callers that pass a call a fitting name, those that spell out the most first."""
-    fits = ((matches.measure_fit(source.names), source) for source in match.site.name_sources)
-    fitting = [(known_chars, source) for known_chars, source in fits if known_chars is not None]
-    for known_chars, source in sorted(fitting, key=lambda pair: (-pair[0], pair[1].place)):
-        verb = "passes" if known_chars and known_chars == match.known_chars else "may pass"
-        fact = f"{verb} the name to {source.callee}"
-        yield ListedPlace(source.place.file, source.place.line, source.function, fact)
+        is_cause = handling is not Handling.NOT_RELEASED
+        function = leak.cause.function
+        places.append(
+            ListedPlace(place.file, place.line, function, fact, Role.HELPER, is_finding=is_cause)
+        )
+    return places
 
 
 def _list_findings(leaks: Iterable[Violation]) -> Iterator[ListedPlace]:
@@ -175,7 +162,10 @@ def _list_candidates(answer: CodeUndecided, leaks: Iterable[Violation]) -> list[
     )
     return [
         *found,
-        *(_list(place, "hands its session to other code") for place in answer.handed_on),
+        *(
+            _list(place, "hands its session to other code", Role.HELPER)
+            for place in answer.handed_on
+        ),
     ]
 
 
@@ -206,12 +196,8 @@ def _build_list(
             else place
             for place in listed.places
         )
-    # Better matches of the name may come first, but a scan must show the place that the fix is for.
-    culprit = leak.culprit
-    first, rest = listed.places[: MAX_SCAN_PLACES - 1], listed.places[MAX_SCAN_PLACES - 1 :]
-    later = sorted(rest, key=lambda place: (place.file, place.line) != (culprit.file, culprit.line))
-    return replace(listed, places=(*first, *later), fix=fix, fixed_function=culprit.function)
+    return replace(listed, fix=fix, fixed_function=leak.culprit.function)
 
 
-def _list(place: CodePlace, fact: str) -> ListedPlace:
-    return ListedPlace(place.file, place.line, place.function, fact)
+def _list(place: CodePlace, fact: str, role: Role = Role.TRACED) -> ListedPlace:
+    return ListedPlace(place.file, place.line, place.function, fact, role)

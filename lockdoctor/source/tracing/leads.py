@@ -6,7 +6,8 @@ Nothing here shows that the holder runs this source, or which path it took, so t
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Iterator, Sequence
+import re
+from collections.abc import Iterator, Sequence
 from functools import lru_cache
 from typing import NamedTuple
 
@@ -28,23 +29,32 @@ class Match(NamedTuple):
     """How much of the lock's name is constant in the source."""
     is_only_name: bool
     """Whether the call has no other name, so that it does not depend on which one it uses."""
+    reached_bytes: int
+    """How far into the lock's name that constant text reaches."""
 
 
 class NameMatches:
     """The calls that can acquire a lock of one name, those that spell out the most of it first."""
 
-    def __init__(
-        self, sites: Sequence[CallerSite], name: str, *, has_namespaces: bool = True
-    ) -> None:
-        """Select the calls. Only if none fits is a namespace assumed before the name."""
-        self._name = name
+    def __init__(self, sites: Sequence[CallerSite], name: str, *, prefix_bytes: int = 0) -> None:
+        """
+        Select the calls. Only if none fits is a namespace assumed before the name.
+
+        Args:
+            prefix_bytes: The length of a known namespace, which has been removed from the name.
+        """
         patterns = {pattern for site in sites for pattern in site.names}
         fitting = {pattern for pattern in patterns if pattern.matches(name)}
-        self._is_namespaced = has_namespaces and not fitting
+        self._is_namespaced = not (prefix_bytes or fitting)
         if self._is_namespaced:
             fitting = {p for p in patterns if _add_namespace(p).matches(name)}
         matches = [
-            Match(site, max(p.known_chars for p in found), len(found) == len(site.names))
+            Match(
+                site,
+                max(p.known_chars for p in found),
+                len(found) == len(site.names),
+                prefix_bytes + max(_measure_reach(p, name) for p in found),
+            )
             for site in sites
             if (found := fitting.intersection(site.names))
         ]
@@ -52,15 +62,6 @@ class NameMatches:
 
     def __iter__(self) -> Iterator[Match]:
         return iter(self._matches)
-
-    def measure_fit(self, patterns: Iterable[NamePattern]) -> int | None:
-        """Return how much of the name the best of some patterns spells; None if none fits."""
-        fitting = (
-            pattern.known_chars
-            for pattern in patterns
-            if (_add_namespace(pattern) if self._is_namespaced else pattern).matches(self._name)
-        )
-        return max(fitting, default=None)
 
     @property
     def is_name_spelled(self) -> bool:
@@ -91,13 +92,13 @@ class NameMatches:
         # A call that spells out more of the name, but was not followed, may well be the real leak.
         others = [
             other
-            for other, known_chars, _ in self._matches
+            for other, known_chars, *_ in self._matches
             if known_chars > best.known_chars and not other.is_checked
         ]
         others += list(first_callers.values())[1:]
         releasing_count = sum(
             other.is_released and not other.leak and other.is_checked
-            for other, known_chars, _ in self._matches
+            for other, known_chars, *_ in self._matches
             if known_chars >= best.known_chars
         )
         never_releases = not site.is_released or leak.cause.cause is Cause.PARKS
@@ -151,6 +152,12 @@ def find_session_lead(leaks: Sequence[Violation]) -> CodeLead | None:
     leak, *others = leaks
     lead = _make_lead(_place_of(leak), leak, describe_session_leak(leak))
     return replace(lead, candidates=list_places(others), candidate_count=len(others))
+
+
+def _measure_reach(pattern: NamePattern, name: str) -> int:
+    """Return where the last constant word of a pattern ends in a name that it matches."""
+    words = re.findall(r"[^\W_]+", " ".join(pattern.parts))
+    return len(name[: name.rfind(words[-1]) + len(words[-1])].encode()) if words else 0
 
 
 @lru_cache(maxsize=1 << 12)

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
@@ -18,11 +19,11 @@ from lockdoctor.source.trail.lock_calls import (
     is_named,
 )
 from lockdoctor.source.trail.project import Project
-from lockdoctor.source.trail.roles import is_wrapper
+from lockdoctor.source.trail.roles import is_wrapper, releases
 from lockdoctor.source.trail.spelling import Name, Part
-from lockdoctor.source.trail.syntax import Code
+from lockdoctor.source.trail.syntax import Code, File
 from lockdoctor.source.trail.values import Use, read_use
-from lockdoctor.source.trail.vocabulary import says_acquire
+from lockdoctor.source.trail.vocabulary import says_acquire, says_enter, split_words
 
 MAX_PARTS = 12
 """How many strings with a part of one name are followed."""
@@ -65,6 +66,10 @@ class Acquirer:
         return max(self.spelled), len(self.spelled)
 
     @property
+    def reached_bytes(self) -> int:
+        return max(self.spelled) + 1
+
+    @property
     def is_scoped(self) -> bool:
         """Whether the language releases the lock at the end of a block, as after `with`."""
         return read_use(self.call.code).is_scoped
@@ -81,6 +86,11 @@ class Acquirer:
         last = self.chain[-1].call
         return last is not None and not is_named(last)
 
+    @property
+    def is_on_etcd(self) -> bool:
+        """Whether it leads to a lock call through a file that mentions etcd."""
+        return not self.is_hand_made and any(it.function.file.mentions_etcd for it in self.chain)
+
     def join(self, others: Mapping[Function, Acquirer]) -> None:
         """Take over what other parts of the name have shown about the functions behind the call."""
         known = [
@@ -96,6 +106,14 @@ class _Value(NamedTuple):
     hops: int = 0
     is_lock: bool = False
     """Whether it is a lock that was made from the name. Only its own methods acquire it."""
+
+
+class _Walk(NamedTuple):
+    """Where some values have led."""
+
+    acquirers: list[Acquirer]
+    uses: list[Use]
+    """The statements on the way."""
 
 
 class Trail:
@@ -156,30 +174,64 @@ class Trail:
                 if has_any_name and not chain[0].function.is_test and is_wrapper(chain):
                     yield chain
 
+    def find_users(self, helper: Chain, name: Name) -> list[Acquirer]:
+        """Return the callers of a helper and of its wrappers, although the name reaches none."""
+        (function, call), behind = helper[0], helper[1:]
+        if call is None or says_enter(function.name):  # `with` calls that one, and not by name
+            return []
+        level = [Acquirer(function, call, None, behind, hops=0)]
+        users: dict[Function, Acquirer] = {}
+        for _ in range(MAX_WRAPPERS):
+            callers = [it for wrapper in level for it in self._list_callers(wrapper, name)]
+            users = {
+                it.function: it for it in reversed(callers) if not is_wrapper(it.chain)
+            } | users
+            level = [it for it in callers if is_wrapper(it.chain)][:MAX_PARTS]
+        return sorted(users.values(), key=lambda it: (it.function.file.path, it.call.code.start))
+
+    def select_mentioning(self, files: set[File], name: Name, start: int) -> set[File]:
+        """
+        Return the files that have a part of a name in their code, or in their own name.
+
+        Args:
+            start: Where in the name a part must reach, to say which lock this is.
+        """
+        texts = [text for part, text in self.list_parts(name)[:MAX_PARTS] if max(part) >= start]
+        walks = (self._follow(self._find_starts(text), name) for text in texts)
+        reached = {use.value.file for walk in walks for use in walk.uses}
+
+        def is_named_after_it(file: File) -> bool:
+            words = split_words(file.path.rpartition("/")[2].partition(".")[0])
+            parts = (name.find_part(b'"%s"' % word.encode()) for word in words if word[2:])
+            return any(max(part, default=-1) >= start for part in parts)
+
+        return {file for file in files if file in reached or is_named_after_it(file)}
+
+    def _find_starts(self, text: bytes | str) -> list[Code]:
+        project = self._project
+        return project.find_strings(text) if isinstance(text, bytes) else project.find_members(text)
+
     def _follow_part(self, text: bytes | str, name: Name) -> list[Acquirer]:
         """Return the acquirers that a literal or an enum's member reaches."""
-        project = self._project
-        starts = (
-            project.find_strings(text) if isinstance(text, bytes) else project.find_members(text)
-        )
-        found = list(self._follow(starts, name))
+        found, uses = self._follow(self._find_starts(text), name)
         if all(acquirer.only_creates for acquirer in found):
             # `NewLocker("/jobs/")` may only store a prefix, which its methods add to other names.
             stored = (
                 use for it in found for use in self._find_parameter_uses(it.call, it.argument)
             )
-            found = list(self._follow(stored, name)) or found
+            found = self._follow(stored, name).acquirers or found
+        found = _add_creators(found, uses)
         # A helper that gets the part from one of its callers does not add it for all the others.
         called = {function for it in found if it.argument for function, _ in it.behind}
         return [it for it in found if not (it.function in called and is_wrapper(it.chain))]
 
-    def _follow(self, starts: Iterable[Code], name: Name) -> Iterator[Acquirer]:
-        """Yield the acquirers that some values reach, the nearest first."""
-        todo = deque(map(_Value, starts))
+    def _follow(self, starts: Iterable[Code], name: Name) -> _Walk:
+        """Return the acquirers that some values reach, the nearest first."""
+        todo, walk = deque(map(_Value, starts)), _Walk([], [])
         seen = {value.code for value in todo}
         for _ in range(MAX_VALUES):
             if not todo:
-                return
+                break
             value = todo.popleft()
             use = read_use(value.code)
             if use.function.is_test or _is_another_name(use, name):
@@ -187,8 +239,9 @@ class Trail:
             acquirer = self._read_acquirer(use, value)
             if acquirer and acquirer.argument and (value.is_lock or _locks_another(acquirer, name)):
                 continue
+            walk.uses.append(use)
             if acquirer:
-                yield acquirer
+                walk.acquirers.append(acquirer)
             if acquirer or value.is_lock:
                 onward = _list_unseen(self._find_stores(use), seen)[:MAX_LOCK_USES]
                 todo.extendleft(_Value(it, value.hops + 1, is_lock=True) for it in reversed(onward))
@@ -196,6 +249,7 @@ class Trail:
                 todo.extend(
                     _Value(it, value.hops + 1) for it in _list_unseen(self._find_next(use), seen)
                 )
+        return walk
 
     def _read_acquirer(self, use: Use, value: _Value) -> Acquirer | None:
         locking = self._lock_calls.find(use)
@@ -248,18 +302,62 @@ class Trail:
         best = max((acquirer.reach for acquirer in found.values()), default=None)
         level = [acquirer for acquirer in found.values() if acquirer.reach == best]
         for _ in range(MAX_WRAPPERS):
-            callers = [it for wrapper in level for it in self._list_callers(wrapper, name)]
+            wrappers = (it for it in level if is_wrapper(it.chain))
+            callers = [it for wrapper in wrappers for it in self._list_callers(wrapper, name)]
             level = [it for it in callers if found.setdefault(it.function, it) is it]
 
     def _list_callers(self, wrapper: Acquirer, name: Name) -> Iterator[Acquirer]:
-        calls = self._project.find_callers(wrapper.function) if is_wrapper(wrapper.chain) else []
-        for call in calls:
+        for call in self._project.find_callers(wrapper.function):
+            if is_in_process(call) and not _may_be_method_of(call, wrapper.function.owner):
+                continue
             function, argument = find_function(call.code), next(iter(call.arguments), None)
             if not (function.is_test or _has_other_literals(call, name)):
                 hops = wrapper.hops + 1
                 yield Acquirer(
                     function, call, argument, wrapper.chain, hops, spelled=wrapper.spelled
                 )
+
+
+def _add_creators(found: Sequence[Acquirer], uses: Iterable[Use]) -> list[Acquirer]:
+    """
+    Add the functions that put the name into an object and call its acquiring method.
+
+    In `Claim(client, "shelf").take()`, no word says that this locks, but the name leads to `take`.
+    That method and the constructor then count as helpers, unless they release the lock too.
+    """
+    # With a parameter, a wrapper may complete the name, so all its callers can hold the lock.
+    methods = [it for it in found if not (it.function.parameters and is_wrapper(it.chain))]
+    methods = [it for it in methods if it.function.owner and not it.function.is_constructor]
+    creators = []
+    for use in uses if methods else ():
+        for call in use.calls:
+            argument = call.find_argument(use.value) if call.creates_object else None
+            own = (it for it in methods if argument and call.name.endswith(it.function.owner))
+            if method := next((it for it in own if _runs(use, it.function)), None):
+                creators.append(Acquirer(use.function, call, argument, method.chain, hops=0))
+    called = {it.behind[0].function for it in creators}
+    owners = {function.owner for function in called}
+
+    def is_helper(function: Function) -> bool:
+        is_constructor = function.is_constructor and function.owner in owners
+        return (function in called or is_constructor) and not releases(function)
+
+    return [*creators, *(it for it in found if not is_helper(it.function))]
+
+
+def _runs(use: Use, method: Function) -> bool:
+    """Return whether the function that creates an object calls a method, or enters the object."""
+    return use.is_scoped or bool(use.function.list_calls(lambda name: name == method.name))
+
+
+def _may_be_method_of(call: Call, owner: str) -> bool:
+    """Return whether `mu.Lock()` can be a method of the project's own lock, and no mutex's."""
+    file = call.code.file
+    if pattern := file.grammar.declares_mutex:
+        variable = re.escape(call.receiver_name.encode())
+        if variable and re.search(pattern % variable, file.content):
+            return False
+    return owner.encode() in file.content
 
 
 def _list_unseen(places: Iterable[Code], seen: set[Code]) -> Sequence[Code]:

@@ -76,6 +76,8 @@ class Grammar:
     """Nodes that release their value when a block ends, as in Python's `with`."""
     mutex_types: Collection[str] = ()
     """Types that protect a value in memory. `Mutex::new(name)` does not lock that name."""
+    declares_mutex: bytes = b""
+    """A pattern for the declaration of a mutex in memory, with `%s` for the variable's name."""
     returns_last_expression: bool = False
     has_optional_arguments: bool = False
     capitalizes_functions: bool = False
@@ -117,6 +119,7 @@ GO = Grammar(
     keys={"keyed_element": "key"},
     returns={"return_statement"},
     blocks={"block", "statement_list"},
+    declares_mutex=rb"\b%s,? +(?::?= )?(?:[*&]|new\()?sync\.(?:RW)?Mutex\b",
     capitalizes_functions=True,
     imports_directories=True,
 )

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import re
 from collections.abc import Iterable
 from functools import cache
 from typing import NamedTuple
@@ -27,6 +28,9 @@ MAX_UNNAMED = 2
 
 _MAX_DEFINITIONS = 6
 """How many functions with the name of one call are read."""
+
+_NO_LEASE = re.compile(r"(?<=[(,{\s])[Ll]ease\w* ?[=:] ?(?:None|null|nil|undefined|0)\b|NoLease")
+"""Matches an argument that says that a write has no lease."""
 
 
 class Step(NamedTuple):
@@ -123,7 +127,7 @@ class LockCalls:
             # A lock's method has the name in a field, so any of its calls can acquire the lock.
             calls = (call for call in function.list_calls(says_acquire) if not is_in_process(call))
             found += [(call, self._descend(call, None, budget)) for call in calls]
-            if "lease" in function.words:
+            if _uses_lease(function):
                 found += [(call, ()) for call in function.list_calls(says_write)]
             if not found:
                 return (Step(function, None),)
@@ -176,12 +180,16 @@ def _is_acquiring(function: Function) -> bool:
     return says_enter(name) or (says_acquire(name) and name != function.owner)
 
 
+def _uses_lease(function: Function) -> bool:
+    return "lease" in split_words(_NO_LEASE.sub("", function.code.text))
+
+
 def find_leased_put(use: Use) -> Call | None:
     """Return the call that writes a value as a key with a lease, as a hand-made lock does."""
     if not use.calls or use.function.is_top_level:
         return None
     writes = [call for call in use.calls if says_write(call.name)]
-    if writes and "lease" in use.function.words:
+    if writes and _uses_lease(use.function):
         return writes[0]
     # With etcd's HTTP API, the request is an object: `{requestPut: {key, lease}}`.
     is_request = any(says_write(target.text) for target in use.targets)

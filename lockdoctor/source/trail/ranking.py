@@ -2,46 +2,66 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Sequence
+
+from msgspec.structs import replace
 
 from lockdoctor.core.report.code_list import (
     MAX_DETAILED_PLACES,
+    MAX_SCAN_PLACES,
     ListedPlace,
+    Role,
     TrailPlaces,
-    put_callers_first,
 )
 from lockdoctor.source.trail.acquirers import Acquirer
-from lockdoctor.source.trail.lock_calls import Chain, Step, rank_chain
+from lockdoctor.source.trail.lock_calls import Chain, Step
 from lockdoctor.source.trail.project import count_shared_directories
 from lockdoctor.source.trail.roles import find_releaser, is_wrapper, releases
 from lockdoctor.source.trail.spelling import Name, has_placeholder, list_lookup_keys
 
 
-def list_places(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> TrailPlaces:
+def list_places(acquirers: Sequence[Acquirer], name: Name) -> TrailPlaces:
+    """Return the holders of a lock and their helpers, from its ranked acquirers."""
+    own, holders = list(acquirers), list[ListedPlace]()
+    if acquirers[0].is_on_etcd:
+        own = [acquirer for acquirer in acquirers if acquirer.is_on_etcd]
+        rest = [acquirer for acquirer in acquirers if not acquirer.is_on_etcd]
+        # A write with a lease stays among the holders, since it may be a hand-made lock.
+        holders = _list_holders([it for it in rest if it.is_hand_made], name)
+        others = _list_holders([it for it in rest if not it.is_hand_made], name)
+        holders += [replace(place, role=Role.OTHER_BACK_END) for place in others]
+    holders = [*_list_holders(own, name), *holders]
+    listed = {place.function_id for place in holders}
+    helpers = [place for place in _list_helpers(own) if place.function_id not in listed]
+    return TrailPlaces(holders, helpers, acquirers[0].reached_bytes)
+
+
+def list_users(users: Sequence[Acquirer], helper: Chain, reached_bytes: int) -> TrailPlaces:
+    """List the callers of a helper that can acquire any lock, the helper, and its releaser."""
+    holders = [
+        _list(it.chain[0], f"may acquire it through {it.call.name}", reached_bytes) for it in users
+    ]
+    helpers = [_list(helper[0], "may acquire it")]
+    helpers += map(_list, filter(None, [find_releaser(helper[-1].function)]))
+    return TrailPlaces(holders, helpers, reached_bytes)
+
+
+def may_be_helper(acquirer: Acquirer) -> bool:
+    """Return whether a function may lock for its callers, who know the rest of the name."""
+    if not (acquirer.passed and acquirer.function.parameters):
+        return False
+    return is_wrapper(acquirer.chain) or not (releases(acquirer.function) or acquirer.is_scoped)
+
+
+def rank_acquirers(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> list[Acquirer]:
     """
-    Return the holders of a lock and their helpers.
+    Return the acquirers that fit the name best, and first those in the holder's program.
 
     Args:
         scripts: The files that may be the script or the main class of the holder's process.
     """
-    acquirers = _rank(found, name, scripts)
-    holders, helpers = _list_holders(acquirers, name), _list_helpers(acquirers)
-    listed = {(place.file, place.function) for place in holders}
-    helpers = [place for place in helpers if (place.file, place.function) not in listed]
-    return TrailPlaces(holders, helpers, reached_bytes=max(acquirers[0].spelled) + 1)
-
-
-def list_general_helpers(chains: Iterable[Chain]) -> list[ListedPlace]:
-    """List the function that most likely acquires all of a program's locks, and its releaser."""
-    best = max(chains, key=rank_chain, default=None)
-    if best is None:
+    if not found:
         return []
-    releaser = find_releaser(best[0].function)
-    return [_list(best[0], "may acquire it"), *([_list(releaser)] if releaser else [])]
-
-
-def _rank(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> list[Acquirer]:
-    """Return the acquirers that fit the name best, and first those in the holder's program."""
     # A namespace comes first in a name, so the part that reaches farthest says the most.
     best = max(acquirer.reach for acquirer in found)
 
@@ -55,6 +75,7 @@ def _rank(found: Sequence[Acquirer], name: Name, scripts: Sequence[str]) -> list
         return (
             acquirer.reach != best,
             _suggests_another_name(acquirer, name),
+            not acquirer.is_on_etcd,
             is_wrapper(acquirer.chain),
             not acquirer.passed,
             -max((count_shared_directories(path, script) for script in scripts), default=0),
@@ -82,6 +103,8 @@ def _suggests_another_name(acquirer: Acquirer, name: Name) -> bool:
 
 def _list_holders(acquirers: Sequence[Acquirer], name: Name) -> list[ListedPlace]:
     """List the functions that do the work under the lock, and then those that only name it."""
+    if not acquirers:
+        return []
     best = acquirers[0]
     ranked = {acquirer.function for acquirer in acquirers}
     called = {function for acquirer in acquirers for function, _ in acquirer.behind}
@@ -89,19 +112,29 @@ def _list_holders(acquirers: Sequence[Acquirer], name: Name) -> list[ListedPlace
     callers: list[ListedPlace] = []
     wrappers: list[ListedPlace] = []
     for acquirer in acquirers:
-        place = _list(acquirer.chain[0], _describe(acquirer, best, name))
-        inner = _find_inner_workers(acquirer.behind)
-        workers += [_list(step) for step in reversed(inner) if step.function not in ranked]
+        reached = acquirer.reached_bytes
+        place = _list(acquirer.chain[0], _describe(acquirer, best, name), reached)
+        inner = _find_inner_workers(acquirer)
+        workers += [
+            _list(step, "", reached) for step in reversed(inner) if step.function not in ranked
+        ]
         if not (acquirer.function in called and is_wrapper(acquirer.chain)):
             (callers if inner else workers).append(place)
         elif name.is_own(acquirer.passed) and max(best.spelled) in acquirer.passed:
             wrappers.append(place)  # such as `lockInvoice(id)`, which is for this lock alone
-    places = put_callers_first(list(dict.fromkeys([*workers, *callers])), wrappers)
-    return places or [_list(best.chain[0])]  # wrappers can call each other in a circle
+    places = list(dict.fromkeys([*workers, *callers]))
+    # Such a wrapper may leak for all its callers, so a scan must show it.
+    places[MAX_SCAN_PLACES - 1 : MAX_SCAN_PLACES - 1] = wrappers
+    return places or [
+        _list(best.chain[0], "", best.reached_bytes)
+    ]  # wrappers can call each other in a circle
 
 
-def _find_inner_workers(behind: Chain) -> Chain:
+def _find_inner_workers(acquirer: Acquirer) -> Chain:
     """Return the steps before the first wrapper: in `main() { run("/locks/a") }`, that of `run`."""
+    behind = acquirer.behind
+    if behind and acquirer.call.creates_object and not releases(behind[0].function):
+        return ()  # the object keeps the lock for its creator
     wrappers = (at for at in range(len(behind)) if is_wrapper(behind[at:]))
     return behind[: next(wrappers, None)]
 
@@ -128,8 +161,10 @@ def _list_helpers(acquirers: Sequence[Acquirer]) -> list[ListedPlace]:
     return [_list(step) for step in dict.fromkeys(steps) if by_function[step.function] == step]
 
 
-def _list(step: Step, fact: str = "") -> ListedPlace:
+def _list(step: Step, fact: str = "", reached_bytes: int = 0) -> ListedPlace:
     function, call = step
     code = call.callee if call else function.identifier or function.code
     fact = fact or (f"calls {call.name}" if call else "")
-    return ListedPlace(function.file.path, code.line, function.label, fact)
+    return ListedPlace(
+        function.file.path, code.line, function.label, fact, reached_bytes=reached_bytes
+    )

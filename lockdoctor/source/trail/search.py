@@ -15,8 +15,9 @@ from lockdoctor.core.report.code_list import TrailPlaces
 from lockdoctor.source.trail.acquirers import Acquirer, Trail
 from lockdoctor.source.trail.functions import find_function
 from lockdoctor.source.trail.languages import find_grammar
+from lockdoctor.source.trail.lock_calls import Chain, choose_chain
 from lockdoctor.source.trail.project import Project
-from lockdoctor.source.trail.ranking import list_general_helpers, list_places
+from lockdoctor.source.trail.ranking import list_places, list_users, may_be_helper, rank_acquirers
 from lockdoctor.source.trail.spelling import Name
 from lockdoctor.source.trail.syntax import File
 from lockdoctor.source.tree import (
@@ -66,7 +67,7 @@ class TrailSearch:
         self._results: dict[Hashable, TrailPlaces] = {}
         self._read = cache(_read_file)
         self._load = cache(self._load_language)
-        self._list_helpers = cache(self._list_general_helpers)
+        self._find_helper = cache(self._find_general_helper)
 
     def list_places(self, wanted: WantedName) -> TrailPlaces:
         """Return the places for a lock's name, in the language of its holder if that is known."""
@@ -83,14 +84,35 @@ class TrailSearch:
             for _, trail in sorted(spelling, key=lambda pair: -pair[0]):
                 found += trail.find_acquirers(name, found)
             scripts = list(filter(holder.runs, self._tree.program_paths))
-            places = list_places(found, name, scripts) if found else self._list_helpers(holder)
+            places = self._list_ranked(rank_acquirers(found, name, scripts), name, holder)
             self._results[key] = replace(places, skipped_files=self._skipped_files)
         return self._results[key]
 
-    def _list_general_helpers(self, holder: Holder) -> TrailPlaces:
-        """Return the functions that can acquire any lock, for a name that the source lacks."""
-        chains = (it for trail in self._list_trails(holder) for it in trail.find_general_helpers())
-        return TrailPlaces(helpers=list_general_helpers(chains))
+    def _list_ranked(
+        self, acquirers: Sequence[Acquirer], name: Name, holder: Holder
+    ) -> TrailPlaces:
+        """List the acquirers. If the trail has stopped at a helper, list its callers instead."""
+        if not all(map(may_be_helper, acquirers)):
+            return list_places(acquirers, name)
+        helper = acquirers[0].chain if acquirers else self._find_helper(holder)
+        if not helper:
+            return TrailPlaces()
+        reached_bytes = acquirers[0].reached_bytes if acquirers else 0
+        trail = self._load(helper[0].function.file.grammar.language)
+        users = trail.find_users(helper, name)
+        start = max(reached_bytes, name.namespace_bytes)
+        files = {user.function.file for user in users}
+        # If AccountService names this lock, ContractService's calls are for another one.
+        if mentioning := files and trail.select_mentioning(files, name, start):
+            users = [user for user in users if user.function.file in mentioning]
+        elif reached_bytes > name.namespace_bytes or acquirers[1:]:
+            return list_places(acquirers, name)  # its callers would only pass it an ID
+        return list_users(users, helper, reached_bytes)
+
+    def _find_general_helper(self, holder: Holder) -> Chain:
+        """Return the function that most likely acquires all locks, for a name without a string."""
+        trails = self._list_trails(holder)
+        return choose_chain(chain for trail in trails for chain in trail.find_general_helpers())
 
     def find_function_name(self, path: str, line: int) -> str:
         """Return the name of the function that contains a line; "" if that is not known."""

@@ -72,7 +72,8 @@ class Name:
         self._separators = {match.start() for match in _SEPARATOR.finditer(text)}
         # In `/acme/locks/title/7`, every service of Acme spells the text before `title`.
         all_locks = _ALL_LOCKS.match(text)
-        self.shared_bytes = max(shared_bytes, all_locks.end() if all_locks else 0)
+        self.namespace_bytes = all_locks.end() if all_locks else 0
+        self.shared_bytes = max(shared_bytes, self.namespace_bytes)
         self.last_separator = max(text.rfind(b"/"), text.rfind(b":"))
 
     def find_part(self, literal: bytes) -> Part:

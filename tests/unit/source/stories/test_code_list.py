@@ -11,6 +11,7 @@ from lockdoctor.core.evidence.leads import CodeMentions
 from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCreator
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import first_evidence
+from lockdoctor.core.report.code_list import MAX_SCAN_PLACES, split_places
 from lockdoctor.output.html.page import render_lock_article
 from lockdoctor.output.json.evidence import evidence_json
 from lockdoctor.output.messages.next_steps import next_steps
@@ -177,11 +178,11 @@ def test_defer_of_an_earlier_lock_does_not_count_for_the_next_in_its_variable():
     assert (second.line > first.line, second.fact, first.is_deferred) == (True, "", True)
 
 
-def test_place_that_spells_out_more_of_the_name_precedes_a_finding():
-    code = function("anyStock", RELEASES["finding"][0])
-    code += "".join(function(f"f{n}", RELEASES["deferred"][0], '"stock/7"') for n in range(5))
+def test_only_the_finding_with_the_fix_precedes_places_that_spell_out_more_of_the_name():
+    code = "".join(function(f"any{n}", RELEASES["finding"][0]) for n in range(2))
+    code += "".join(function(f"f{n}", RELEASES["deferred"][0], '"stock/7"') for n in range(2))
 
-    assert functions(scan(module(code))) == ["f0", "f1", "f2", "anyStock", "f3", "f4"]
+    assert functions(scan(module(code))) == ["any0", "f0", "f1", "any1"]
 
 
 DO = """
@@ -211,10 +212,12 @@ def test_callers_that_pass_a_fitting_name_precede_their_helper():
     ]
 
 
-def test_helper_stays_among_the_first_four_places():
+def test_helper_is_shown_beside_four_of_its_callers():
     code = "".join(does(f"f{n}", '"stock/"+id') for n in range(5))
 
-    assert functions(scan(module(code, HELPERS + DO))) == ["f0", "f1", "f2", "Do", "f3", "f4"]
+    shown, _ = split_places(places(scan(module(code, HELPERS + DO))), MAX_SCAN_PLACES)
+
+    assert [place.function for place in shown] == ["f0", "f1", "f2", "f3", "Do"]
 
 
 def test_helper_with_a_finding_precedes_its_callers():
@@ -228,7 +231,7 @@ def test_helper_with_a_finding_precedes_its_callers():
 def test_name_is_followed_through_a_wrapper():
     code = does("with", "id") + 'func count(ctx context.Context) { with(ctx, "stock/7") }\n'
 
-    assert functions(scan(module(code, HELPERS + DO)))[:3] == ["count", "with", "Do"]
+    assert functions(scan(module(code, HELPERS + DO))) == ["with", "count", "Do"]
 
 
 def test_caller_that_passes_only_an_id_to_a_function_that_releases_is_no_place():
@@ -333,7 +336,7 @@ def test_stack_has_the_frames_in_this_source_and_moves_its_caller_up():
 
     report = scan(files, with_dump(ROLLOUT, stack=STACK))
 
-    assert functions(report) == ["count", "Do", "audit"]
+    assert functions(report) == ["count", "audit", "Do"]
     assert [(line.label, line.text) for line in code_lines(report)[1:]] == [
         ("Stack", f"Scan.func1 (conn.go:3) < Do ({STACK[2].place}) < count ({STACK[3].place})")
     ]
@@ -421,13 +424,14 @@ def test_python_call_gets_a_fact_too(rest, fact):
     assert places(report, PYTHON_LOCK.lock.id)[0].fact == fact
 
 
-@pytest.mark.parametrize(("call", "expected"), [("job", ["", "job"]), ("take", ["job", ""])])
-def test_python_helper_comes_after_a_line_only_if_that_line_calls_it(call, expected):
+@pytest.mark.parametrize(("call", "fact"), [("job", "passes the name"), ("take", "mentions")])
+def test_python_helper_comes_after_a_line_with_the_name(call, fact):
     helper = PYTHON.replace("NAME", "name").format("lock.acquire(None)\n    return lock")
 
     report = scan({"a.py": helper, "b.py": f'{call}(c, "stock/7")'}, a_report(PYTHON_LOCK))
 
-    assert functions(report, PYTHON_LOCK.lock.id) == expected
+    line, helper = places(report, PYTHON_LOCK.lock.id)
+    assert (line.fact.startswith(fact), helper.function) == (True, "job")
 
 
 @pytest.mark.parametrize(
@@ -482,7 +486,7 @@ def test_go_constant_is_followed_by_the_name_of_its_package(definition, alias, q
     other = 'package web\nimport "shop/keys"\nfunc g() {\n\tserve(routes.Prefix)\n}'
     files = {"keys/names.go": f"package keys\n{definition}", "jobs/a.go": user, "web/a.go": other}
 
-    assert [place.file for place in places(scan(files))] == ["jobs/a.go", "keys/names.go"]
+    assert [place.file for place in places(scan(files))] == ["jobs/a.go"]
 
 
 def opens_session(name):

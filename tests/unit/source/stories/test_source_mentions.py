@@ -257,10 +257,7 @@ def describe_python_lock(root, name, statement="pass"):
     ("name", "beginning"),
     [
         (b"/locks/report-acme", "jobs.py:4 report can raise"),
-        (
-            b"/locks/report-all",
-            "jobs.py:10 backfill a `with` block releases it\njobs.py:4 report may",
-        ),
+        (b"/locks/report-all", "jobs.py:4 report may acquire it"),
         (b"/own/report-acme", "jobs.py:4 report may acquire"),
         (b"/locks/backfill", "jobs.py:10 backfill"),
         (b"/locks/old/report-acme", "jobs.py:3 report passes the name to lock"),

@@ -127,7 +127,7 @@ def test_source_comes_before_documents(document):
 def test_text_match_stays_beside_a_holder_only_if_it_adds_something(argument, other, is_listed):
     listed = places(scan(node_service("count", argument=argument) | other))
 
-    assert (listed[0], listed[-1] in other) == ("count", is_listed)
+    assert (listed[0], listed[1] in other) == ("count", is_listed)
 
 
 def test_subclass_that_has_the_names_end_is_listed_beside_the_base_class():

@@ -496,7 +496,8 @@ def test_each_place_in_damaged_code_is_a_line_with_what_it_claims(tmp_path_facto
     found = search(path, WantedName(NAME))
 
     for place in (*found.holders, *found.helpers):
-        called = place.fact.rpartition(" ")[2] or place.function
+        called = place.fact.removesuffix("may acquire it").rpartition(" ")[2]
+        called = called if place.fact else place.function
         assert called in text.split("\n")[place.line - 1]
 
 

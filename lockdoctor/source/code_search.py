@@ -1,0 +1,126 @@
+"""Builds the `Code` lists of some locks: searches the text, follows each name, and merges."""
+
+from __future__ import annotations
+
+from collections.abc import Collection, Iterable, Mapping, Sequence
+from pathlib import Path
+from typing import NamedTuple
+
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.coverage import CoverageGap
+from lockdoctor.core.evidence.leads import CodeMentions
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Lock, LockId, Recipe
+from lockdoctor.core.report.code_list import CodeList, ListedPlace, TrailPlaces
+from lockdoctor.lint.source_files import may_belong_to
+from lockdoctor.source.lint_evidence import match_name, match_python_name
+from lockdoctor.source.merging import LintPlaces, merge_places, select_mentions
+from lockdoctor.source.parsing import ParsedSource, list_gaps, parse_source
+from lockdoctor.source.text_matches import list_constants, list_lease_grants, list_mentions
+from lockdoctor.source.text_search import find_mentions, measure_shared_bytes
+from lockdoctor.source.tracing.call_list import list_lock_places
+from lockdoctor.source.tracing.session_map import CallerSite
+from lockdoctor.source.tree import Holder, RunLimit, SourceTree, WantedName
+
+
+class WantedLock(NamedTuple):
+    """A lock to build a list for."""
+
+    lock: Lock
+    holder: Holder
+    listed: CodeList
+    """lint's places, with any fix and stack."""
+    is_traced: bool = False
+    """Whether lint has compared its calls with the holder's process."""
+    needs_text_search: bool = True
+
+    @classmethod
+    def by_name(cls, lock: Lock, holder: Holder, callers: Iterable[CallerSite]) -> WantedLock:
+        """Return a lock that is no suspect. It gets lint's calls, but no fix and no evidence."""
+        own = [site for site in callers if may_belong_to(site.place.file, holder.language)]
+        matches = match_name(lock, own)
+        is_answered = lock.recipe is Recipe.GO_MUTEX and matches.is_name_spelled
+        listed = CodeList().with_places(list_lock_places(matches))
+        return cls(lock, holder, listed, needs_text_search=not is_answered)
+
+
+class FoundCode(NamedTuple):
+    """The result of a search."""
+
+    lists: Mapping[LockId, CodeList]
+    mentions: Mapping[LockId, CodeMentions]
+    """The text search's own result, for the locks that needed one."""
+    grants: Sequence[ListedPlace]
+    gaps: Sequence[CoverageGap]
+
+
+class CodeSearch(NamedTuple):
+    """A source tree, with the calls in it that lint knows to acquire some lock."""
+
+    root: Path
+    callers: Sequence[CallerSite]
+    limit: RunLimit
+
+    @property
+    def directory(self) -> str:
+        """The directory that paths are relative to, if they are not under the current one."""
+        return str(self.root if self.root.is_dir() else self.root.parent)
+
+    def run(
+        self,
+        locks: Sequence[WantedLock],
+        scanned: Iterable[bytes],
+        grant_languages: Collection[str] = (),
+    ) -> FoundCode:
+        """
+        Return each lock's list.
+
+        Args:
+            scanned: The names of all the locks that the run saw, to tell which parts they share.
+            grant_languages: Also list the calls that grant leases in these; "" stands for any.
+        """
+        tree, scanned = SourceTree(self.root, self.limit), sorted(set(scanned))
+        unanswered = {it.lock.id: it.holder for it in locks if it.needs_text_search}
+        mentions = find_mentions(tree, unanswered, scanned) if unanswered else {}
+        grants = list_lease_grants(tree, grant_languages) if grant_languages else []
+        names = [
+            WantedName(it.lock.name, it.holder, measure_shared_bytes(it.lock.name, scanned))
+            for it in locks
+        ]
+        lines = dict.fromkeys(line for found in mentions.values() for line in found.places)
+        matches = [*list_mentions(lines), *list_constants(lines), *grants]
+        parsed = parse_source(self.root, names, matches, self.limit)
+        lists = {
+            wanted.lock.id: self._build_list(wanted, name, mentions.get(wanted.lock.id), parsed)
+            for wanted, name in zip(locks, names, strict=True)
+        }
+        gaps = list_gaps(tree, parsed, self.limit)
+        return FoundCode(lists, mentions, list(map(parsed.name_function, grants)), gaps)
+
+    def _build_list(
+        self, wanted: WantedLock, name: WantedName, text: CodeMentions | None, parsed: ParsedSource
+    ) -> CodeList:
+        trail = parsed.find_trail(name)
+        # A helper that can lock any name says nothing beside lint's calls, or about a plain key.
+        is_lock = wanted.lock.kind in CONTENDED_KINDS
+        if not trail.reached_bytes and (wanted.listed.places or not is_lock):
+            trail = TrailPlaces()
+        mentions = select_mentions(text.places, name, trail) if text else []
+        matches = map(parsed.name_function, list_mentions(mentions))
+        listed = merge_places(self._ask_lint(wanted), trail, matches)
+        if not any(place.function for place in listed.places):
+            listed = listed.with_places([*listed.places, *list_constants(mentions)])
+        # If the search was cut short, a gap says so once for all locks.
+        if text and not (text.places or text.is_cut_short or wanted.listed.places):
+            return replace(listed, remark=text.sentence() if listed.places else text.describe())
+        return listed
+
+    def _ask_lint(self, wanted: WantedLock) -> LintPlaces:
+        lock = wanted.lock
+        if lock.recipe is not Recipe.GO_MUTEX:
+            helpers = list_lock_places(match_python_name(lock, self.callers))
+            return LintPlaces(wanted.listed, helpers=helpers)
+        if not (wanted.is_traced or match_name(lock, self.callers).is_name_spelled):
+            return LintPlaces(wanted.listed)
+        sites = (site for site in self.callers if site.place.file.endswith(".go"))
+        return LintPlaces(wanted.listed, {(site.place.file, site.function) for site in sites})
