@@ -18,11 +18,6 @@ class Handling(enum.IntEnum):
     UNKNOWN = enum.auto()
     DEFERRED = enum.auto()
 
-    @property
-    def releases_itself(self) -> bool:
-        """Whether the function is known to release the lock, so that its callers need not."""
-        return self in {Handling.NOT_DEFERRED, Handling.CALLERS_CONTEXT, Handling.DEFERRED}
-
 
 class ReleaseFact(NamedTuple):
     """One fact about a function's release, with the words that follow the function's name."""

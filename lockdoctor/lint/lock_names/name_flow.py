@@ -98,8 +98,6 @@ class NameFlow:
     Otherwise the module is taken to contain every call of a function, and a value that is not
     followed to be like the structs beside it: that is usually a cache, or another back end.
     """
-    open_parameters: set[tuple[Function, str]] = field(default_factory=set)
-    """The parameters that a name was made of, although no call to their function was given."""
     _active: set[tuple[Node, Node | None]] = field(default_factory=set)
     _steps: int = 0
 
@@ -272,7 +270,6 @@ class NameFlow:
         if scope.call is not None and scope.caller is not None:
             yield from self._read_argument(name, function, scope.call, scope.caller)
             return
-        self.open_parameters.add((function, name))
         # An unknown receiver is enough: its fields are looked up by their names.
         calls = [] if self.is_strict or name == function.receiver else self._find_callers(function)
         for file, call in calls:

@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterator
 from dataclasses import dataclass
 from functools import cached_property
 from itertools import islice
@@ -12,24 +12,17 @@ from tree_sitter import Node
 
 from lockdoctor.lint.engine import Analysis
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, LintRule, Place, Violation
-from lockdoctor.lint.go.call_sites import node_position
 from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
 from lockdoctor.lint.lock_names.name_flow import NameFlow
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME
 from lockdoctor.lint.lock_names.name_text import Names, limit_names
-from lockdoctor.lint.release_facts import ReleaseFact
 from lockdoctor.source.tracing.go_releases import describe_release
-from lockdoctor.source.tracing.session_map import CallerSite, LockLeak, NameSource
+from lockdoctor.source.tracing.session_map import CallerSite, LockLeak
 
 _MAX_CHAINS = 64
 """A call with more ways through its helpers than this can also lock any name."""
-
-_MAX_WRAPPERS = 2
-"""How many functions that only pass a name on are followed to their callers."""
-
-_Call = tuple[Function, Node]
 
 
 @dataclass
@@ -50,7 +43,6 @@ class LockCallers:
         flow = NameFlow(module)
         for site in self.sites:
             if not self._has_callers(site) and site.acquisition.kind != "Election":
-                fact = describe_release(self.analysis.locks, site)
                 yield CallerSite(
                     place=site.place,
                     function=site.function.name,
@@ -62,8 +54,7 @@ class LockCallers:
                     shares_session=bool(site.shares_session) and not self._runs_once(site),
                     owns_session=site.shares_session is False,
                     leak=self._find_leak(site),
-                    release_fact=fact,
-                    name_sources=tuple(self._find_name_sources(site, flow, fact)),
+                    release_fact=describe_release(self.analysis.locks, site),
                 )
         for lock in sorted(self.analysis.python_locks, key=lambda lock: lock.place):
             place = lock.acquired_at or lock.place
@@ -98,51 +89,13 @@ class LockCallers:
         default = self.analysis.locks.is_in_helper(site)
         return self.analysis.lock_calls.get(site.place, default) and not is_ignored
 
-    def _find_name_sources(
-        self, site: CriticalSection, flow: NameFlow, fact: ReleaseFact
-    ) -> Iterator[NameSource]:
-        """Yield the callers that pass a site's function its lock's name, also through wrappers."""
-        # For each function that gets the name: the calls from it to the site's, outermost first.
-        todo: list[tuple[Function, tuple[_Call, ...]]] = [(site.function.outermost, ())]
-        seen = {site.function.outermost}
-        for function, via in todo:
-            own_chars = self._count_known_chars(site, via)
-            read = self._flow_without_callers.open_parameters
-            texts = (name for name, kind in function.parameters.items() if kind.endswith("string"))
-            if all((function, name) not in read for name in texts):
-                continue
-            # If `reserve(id)` locks "stock/" + id and releases it, its callers pass only an ID.
-            needs_text = bool(via) or (own_chars > 0 and fact.handling.releases_itself)
-            for caller, call in self.analysis.module.find_callers(function):
-                if caller.file.is_test or call in self._calls:
-                    continue
-                calls = ((caller, call), *via)
-                adds_text = self._count_known_chars(site, calls) > own_chars
-                if adds_text or not needs_text:
-                    names = tuple(self.find_names(site, flow, calls))
-                    place = node_position(caller.file, call)
-                    yield NameSource(place, caller.name, function.name, names)
-                if not adds_text and len(via) < _MAX_WRAPPERS and caller.outermost not in seen:
-                    seen.add(caller.outermost)
-                    todo.append((caller.outermost, calls))
-
-    @cached_property
-    def _flow_without_callers(self) -> NameFlow:
-        return NameFlow(self.analysis.module, is_strict=True)
-
-    def _count_known_chars(self, site: CriticalSection, via: Sequence[_Call]) -> int:
-        """Return how much of a name is constant, without the outermost function's callers."""
-        self._flow_without_callers.open_parameters.clear()
-        names = self.find_names(site, self._flow_without_callers, via)
-        return max((name.known_chars for name in names), default=0)
-
-    def find_names(self, site: CriticalSection, flow: NameFlow, via: Sequence[_Call] = ()) -> Names:
-        """Return the names that a call can lock through any of its helpers, if reached by `via`."""
+    def find_names(self, site: CriticalSection, flow: NameFlow) -> Names:
+        """Return the names that a call can lock through any of its helpers."""
         chains = list(islice(self._list_chains(site), _MAX_CHAINS + 1))
         names = [
             name
             for chain in chains[:_MAX_CHAINS]
-            for name in flow.find_names([*via, *((link.function, link.call) for link in chain)])
+            for name in flow.find_names([(link.function, link.call) for link in chain])
         ]
         return limit_names([*names, ANY_NAME] if len(chains) > _MAX_CHAINS else names)
 

@@ -53,15 +53,6 @@ class LockLeak(NamedTuple):
     is_in_helper: bool = False
 
 
-class NameSource(NamedTuple):
-    """A call that passes a lock's name to a function such as `Do(ctx, name, work)`."""
-
-    place: Place
-    function: str
-    callee: str
-    names: tuple[NamePattern, ...]
-
-
 class CallerSite(Struct, frozen=True, kw_only=True):
     """A call that acquires a lock, directly or through helpers, outside any helper."""
 
@@ -84,8 +75,6 @@ class CallerSite(Struct, frozen=True, kw_only=True):
     """Whether the program locks on the same session repeatedly."""
     leak: LockLeak | None = None
     release_fact: ReleaseFact = NO_FACT
-    name_sources: tuple[NameSource, ...] = ()
-    """The function's callers, if it gets the lock's name from them."""
 
 
 class FunctionSpan(NamedTuple):
