@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import json
 import os
+import re
 import shutil
 import signal
 import socket
@@ -20,6 +21,7 @@ from lockdoctor.cli.main import main
 from lockdoctor.output.json.schemas import schema_text
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import NoGoError, build
+from tests.support.lint.go_source import HEAD
 from tests.support.lock_clients import eventually
 from tests.support.paths import CLIENTS, ROOT
 
@@ -81,6 +83,45 @@ def test_guard_runs_without_the_lint_extra(etcd: EtcdServer) -> None:
 
     assert result.stdout == "[0, 2]\n"
     assert "lint" in result.stderr
+
+
+def leaky_function(name):
+    return f"""func {name}(ctx context.Context, id string) {{
+	s, _ := concurrency.NewSession(client)
+	concurrency.NewMutex(s, "/locks/{name}/"+id).Lock(ctx)
+}}
+"""
+
+
+LEAVES_A_LOCK = """
+import json, os, sys, urllib.request
+from base64 import b64encode
+def call(path, **body):
+    url = f"http://{os.environ['ETCD_ENDPOINTS']}/v3/{path}"
+    opener = urllib.request.build_opener(urllib.request.ProxyHandler({}))
+    return json.load(opener.open(url, json.dumps(body).encode()))
+lease = int(call("lease/grant", TTL=600)["ID"])
+call("kv/put", key=b64encode(f"/locks/pay/2/{lease:x}".encode()).decode(), lease=lease)
+"""
+
+
+@pytest.mark.parametrize(
+    ("name", "code"),
+    [
+        ("app.go", HEAD + leaky_function("refund") + leaky_function("pay")),
+        ("App.java", 'class App { void pay(int n) { locks.acquire("/locks/pay/" + n); } }'),
+    ],
+    ids=["two functions can leak", "java"],
+)
+def test_leftover_lock_gets_the_functions_for_its_name(tmp_path, capfd, name, code):
+    (tmp_path / name).write_text(code)
+    flags = ["--start-etcd", "--window", "0", "--source", str(tmp_path)]
+
+    assert main(["guard", *flags, "--", sys.executable, "-c", LEAVES_A_LOCK]) == 1
+
+    output = capfd.readouterr().err
+    assert re.findall(rf"{name}:\d+ +(\w+)", output) == ["pay"]
+    assert "cannot name code" not in output
 
 
 @pytest.mark.parametrize(

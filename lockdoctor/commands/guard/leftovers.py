@@ -14,7 +14,8 @@ from lockdoctor.core.evidence.coverage import CoverageGap
 from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.inference.ttl_resets import RenewalTrace, Traces
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId, LeaseSample
-from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, Kind, Lock, LockKey, Recipe
+from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, Kind, Lock, LockKey
+from lockdoctor.core.report.code_list import CodeList
 
 KEEPALIVE_TTL_FRACTION = 1 / 3
 """etcd clients send a keepalive after this fraction of the TTL. Source: clientv3 lease.go."""
@@ -69,7 +70,8 @@ class Leftover(Struct, frozen=True, kw_only=True):
     kind: LeftoverKind
     name: bytes = b""
     """The lock's name, or the whole key; empty for a session."""
-    recipe: Recipe | None = None
+    lock: Lock | None = None
+    """The lock that the key belongs to."""
     key: LockKey | None = None
     lease_id: LeaseId = NO_LEASE
     trace: RenewalTrace | None = None
@@ -151,7 +153,7 @@ def build_leftover(lock: Lock, key: LockKey, trace: RenewalTrace | None) -> Left
     return Leftover(
         kind=kind,
         name=lock.name,
-        recipe=lock.recipe,
+        lock=lock,
         key=key,
         lease_id=key.lease_id,
         trace=trace,
@@ -236,7 +238,10 @@ class GuardReport(Struct, frozen=True, kw_only=True):
     """The goroutine that created each session, where a profile shows it."""
     suspect_code: tuple[LeakingCode, ...] = ()
     """The source locations that probably caused the leftovers, according to the linter."""
+    lock_code: Mapping[bytes, CodeList] = {}
+    """The places in --source for each leftover lock, by its name. They are only for display."""
+    source_root: str = ""
     has_unusable_source: bool = False
     """Whether --source has no Go or Python code that uses etcd's locks or sessions."""
     coverage_gaps: tuple[CoverageGap, ...] = ()
-    """The processes that could not be read."""
+    """The processes, and the parts of --source, that could not be read."""

@@ -14,6 +14,7 @@ from lockdoctor.core.evidence.coverage import gap_text
 from lockdoctor.core.evidence.process_data import SessionCreator
 from lockdoctor.core.formatting import brief_name, count, display_name, lease_name, safe
 from lockdoctor.core.locks.leases import NO_LEASE
+from lockdoctor.core.report.code_list import MAX_DETAILED_PLACES, CodeList
 from lockdoctor.output.json.values import (
     Json,
     encode_each,
@@ -23,7 +24,11 @@ from lockdoctor.output.json.values import (
     text_and_base64,
     write_list,
 )
+from lockdoctor.output.messages.clients import HolderLine
+from lockdoctor.output.messages.code_lines import CODE, list_lines
 from lockdoctor.output.rows import EMPTY_CELL
+from lockdoctor.output.terminal.blocks import PlaceLimit, render_line
+from lockdoctor.output.terminal.layout import render_lines
 from lockdoctor.output.terminal.table import Column, PlainTable
 
 MAX_LISTED = 20
@@ -97,6 +102,7 @@ def format_summary(report: GuardReport) -> str:
 
 def format_details(report: GuardReport) -> Iterator[str]:
     """Yield the lines after the summary: the leaking code or the likely cause, then the notes."""
+    yield from _format_code_lists(report)
     yield from (code.sentence() for code in report.suspect_code)
     keepalive_states = {leftover.is_renewed for leftover in (*report.leftovers, *report.expired)}
     if True in keepalive_states:
@@ -111,6 +117,21 @@ def format_details(report: GuardReport) -> Iterator[str]:
             " --write-baseline saves this run's leftovers there."
         )
     yield from format_notes(report)
+
+
+def _format_code_lists(report: GuardReport) -> Iterator[str]:
+    """Yield each lock's name and its places in --source. A list that locks share is shown once."""
+    first_with: dict[CodeList, bytes] = {}
+    limit = PlaceLimit(MAX_DETAILED_PLACES)
+    for name, listed in report.lock_code.items():
+        first = first_with.setdefault(listed, name)
+        lines = list_lines(listed, report.source_root)
+        if first != name:
+            lines = [HolderLine(CODE, f"as for {display_name(first)}")] if lines else []
+        if lines:
+            parts = (render_line(line, limit) for line in lines)
+            yield display_name(name)
+            yield from render_lines(parts, width=TABLE_WIDTH, color=False)
 
 
 def format_notes(report: GuardReport) -> Iterator[str]:
@@ -130,7 +151,7 @@ def format_notes(report: GuardReport) -> Iterator[str]:
         yield _format_expired_unknown_keys(report.expired_unknown_keys)
     if report.may_have_missed_expiries:
         yield "Expired locks may have been missed, because the watch on etcd was interrupted."
-    if report.has_unusable_source:
+    if report.has_unusable_source and not any(it.places for it in report.lock_code.values()):
         yield (
             "--source has no Go or Python code that uses etcd locks, and guard cannot name code in"
             " other languages."
@@ -215,7 +236,7 @@ def _leftover_json(leftover: Leftover, creator: SessionCreator | None) -> Json:
     return {
         "kind": leftover.kind.value,
         **text_and_base64("lock", leftover.name if key else None),
-        "recipe": leftover.recipe.value if leftover.recipe else None,
+        "recipe": leftover.lock.recipe.value if leftover.lock else None,
         **text_and_base64("key", key.key if key else None),
         "create_revision": key.create_revision if key else None,
         "lease": lease_id_json(leftover.lease_id),

@@ -31,6 +31,7 @@ from lockdoctor.commands.guard.leftovers import (
 )
 from lockdoctor.commands.guard.options import GuardFlags
 from lockdoctor.commands.guard.render import (
+    MAX_LISTED,
     format_details,
     format_summary,
     table_lines,
@@ -59,9 +60,11 @@ from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.signals import DeferredSignals, SignalAwareRunner
 from lockdoctor.runtime.terminal import is_live_terminal, print_message, write_output
 from lockdoctor.scan.prepare import load_config, resolve_connection_settings
+from lockdoctor.source.code_search import CodeSearch, WantedLock
 from lockdoctor.source.lint_evidence import find_leaking_code
 from lockdoctor.source.tracing.loading import map_sessions
 from lockdoctor.source.tracing.session_map import SessionMap
+from lockdoctor.source.tree import Holder, RunLimit
 
 DEFAULT_PREFIX = "/guard/"
 """The value of ETCD_PREFIX with --start-etcd, if no prefix was given."""
@@ -107,7 +110,11 @@ def run_guard(flags: GuardFlags) -> int:
             report = replace(report, leftovers=tuple(leftovers), expired=())
         if source:
             report = _add_code(report, source)
-        return _report_result(flags, report, baseline, status)
+        report = _apply_baseline(flags, report, baseline)
+        if source and flags.source and flags.format != OutputFormat.JSON:
+            limit = RunLimit(is_interrupted=lambda: interruptions.received)
+            report = _add_lists(report, CodeSearch(flags.source, source.callers, limit))
+        return _report_result(flags, report, status)
 
 
 def _collect_leftovers(
@@ -138,6 +145,22 @@ def _add_code(report: GuardReport, source: SessionMap) -> GuardReport:
         report,
         suspect_code=tuple(find_leaking_code(creators, source)),
         has_unusable_source=not (source.sites or source.callers or source.leaks),
+    )
+
+
+def _add_lists(report: GuardReport, search: CodeSearch) -> GuardReport:
+    """Return the report with a `Code` list for each lock in its table."""
+    rows = (*report.leftovers, *report.expired)[:MAX_LISTED]
+    locks = {row.name: row.lock for row in rows if row.lock}
+    if not locks:
+        return report
+    wanted = [WantedLock.by_name(lock, Holder(), search.callers) for lock in locks.values()]
+    found = search.run(wanted, locks)
+    return replace(
+        report,
+        lock_code={lock_id.name: listed for lock_id, listed in found.lists.items()},
+        source_root=search.directory,
+        coverage_gaps=(*report.coverage_gaps, *found.gaps),
     )
 
 
@@ -235,23 +258,27 @@ async def _connect_apart(
         yield cluster
 
 
-def _report_result(
-    flags: GuardFlags, report: GuardReport, baseline: tuple[BaselineEntry, ...], command_status: int
-) -> int:
-    """
-    Apply the baseline, write all requested outputs, and return the exit status.
-
-    If the command itself failed, its status is returned.
-    """
+def _apply_baseline(
+    flags: GuardFlags, report: GuardReport, baseline: tuple[BaselineEntry, ...]
+) -> GuardReport:
+    """Return the report without the accepted leftovers. --write-baseline first accepts them all."""
     if flags.baseline and flags.write_baseline:
         baseline = build_baseline(report.leftovers)
         text = format_baseline(baseline)
         write_file(flags.baseline, BASELINE, lambda out: out.write(text))
     unaccepted, stale = apply_baseline(report.leftovers, baseline)
     accepted_count = len(report.leftovers) - len(unaccepted)
-    report = replace(
+    return replace(
         report, leftovers=tuple(unaccepted), accepted_count=accepted_count, unused_entries=stale
     )
+
+
+def _report_result(flags: GuardFlags, report: GuardReport, command_status: int) -> int:
+    """
+    Write all requested outputs, and return the exit status.
+
+    If the command itself failed, its status is returned.
+    """
     if flags.junit:
         write_file(flags.junit, JUNIT, lambda out: write_junit(report, out))
     if flags.format == OutputFormat.JSON:
