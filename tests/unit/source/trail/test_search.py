@@ -528,3 +528,31 @@ def test_search_ends_whichever_token_is_deleted_or_swapped(path):
         found = follow({path: text})
 
         assert all(it.line <= text.count("\n") + 1 for it in (*found.holders, *found.helpers))
+
+
+def test_variable_has_the_name_only_after_it_is_assigned():
+    code = "def count(key):\n    c.lock(key)\n    key = 'stock/7'\n    cache.get(key)"
+
+    assert holders({"a.py": code}) == []
+
+
+def test_bare_go_name_is_not_a_constant_of_another_package():
+    files = {
+        "keys/keys.go": 'package keys\nconst StockKey = "stock/"',
+        "jobs/a.go": "package jobs\nfunc count() { locker.Lock(ctx, keys.StockKey) }",
+        "users/a.go": "package users\nfunc other() { locker.Lock(ctx, StockKey) }",
+    }
+
+    assert holders(files) == ["count"]
+
+
+def test_each_holder_of_one_family_gets_its_own_ranking():
+    follow(SERVICES)
+    search = TrailSearch(Path(), [NAME], ())
+
+    found = [
+        search.list_places(WantedName(NAME, Holder("Python", script))).holders[0].function
+        for script in ("mirror.worker", "depot.main")
+    ]
+
+    assert found == ["copy", "count"]
