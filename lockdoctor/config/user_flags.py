@@ -22,6 +22,7 @@ from lockdoctor.core.locks.policy import Policy, to_flag
 from lockdoctor.core.report.user_flags import UserFlags, repeat_value
 from lockdoctor.options.cluster import ConnectionFlags, LimitFlags
 from lockdoctor.options.formats import OutputFormat
+from lockdoctor.options.sources import select_sources
 from lockdoctor.output.messages.suggested_commands import prefix_argument
 from lockdoctor.runtime.program import PROGRAM, name_program
 
@@ -113,9 +114,14 @@ def with_config_flags(
 def with_scan_flags(
     user_flags: UserFlags, limits: LimitFlags, policy: Policy, prefixes: Iterable[bytes]
 ) -> UserFlags:
-    """Return `user_flags` plus the limits and prefixes that repeat the same scan."""
+    """Return `user_flags` plus the limits, prefixes and sources that repeat the same scan."""
+    sources = select_sources(limits)
     return replace(
         user_flags,
+        pids=tuple(sources.pid),
+        pprof=tuple(url for url in sources.pprof if not set(url) & set("@?")),
+        has_local=sources.local,
+        source=None if sources.source is None else str(sources.source),
         limits=format_limit_flags(limits),
         policy=policy,
         is_in_project=any(os.access(name, os.R_OK) for name in _BUILD_FILES),

@@ -71,6 +71,7 @@ def match_creators_to_leases(
                     sessions=creator.sessions,
                     later_sessions=later if is_ordered else None,
                     origin=counts.origins.get(lease, ()),
+                    wait=creator.wait,
                 ),
             )
 

@@ -19,7 +19,7 @@ from lockdoctor.source.parsing import ParsedSource, list_gaps, parse_source
 from lockdoctor.source.text_matches import list_constants, list_lease_grants, list_mentions
 from lockdoctor.source.text_search import find_mentions, measure_shared_bytes
 from lockdoctor.source.tracing.call_list import list_lock_places
-from lockdoctor.source.tracing.session_map import CallerSite
+from lockdoctor.source.tracing.session_map import CallerSite, SessionMap
 from lockdoctor.source.tree import Holder, RunLimit, SourceTree, WantedName
 
 
@@ -55,10 +55,10 @@ class FoundCode(NamedTuple):
 
 
 class CodeSearch(NamedTuple):
-    """A source tree, with the calls in it that lint knows to acquire some lock."""
+    """A source tree, with what lint knows about it."""
 
     root: Path
-    callers: Sequence[CallerSite]
+    sessions: SessionMap
     limit: RunLimit
 
     @property
@@ -116,11 +116,11 @@ class CodeSearch(NamedTuple):
         return listed
 
     def _ask_lint(self, wanted: WantedLock) -> LintPlaces:
-        lock = wanted.lock
+        lock, callers = wanted.lock, self.sessions.callers
         if lock.recipe is not Recipe.GO_MUTEX:
-            helpers = list_lock_places(match_python_name(lock, self.callers))
-            return LintPlaces(wanted.listed, helpers=helpers)
-        if not (wanted.is_traced or match_name(lock, self.callers).is_name_spelled):
-            return LintPlaces(wanted.listed)
-        sites = (site for site in self.callers if site.place.file.endswith(".go"))
-        return LintPlaces(wanted.listed, {(site.place.file, site.function) for site in sites})
+            calls = list_lock_places(match_python_name(lock, callers))
+            return LintPlaces(wanted.listed, general_calls=calls)
+        is_compared = wanted.is_traced or match_name(lock, callers).is_name_spelled
+        sites = (site for site in callers if is_compared and site.place.file.endswith(".go"))
+        ruled_out = {(site.place.file, site.function) for site in sites}
+        return LintPlaces(wanted.listed, ruled_out, helpers=self.sessions.helpers)

@@ -5,14 +5,12 @@ from __future__ import annotations
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 from functools import cached_property
-from typing import NamedTuple
 
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.code import (
     CodeDoubt,
-    CodePlace,
     CodeUndecided,
     CreatorState,
     DumpUse,
@@ -23,8 +21,6 @@ from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead
 from lockdoctor.core.evidence.process_data import (
     MIN_KEYLESS_LEASES,
-    LocalProcess,
-    ProcessReport,
     SessionCreator,
 )
 from lockdoctor.core.evidence.processes import ProcessSessions
@@ -37,21 +33,21 @@ from lockdoctor.core.model.verdict import (
     VerdictKind,
     first_evidence,
 )
-from lockdoctor.core.report.code_list import CodeList
+from lockdoctor.core.report.code_list import CodeList, ListedStack, StackBasis
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.lint.findings import Violation
 from lockdoctor.lint.lock_names.name_patterns import constant
 from lockdoctor.lint.source_files import may_belong_to
-from lockdoctor.processes.local.procfs import read_go_functions
 from lockdoctor.processes.local.script_name import language_of_program
+from lockdoctor.source.owners import Owner, Owners
 from lockdoctor.source.tracing.call_list import (
     list_lock_code,
     list_session_code,
     rank_session_leaks,
 )
 from lockdoctor.source.tracing.leads import NameMatches, find_session_lead
-from lockdoctor.source.tracing.locate import Program, match_executable, match_stacks
+from lockdoctor.source.tracing.locate import Program
 from lockdoctor.source.tracing.session_map import CallerSite, SessionMap
 from lockdoctor.source.tracing.trace import CodeAnswer, SessionTracer, trace_leftover
 from lockdoctor.source.tree import Holder
@@ -121,9 +117,9 @@ def replace_verdict(lock: LockReport, old: Verdict, new: Verdict) -> LockReport:
     return replace(lock, verdicts=tuple(new if other is old else other for other in lock.verdicts))
 
 
-def add_lint_evidence(report: Report, source: SessionMap) -> Report:
+def add_lint_evidence(report: Report, owners: Owners) -> Report:
     """Return the report with each suspected lock and session leak traced to the source."""
-    tracer = _ReportTracer(report, source)
+    tracer = _ReportTracer(report, owners)
     # The result depends on each lock's lease, so equivalent locks can no longer share one report.
     # `all_locks` expands the groups, and each lock becomes a group of its own.
     locks = tuple(map(tracer.trace_lock, report.all_locks))
@@ -132,7 +128,7 @@ def add_lint_evidence(report: Report, source: SessionMap) -> Report:
         report,
         lock_groups=locks,
         session_verdicts=session_verdicts,
-        lock_code={key: it for key, it in tracer.lock_lists.items() if it.places or it.stack},
+        lock_code={key: it for key, it in tracer.lock_lists.items() if it.places or it.stacks},
         session_code=tracer.list_session_code(session_verdicts),
     )
 
@@ -200,32 +196,20 @@ def _says_more(lead: CodeLead | CodeCallers, answer: CodeAnswer | None, *, is_sh
     return isinstance(lead, CodeLead) or answer.why is not CodeDoubt.HANDED_ON
 
 
-class _Owner(NamedTuple):
-    """The process that keeps a lease alive, by the name of its dump, its PID, or both."""
-
-    dump: str | None
-    pid: int | None
-
-
 class _ReportTracer:
     """Traces a report's leases to lines of source code, using their processes or lock names."""
 
-    def __init__(self, report: Report, source: SessionMap) -> None:
-        self._report, self._source = report, source
-        self._dumps: dict[str, ProcessReport] = {dump.name: dump for dump in report.processes}
-        self._locals: list[LocalProcess] = [
-            process for process in report.local_processes or () if not process.is_proxy
-        ]
-        self._programs: dict[_Owner, Program | CodeDoubt] = {}
+    def __init__(self, report: Report, owners: Owners) -> None:
+        self._report, self._source, self._owners = report, owners.source, owners
         self.lock_lists: dict[LockId, CodeList] = {}
         """The places for each lock that has been traced."""
 
     def trace_lock(self, lock: LockReport) -> LockReport:
         """Return the lock's report with the code that acquired the lock added to its verdict."""
         holder, verdict = lock.lock.holder, find_holder_verdict(lock)
-        if holder is None or verdict is None or self._is_abandoned(holder.lease_id):
+        if holder is None or verdict is None or self._owners.is_abandoned(holder.lease_id):
             return lock
-        owner = self._find_owner(holder.lease_id)
+        owner = self._owners.find(holder.lease_id)
         traced, answer = verdict, None
         if owner is not None:
             traced, answer = self._trace_holder(lock, verdict, owner, holder.lease_id)
@@ -237,30 +221,33 @@ class _ReportTracer:
         # Avoid duplicates: the history may already have added the same shared-session evidence.
         traced = traced.with_evidence(*(lead for lead in leads if lead not in traced.evidence))
         lock = replace_verdict(lock, verdict, traced)
-        stack = self._list_stack(lock, owner, holder.lease_id, answer)
+        stack = self._find_stack(lock, owner, holder.lease_id, answer)
         leak = first_evidence([traced], LeakingCode) or first_evidence([traced], CodeLead)
         self.lock_lists[lock.lock.id] = list_lock_code(
             matches, answer, stack, self._source.leaks, leak
         )
         return lock
 
-    def _list_stack(
-        self, lock: LockReport, owner: _Owner | None, lease: LeaseId, answer: CodeAnswer | None
-    ) -> list[CodePlace]:
+    def _find_stack(
+        self, lock: LockReport, owner: Owner | None, lease: LeaseId, answer: CodeAnswer | None
+    ) -> ListedStack | None:
         """Return where the goroutine that created a holder's session is now, in this source."""
-        program = None if owner is None else self._programs[owner]
+        program = None if owner is None else self._owners.match_program(owner)
         creator = self._report.creators.get(lease)
         if creator is None or not isinstance(program, Program) or isinstance(answer, LeakingCode):
-            return []
+            return None
         # The creator of a shared session need not be the goroutine that holds the lock. And one
         # that has created a session since, such as a worker, may be busy with its next job.
         is_newest = creator.sessions == 1 or creator.later_sessions == 0
         if is_session_shared(lock) or not (is_newest or isinstance(answer, StillRunning)):
-            return []
-        return program.list_own_frames(creator.stack or ())
+            return None
+        is_own = isinstance(answer, StillRunning) and not answer.is_shared
+        basis = StackBasis.OWN if is_own else StackBasis.CREATOR
+        frames = tuple(program.list_own_frames(creator.stack or ()))
+        return ListedStack(frames, basis, creator.wait) if frames else None
 
     def _trace_holder(
-        self, lock: LockReport, verdict: Verdict, owner: _Owner, lease: LeaseId
+        self, lock: LockReport, verdict: Verdict, owner: Owner, lease: LeaseId
     ) -> tuple[Verdict, CodeAnswer]:
         """Trace the holder's process to a call, and return the updated verdict and the result."""
         keyless = self._keyless.get(owner, {})
@@ -279,9 +266,9 @@ class _ReportTracer:
                 verdict = replace(verdict, confidence=Confidence.LIKELY)
         return verdict.with_evidence(answer), answer
 
-    def _select_callers(self, owner: _Owner | None, lease: LeaseId) -> Sequence[CallerSite]:
+    def _select_callers(self, owner: Owner | None, lease: LeaseId) -> Sequence[CallerSite]:
         """Return the calls that could have acquired a lock, filtered by its process if known."""
-        program = None if owner is None else self._programs[owner]
+        program = None if owner is None else self._owners.match_program(owner)
         if not isinstance(program, Program):
             return self._source.callers
         creator = self._report.creators.get(lease)
@@ -332,22 +319,22 @@ class _ReportTracer:
     def _keyless_files(self) -> set[str]:
         """The files that create sessions in the programs that keep many keyless leases alive."""
         owners = (it for it, leases in self._keyless.items() if len(leases) >= MIN_KEYLESS_LEASES)
-        programs = (self._programs[owner] for owner in owners)
+        programs = (self._owners.match_program(owner) for owner in owners)
         return {site.place.file for it in programs if isinstance(it, Program) for site in it.sites}
 
     def _trace_counted_sessions(self, verdict: Verdict) -> Iterator[CodeAnswer]:
         """Yield a tracing result for each suspected process whose dump shows no lease IDs."""
         for fact in verdict.evidence:
             if isinstance(fact, ProcessSessions) and fact.kept is None:
-                yield self._trace(_Owner(fact.process, None), None, None)
+                yield self._trace(Owner(fact.process, None), None, None)
 
     @cached_property
-    def _keyless(self) -> dict[_Owner, dict[LeaseId, CodeAnswer]]:
+    def _keyless(self) -> dict[Owner, dict[LeaseId, CodeAnswer]]:
         """The tracing result for each keyless lease, grouped by the process that keeps it alive."""
-        answers: dict[_Owner, dict[LeaseId, CodeAnswer]] = defaultdict(dict)
+        answers: dict[Owner, dict[LeaseId, CodeAnswer]] = defaultdict(dict)
         leases = {session.trace.lease_id for session in self._report.sessions}
         for lease in sorted(leases.union(*(v.leases for v in self._report.session_verdicts))):
-            if owner := self._find_owner(lease):
+            if owner := self._owners.find(lease):
                 answers[owner][lease] = self._trace(owner, lease, None)
         return answers
 
@@ -371,29 +358,14 @@ class _ReportTracer:
         may_be_retries = code.may_be_for_life and len(goroutines) == 1
         return 0 if may_be_retries or len(others) < MIN_OTHER_SESSIONS else len(others)
 
-    def _is_abandoned(self, lease: LeaseId) -> bool:
-        """Return whether etcd's client library, not the user's code, left this lease behind."""
-        return any(lease in process.abandoned_leases for process in self._locals)
-
-    def _find_owner(self, lease: LeaseId) -> _Owner | None:
-        """Return the inspected process that owns a lease; None if none does or it was abandoned."""
-        local = next((process for process in self._locals if lease in process.leases), None)
-        if self._is_abandoned(lease):
-            return None
-        dumps = (name for name, dump in self._dumps.items() if lease in dump.counts.argument_values)
-        owner = _Owner(next(dumps, None), local.pid if local else None)
-        return None if owner == (None, None) else owner
-
     def _trace(
-        self, owner: _Owner, lease: LeaseId | None, lock: str | None, *, is_leaking: bool = True
+        self, owner: Owner, lease: LeaseId | None, lock: str | None, *, is_leaking: bool = True
     ) -> CodeAnswer:
-        if owner not in self._programs:
-            self._programs[owner] = self._match_program(owner)
-        program = self._programs[owner]
+        program = self._owners.match_program(owner)
         if isinstance(program, CodeDoubt):
             return CodeUndecided(program)
         creator = None if lease is None else self._report.creators.get(lease)
-        is_in_whole_dump = owner.dump is not None and self._dumps[owner.dump].counts.is_whole
+        is_in_whole_dump = owner.dump is not None and self._owners.dumps[owner.dump].counts.is_whole
         if lease is not None and creator is None and is_in_whole_dump:  # no session has this lease
             return CodeUndecided(CodeDoubt.NO_CALL)
         answer = SessionTracer(program, lock).trace(creator, is_leaking=is_leaking)
@@ -401,21 +373,13 @@ class _ReportTracer:
             return replace(answer, dump=self._explain_missing_stack(owner))
         return answer
 
-    def _explain_missing_stack(self, owner: _Owner) -> DumpUse:
+    def _explain_missing_stack(self, owner: Owner) -> DumpUse:
         """Say why no dump shows the goroutine that created one of a process's sessions."""
-        if not self._dumps:
+        if not self._owners.dumps:
             return DumpUse.NONE
         # A dump that hides some lease IDs may be of this process after all.
         are_clear = all(
             dump.counts.names_all_leases or (dump.counts.is_whole and not dump.counts.keepalives)
-            for dump in self._dumps.values()
+            for dump in self._owners.dumps.values()
         )
         return DumpUse.OTHER_PROCESS if owner.dump is None and are_clear else DumpUse.INCONCLUSIVE
-
-    def _match_program(self, owner: _Owner) -> Program | CodeDoubt:
-        """Match a process against the source, preferring its executable (stricter) to its dump."""
-        if owner.pid is not None and (functions := read_go_functions(owner.pid)):
-            return match_executable(self._source, functions)
-        if owner.dump is not None:
-            return match_stacks(self._source, self._dumps[owner.dump].counts.waiting_frames)
-        return CodeDoubt.NOT_COMPARED

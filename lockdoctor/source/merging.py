@@ -20,8 +20,10 @@ class LintPlaces(Struct, frozen=True):
     listed: CodeList = CodeList()
     ruled_out: Collection[tuple[str, str]] = ()
     """The files and functions of the calls that lint has compared with the name or the process."""
-    helpers: Sequence[ListedPlace] = ()
+    general_calls: Sequence[ListedPlace] = ()
     """Calls that fit any name. They are listed only if the trail leads through them."""
+    helpers: Collection[tuple[str, str]] = ()
+    """The functions that return with the lock held. The trail can mistake one for a holder."""
 
 
 def merge_places(lint: LintPlaces, trail: TrailPlaces, matches: Iterable[ListedPlace]) -> CodeList:
@@ -33,7 +35,7 @@ def merge_places(lint: LintPlaces, trail: TrailPlaces, matches: Iterable[ListedP
     A tie keeps each search's own order, with lint's before the trail's.
     """
     listed = lint.listed
-    running = {frame.function_id for frame in listed.stack}
+    running = {frame.function_id for stack in listed.stacks for frame in stack.frames}
     best_reach = max((place.reached_bytes for place in listed.places), default=0)
 
     def rank(place: ListedPlace) -> tuple[int, bool, int]:
@@ -52,8 +54,10 @@ def _join_calls(lint: LintPlaces, trail: TrailPlaces) -> list[ListedPlace]:
     known = {place.function_id for place in lint.listed.places}
     added = [it for it in trail.holders if it.function_id not in known]
     added = [it for it in added if it.function_id not in lint.ruled_out]
-    # Without a new holder, lint has followed the helpers too.
-    helpers = trail.helpers if added or not known else ()
+    helpers = [place for place in added if place.function_id in lint.helpers]
+    added = [place for place in added if place not in helpers]
+    if added or not known:  # otherwise lint has followed the helpers too
+        helpers += trail.helpers
     reaches = {place.function_id: place.reached_bytes for place in reversed(trail.holders)}
     helper_ids = {place.function_id for place in helpers}
 
@@ -66,7 +70,7 @@ def _join_calls(lint: LintPlaces, trail: TrailPlaces) -> list[ListedPlace]:
         return replace(place, reached_bytes=reached_bytes)
 
     if known.isdisjoint(helper_ids):  # otherwise lint describes the helper that matters
-        described = {place.function_id: place for place in reversed(lint.helpers)}
+        described = {place.function_id: place for place in reversed(lint.general_calls)}
         added += [described.get(place.function_id, place) for place in helpers]
     return list(map(update, [*lint.listed.places, *added]))
 

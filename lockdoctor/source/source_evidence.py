@@ -32,8 +32,10 @@ from lockdoctor.source.lint_evidence import (
     match_name,
     replace_verdict,
 )
+from lockdoctor.source.owners import Owners
+from lockdoctor.source.stacks import add_stacks
 from lockdoctor.source.tracing.loading import map_any_source
-from lockdoctor.source.tracing.session_map import CallerSite
+from lockdoctor.source.tracing.session_map import CallerSite, SessionMap
 from lockdoctor.source.tracing.trace import CodeAnswer
 from lockdoctor.source.trail.languages import find_grammar, has_parsers
 from lockdoctor.source.tree import NO_LIMIT, RunLimit, SourceTree
@@ -51,6 +53,7 @@ class Source:
         """
         self._path = path
         self._sessions = map_any_source(path, warn)
+        self._owners: Owners | None = None
         self._callers = self._sessions.callers if self._sessions else ()
         if not has_parsers() and any(map(find_grammar, SourceTree(path).program_paths)):
             warn(
@@ -60,7 +63,10 @@ class Source:
 
     def add_evidence(self, report: Report) -> Report:
         """Return the report with lint's evidence. A run stores some of that, and reads no file."""
-        return add_lint_evidence(report, self._sessions) if self._sessions else report
+        if self._sessions is None:
+            return report
+        self._owners = Owners(report, self._sessions)
+        return add_lint_evidence(report, self._owners)
 
     def add_lists(
         self, report: Report, limit: RunLimit = NO_LIMIT, *, for_every_lock: bool = False
@@ -79,7 +85,7 @@ class Source:
             if for_every_lock or lock.lock.id in verdicts
         ]
         languages = _list_leaking_languages(report)
-        search = CodeSearch(self._path, self._callers, limit)
+        search = CodeSearch(self._path, self._sessions or SessionMap(), limit)
         report = replace(report, source_root=search.directory)
         if not (wanted or languages):
             return report
@@ -89,11 +95,14 @@ class Source:
             _add_mentions(lock, verdicts.get(lock.lock.id), found.mentions.get(lock.lock.id))
             for lock in report.all_locks
         )
+        lists = {key: listed for key, listed in found.lists.items() if listed != CodeList()}
+        if self._owners and report.processes:
+            lists = add_stacks(report.all_locks, lists, self._owners)
         sessions = report.session_code
         return replace(
             report,
             lock_groups=tuple(locks),
-            lock_code={key: it for key, it in found.lists.items() if it != CodeList()},
+            lock_code=lists,
             session_code=sessions.with_places([*sessions.places, *found.grants]),
             coverage_gaps=(*report.coverage_gaps, *found.gaps),
         )

@@ -3,7 +3,13 @@
 from unittest import mock
 
 from lockdoctor.source.isolation import Outcome
+from lockdoctor.source.lint_evidence import add_lint_evidence
+from lockdoctor.source.owners import Owners
 from lockdoctor.source.source_evidence import Source
+
+
+def add_evidence(report, sessions):
+    return add_lint_evidence(report, Owners(report, sessions))
 
 
 def add_source(path, report, warn=print, **options):

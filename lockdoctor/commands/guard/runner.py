@@ -113,7 +113,7 @@ def run_guard(flags: GuardFlags) -> int:
         report = _apply_baseline(flags, report, baseline)
         if source and flags.source and flags.format != OutputFormat.JSON:
             limit = RunLimit(is_interrupted=lambda: interruptions.received)
-            report = _add_lists(report, CodeSearch(flags.source, source.callers, limit))
+            report = _add_lists(report, CodeSearch(flags.source, source, limit))
         return _report_result(flags, report, status)
 
 
@@ -154,7 +154,9 @@ def _add_lists(report: GuardReport, search: CodeSearch) -> GuardReport:
     locks = {row.name: row.lock for row in rows if row.lock}
     if not locks:
         return report
-    wanted = [WantedLock.by_name(lock, Holder(), search.callers) for lock in locks.values()]
+    wanted = [
+        WantedLock.by_name(lock, Holder(), search.sessions.callers) for lock in locks.values()
+    ]
     found = search.run(wanted, locks)
     return replace(
         report,

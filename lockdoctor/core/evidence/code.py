@@ -189,7 +189,7 @@ class DumpUse(str, enum.Enum):
 
 
 _DUMP_ADVICE = {
-    DumpUse.NONE: "Add --pprof with the address of its net/http/pprof endpoint.",
+    DumpUse.NONE: "",  # a next step suggests --pprof, if the program has it
     DumpUse.OTHER_PROCESS: "The goroutine dump is of another process. Point --pprof at the holder.",
     DumpUse.INCONCLUSIVE: (
         "The goroutine dump shows too little. That takes a whole debug=2 dump from Go 1.22+."
@@ -234,7 +234,7 @@ class CodeUndecided(Evidence, frozen=True, tag="code-undecided"):
         """Explain why no call was identified, without listing the candidates."""
         handed_on = " or ".join(place.describe() for place in self.handed_on)
         handed_on += "".join(f" to {place.describe()}" for place in self.handed_to)
-        return _DOUBTS[self.why].format(handed_on=handed_on, dump=_DUMP_ADVICE[self.dump])
+        return _DOUBTS[self.why].format(handed_on=handed_on, dump=_DUMP_ADVICE[self.dump]).rstrip()
 
     def describe(self) -> str:
         """Explain why no call was identified, and list the candidates."""

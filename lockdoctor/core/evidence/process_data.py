@@ -43,6 +43,25 @@ class Frame(NamedTuple):
         return f"{self.function} ({self.place})" if self.place else self.function
 
 
+class Wait(NamedTuple):
+    """How long a goroutine has been blocked, and on what."""
+
+    reason: str = ""
+    """As Go prints it: `select`, `sync.WaitGroup.Wait`."""
+    at_least_s: int = 0
+    """Whole minutes. Go dates a wait only from a garbage collection, so 0 proves nothing."""
+
+
+class Goroutine(NamedTuple):
+    """A goroutine that is in the application's code, and not in a lock call of etcd's client."""
+
+    frames: tuple[Frame, ...]
+    """Its calls outside the standard library and etcd's client, innermost first."""
+    started_at: Frame | None = None
+    """The `go` statement that started it."""
+    wait: Wait = Wait()
+
+
 class CallSite(NamedTuple):
     """A call in the application's own code, and the number of goroutines that made it."""
 
@@ -71,6 +90,7 @@ class Creator(NamedTuple):
 
     None if the goroutine has exited, or the dump omits some of its frames.
     """
+    wait: Wait = Wait()
 
 
 class SessionCreator(NamedTuple):
@@ -96,6 +116,7 @@ class SessionCreator(NamedTuple):
     """How many of those sessions were created after this one; None if their order is unknown."""
     origin: tuple[Frame, ...] = ()
     """The stack at the time the session was created. Requires GODEBUG=tracebackancestors=1."""
+    wait: Wait = Wait()
 
 
 class CreatorSite(Struct, frozen=True, kw_only=True):
@@ -154,6 +175,8 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     """The stack that created each lease's session. This needs GODEBUG=tracebackancestors=1."""
     waiting_frames: frozenset[Frame] = frozenset()
     """The frames in the application's own code that are in a call or blocked."""
+    working: Mapping[int, Goroutine] = {}
+    """The goroutines that may be working under a lock, by ID. Needs a debug=2 dump."""
 
     @property
     def waiting(self) -> int:
@@ -226,6 +249,8 @@ class ProcessReport(Struct, frozen=True, kw_only=True):
     """Live sessions at the start of the window; None if the process was not read then."""
     goroutines_before: int | None = None
     """Goroutines at the start of the window; None if the process was not read then."""
+    working_before: Mapping[int, Goroutine] | None = None
+    """`counts.working` at the start of the window; None without a debug=2 dump from then."""
     watched_s: float
     """The time from its first dump to its last."""
     keyless_kept: int | None
@@ -283,6 +308,14 @@ class LogLocation(Struct, frozen=True):
     is_guess: bool = False
 
 
+class Listener(NamedTuple):
+    """A TCP port on which a process accepts connections."""
+
+    port: int
+    host: str = ""
+    """An address that reaches it from here, as in a URL; empty in another network namespace."""
+
+
 class LocalProcess(Struct, frozen=True, kw_only=True):
     """A process on this host that --pid named or --local found."""
 
@@ -304,6 +337,8 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """Where its stdout and stderr go, and the log files that it has open."""
     leases: frozenset[LeaseId] = frozenset()
     """The scanned leases that a Go client in this process keeps alive."""
+    pprof_listeners: tuple[Listener, ...] = ()
+    """All the ports of a Go client that contains net/http/pprof. Any of them may serve it."""
     abandoned_leases: frozenset[LeaseId] = frozenset()
     """
     Those of `leases` for which the client closed the keepalive channel when etcd lost its leader.

@@ -13,12 +13,16 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodePlace
+from lockdoctor.core.evidence.process_data import Wait
 
 MAX_DETAILED_PLACES = 20
 """How many places `show` and --details list, before the helpers."""
 
 MAX_SCAN_PLACES = 4
 """How many places a scan lists, before the helpers."""
+
+MAX_STACK_FRAMES = 4
+"""How many calls of a stack are shown."""
 
 
 class Role(enum.IntEnum):
@@ -76,6 +80,26 @@ class TrailPlaces(Struct, frozen=True):
     """How many files were left out because the source is too large."""
 
 
+class StackBasis(enum.Enum):
+    """Why a goroutine is shown for a lock."""
+
+    OWN = enum.auto()
+    """It created the holder's session, and is still in a function that may hold the lock."""
+    CREATOR = enum.auto()
+    """It created that session, but is elsewhere now."""
+    FUNCTION = enum.auto()
+    """It is in a function that may hold the lock, or such a function started it."""
+
+
+class ListedStack(Struct, frozen=True):
+    """What a goroutine of the holder's process is doing."""
+
+    frames: tuple[CodePlace, ...]
+    """Its calls in the source, innermost first."""
+    basis: StackBasis
+    wait: Wait = Wait()
+
+
 class CodeList(Struct, frozen=True, kw_only=True):
     """The places for one lock or for the keyless leases, most likely first."""
 
@@ -86,8 +110,10 @@ class CodeList(Struct, frozen=True, kw_only=True):
     """The fix for one of the findings, as the rest of a sentence."""
     fixed_function: str = ""
     """The function that has that finding."""
-    stack: tuple[CodePlace, ...] = ()
-    """Where the goroutine that created the holder's session is now, innermost call first."""
+    stacks: tuple[ListedStack, ...] = ()
+    """Goroutines that may be working under the lock. Their absence proves nothing."""
+    hidden_stacks: int = 0
+    """How many more different stacks there are."""
 
     def with_places(self, places: Iterable[ListedPlace]) -> CodeList:
         """Return the list with other places. Of several on one line, the first is kept."""

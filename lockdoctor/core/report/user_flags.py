@@ -48,6 +48,13 @@ class UserFlags(Struct, frozen=True):
     """What that account needs in order to log in, as a noun phrase; empty if it needs nothing."""
     config: str | None = None
     """The absolute path of the config file in use, if there is one; FILE for a pipe."""
+    pids: tuple[int, ...] = ()
+    """The values of --pid."""
+    has_local: bool = False
+    source: str | None = None
+    """The value of --source."""
+    pprof: tuple[str, ...] = ()
+    """The values of --pprof that have no login and no query, which may be secret."""
     is_in_project: bool = False
     """The working directory is the root of a project, which `--source .` could read."""
     program: str = "lockdoctor"

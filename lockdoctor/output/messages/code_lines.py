@@ -25,6 +25,7 @@ from lockdoctor.core.evidence.processes import (
 )
 from lockdoctor.core.formatting import (
     count,
+    lower_bound,
     safe,
     shorten_middle,
 )
@@ -32,8 +33,10 @@ from lockdoctor.core.locks.leases import hex_id
 from lockdoctor.core.model.verdict import RESTART_COST, SESSION_LEAKS, first_evidence
 from lockdoctor.core.report.code_list import (
     MAX_DETAILED_PLACES,
+    MAX_STACK_FRAMES,
     CodeList,
     ListedPlace,
+    StackBasis,
     split_places,
 )
 from lockdoctor.core.report.findings import Finding
@@ -92,16 +95,42 @@ def list_lines(listed: CodeList, root: str, restart: str = "") -> list[HolderLin
     """
     shown, hidden = split_places(listed.places, MAX_DETAILED_PLACES)
     places = [replace(place, file=_format_path(place.file, root)) for place in shown]
+    # Alone, "release is deferred" reads as an all-clear.
+    for index in [index for index, place in enumerate(places) if place.is_deferred][:1]:
+        places[index] = replace(places[index], fact=f"{places[index].fact}; a hang keeps the lock")
     remark = listed.remark
     rows = (" ".join(filter(None, format_place(place))) for place in places)
     text = "\n".join(filter(None, [*rows, count_places(hidden), remark]))
     lines = [HolderLine(CODE, text, places=(*places, *hidden), remark=remark)] if text else []
-    if listed.stack:
-        lines.append(HolderLine(STACK, " < ".join(map(_format_frame, listed.stack))))
+    lines += _stack_lines(listed)
     if listed.fix:
         where = f"in {listed.fixed_function}, " if listed.places[1:] else ""
         lines.append(HolderLine(FIX, safe(where + listed.fix) + restart))
     return lines
+
+
+def _stack_lines(listed: CodeList) -> Iterator[HolderLine]:
+    """Yield a line for each stack, with its wait. The last one has the caution for all."""
+    for stack in listed.stacks:
+        rows = [" < ".join(map(_format_frame, stack.frames[:MAX_STACK_FRAMES]))]
+        if stack.wait.at_least_s:
+            waited = f"{lower_bound(stack.wait.at_least_s)} ({safe(stack.wait.reason)})"
+            rows.append(f"It has waited there for {waited}. A healthy job can wait as long.")
+        if stack is listed.stacks[-1]:
+            rows.append(_qualify_stacks(listed))
+        yield HolderLine(STACK, "\n".join(filter(None, rows)))
+
+
+def _qualify_stacks(listed: CodeList) -> str:
+    """Say that the stacks need not be the holder's; "" if they are."""
+    if listed.stacks[0].basis is StackBasis.CREATOR:
+        return "This goroutine created the session, but other code may be using the lock."
+    if listed.stacks[0].basis is StackBasis.OWN:
+        return ""
+    if not listed.stacks[1:]:
+        return "This goroutine may be working on another lock."
+    more = f"{count(listed.hidden_stacks, 'more stack')}. " if listed.hidden_stacks else ""
+    return f"{more}These goroutines may be working on other locks."
 
 
 def format_place(place: ListedPlace) -> tuple[str, str, str]:
@@ -180,7 +209,7 @@ def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderL
 def _doubt(finding: Finding, listed: CodeList, *, is_brief: bool) -> str:
     """Say why the holder's process confirmed none of the places; "" if that does not help."""
     undecided = first_evidence([finding.verdict], CodeUndecided)
-    if undecided is None or listed.stack:
+    if undecided is None or listed.stacks:
         return ""
     if undecided.why is CodeDoubt.OTHER_SOURCE:
         return f"Not confirmed: {undecided.describe_doubt()}"

@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
+from functools import partial
 from itertools import chain, islice, takewhile
 
 from lockdoctor.core.formatting import duration, format_time
@@ -24,6 +25,7 @@ from lockdoctor.output.messages.holder import has_searched, is_holder_known, kee
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
 from lockdoctor.output.messages.resolved import list_unused_locks
 from lockdoctor.output.messages.situations import PROOFS, RELEASABLE, Situation, has_queued
+from lockdoctor.output.messages.stack_steps import add_stack_steps
 from lockdoctor.output.messages.steps import (
     ASKS_EACH,
     DEFAULT_WINDOW_S,
@@ -96,7 +98,7 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
         # It belongs with the steps that only look, before those that act.
         looking = list(takewhile(lambda step: step.purpose is Purpose.OTHER, steps))
         steps.insert(len(looking), find_code(rescan_command(report, {"--source": "."}), report))
-    return list(filter(is_short, steps))
+    return add_stack_steps(list(filter(is_short, steps)), report, partial(rescan_command, report))
 
 
 def _needs_source_hint(report: Report, blocks: Sequence[Block], steps: Sequence[Step]) -> bool:

@@ -122,6 +122,9 @@ class PlaceList(Struct, frozen=True):
                 yield head, text
                 continue
             title, below = f"{location}{' ' * GUTTER}{function}", [text]
+            if cell_len(title) + GUTTER + cell_len(text) <= width:  # it fits without the alignment
+                yield title.rstrip() + " " * GUTTER, text
+                continue
             if cell_len(title) > width:  # the terminal would break the function's name
                 title, below = location, [function, text]
             yield title, ""

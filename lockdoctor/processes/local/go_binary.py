@@ -21,6 +21,9 @@ GRPC_PROXY = b"/proxy/grpcproxy.(*leaseProxyStream).keepAliveLoop\0"
 ETCD_SERVER = b"/v3rpc.(*LeaseServer).leaseKeepAlive\0"
 """The function with which a member, also an embedded one, answers keepalives."""
 
+PPROF_HANDLER = b"\0net/http/pprof.Index\0"
+"""The handler of /debug/pprof/, which is in every program that imports its package."""
+
 _GO_SECTIONS = frozenset({b".go.buildinfo", b".gopclntab", b".note.go.buildid"})
 """Go's linker writes these ELF sections into every binary, and stripping keeps them."""
 

@@ -319,8 +319,13 @@ def _search_memory(
     if result.leases or result.is_complete:
         # An etcd member has the same executable as the proxy, but keeps no lease alive.
         is_proxy = bool(result.leases) and _has_function(process.pid, go_binary.GRPC_PROXY)
+        has_pprof = bool(result.leases) and _has_function(process.pid, go_binary.PPROF_HANDLER)
         yield replace(
-            process, leases=result.leases, abandoned_leases=result.abandoned, is_proxy=is_proxy
+            process,
+            leases=result.leases,
+            pprof_listeners=procfs.list_listeners(process.pid) if has_pprof else (),
+            abandoned_leases=result.abandoned,
+            is_proxy=is_proxy,
         )
     if not result.is_complete:
         why = (

@@ -13,7 +13,7 @@ from functools import lru_cache
 from pathlib import Path
 from typing import BinaryIO, NamedTuple
 
-from lockdoctor.core.evidence.process_data import Frame, LocalProcess
+from lockdoctor.core.evidence.process_data import Frame, Listener, LocalProcess
 from lockdoctor.processes.local import go_binary
 from lockdoctor.processes.local.connections import Connection, IpAddress, Socket
 from lockdoctor.processes.local.liveness import read_process_id
@@ -85,6 +85,26 @@ def _to_connections(
             listener = row.local if row.local in listeners else wildcards.get(row.local.port)
             pids = frozenset(owners.get(row.inode, ()))
             yield Connection(is_own, network, row.local, row.remote, listener, pids)
+
+
+def list_listeners(pid: int) -> tuple[Listener, ...]:
+    """Return the TCP ports on which a process listens; nothing if that cannot be read."""
+    directory = PROC / str(pid)
+    try:
+        inodes = _socket_inodes(directory)
+        rows = [row for row in _read_tcp_rows(directory) if row.state == _LISTEN]
+        is_own = _network_namespace(directory) == _network_namespace(PROC / "self")
+    except OSError:
+        return ()
+    sockets = (row.local for row in rows if row.inode in inodes)
+    hosts = {socket.port: _format_host(socket.ip) if is_own else "" for socket in sockets}
+    return tuple(sorted(map(Listener._make, hosts.items())))
+
+
+def _format_host(ip: IpAddress) -> str:
+    if ip.is_unspecified:  # Go's listeners on [::] accept IPv4 too
+        return "127.0.0.1"
+    return f"[{ip}]" if isinstance(ip, ipaddress.IPv6Address) else str(ip)
 
 
 def parse_tcp_row(line: str) -> TcpRow:

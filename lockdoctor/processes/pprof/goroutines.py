@@ -4,13 +4,20 @@ from __future__ import annotations
 
 import re
 from collections import Counter
-from collections.abc import Iterable, Iterator
+from collections.abc import Iterable, Iterator, Mapping
 from functools import lru_cache
 from itertools import islice
 
 from msgspec import Struct
 
-from lockdoctor.core.evidence.process_data import CallSite, Creator, Frame, GoroutineCounts
+from lockdoctor.core.evidence.process_data import (
+    CallSite,
+    Creator,
+    Frame,
+    Goroutine,
+    GoroutineCounts,
+    Wait,
+)
 from lockdoctor.core.locks.leases import LeaseId
 
 _CLIENT = (
@@ -42,6 +49,9 @@ _PARKED_FOREVER = {
     "chan send (nil chan)": "a send on a nil channel",
 }
 """The states that a goroutine never leaves. Source: waitReasonStrings in runtime/runtime2.go."""
+
+_SCANNED = " (scan)"
+"""Follows the state while the garbage collector reads the goroutine's stack."""
 
 _LEAKED = " (leaked)"
 """
@@ -77,6 +87,8 @@ class Stack(Struct, frozen=True, kw_only=True):
     """The goroutine's ID, or None if the dump's format has no IDs."""
     parent_number: int | None = None
     """The ID of the parent goroutine."""
+    started_at: Frame | None = None
+    """The `go` statement that started it."""
     parent_frames: tuple[Frame, ...] = ()
     """The parent's stack when it started this goroutine. Needs GODEBUG=tracebackancestors=1."""
     state: str = ""
@@ -92,6 +104,10 @@ class Stack(Struct, frozen=True, kw_only=True):
     Go 1.17 to 1.21 print another value in place of the ID, and all but 1.17 mark it with `?`.
     Marked values are left out.
     """
+
+    @property
+    def wait(self) -> Wait:
+        return Wait(self.state.removesuffix(_SCANNED), self.blocked_s or 0)
 
     @property
     def lease_ids(self) -> list[LeaseId]:
@@ -173,7 +189,17 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
         },
         origins=lease_origins,
         waiting_frames=frozenset(waiting_frames),
+        working=dict(_list_working(stacks_by_number)),
     )
+
+
+def _list_working(stacks: Mapping[int, Stack]) -> Iterator[tuple[int, Goroutine]]:
+    """Yield the goroutines in the application's code, except those inside a Mutex or Election."""
+    for number, stack in stacks.items():
+        frames = _application_frames(stack.frames, limit=None)
+        labels = (_classify_function(frame.function) for frame in stack.frames)
+        if frames and _CALL_BY_WAITER_ROLE.keys().isdisjoint(labels):
+            yield number, Goroutine(frames, stack.started_at, stack.wait)
 
 
 _CALL_BY_WAITER_ROLE = {"lock-waiter": "Lock", "candidate": "Campaign"}
@@ -227,13 +253,13 @@ def _describe_creator(sessions: int, stack: Stack | None, origin: tuple[Frame, .
         frames=_application_frames(frames),
         parked_in=parked_in,
         stack=_application_frames(stack.frames, limit=None) if is_known else None,
+        wait=stack.wait,
     )
 
 
 def _name_endless_wait(state: str) -> str:
     """Name what blocks a goroutine in this state forever; empty if it can still wake."""
-    # The garbage collector adds " (scan)" while it reads the goroutine's stack.
-    reason, leaked, _ = state.removesuffix(" (scan)").partition(_LEAKED)
+    reason, leaked, _ = state.removesuffix(_SCANNED).partition(_LEAKED)
     if reason in _PARKED_FOREVER or not leaked:
         return _PARKED_FOREVER.get(reason, "")
     return f"{_WAITS.get(reason, reason)} that Go reports as leaked"

@@ -52,7 +52,7 @@ _MINUTES = re.compile(r", (\d{1,9}) minutes\b")
 _ARGUMENTS = re.compile(r"[0-9a-fx?{}, _.]*")
 _WORD = re.compile(r"\b0x([0-9a-f]{1,16})\b(?!\?)")
 """An argument of a call. Since Go 1.18, a `?` marks one that may be a stale register value."""
-_CREATOR = re.compile(r"created by \S+?(?: in goroutine (\d{1,18}))?$")
+_CREATOR = re.compile(r"created by (\S+?)(?: in goroutine (\d{1,18}))?$")
 _LINE_NUMBER = re.compile(r":\d{1,9}( \+0x[0-9a-f]+)?(?: fp=0x\w+ sp=0x\w+(?: pc=0x\w+)?)?$")
 _CRASH = re.compile(r"\bSIG[A-Z]+: |\bpanic(?::| serving)|fatal error: ")
 _PREFIX_END = re.compile(r".*[\s|>]")
@@ -247,6 +247,9 @@ class _Goroutine:
         self.frames: list[Frame] = []
         self._blocked_s = 60 * int(minutes[1]) if minutes else 0
         self._started_by: int | None = None
+        self._starter = ""
+        """The function that has its `go` statement."""
+        self._started_at: Frame | None = None
         self._words: set[int] = set()
         self._function: str | None = None
         """The call that awaits its file and line; empty for `created by`."""
@@ -270,8 +273,9 @@ class _Goroutine:
             self._ancestors += 1
         elif creator := _CREATOR.search(line, max(0, line.rfind("created by "))):
             self._function = ""
-            if not self._ancestors and creator[1]:
-                self._started_by = int(creator[1])
+            if not self._ancestors:
+                self._starter = creator[1]
+                self._started_by = int(creator[2]) if creator[2] else None
         else:
             return False
         return True
@@ -282,6 +286,8 @@ class _Goroutine:
         frames = self._origin if self._ancestors else self.frames
         if function and self._ancestors <= 1 and len(frames) < MAX_FRAMES:
             frames.append(_make_frame(function, location))
+        elif function == "" and not self._ancestors:
+            self._started_at = _make_frame(self._starter, location)
         return function is not None
 
     @property
@@ -291,6 +297,7 @@ class _Goroutine:
             number=self.number,
             state=self.state,
             parent_number=self._started_by,
+            started_at=self._started_at,
             parent_frames=tuple(self._origin),
             blocked_s=self._blocked_s,
             is_complete=self._is_complete,

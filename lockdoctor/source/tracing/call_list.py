@@ -9,7 +9,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.code import CodePlace, CodeUndecided, LeakingCode, StillRunning
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.leads import CodeLead
-from lockdoctor.core.report.code_list import CodeList, ListedPlace, Role
+from lockdoctor.core.report.code_list import CodeList, ListedPlace, ListedStack, Role
 from lockdoctor.lint.findings import Cause, LintRule, Violation
 from lockdoctor.lint.release_facts import Handling
 from lockdoctor.source.tracing.leads import (
@@ -21,16 +21,13 @@ from lockdoctor.source.tracing.leads import (
 from lockdoctor.source.tracing.session_map import LockLeak, SessionMap
 from lockdoctor.source.tracing.trace import CodeAnswer
 
-MAX_FRAMES = 4
-"""How many calls of a stack are shown."""
-
 _SINGLETON = "a deliberate singleton looks the same"
 
 
 def list_lock_code(
     matches: NameMatches,
     answer: CodeAnswer | None,
-    stack: Sequence[CodePlace],
+    stack: ListedStack | None,
     leaks: Iterable[Violation],
     leak: LeakingCode | CodeLead | None,
 ) -> CodeList:
@@ -48,7 +45,7 @@ def list_lock_code(
         places += _list_candidates(answer, leaks)
     is_in_stack = isinstance(answer, StillRunning) and stack and not answer.parked_in
     traced = _list_traced_places(answer) if answer and not is_in_stack else []
-    return replace(_build_list(traced, places, leak), stack=tuple(stack[:MAX_FRAMES]))
+    return replace(_build_list(traced, places, leak), stacks=(stack,) if stack else ())
 
 
 def list_session_code(facts: Sequence[Evidence], leaks: Sequence[Violation]) -> CodeList:

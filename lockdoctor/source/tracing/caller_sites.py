@@ -12,6 +12,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.engine import Analysis
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, LintRule, Place, Violation
+from lockdoctor.lint.go.edits import find_loop
 from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
@@ -19,7 +20,7 @@ from lockdoctor.lint.lock_names.name_flow import NameFlow
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME
 from lockdoctor.lint.lock_names.name_text import Names, limit_names
 from lockdoctor.source.tracing.go_releases import describe_release
-from lockdoctor.source.tracing.session_map import CallerSite, LockLeak
+from lockdoctor.source.tracing.session_map import Acquisition, CallerSite, LockLeak
 
 _MAX_CHAINS = 64
 """A call with more ways through its helpers than this can also lock any name."""
@@ -75,6 +76,23 @@ class LockCallers:
                 leak=LockLeak(found, found) if found else None,
                 release_fact=lock.release_fact,
             )
+
+    def list_helpers(self) -> Iterator[tuple[str, str]]:
+        """Yield the file and name of each function that only acquires a lock for its callers."""
+        return ((it.place.file, it.function.name) for it in self.sites if self._has_callers(it))
+
+    def list_acquisitions(self) -> Iterator[Acquisition]:
+        """Yield the lines of each lock call, of its retry loop, and of what leads to the first."""
+        seen: set[Function] = set()
+        for site in self.sites:
+            function, loop = site.function, find_loop(site.call, site.function)
+            # A loop that releases the lock also does the work.
+            is_retry = loop is not None and (site.release_name or "Unlock") not in node_text(loop)
+            node = loop if loop is not None and is_retry else site.call
+            first = (node if function in seen else function.node).start_point.row + 1
+            seen.add(function)
+            lines = range(first, node.end_point.row + 2)
+            yield Acquisition(site.place.file, lines, function is not function.outermost)
 
     def _has_callers(self, site: CriticalSection) -> bool:
         """Return whether a call is in a helper whose callers, if it has any, are sites too."""

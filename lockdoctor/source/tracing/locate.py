@@ -6,6 +6,7 @@ import re
 from collections import defaultdict
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass, field
+from functools import cached_property
 from pathlib import Path, PurePosixPath
 from posixpath import dirname
 
@@ -35,6 +36,7 @@ class Program:
     files: Mapping[str, FileOutline]
     go_paths: Sequence[str] = ()
     _sites_by_frame: dict[Frame, list[SessionSite]] = field(default_factory=dict)
+    _own_frames: dict[Frame, CodePlace | None] = field(default_factory=dict)
 
     def find_open_sites(
         self, stack: Iterable[Frame], *, at_call: bool = False
@@ -67,9 +69,9 @@ class Program:
         names = _split_name(frame.function)
         functions = {
             dirname(path): CodePlace(path, frame.line, span.name)
-            for path, file in self.files.items()
-            if path.rpartition("/")[2] == frame.file
-            for span in file.functions
+            for path in self._paths_by_name.get(frame.file, ())
+            if path in self.files
+            for span in self.files[path].functions
             if span.name in names and frame.line in span.lines
         }
         nearest = sorted(_select_nearest(set(functions), frame))
@@ -78,21 +80,33 @@ class Program:
 
     def list_own_frames(self, stack: Iterable[Frame]) -> list[CodePlace]:
         """Return the calls on a stack that are in this source, and not in a dependency."""
-        return [
-            CodePlace(path, frame.line, _shorten_name(frame.function))
-            for frame in stack
-            if (path := self._find_path(frame))
-        ]
+        return list(filter(None, map(self.find_own_frame, stack)))
 
-    def _find_path(self, frame: Frame) -> str:
-        """Return the source file of a frame; "" if it has none."""
-        if (place := self.locate(frame)).file in self.files:
-            return place.file
+    def find_own_frame(self, frame: Frame) -> CodePlace | None:
+        """Return a call's place, named as `handle` or `handle.func1`; None outside this source."""
+        if frame not in self._own_frames:
+            self._own_frames[frame] = self._place_frame(frame)
+        return self._own_frames[frame]
+
+    def _place_frame(self, frame: Frame) -> CodePlace | None:
+        name, place = _shorten_name(frame.function), self.locate(frame)
+        if place.file in self.files:
+            # The closure of an inlined function has its callers first: `main.serve.func1`.
+            start = f".{name}.".rfind(f".{place.function}.")
+            return CodePlace(place.file, frame.line, name[max(0, start) :])
         # A package that has nothing to do with locks was not parsed, so only its path can tell.
         if "@" in frame.directory or "/vendor/" in frame.directory:
-            return ""
-        paths = (path for path in self.go_paths if path.rpartition("/")[2] == frame.file)
-        return next((path for path in paths if _count_common_suffix(dirname(path), frame)), "")
+            return None
+        paths = self._paths_by_name.get(frame.file, ())
+        path = next((path for path in paths if _count_common_suffix(dirname(path), frame)), "")
+        return CodePlace(path, frame.line, name) if path else None
+
+    @cached_property
+    def _paths_by_name(self) -> Mapping[str, list[str]]:
+        by_name = defaultdict(list)
+        for path in dict.fromkeys([*self.files, *self.go_paths]):
+            by_name[path.rpartition("/")[2]].append(path)
+        return by_name
 
     def _find_sites_in_function(self, frame: Frame) -> list[SessionSite]:
         if frame not in self._sites_by_frame:
@@ -213,6 +227,8 @@ def _shorten_name(function: str) -> str:
 
 def _select_nearest(directories: set[str], frame: Frame) -> set[str]:
     """Return the directories most like the one that a frame was built in, on another machine."""
+    if len(directories) <= 1:
+        return directories
     lengths = {directory: _count_common_suffix(directory, frame) for directory in directories}
     longest = max(lengths.values(), default=0)
     return {directory for directory, length in lengths.items() if length == longest}

@@ -77,6 +77,15 @@ class CallerSite(Struct, frozen=True, kw_only=True):
     release_fact: ReleaseFact = NO_FACT
 
 
+class Acquisition(NamedTuple):
+    """The lines at which a Go function is still on its way to a lock."""
+
+    file: str
+    lines: range
+    is_closure: bool
+    """Whether it is a function literal. One that is defined on such a line can run later."""
+
+
 class FunctionSpan(NamedTuple):
     """A top-level function or method, and the lines that it covers."""
 
@@ -97,6 +106,9 @@ class SessionMap(Struct, frozen=True, kw_only=True):
 
     sites: tuple[SessionSite, ...] = ()
     callers: tuple[CallerSite, ...] = ()
+    acquisitions: tuple[Acquisition, ...] = ()
+    helpers: frozenset[tuple[str, str]] = frozenset()
+    """The file and name of each Go function that returns a held lock to some of `callers`."""
     other_leaks: tuple[Violation, ...] = ()
     """Findings in functions that create no session, such as a lock on a shared session."""
     leaks: tuple[Violation, ...] = ()

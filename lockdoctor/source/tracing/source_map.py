@@ -30,6 +30,8 @@ def map_source_sessions(sources: Iterable[Source]) -> SessionMap:
     return SessionMap(
         sites=tuple(sites),
         callers=lock_callers,
+        acquisitions=tuple(callers.list_acquisitions()),
+        helpers=frozenset(callers.list_helpers()),
         other_leaks=tuple(leak for leak in leaks if leak.function_id not in with_site),
         leaks=leaks,
         is_repeated=is_repeated,

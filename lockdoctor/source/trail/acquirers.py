@@ -6,6 +6,7 @@ import re
 from collections import deque
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from operator import itemgetter
 from typing import NamedTuple
 
 from lockdoctor.source.trail.functions import Call, Function, find_function, is_local
@@ -20,7 +21,7 @@ from lockdoctor.source.trail.lock_calls import (
 )
 from lockdoctor.source.trail.project import Project
 from lockdoctor.source.trail.roles import is_wrapper, releases
-from lockdoctor.source.trail.spelling import Name, Part
+from lockdoctor.source.trail.spelling import Name, Part, could_name_a_lock
 from lockdoctor.source.trail.syntax import Code, File
 from lockdoctor.source.trail.values import Use, read_use
 from lockdoctor.source.trail.vocabulary import says_acquire, says_enter, split_words
@@ -189,23 +190,27 @@ class Trail:
             level = [it for it in callers if is_wrapper(it.chain)][:MAX_PARTS]
         return sorted(users.values(), key=lambda it: (it.function.file.path, it.call.code.start))
 
-    def select_mentioning(self, files: set[File], name: Name, start: int) -> set[File]:
+    def find_mentioning(self, files: set[File], name: Name, start: int) -> dict[File, int]:
         """
-        Return the files that have a part of a name in their code, or in their own name.
+        Return the files that have a part of a name in their code or in their own name.
 
         Args:
             start: Where in the name a part must reach, to say which lock this is.
+
+        Returns:
+            How far into the name each of them reaches.
         """
-        texts = [text for part, text in self.list_parts(name)[:MAX_PARTS] if max(part) >= start]
-        walks = (self._follow(self._find_starts(text), name) for text in texts)
-        reached = {use.value.file for walk in walks for use in walk.uses}
-
-        def is_named_after_it(file: File) -> bool:
+        parts: list[tuple[File, Part]] = []
+        for part, text in self.list_parts(name)[:MAX_PARTS] if files else ():
+            if max(part) >= start:
+                walk = self._follow(self._find_starts(text), name)
+                parts += [(use.value.file, part) for use in walk.uses]
+        for file in files:
             words = split_words(file.path.rpartition("/")[2].partition(".")[0])
-            parts = (name.find_part(b'"%s"' % word.encode()) for word in words if word[2:])
-            return any(max(part, default=-1) >= start for part in parts)
-
-        return {file for file in files if file in reached or is_named_after_it(file)}
+            literals = filter(could_name_a_lock, (b'"%s"' % word.encode() for word in words))
+            parts += [(file, name.find_part(literal)) for literal in literals]
+        reaches = sorted(((max(part, default=-1), file) for file, part in parts), key=itemgetter(0))
+        return {file: end + 1 for end, file in reaches if file in files and end >= start}
 
     def _find_starts(self, text: bytes | str) -> list[Code]:
         project = self._project

@@ -103,8 +103,10 @@ class TrailSearch:
         start = max(reached_bytes, name.namespace_bytes)
         files = {user.function.file for user in users}
         # If AccountService names this lock, ContractService's calls are for another one.
-        if mentioning := files and trail.select_mentioning(files, name, start):
+        if mentioning := trail.find_mentioning(files, name, start):
             users = [user for user in users if user.function.file in mentioning]
+            users.sort(key=lambda user: -mentioning[user.function.file])
+            reached_bytes = max(mentioning.values())
         elif reached_bytes > name.namespace_bytes or acquirers[1:]:
             return list_places(acquirers, name)  # its callers would only pass it an ID
         return list_users(users, helper, reached_bytes)

@@ -105,7 +105,7 @@ def with_code_lists(report: Report) -> Report:
                 lists[lock.lock.id] = CodeList(places=(place,), fix=lead.fix)
             case [LeakingCode() | StillRunning() as answer]:
                 leak = answer if isinstance(answer, LeakingCode) else None
-                lists[lock.lock.id] = list_lock_code(NameMatches((), ""), answer, (), (), leak)
+                lists[lock.lock.id] = list_lock_code(NameMatches((), ""), answer, None, (), leak)
     return replace(report, lock_code=lists)
 
 

@@ -26,3 +26,4 @@ if __name__ == "__main__":
     build("tenants")
     build("handles")
     build("warehouse")
+    build("jobs")

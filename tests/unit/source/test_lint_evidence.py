@@ -10,7 +10,7 @@ from lockdoctor.core.evidence.leads import CodeLead
 from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCreator
 from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
-from lockdoctor.source.lint_evidence import add_lint_evidence, find_leaking_code
+from lockdoctor.source.lint_evidence import find_leaking_code
 from lockdoctor.source.tracing.source_map import map_source_sessions
 from lockdoctor.source.tracing.trace import CodeAnswer
 from tests.support.factories.past_holds import a_record
@@ -18,6 +18,7 @@ from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions
 from tests.support.factories.reports import a_report, a_session
 from tests.support.lint.go_source import HEAD
+from tests.support.source import add_evidence
 
 LOCK = a_leak(b"/jobs/a")
 LOCK = replace(LOCK, verdicts=(replace(LOCK.verdict, confidence=Confidence.POSSIBLE),))
@@ -104,8 +105,8 @@ class Program:
         )
         source = map_source_sessions(sources or [self.source])
         with pytest.MonkeyPatch.context() as patch:
-            patch.setattr("lockdoctor.source.lint_evidence.read_go_functions", self.functions)
-            traced = add_lint_evidence(report, source)
+            patch.setattr("lockdoctor.source.owners.read_go_functions", self.functions)
+            traced = add_evidence(report, source)
         assert traced.all_locks[1] == a_healthy_lock()
         return traced
 

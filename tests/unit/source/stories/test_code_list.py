@@ -271,6 +271,21 @@ def test_scan_lists_four_places_and_show_and_details_twenty():
     assert "4 more places, which defer their release\n" in shown
 
 
+def test_list_says_once_that_a_deferred_release_does_not_survive_a_hang():
+    code = "".join(function(f"f{n}", RELEASES["deferred"][0]) for n in range(3))
+
+    assert code_lines(scan(module(code)))[0].text.count("; a hang keeps the lock") == 1
+
+
+def test_scan_shows_a_helper_only_in_its_first_list():
+    code = does("count", '"stock/"+id') + does("sweep", '"other"')
+
+    report = scan(module(code, HELPERS + DO), a_report(LOCK, other_leak()))
+
+    screens = (page(parts, 100) for parts in (scan_parts(report), show_parts(report, 100)))
+    assert [screen.count("dlock.go") for screen in screens] == [1, 2]
+
+
 def test_scan_says_once_how_to_list_the_other_places():
     code = "".join(function(f"f{n}", RELEASES["deferred"][0]) for n in range(6))
     code += "".join(function(f"g{n}", RELEASES["deferred"][0], '"other"') for n in range(6))
@@ -357,7 +372,7 @@ def test_dump_that_decides_nothing_keeps_every_place_and_shows_no_stack(creator)
     report = scan(files, with_dump(ROLLOUT, **creator))
 
     assert places(report) == places(scan(files))
-    assert report.lock_code[LOCK.lock.id].stack == ()
+    assert report.lock_code[LOCK.lock.id].stacks == ()
 
 
 def test_creator_of_a_shared_session_gets_no_stack():
@@ -366,7 +381,7 @@ def test_creator_of_a_shared_session_gets_no_stack():
 
     report = scan(module(code), with_dump(code, stack=stack))
 
-    assert (functions(report), report.lock_code[LOCK.lock.id].stack) == (["count"], ())
+    assert (functions(report), report.lock_code[LOCK.lock.id].stacks) == (["count"], ())
 
 
 @pytest.mark.parametrize(
@@ -386,7 +401,7 @@ def test_missing_stack_is_explained_by_the_dumps_that_were_given(counts, expecte
         frame(HEAD + code, "main", "func main"),
         frame(OWN_SESSIONS, "acquire", "func acquire", "x/dlock", "dlock.go", "/build/shop/dlock"),
     ]
-    monkeypatch.setattr("lockdoctor.source.lint_evidence.read_go_functions", lambda _: executable)
+    monkeypatch.setattr("lockdoctor.source.owners.read_go_functions", lambda _: executable)
     local = LocalProcess(pid=1, program="app", user="app", leases=frozenset({LEASE}))
     dumps = (a_process(name="app", counts=goroutine_counts(**counts)),) if counts else ()
 
@@ -396,7 +411,7 @@ def test_missing_stack_is_explained_by_the_dumps_that_were_given(counts, expecte
 
     doubt = first_evidence(report.all_locks[0].verdicts, CodeUndecided)
     assert (doubt.why, doubt.dump) == (CodeDoubt.NO_STACK, expected)
-    assert ("Add --pprof" in code_lines(report)[0].text) is (expected is DumpUse.NONE)
+    assert ("goroutine dump" in code_lines(report)[0].text) is (expected is not DumpUse.NONE)
 
 
 PYTHON_LOCK = replace(LOCK, lock=replace(LOCK.lock, recipe=Recipe.PYTHON_ETCD3))

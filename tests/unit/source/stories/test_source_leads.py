@@ -9,13 +9,13 @@ from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCr
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
-from lockdoctor.source.lint_evidence import add_lint_evidence
 from lockdoctor.source.tracing.source_map import map_source_sessions
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions
 from tests.support.factories.reports import a_report
 from tests.support.lint.lock_module import HEAD, HELPERS, map_module
 from tests.support.output.screen import code_lines
+from tests.support.source import add_evidence
 
 FORGETS = "if err := work(); err != nil {\n\t\treturn err // forgets\n\t}\n\tlk.Release()"
 DEFERS = "defer lk.Release()\n\twork()"
@@ -80,7 +80,7 @@ def scan(code, name=b"/locks/stock/7", *, creator=None, helpers=HELPERS, main=No
         counts = goroutine_counts(argument_values={lease}, waiting_frames=frozenset({waiting}))
         dump = a_process(name="app", counts=counts)
         report = replace(report, processes=(dump,), creators={lease: creator})
-    return add_lint_evidence(report, map_module(code, helpers))
+    return add_evidence(report, map_module(code, helpers))
 
 
 def fact(report, kind):
@@ -110,7 +110,7 @@ def test_name_selects_the_caller_that_forgets_and_changes_no_verdict():
 def test_healthy_lock_gets_no_lead():
     report = a_report(a_healthy_lock())
 
-    assert add_lint_evidence(report, map_module(ANY)).all_locks == report.all_locks
+    assert add_evidence(report, map_module(ANY)).all_locks == report.all_locks
 
 
 def test_lease_that_the_client_itself_has_abandoned_gets_no_lead():
@@ -119,7 +119,7 @@ def test_lease_that_the_client_itself_has_abandoned_gets_no_lead():
     local = LocalProcess(pid=1, program="app", user="app", leases=leases, abandoned_leases=leases)
     report = a_report(lock, local_processes=(local,))
 
-    assert add_lint_evidence(report, map_module(RESERVE)).all_locks == report.all_locks
+    assert add_evidence(report, map_module(RESERVE)).all_locks == report.all_locks
 
 
 def test_leak_under_another_name_is_no_lead():
@@ -190,7 +190,7 @@ def test_python_leak_is_a_lead_for_a_lock_of_its_library():
     lock = a_leak()
     report = a_report(replace(lock, lock=replace(lock.lock, recipe=Recipe.PYTHON_ETCD3)))
 
-    lead = fact(add_lint_evidence(report, map_source_sessions([Source("a.py", code)])), CodeLead)
+    lead = fact(add_evidence(report, map_source_sessions([Source("a.py", code)])), CodeLead)
 
     assert (lead.function, lead.fit) == ("job", Fit.POSSIBLE_NAME)
 
@@ -241,7 +241,7 @@ def test_shared_session_is_a_fact_and_is_never_to_be_closed():
 def test_shared_session_that_is_already_known_is_listed_once():
     code = on_shared("reserve", FORGETS)
 
-    report = add_lint_evidence(scan(code), map_module(code, HELPERS))
+    report = add_evidence(scan(code), map_module(code, HELPERS))
 
     kinds = list(map(type, report.all_locks[0].verdict.evidence))
     assert kinds.count(SharedSession) == 1
@@ -251,12 +251,12 @@ def test_session_leak_leads_to_the_call_that_leaves_sessions_open():
     helpers = HELPERS.replace("\t\tsession.Close()\n", "")
     report = a_report(session_verdicts=(leaked_sessions(),))
 
-    traced = add_lint_evidence(report, map_module(RESERVE, helpers))
+    traced = add_evidence(report, map_module(RESERVE, helpers))
 
     lead = traced.session_verdicts[0].evidence[-1]
     assert (lead.function, lead.fit) == ("acquire", Fit.SESSION)
     assert "`defer session.Close()`" not in lead.fix
-    assert add_lint_evidence(report, map_module(RESERVE)) == report
+    assert add_evidence(report, map_module(RESERVE)) == report
 
 
 @pytest.mark.parametrize("has_origin", [True, False])
@@ -280,7 +280,7 @@ def test_profile_traces_keyless_sessions_to_the_helper_although_a_caller_leaks_i
     dumps = (a_process(name="app", counts=counts),)
     report = a_report(session_verdicts=(leaked_sessions(),), processes=dumps, creators=creators)
 
-    leak = add_lint_evidence(report, map_module(RESERVE, helpers)).session_verdicts[0].evidence[-1]
+    leak = add_evidence(report, map_module(RESERVE, helpers)).session_verdicts[0].evidence[-1]
 
     assert (type(leak), leak.function) == (LeakingCode, "acquire")
     assert leak.creator is CreatorState.RETURNED

@@ -1,0 +1,185 @@
+"""
+Finds the goroutines that may be working under a lock, by the functions in its `Code` list.
+
+This is for a session whose creator says nothing, as a shared one's does not. A function can serve
+several locks, so a goroutine may belong to another. And a healthy job can store its lock, or run in
+a function that the list lacks, so finding no goroutine proves nothing.
+"""
+
+from __future__ import annotations
+
+from collections import defaultdict
+from collections.abc import Iterable, Mapping, Sequence
+from functools import cache
+from heapq import nsmallest
+from itertools import islice
+from typing import NamedTuple, TypeAlias
+
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.code import CodePlace, LeakingCode
+from lockdoctor.core.evidence.process_data import Frame, Goroutine
+from lockdoctor.core.locks.locks import Kind, LockId
+from lockdoctor.core.model.verdict import first_evidence
+from lockdoctor.core.report.code_list import (
+    MAX_STACK_FRAMES,
+    CodeList,
+    ListedPlace,
+    ListedStack,
+    Role,
+    StackBasis,
+)
+from lockdoctor.core.report.findings import LockReport
+from lockdoctor.source.owners import Owners
+from lockdoctor.source.tracing.locate import Program
+from lockdoctor.source.tracing.session_map import Acquisition
+
+MAX_STACKS = 2
+"""How many different stacks a lock shows."""
+
+_FunctionId: TypeAlias = tuple[str, str]
+_Frames: TypeAlias = tuple[CodePlace, ...]
+
+
+def add_stacks(
+    locks: Iterable[LockReport], lists: Mapping[LockId, CodeList], owners: Owners
+) -> dict[LockId, CodeList]:
+    """Return the lists, with the stacks that the dumps of their locks' holders show."""
+    indexes: dict[tuple[str, ...], _StackIndex] = {}
+    with_stacks = dict(lists)
+    for lock in locks:
+        listed, key = lists.get(lock.lock.id), lock.lock.holder
+        if listed is None or key is None or not _may_have_job(lock):
+            continue
+        owner, dumps = owners.find(key.lease_id), owners.list_dumps(key.lease_id)
+        program = owners.match_program(owner) if owner and dumps else None
+        if not isinstance(program, Program):  # the dump may be of another process or build
+            continue
+        functions = _select_holders(listed.places, lock.lock.name)
+        creator = next(iter(listed.stacks), None)
+        if creator and _is_on_its_job(creator, functions):
+            stacks = (replace(creator, basis=StackBasis.OWN),)
+            with_stacks[lock.lock.id] = replace(listed, stacks=stacks)
+            continue
+        if dumps not in indexes:
+            indexes[dumps] = _index_dumps(dumps, owners, program, lists.values())
+        found, hidden_count = indexes[dumps].find(functions)
+        if found:
+            with_stacks[lock.lock.id] = replace(listed, stacks=found, hidden_stacks=hidden_count)
+    return with_stacks
+
+
+def _may_have_job(lock: LockReport) -> bool:
+    """Return False for a leader, and if a stack has already shown what became of the lock."""
+    leak = first_evidence(lock.verdicts, LeakingCode)
+    is_held = lock.lock.kind is Kind.LOCK and not lock.is_released
+    return is_held and (leak is None or leak.is_guess)
+
+
+def _is_on_its_job(creator: ListedStack, functions: Sequence[_FunctionId]) -> bool:
+    is_inside = any(frame.function_id in functions for frame in creator.frames)
+    return is_inside or creator.basis is StackBasis.OWN
+
+
+def _select_holders(places: Iterable[ListedPlace], name: bytes) -> tuple[_FunctionId, ...]:
+    """Return the functions that may hold a lock, without those that fit other families as well."""
+    holders = [place for place in places if place.role is Role.HOLDER]
+    best_bytes = max((place.reached_bytes for place in holders), default=0)
+    # `"stock/" + id` may hold /locks/stock/7 although another function spells all of that.
+    needed_bytes = min(best_bytes, name.rstrip(b"/").rfind(b"/"))
+    fitting = (place.function_id for place in holders if place.reached_bytes >= needed_bytes)
+    return tuple(dict.fromkeys(fitting))
+
+
+class _Position(NamedTuple):
+    """Where a goroutine is in the source."""
+
+    frames: _Frames
+    functions: Mapping[_FunctionId, bool]
+    """Those whose lock it may be working under. True if the function only started it."""
+
+
+class _Locator:
+    """Tells in which functions a goroutine has got past the lock call."""
+
+    def __init__(
+        self, program: Program, acquisitions: Iterable[Acquisition], lists: Iterable[CodeList]
+    ) -> None:
+        self._program = program
+        self._acquisitions: dict[str, list[Acquisition]] = defaultdict(list)
+        for acquisition in acquisitions:
+            self._acquisitions[acquisition.file].append(acquisition)
+        places = [place for listed in lists for place in listed.places]
+        self._helpers = {place.function_id for place in places if place.is_helper}
+        self._lock_calls = {(it.file, it.line) for it in places if it.role is Role.HOLDER}
+        # Most goroutines of a large process have one of a few stacks.
+        self.locate = cache(self._locate)
+        self._is_acquiring = cache(self._has_yet_to_acquire)
+
+    def _locate(self, stack: tuple[Frame, ...], started_at: Frame | None) -> _Position:
+        frames = tuple(self._program.list_own_frames(stack))
+        functions: dict[_FunctionId, bool] = {}
+        # lint does not know a library's lock calls, but a goroutine in one has no further frame.
+        if not frames or self._is_lock_call(frames[0]):
+            return _Position(frames, functions)
+        for frame in frames:
+            if self._is_acquiring(frame):  # its callers are waiting with it
+                return _Position(frames[:MAX_STACK_FRAMES], functions)
+            functions[frame.function_id] = False
+        if starter := started_at and self._program.find_own_frame(started_at):
+            functions.setdefault(starter.function_id, True)
+            # Such as the server that `main` starts before it locks.
+            if self._is_acquiring(starter):
+                del functions[starter.function_id]
+        return _Position(frames[:MAX_STACK_FRAMES], functions)
+
+    def _is_lock_call(self, frame: CodePlace) -> bool:
+        return frame.function_id in self._helpers or (frame.file, frame.line) in self._lock_calls
+
+    def _has_yet_to_acquire(self, frame: CodePlace) -> bool:
+        is_closure = "." in frame.function
+        return any(
+            frame.line in acquisition.lines and is_closure == acquisition.is_closure
+            for acquisition in self._acquisitions.get(frame.file, ())
+        )
+
+
+class _StackIndex:
+    """The different stacks of one process, by the functions whose lock they may be under."""
+
+    def __init__(
+        self, locator: _Locator, first: Mapping[int, Goroutine], last: Mapping[int, Goroutine]
+    ) -> None:
+        self._stacks: list[ListedStack] = []
+        self._inside: dict[_FunctionId, set[int]] = defaultdict(set)
+        self._started: dict[_FunctionId, set[int]] = defaultdict(set)
+        numbers: dict[_Frames, int] = {}
+        # Of equal stacks, the first has waited longest. And a lower number means a longer wait.
+        for key, goroutine in sorted(last.items(), key=lambda item: -item[1].wait.at_least_s):
+            if (before := first.get(key)) is None:
+                continue  # a short request
+            frames, functions = locator.locate(goroutine.frames, goroutine.started_at)
+            # One goroutine serves all the requests of a connection, so its ID is not enough.
+            earlier = locator.locate(before.frames, before.started_at).functions
+            for function in functions.keys() & earlier.keys():
+                number = numbers.setdefault(frames, len(numbers))
+                if number == len(self._stacks):
+                    self._stacks.append(ListedStack(frames, StackBasis.FUNCTION, goroutine.wait))
+                (self._started if functions[function] else self._inside)[function].add(number)
+        self.find = cache(self._find)
+
+    def _find(self, functions: tuple[_FunctionId, ...]) -> tuple[tuple[ListedStack, ...], int]:
+        """Return the stacks to show, first those inside a function, and how many more there are."""
+        groups = [index[it] for index in (self._inside, self._started) for it in functions]
+        best = dict.fromkeys(number for group in groups for number in nsmallest(MAX_STACKS, group))
+        shown = tuple(self._stacks[number] for number in islice(best, MAX_STACKS))
+        return shown, len(set().union(*groups)) - len(shown)
+
+
+def _index_dumps(
+    names: Sequence[str], owners: Owners, program: Program, lists: Iterable[CodeList]
+) -> _StackIndex:
+    first, last = owners.dumps[names[0]], owners.dumps[names[-1]]
+    before = first.counts.working if first.working_before is None else first.working_before
+    locator = _Locator(program, owners.source.acquisitions, lists)
+    return _StackIndex(locator, before, last.counts.working)

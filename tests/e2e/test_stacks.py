@@ -1,0 +1,80 @@
+"""What a real Go holder is doing now: the printed step, and the stacks that it leads to."""
+
+import contextlib
+import json
+import re
+import shlex
+import shutil
+import sys
+
+import pytest
+
+from tests.support.commands.scan import run_in_process
+from tests.support.etcd.servers import EtcdServer
+from tests.support.go_programs import SOURCES, build
+from tests.support.lock_clients import LockClientProcess
+
+pytestmark = [
+    pytest.mark.etcd,
+    pytest.mark.go,
+    pytest.mark.slow,
+    pytest.mark.timeout(300),
+    pytest.mark.skipif(sys.platform != "linux" or not shutil.which("go"), reason="Linux and Go"),
+]
+
+
+@contextlib.contextmanager
+def running(binary, etcd_binary, directory):
+    with (
+        EtcdServer(directory / "etcd", binary=etcd_binary) as server,
+        LockClientProcess([str(binary), server.endpoint], read=json.loads) as process,
+    ):
+        (info,) = process.wait_for("started")
+        process.wait_for("locked", 6)
+        process.wait_for("refused")
+        yield ["scan", "/app/", "--endpoints", server.endpoint, "--pid", str(info["pid"])]
+
+
+def list_stacks(screen):
+    """Return the functions of each lock's stacks."""
+    blocks = re.findall(r"(?m)^/app/(\w+)/1\n((?: .*\n)+)", screen)
+    return {
+        name: [re.findall(r"([\w.]+) \(main.go:", it) for it in re.findall(r"Stack: .*", block)]
+        for name, block in blocks
+    }
+
+
+def test_printed_step_shows_each_job_on_a_shared_session_and_no_waiter(
+    etcd_binary, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(SOURCES / "jobs")
+    monkeypatch.setenv("COLUMNS", "200")
+    with running(build("jobs"), etcd_binary, tmp_path) as scan:
+        first = run_in_process(scan)
+        (step,) = re.findall(r"lockdoctor (scan .*--pprof .*)", first["stdout"])
+        second = run_in_process(shlex.split(step))
+
+    assert list_stacks(second["stdout"]) == {
+        "stock": [["work", "count"]],
+        "oven": [["work", "bake.func1", "withLock", "bake"]],
+        "cask": [["work", "withLock", "brew"]],
+        "kiln": [["work", "soak"]],
+        "vault": [],
+        "dock": [],
+    }
+    assert second["stdout"].count("may be working on another lock") == 4
+    assert "--pprof" not in second["stdout"]
+    assert not re.search(r"(?i)no goroutine|not running|hung", second["stdout"])
+    assert first["status"] == second["status"] == 1
+
+
+def test_program_that_listens_but_lacks_pprof_gets_no_step(etcd_binary, tmp_path):
+    source = shutil.copytree(SOURCES / "jobs", tmp_path / "jobs")
+    code = (source / "main.go").read_text()
+    (source / "main.go").write_text(code.replace('\t_ "net/http/pprof"\n', ""))
+
+    with running(build("jobs", source), etcd_binary, tmp_path) as scan:
+        screen = run_in_process([*scan, "--source", str(source)])["stdout"]
+
+    assert "Holder:  jobs" in screen
+    assert "--pprof" not in screen

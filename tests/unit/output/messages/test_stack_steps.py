@@ -1,0 +1,140 @@
+"""The steps that show what a holder's process is doing."""
+
+import pytest
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.process_data import Listener, LocalProcess, SeenReplies
+from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.messages.next_steps import next_steps
+from lockdoctor.output.messages.stack_steps import MAX_STACK_STEPS
+from lockdoctor.output.terminal.show import show_parts
+from tests.support.factories.output import page
+from tests.support.factories.processes import a_process, goroutine_counts
+from tests.support.factories.report_examples import a_leak, leaked_sessions
+from tests.support.factories.reports import a_report
+
+LOCAL = UserFlags(has_local=True, is_in_project=True)
+ONE_PORT = (Listener(6060, "127.0.0.1"),)
+
+
+def a_lock(lease):
+    leak = a_leak(b"/shop/%d" % lease)
+    return replace(leak, lock=replace(leak.lock, holder=replace(leak.lock.holder, lease_id=lease)))
+
+
+def go(lease, listeners=ONE_PORT):
+    leases = frozenset({lease})
+    return LocalProcess(
+        pid=lease, program="shop", user="u", leases=leases, pprof_listeners=listeners
+    )
+
+
+def other(lease, program):
+    replies = SeenReplies(new=frozenset({lease}))
+    return LocalProcess(pid=lease, program=program, user="u", replies=replies)
+
+
+def report_with(*processes, user_flags=LOCAL, **fields):
+    locks = (a_lock(process.pid) for process in processes)
+    return a_report(*locks, local_processes=processes, user_flags=user_flags, **fields)
+
+
+def stack_steps(report):
+    return [step for step in next_steps(report) if step.label.startswith("See what")]
+
+
+@pytest.mark.parametrize(
+    ("process", "commands"),
+    [
+        (other(7, "python3.11"), ["py-spy dump --nonblocking --pid 7"]),
+        (other(7, "java"), ["jcmd 7 Thread.print"]),
+        (other(7, "node"), []),
+        (other(7, "pypy3"), []),
+        (replace(other(7, "python3"), is_proxy=True), []),
+        (go(7, listeners=()), []),
+    ],
+)
+def test_step_depends_on_the_holders_language(process, commands):
+    assert [step.command for step in stack_steps(report_with(process))] == commands
+
+
+@pytest.mark.parametrize(
+    ("listeners", "address", "note"),
+    [
+        (ONE_PORT, "127.0.0.1:6060", ""),
+        ((*ONE_PORT, Listener(8080, "127.0.0.1")), "127.0.0.1:PORT", "it listens on 6060 and 8080"),
+        (
+            (*ONE_PORT, Listener(8080, "10.0.0.7")),
+            "HOST:PORT",
+            "it listens on 127.0.0.1:6060 and 10.0.0.7:8080",
+        ),
+        ((Listener(6060),), "HOST:PORT", "it listens on 6060 in another network namespace"),
+        (
+            tuple(Listener(port, "[::1]") for port in range(1, 9)),
+            "'[::1]:PORT'",
+            "it listens on 1, 2, 3, 4, 5 and 3 more",
+        ),
+    ],
+)
+def test_port_is_filled_in_only_if_there_is_one_that_is_reachable(listeners, address, note):
+    (step,) = stack_steps(report_with(go(7, listeners)))
+
+    assert (step.command.partition("--local --source . --pprof ")[2], step.note) == (address, note)
+
+
+def test_step_keeps_the_users_flags():
+    flags = UserFlags(lockdoctor=("--endpoints", "e:1"), pids=(7, 8), source="my repo")
+    report = report_with(go(7), user_flags=flags)
+    ending = "--pid 7 --pid 8 --source 'my repo' --pprof 127.0.0.1:6060 --endpoints e:1"
+
+    assert stack_steps(report)[0].command.endswith(ending)
+    assert f"lockdoctor show /shop/7 {ending}" in page(show_parts(report, 200), 200)
+
+
+@pytest.mark.parametrize(
+    ("source", "counts", "has_step"),
+    [
+        ("dump.txt", {"argument_values": {7}}, False),
+        ("http://127.0.0.1:6060", {"argument_values": set(), "named_keepalives": 0}, False),
+        ("http://127.0.0.1:6061", {"argument_values": set(), "named_keepalives": 0}, True),
+        ("http://other:6060", {"argument_values": {8}}, True),
+    ],
+)
+def test_process_whose_dump_the_run_has_gets_no_step(source, counts, has_step):
+    dump = a_process(source=source, counts=goroutine_counts(**counts))
+
+    assert bool(stack_steps(report_with(go(7), processes=(dump,)))) is has_step
+
+
+def test_step_keeps_the_other_endpoints_that_answered():
+    flags = replace(LOCAL, pprof=("a:1", "wrong:2", "billing=b:3"))
+    dumps = (a_process(name="a:1"), a_process(name="billing"))
+
+    (step,) = stack_steps(report_with(go(7), user_flags=flags, processes=dumps))
+
+    assert step.command.split(" --pprof ")[1:] == ["a:1", "billing=b:3", "127.0.0.1:6060"]
+
+
+def test_few_steps_come_once_for_each_process_and_before_the_revoke():
+    processes = [other(pid, "java") for pid in range(1, 6)]
+    processes[0] = replace(processes[0], replies=SeenReplies(new=frozenset({1, 2})))
+
+    steps = next_steps(report_with(*processes))
+
+    first_revoke = next(index for index, step in enumerate(steps) if step.is_revoke)
+    commands = [step.command for step in steps[:first_revoke] if "jcmd" in step.command]
+    assert commands == [f"jcmd {pid} Thread.print" for pid in range(1, MAX_STACK_STEPS + 1)]
+
+
+def test_process_that_holds_no_reported_lock_gets_no_step():
+    report = a_report(a_lock(7), local_processes=(other(8, "java"), go(9)), user_flags=LOCAL)
+
+    assert stack_steps(report) == []
+
+
+@pytest.mark.parametrize(("process", "count"), [(go(7), 1), (other(7, "java"), 0)])
+def test_session_leak_gets_a_step_only_in_go(process, count):
+    leak = replace(leaked_sessions(), leases=(7,))
+    report = a_report(session_verdicts=(leak,), local_processes=(process,), user_flags=LOCAL)
+
+    assert len(stack_steps(report)) == count

@@ -1,0 +1,283 @@
+"""Which goroutines of a dump are shown for a lock on a shared session, and with what words."""
+
+import time
+from pathlib import Path
+
+import pytest
+from hypothesis import given
+from hypothesis import strategies as st
+from msgspec.structs import replace
+
+from lockdoctor.core.locks.locks import Kind
+from lockdoctor.output.json.evidence import evidence_json
+from lockdoctor.processes.correlate import add_process_evidence
+from lockdoctor.processes.source_types import ProcessData
+from lockdoctor.source import source_evidence
+from lockdoctor.source.stacks import MAX_STACKS
+from tests.support.effort import examples
+from tests.support.factories.report_examples import a_leak
+from tests.support.factories.reports import a_report
+from tests.support.output.screen import code_lines
+from tests.support.processes.dumps import (
+    CLIENT,
+    SESSION_CREATOR,
+    goroutine,
+    session,
+    snapshot,
+    with_dumps,
+)
+from tests.support.source import add_source
+
+LEASE = 0x694D_0000_0000_0001
+MAIN = """package main
+import "go.etcd.io/etcd/client/v3/concurrency"
+var shared *concurrency.Session
+func main() {
+	shared, _ = concurrency.NewSession(client)
+	serve() // serving
+}
+func step() {
+	pause() // one
+	pause() // two
+	pause() // three
+}
+func general(name string) {
+	m := concurrency.NewMutex(shared, os.Getenv("LOCK"))
+	m.Lock(ctx)
+	defer m.Unlock(context.TODO())
+	step() // general
+}
+"""
+
+
+def job(function, family):
+    return f"""func {function}(id string) {{
+	prepare() // before {function}
+	m := concurrency.NewMutex(shared, "/shop/{family}/"+id)
+	m.Lock(ctx) // locks {function}
+	defer m.Unlock(context.TODO())
+	go step() // starts {function}
+	step() // in {function}
+}}
+"""
+
+
+CODE = MAIN + job("count", "stock") + job("recount", "stock") + job("bill", "account")
+
+
+def at(function, comment, code=CODE):
+    lines = enumerate(code.split("\n"), 1)
+    return function, next(number for number, line in lines if line.endswith(f"// {comment}"))
+
+
+SERVING = at("main", "serving")
+BASE = goroutine(SESSION_CREATOR, SERVING, state="select, 90 minutes") + session(LEASE)
+COUNTING = (at("step", "one"), at("count", "in count"))
+
+
+def a_lock(name=b"/shop/stock/7", **fields):
+    leak = a_leak(name, waiters=0)
+    holder = replace(leak.lock.holder, lease_id=LEASE)
+    verdicts = tuple(
+        replace(it, leases=(LEASE,), lock=replace(leak.lock, **fields).id) for it in leak.verdicts
+    )
+    return replace(leak, lock=replace(leak.lock, holder=holder, **fields), verdicts=verdicts)
+
+
+@pytest.fixture(autouse=True)
+def in_checkout(tmp_path, monkeypatch):
+    monkeypatch.chdir(tmp_path)
+    Path("main.go").write_text(CODE)
+
+
+def scan(*goroutines, first=None, lock=None, base=BASE, **options):
+    report = with_dumps(a_report(lock or a_lock()), base + "".join(goroutines), first)
+    return add_source(Path(), report, **options)
+
+
+def stacks(report):
+    listed = next(iter(report.lock_code.values()))
+    return [[frame.function for frame in stack.frames] for stack in listed.stacks]
+
+
+def stack_text(report):
+    return "\n".join(line.text for line in code_lines(report) if line.label == "Stack")
+
+
+@pytest.mark.parametrize(
+    ("running", "expected"),
+    [
+        (goroutine(9, *COUNTING), [["step", "count"]]),
+        (goroutine(9, at("step", "one"), started_at=at("count", "starts count")), [["step"]]),
+        (goroutine(9, at("step", "one"), started_at=at("count", "before count")), []),
+        (goroutine(9, at("step", "one"), at("count", "before count")), []),
+        (goroutine(9, at("count", "locks count")), []),
+        (goroutine(9, f"{CLIENT}/concurrency.(*Mutex).Lock()\n\t/m.go:1 +0x1\n", *COUNTING), []),
+        (goroutine(9, at("step", "one"), at("bill", "in bill")), []),
+        (goroutine(9, at("step", "one"), at("general", "general")), []),
+        (goroutine(9, at("bill", "locks bill"), *COUNTING), []),
+    ],
+    ids=[
+        "inside",
+        "started",
+        "started before the lock",
+        "before the lock",
+        "at the lock",
+        "in etcd's client",
+        "other family",
+        "any name",
+        "waits for a second lock",
+    ],
+)
+def test_goroutine_is_shown_only_past_the_lock_call_of_a_fitting_function(running, expected):
+    assert stacks(scan(running)) == expected
+
+
+def test_lock_without_a_goroutine_gets_no_word_about_that():
+    assert [(line.label, line.remark) for line in code_lines(scan())] == [("Code", "")]
+
+
+@pytest.mark.parametrize(
+    ("first", "is_shown"),
+    [
+        (goroutine(9, at("step", "two"), at("count", "in count")), True),
+        (goroutine(8, *COUNTING), False),
+        (goroutine(9, SERVING), False),
+        (goroutine(9, at("count", "locks count")), False),
+    ],
+    ids=["has moved on", "another request", "idle connection", "was waiting"],
+)
+@pytest.mark.parametrize("is_saved", [False, True])
+def test_goroutine_must_be_in_the_function_in_the_first_and_last_dump(first, is_shown, is_saved):
+    last = goroutine(9, *COUNTING)
+    files = (snapshot(BASE + first, name="1.txt"), snapshot(BASE + last, name="2.txt"))
+    saved = add_process_evidence(a_report(a_lock()), ProcessData(), ProcessData(processes=files))
+
+    report = add_source(Path(), saved) if is_saved else scan(last, first=BASE + first)
+
+    assert bool(stacks(report)) is is_shown
+
+
+@pytest.mark.parametrize(
+    "options",
+    [
+        {"base": BASE.replace(f"{LEASE:#x}", f"{LEASE + 1:#x}")},
+        {"base": goroutine(SESSION_CREATOR, ("main", 400)) + session(LEASE)},
+        {"lock": a_lock(kind=Kind.ELECTION), "for_every_lock": True},
+    ],
+    ids=["another process", "another build", "election"],
+)
+def test_no_stack_is_shown_if_it_may_mislead(options):
+    assert stacks(scan(goroutine(9, *COUNTING), **options)) == []
+
+
+@pytest.mark.parametrize(
+    ("state", "wait"),
+    [
+        ("sync.WaitGroup.Wait, 22 minutes", "It has waited there for 22m+ (sync.WaitGroup.Wait)."),
+        ("select (scan), 1 minutes, locked to thread", "It has waited there for 60s+ (select)."),
+        ("select", ""),
+    ],
+)
+def test_wait_is_shown_if_the_dump_has_minutes(state, wait):
+    rows = stack_text(scan(goroutine(9, *COUNTING, state=state))).split("\n")
+
+    assert rows[1:-1] == ([f"{wait} A healthy job can wait as long."] if wait else [])
+    assert rows[-1] == "This goroutine may be working on another lock."
+
+
+def test_two_different_stacks_are_shown_and_the_rest_counted():
+    running = [goroutine(9 + n, *COUNTING) for n in range(3)]
+    running.append(goroutine(20, at("step", "two"), started_at=at("count", "starts count")))
+    running.append(goroutine(21, at("step", "three"), at("recount", "in recount")))
+
+    report = scan(*running)
+
+    assert stacks(report) == [["step", "count"], ["step", "recount"]]
+    assert stack_text(report).count("1 more stack. These goroutines may be") == 1
+
+
+OWN_SESSION = """package main
+import "go.etcd.io/etcd/client/v3/concurrency"
+func main() {
+	count("7")
+	serve() // serving
+}
+func count(id string) {
+	s, _ := concurrency.NewSession(client)
+	m := concurrency.NewMutex(s, "/shop/stock/"+id)
+	m.Lock(ctx)
+	held.Store(s, m)
+	go step() // starts
+	step() // inside
+}
+func step() {
+	pause() // pauses
+}
+"""
+
+
+@pytest.mark.parametrize(
+    ("creator", "others", "ending"),
+    [
+        (("count", "inside"), "", "A healthy job can wait as long."),
+        (("main", "serving"), "", "but other code may be using the lock."),
+        (("main", "serving"), "starts", "may be working on another lock."),
+    ],
+    ids=["inside", "has stored the lock", "has handed it on"],
+)
+def test_creator_that_has_left_the_function_is_not_taken_for_the_job(creator, others, ending):
+    Path("main.go").write_text(OWN_SESSION)
+    base = goroutine(SESSION_CREATOR, at(*creator, OWN_SESSION), state="select, 9 minutes")
+    if others:
+        started_at = at("count", others, OWN_SESSION)
+        base += goroutine(9, at("step", "pauses", OWN_SESSION), started_at=started_at)
+
+    assert stack_text(scan(base=base + session(LEASE))).endswith(ending)
+
+
+FRAMES = [
+    at(name, f"{word} {name}") for name in ("count", "bill") for word in ("before", "locks", "in")
+]
+
+
+@examples(40)
+@given(st.lists(st.lists(st.sampled_from([*FRAMES, at("step", "one")]), min_size=1, max_size=3)))
+def test_any_goroutines_change_no_evidence_and_only_those_in_count_are_shown(stack_frames):
+    def list_evidence(report):
+        return [evidence_json(fact) for fact in report.all_locks[0].verdict.evidence]
+
+    report = scan(*(goroutine(9 + n, *frames) for n, frames in enumerate(stack_frames)))
+
+    assert list_evidence(report) == list_evidence(scan())
+    assert len(stacks(report)) <= MAX_STACKS
+    assert all("count" in functions for functions in stacks(report))
+
+
+@pytest.mark.benchmark
+def test_join_of_20000_goroutines_and_1000_findings_takes_under_a_second(monkeypatch):
+    families = range(200)
+    code = MAIN + "".join(job(f"job{n}", f"kind{n}") for n in families)
+    Path("main.go").write_text(code)
+    jobs = [at(f"job{n}", f"in job{n}", code) for n in families]
+    steps = [at("step", comment) for comment in ("one", "two", "three")]
+    # 1,800 different stacks
+    running = "".join(
+        goroutine(9 + n, steps[n % 3], steps[n // 600 % 3], jobs[n % 200]) for n in range(20_000)
+    )
+    locks = (a_lock(b"/shop/kind%d/%d" % (n % 200, n)) for n in range(1_000))
+    report = with_dumps(a_report(*locks), BASE + running, BASE + running)
+    add_stacks, took_s = source_evidence.add_stacks, []
+
+    def measure(*args):
+        started_at = time.process_time()
+        lists = add_stacks(*args)
+        took_s.append(time.process_time() - started_at)
+        return lists
+
+    monkeypatch.setattr(source_evidence, "add_stacks", measure)
+
+    lists = add_source(Path(), report).lock_code.values()
+
+    assert [len(listed.stacks) for listed in lists] == [MAX_STACKS] * 1_000
+    assert took_s[0] < 1.0
