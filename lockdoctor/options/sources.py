@@ -99,8 +99,8 @@ def select_sources(flags: object) -> ProcessFlags:
 PROCESSES_HELP = """\b
 With the source of the service, from anywhere:
      lockdoctor scan /my-lock/ --source .
-In Go and Python, this names the calls that can acquire a lock of that name
-and not release it. Otherwise it names the lines that mention the name.
+This lists the functions that can acquire a lock of that name. In Go and
+Python, it also names the calls that can fail to release it.
 
 \b
 etcd does not record which client holds a lease. Try these in order:
@@ -125,7 +125,7 @@ etcd does not record which client holds a lease. Try these in order:
 
 \b
 Add --source DIR to 1 or 2 to check that the holder runs that source. With 2,
-it also shows whether the function that holds the lock has returned.
+it also shows what the function that holds the lock is doing.
 scan and show accept all of these. revoke accepts --local and --pid, and
 check accepts --pcap and --etcd-log.
 """
