@@ -8,9 +8,10 @@ from typing import TextIO
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.init.config_file import ConfigFile
+from lockdoctor.commands.init.config_file import DEFAULT_CONFIG, ConfigFile
 from lockdoctor.commands.init.family import LEADER, Family
-from lockdoctor.commands.init.patterns import find_overridden_table, split_by_name
+from lockdoctor.commands.init.login import identify
+from lockdoctor.commands.init.patterns import delays_warning, find_overridden_table, split_by_name
 from lockdoctor.commands.init.screen import Dialog, show
 from lockdoctor.commands.init.toml_text import (
     format_doubt,
@@ -32,8 +33,8 @@ JOB_EFFECT = (
     " `revoke --yes` can free it."
 )
 WARNING_EFFECT = (
-    "suspect_after only warns. Each long job there can cause two mails, until `init LOCK"
-    " --max-hold TIME --write` sets a real limit. A lock without keepalives needs that limit to be"
+    "suspect_after only warns. A healthy job that takes longer is reported too. Give it a limit"
+    " with `init LOCK --max-hold TIME --write`. A lock without keepalives needs such a limit to be"
     " reported."
 )
 
@@ -82,15 +83,48 @@ def write_change(
         content = file.compose(tables, comments)
         if lines := list(_describe_change(file, tables)):
             show(sys.stdout, *lines)
-        question = f"\n{'Create' if file.is_new else 'Write this to'} {file.name}?"
-        if dialog and not dialog.confirm(question):
-            return "Nothing was changed."
+        if dialog and not _ask_to_write(file, content, tables, dialog):
+            return describe_unsaved(tables)
         file.write(content)
     except (FileRefusedError, OutputError):
         print_change(file, tables, ())  # so that the answers are not lost
         raise
     added = _count_additions(file, tables, comments)
     return f"{'Created' if file.is_new else 'Updated'} {file.name}{added and f' with {added}'}."
+
+
+def describe_unsaved(tables: Sequence[Family]) -> str:
+    """Return the outcome of a change that the user did not confirm."""
+    if tables:
+        return "Nothing was changed, so the cron line has none of these lock settings."
+    return "Nothing was changed."
+
+
+def _ask_to_write(
+    file: ConfigFile, content: bytes, tables: Sequence[Family], dialog: Dialog
+) -> bool:
+    """Ask the last question. Enter neither saves a risky change nor discards any answers."""
+    if file.is_new:
+        is_found = file.path.absolute() == DEFAULT_CONFIG.absolute()
+        which = "in this directory" if is_found else "that read this file"
+        dialog.say("", f"Later commands {which} will use its connection and history.")
+    question = f"\n{'Create' if file.is_new else 'Write this to'} {file.name}?"
+    if _only_adds_warnings(file, content, tables):
+        return dialog.confirm(question, default=True)
+    return dialog.confirm(question, default=None if dialog.has_answers else False)
+
+
+def _only_adds_warnings(file: ConfigFile, content: bytes, tables: Sequence[Family]) -> bool:
+    """Return whether a file's new content can neither widen what scripts delete nor hide a leak."""
+    old, new = file.parse(file.content), file.parse(content)
+    before, after = old.build_policy({}), new.build_policy({})
+    return (
+        all(family.new_table.only_warns for family in tables)
+        and not any(delays_warning(family, before, after) for family in tables)
+        # `revoke --yes` scans the file's prefixes, and its login may be allowed to delete.
+        and all(table in old.tables for table in new.tables if table.scope is Scope.PREFIX)
+        and identify(new.connection) == identify(old.connection)
+    )
 
 
 def _count_additions(file: ConfigFile, tables: Sequence[Family], comments: Sequence[str]) -> str:

@@ -19,7 +19,7 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.init.family import Family
 from lockdoctor.commands.init.toml_text import format_prefix, format_table
-from lockdoctor.config.file import parse_config
+from lockdoctor.config.file import Config, parse_config
 from lockdoctor.config.tables import find_lock_tables
 from lockdoctor.config.toml_lines import find_line
 from lockdoctor.config.toml_reader import TomlTable, parse_toml
@@ -29,6 +29,8 @@ from lockdoctor.errors import ConfigError, FileRefusedError, OutputError
 from lockdoctor.files.inputs import CONFIG, KIB, decode, format_size
 from lockdoctor.files.safe_writes import DEFAULT_FILE_MODE, can_write_in, resolve_links
 from lockdoctor.runtime.system import lock_file
+
+DEFAULT_CONFIG = Path("lockdoctor.toml")
 
 MIN_ROOM_BYTES = 4 * KIB
 """A file with less room under the size limit is refused before any question is asked."""
@@ -148,15 +150,20 @@ class ConfigFile(Struct, frozen=True, kw_only=True, dict=True):
         self._verify(content, tables)
         return content
 
+    def parse(self, content: bytes) -> Config:
+        """Return the config that the file would have with this content, for the tables' cluster."""
+        config = parse_config(parse_toml(self.path, decode(content, CONFIG)))
+        return config.for_cluster(self.cluster or "")
+
     def _verify(self, content: bytes, tables: Sequence[Family]) -> None:
         self._require_size(len(content))
         try:
-            config = parse_config(parse_toml(self.path, decode(content, CONFIG)))
+            config = self.parse(content)
         except ConfigError as error:
             raise self._conflict(tables, str(error).rstrip(".")) from error
         if len(config.warnings) > len(parse_config(self._root).warnings):
             raise self._conflict(tables, "one of its settings would have no effect")
-        policy = config.for_cluster(self.cluster or "").build_policy({})
+        policy = config.build_policy({})
         for family in tables:
             for name in family.names:
                 if not family.table.items() <= policy.settings_for(name).limits.items():

@@ -141,8 +141,13 @@ def list_silent_leaks(
         tables: This run's answers. The effects of a warning have said which locks need a limit.
         policy: That of the cron line, with the config file as `init` has left it.
     """
-    warnings = [table for table in tables if "suspect_after_s" in table.table]
-    warned = {name for table in warnings for name in (*table.names, *table.also_matches)}
+    warned = {
+        name
+        for table in tables
+        for name in (*table.names, *table.also_matches)
+        # The user may have declined to save the warning.
+        if "suspect_after_s" in table.table.keys() & policy.settings_for(name).limits.keys()
+    }
     for family in families:
         locks = [build_released_lock(QueueId(*lock.id), policy) for lock in family.freed]
         single_keys = (lock.name for lock in locks if lock.kind is Kind.LOCK and not lock.has_queue)

@@ -43,6 +43,18 @@ def find_overridden_table(family: Family, policy: Policy) -> ConfigTable | None:
     return None
 
 
+def delays_warning(family: Family, before: Policy, after: Policy) -> bool:
+    """Return whether a lock under a family's new table will warn later than it did before."""
+    names = {family.subject}
+    if family.scope is Scope.PATTERN:
+        names = {*family.names, *family.also_matches, family.subject.replace(WILDCARD, _FILLER)}
+        names.update(_build_example(family.subject, table) for table in before.tables)
+    return any(
+        after.thresholds_for(name).suspect_after_s > before.thresholds_for(name).suspect_after_s
+        for name in names
+    )
+
+
 def _build_example(pattern: bytes, table: ConfigTable) -> bytes:
     """Return the most general name that a pattern and a table both match, if any name does."""
     # Each path segment is a list of fixed parts. Any text may lie between two of them.

@@ -178,7 +178,7 @@ class Interview(Struct):
         # Most jobs have one name, so their patterns are listed only on request.
         if is_limit and choices[1:] and default is by_name and len(by_name) == 1:
             may_widen = not self.dialog.confirm("For this lock only?", default=True)
-        while True:
+        while not self.dialog.has_ended:
             asks = may_widen and any(choice != default for choice in choices)
             chosen = self._ask_which(answer, choices, default) if asks else default
             if not chosen or self._confirm(chosen, by_name):
@@ -186,6 +186,7 @@ class Interview(Struct):
             if chosen[0].scope is Scope.NAME:
                 return []
             default = by_name  # or Enter would choose the declined pattern again
+        return []
 
     def _ask_which(
         self, answer: Family, choices: list[list[Family]], default: list[Family]
@@ -208,7 +209,7 @@ class Interview(Struct):
                 self.dialog.say(objection)
             else:
                 return [own]
-        return numbered.get(typed, default)
+        return [] if self.dialog.has_ended else numbered.get(typed, default)
 
     def _confirm(self, chosen: Sequence[Family], by_name: Sequence[Family]) -> bool:
         """Show what the chosen tables let scripts do, and ask if the answer did not imply that."""

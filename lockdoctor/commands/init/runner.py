@@ -13,7 +13,7 @@ from typing import TextIO
 from msgspec.structs import replace
 
 from lockdoctor.commands.init import changes, coverage, cron_line, cron_steps, login
-from lockdoctor.commands.init.config_file import ConfigFile
+from lockdoctor.commands.init.config_file import DEFAULT_CONFIG, ConfigFile
 from lockdoctor.commands.init.cron_line import Instruction
 from lockdoctor.commands.init.draft import Draft
 from lockdoctor.commands.init.family import Family
@@ -54,7 +54,6 @@ from lockdoctor.scan.bootstrap import execute_scan
 from lockdoctor.scan.prepare import Run, build_scan_request, prepare_run
 from lockdoctor.scan.request import ScanMode, ScanRequest
 
-DEFAULT_CONFIG = Path("lockdoctor.toml")
 SAME_LOGIN = "The line below logs in as this run did. A read-only etcd user is enough for it."
 TLS_ONLY = "The config has a TLS certificate, but no etcd user"
 UNKNOWN_LOGIN = "The config has no login to test. If cron's cannot read this prefix, checks fail."
@@ -308,6 +307,8 @@ def _update(
     if not dialog and (doubts := sum(bool(family.doubt) for family in families)):
         comments = changes.comment_out_doubts(families, file, policy)
         hint = f" On a terminal, init asks about {count(doubts, 'family', 'families')}."
+    if dialog and dialog.has_ended:  # even with --write: the answers so far may be incomplete
+        return changes.describe_unsaved(tables)
     if not (tables or comments or file.beginning or file.added_prefixes):
         return f"Nothing to add to {file.name}.{hint}"
     if not (writes or dialog):

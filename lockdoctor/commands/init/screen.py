@@ -55,11 +55,13 @@ def show_steps(out: TextIO, steps: Sequence[Instruction]) -> None:
 
 
 class Dialog:
-    """A series of prompts. Enter gives the safe answer, and so does the end of input."""
+    """A series of prompts. Enter gives the safe answer. The end of input is never a yes."""
 
     def __init__(self, answers: TextIO, prompts: TextIO) -> None:
         self._answers, self._prompts = answers, prompts
         self._explained: set[str] = set()
+        self.has_answers = False
+        """Whether a question has been answered, if only with Enter."""
         self.has_ended = False
 
     def say(self, *lines: str) -> None:
@@ -72,12 +74,18 @@ class Dialog:
             self._explained.add(text)
             self.say(text)
 
-    def confirm(self, question: str, *, default: bool = False) -> bool:
-        """Ask a question that takes yes or no."""
-        while answer := self.read(f"{question} [{'Y/n' if default else 'y/N'}] ").lower():
+    def confirm(self, question: str, *, default: bool | None = False) -> bool:
+        """Ask a question that takes yes or no. Without a default, Enter asks again."""
+        keys = {True: "Y/n", False: "y/N", None: "y/n"}[default]
+        while True:
+            answer = self.read(f"{question} [{keys}] ").lower()
+            if self.has_ended:
+                return False
             if answer in {"y", "yes", "n", "no"}:
                 return answer.startswith("y")
-        return default
+            if not answer and default is not None:
+                return default
+            self.say("Type y or n.")
 
     def read(self, prompt: str) -> str:
         """Return a line without its spaces; "" once the input has ended."""
@@ -88,6 +96,7 @@ class Dialog:
             self._prompts.write("\n")
             self.has_ended = True
             return ""
+        self.has_answers = True
         return line.strip()
 
 

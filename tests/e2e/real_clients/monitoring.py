@@ -162,7 +162,7 @@ class Story:
             return f"{WARNING_S}s"
         if "own pattern" in prompt:
             return f"{self.client.prefix}*"
-        if prompt.endswith("[y/N] "):
+        if prompt.lower().endswith("[y/n] "):
             return "y"
         return self.name_lock(SIBLING if f"Revoke {self.name_lock(SIBLING)}" in screen else FIRST)
 

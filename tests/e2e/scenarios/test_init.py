@@ -85,10 +85,10 @@ def test_answer_on_a_terminal_declares_the_leader_once_and_the_cron_line_is_sile
 ) -> None:
     command = [*PROGRAM, "init", f"{leader}/", "--window=0", "--max-hold=1ms"]
     environ = {"ETCDCTL_ENDPOINTS": etcd.endpoint}
-    on_terminal(command, {b"/S] ": b"l\n", b"[y/N] ": b"\n"}, environ=environ)
+    on_terminal(command, {b"/S] ": b"l\n", b"[y/n] ": b"n\n"}, environ=environ)
     assert config.read_bytes() == EXISTING
 
-    screen = on_terminal(command, {b"/S] ": b"l\n", b"[y/N] ": b"y\n"}, environ=environ)
+    screen = on_terminal(command, {b"/S] ": b"l\n", b"[y/n] ": b"y\n"}, environ=environ)
     written = config.read_bytes()
     on_terminal(command, environ=environ)
 

@@ -79,7 +79,7 @@ def test_cron_keeps_its_login_and_mails_the_second_leak_once(etcdctl):
         screen = type_in(["scan", "--prefix", "/my-lock/", "--user", "root"])
         screen = type_in(find_step(screen, "lockdoctor revoke"), {b"confirm": b"/my-lock/\n"})
 
-    screen = type_in(find_step(screen, "lockdoctor init"), {b"[2m] ": b"1s\n", b"/N] ": b"y\n"})
+    screen = type_in(find_step(screen, "lockdoctor init"), {b"[2m] ": b"1s\n", b"[Y/n] ": b"\n"})
     assert not re.search(r"\*/5|umask|--user", screen)
     assert "This check skips /my-lock/" in run_cron()
     grant = find_step(screen.replace("ROLE", "cron"), "etcdctl role")

@@ -93,7 +93,7 @@ def test_long_holds_get_a_limit_only_from_an_answer(team, was_reported):
     screen = team.init(typed="j\n\n\ny\n")
 
     assert team.limits("export").max_hold_s == 2 * HOUR_S
-    assert screen.index("41m, 44m and 47m") < screen.index("revoke --yes") < screen.index("[y/N]")
+    assert screen.index("41m, 44m and 47m") < screen.index("revoke --yes") < screen.index("[y/n]")
     assert "[j" not in team.init(typed="")
 
 
@@ -211,7 +211,7 @@ def test_answer_covers_the_other_tenants_only_if_chosen(team, lock, answer, limi
     for tenant in ("acme", "globex"):
         team.held(f"report/{tenant}", *JOBS_S, was_reported=True)
 
-    screen = team.init("--write", lock=lock, typed=f"j\n\n{answer}\n")
+    screen = team.init("--write", lock=lock, typed=f"j\n\n{answer}\n\n")
 
     assert ("/answers/report/globex, longest hold 47m+" in screen) is bool(answer)
     assert screen.count("[j]") == (1 if lock or answer else 2)

@@ -95,6 +95,23 @@ def test_only_yes_confirms(typed: str, *, is_yes: bool) -> None:
     assert Dialog(io.StringIO(typed), io.StringIO()).confirm("Add?") is is_yes
 
 
+@pytest.mark.parametrize(
+    ("default", "typed", "is_yes"),
+    [
+        (True, "\n", True),
+        (True, "n\n", False),
+        (True, "", False),
+        (True, "y", False),
+        (True, "maybe\n", False),
+        (None, "\n\ny\n", True),
+        (None, "\n\nn\n", False),
+        (None, "\n\n", False),
+    ],
+)
+def test_enter_takes_the_default_or_asks_again_and_end_of_input_declines(default, typed, is_yes):
+    assert Dialog(io.StringIO(typed), io.StringIO()).confirm("Add?", default=default) is is_yes
+
+
 def test_pattern_that_has_an_answer_is_not_offered_for_a_second_one() -> None:
     names = frozenset({b"/app/1", b"/app/2"})
     numbered = replace(QUESTION, subject=b"/app/*", scope=Scope.PATTERN, names=names)

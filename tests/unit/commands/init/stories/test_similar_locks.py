@@ -394,11 +394,11 @@ def test_question_describes_the_suspect_and_not_an_older_hold_with_a_long_ttl(in
     assert re.findall(r"(\S+)\sis\sheld\snow", screen)[:1] == subjects() == ["/tracks/2"]
 
 
-def test_end_of_input_declines_a_default_pattern_that_covers_another_suspect(incident):
+def test_enter_declines_a_default_pattern_that_covers_another_suspect(incident):
     incident.lock("/bins/1")
     incident.lock("/bins/2")
 
-    incident.run("init /bins/ --write", "j\n5m\n")
+    incident.run("init /bins/ --write", "j\n5m\n" + "\n" * 5)
 
     assert subjects() == ["/bins/1"]
 

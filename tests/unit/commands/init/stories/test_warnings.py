@@ -47,10 +47,10 @@ def leak_and_free(incident, *names):
 def test_enter_chooses_the_pattern_of_the_next_leak_but_never_all_locks(incident, name, subject):
     leak_and_free(incident, name)
 
-    screen = incident.run(f"init {name}/", "\n\ny\n")
+    screen = incident.run(f"init {name}/", "\n\n\n")
 
     assert tables() == {subject: WARNING}
-    assert set(re.findall(r"(\S+) \[y/N\]", screen)) == {"lockdoctor.toml?"}
+    assert re.findall(r"(\S+) \[y/n\]", screen, re.IGNORECASE) == ["lockdoctor.toml?"]
 
 
 def test_enter_sets_a_warning_although_a_waiter_holds_the_freed_lock_now(incident):
@@ -166,7 +166,7 @@ def test_enter_gives_a_job_no_pattern_that_would_hide_a_leak(incident, neighbor,
     if neighbor == "has a warning":
         FILE.write_text(WARNING_TABLE)
 
-    incident.run("init /bins/ --write", "j\n10h\n\n")
+    incident.run("init /bins/ --write", "j\n10h\n" + "\n" * 5)
 
     assert [name for name, limits in tables().items() if limits == JOB] == [subject]
 
