@@ -134,7 +134,10 @@ def test_one_critical_alert_names_the_leaked_lock(prometheus: Prometheus) -> Non
     (alert,) = (alert for alert in alerts if alert["labels"]["severity"] == "critical")
 
     assert alert["labels"]["lock"] == "/my-lock/orders"
-    assert alert["annotations"]["summary"] == "/my-lock/orders: leaked-lock in etcd worst"
+    assert (
+        alert["annotations"]["summary"]
+        == "/my-lock/orders: leaked-lock in etcd worst, blocking other clients"
+    )
 
 
 def test_critical_rule_of_earlier_releases_still_matches(prometheus: Prometheus) -> None:
