@@ -19,6 +19,7 @@ COMMITS = {
     "0.13.0": "f2de818a",
     "0.14.0": "316f3049",
     "1.0.0": "975295ab",
+    "1.1.0": "f8039b82",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
