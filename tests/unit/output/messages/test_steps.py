@@ -181,9 +181,10 @@ def after_search(**replies):
 
 
 def test_holder_that_is_named_by_its_replies_leads_to_its_code_and_to_revoke():
-    code, release, _ = next_steps(after_search(new=True))
+    code, stacks, release, _ = next_steps(after_search(new=True))
 
     assert (code.command, code.note) == ("lockdoctor show /my-lock/ --source .", "in its source")
+    assert stacks.label.startswith("See what")
     assert release.is_revoke
 
 
