@@ -97,7 +97,7 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     if _needs_source_hint(report, blocks, steps):
         # It belongs with the steps that only look, before those that act.
         looking = list(takewhile(lambda step: step.purpose is Purpose.OTHER, steps))
-        steps.insert(len(looking), find_code(rescan_command(report, {"--source": "."}), report))
+        steps.insert(len(looking), find_code(partial(rescan_command, report), report))
     return add_stack_steps(list(filter(is_short, steps)), report, partial(rescan_command, report))
 
 

@@ -78,10 +78,13 @@ def _build_step(
     if process.program == "java":
         note = "this pauses it, and omits futures and virtual threads"
         return Step(label, f"jcmd {process.pid} Thread.print", note)
-    if not process.pprof_listeners or _has_dump_from_port(process, report):
-        return None
-    address, notes = _describe_listeners(process.pprof_listeners)
     user_flags = report.user_flags
+    untried = [
+        it for it in process.pprof_listeners if f"{it.host}:{it.port}" not in user_flags.pprof
+    ]
+    if not untried or _has_dump_from_port(process, report):
+        return None
+    address, notes = _describe_listeners(untried)
     if user_flags.source is None and not user_flags.is_in_project:
         notes.append("run this in its source")
     # Keep the endpoints that answered, or two processes' steps would lead to each other.
@@ -93,7 +96,8 @@ def _build_step(
         "--source": user_flags.source or ".",
         "--pprof": [*read, address],
     }
-    label = f"See what {shorten_name(process.program)} is doing"
+    if [it.program for it in report.local_processes or ()].count(process.program) == 1:
+        label = f"See what {shorten_name(process.program)} is doing"
     return Step(label, repeat_run(flags), "; ".join(notes))
 
 

@@ -150,7 +150,7 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
             return None
         is_go = collect_evidence(finding, KeptAliveBy) and not for_all  # others may not be Go
         where = "in its Go module" if is_go else "in its source"
-        return find_code(build({"--source": "."}), report, where)
+        return find_code(build, report, where)
     if report.local_processes is not None and (lock.is_not_kept_alive or lock.slow_expiry):
         return None  # all other methods also need a keepalive
     # If no local process showed any trace of the lease, the holder is on another host or could not
@@ -176,8 +176,9 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
     return Step(label, command, "on its host or an etcd member")
 
 
-def find_code(command: str, report: Report, where: str = "in its source") -> Step:
-    """Return the step for a command with `--source .`, and where to run it unless that is here."""
+def find_code(build: Callable[[Flags], str], report: Report, where: str = "in its source") -> Step:
+    """Return the step that adds `--source .` to a command, and where to run it if not here."""
+    command = build({"--source": ".", "--pprof": list(report.user_flags.pprof)})
     is_here = report.user_flags.is_in_project and not report.user_flags.is_portable
     return Step("Find the code", command, "" if is_here else where, purpose=Purpose.FIND_CODE)
 

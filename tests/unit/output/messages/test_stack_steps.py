@@ -115,6 +115,29 @@ def test_step_keeps_the_other_endpoints_that_answered():
     assert step.command.split(" --pprof ")[1:] == ["a:1", "billing=b:3", "127.0.0.1:6060"]
 
 
+@pytest.mark.parametrize(("ports", "addresses"), [([1], []), ([1, 2], ["127.0.0.1:2"])])
+def test_port_that_served_no_dump_is_not_suggested_again(ports, addresses):
+    process = go(7, tuple(Listener(port, "127.0.0.1") for port in ports))
+
+    steps = stack_steps(report_with(process, user_flags=replace(LOCAL, pprof=("127.0.0.1:1",))))
+
+    assert [step.command.partition(" --pprof ")[2] for step in steps] == addresses
+
+
+def test_processes_of_one_program_are_told_apart():
+    labels = [step.label for step in stack_steps(report_with(go(7), go(8)))]
+
+    assert labels == ["See what pid 7 is doing", "See what pid 8 is doing"]
+
+
+def test_step_that_adds_the_source_keeps_the_dumps():
+    report = report_with(go(7), user_flags=replace(LOCAL, pprof=("127.0.0.1:6060",)))
+
+    (step,) = (step for step in next_steps(report) if step.label == "Find the code")
+
+    assert "--source . --pprof 127.0.0.1:6060" in step.command
+
+
 def test_few_steps_come_once_for_each_process_and_before_the_revoke():
     processes = [other(pid, "java") for pid in range(1, 6)]
     processes[0] = replace(processes[0], replies=SeenReplies(new=frozenset({1, 2})))
