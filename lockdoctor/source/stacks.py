@@ -1,5 +1,5 @@
 """
-Finds the goroutines that may be working under a lock, by the functions in its `Code` list.
+Finds the goroutines that may be working under a lock, by the places in its `Code` list.
 
 This is for a session whose creator says nothing, as a shared one's does not. A function can serve
 several locks, so a goroutine may belong to another. And a healthy job can store its lock, or run in
@@ -12,13 +12,13 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from heapq import nsmallest
-from itertools import islice
+from itertools import islice, product
 from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodePlace, LeakingCode
-from lockdoctor.core.evidence.process_data import Frame, Goroutine
+from lockdoctor.core.evidence.process_data import Frame, Goroutine, GoroutineCounts
 from lockdoctor.core.locks.locks import Kind, LockId
 from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.core.report.code_list import (
@@ -37,7 +37,9 @@ from lockdoctor.source.tracing.session_map import Acquisition
 MAX_STACKS = 2
 """How many different stacks a lock shows."""
 
-_FunctionId: TypeAlias = tuple[str, str]
+_Span: TypeAlias = tuple[str, range]
+"""A file, and its lines that may run under a lock. Names cannot tell literals or methods apart."""
+
 _Frames: TypeAlias = tuple[CodePlace, ...]
 
 
@@ -55,15 +57,16 @@ def add_stacks(
         program = owners.match_program(owner) if owner and dumps else None
         if not isinstance(program, Program):  # the dump may be of another process or build
             continue
-        functions = _select_holders(listed.places, lock.lock.name)
+        spans = _select_spans(listed.places, lock.lock.name)
         creator = next(iter(listed.stacks), None)
-        if creator and _is_on_its_job(creator, functions):
+        if creator and _is_on_its_job(creator, spans):
             stacks = (replace(creator, basis=StackBasis.OWN),)
             with_stacks[lock.lock.id] = replace(listed, stacks=stacks)
             continue
         if dumps not in indexes:
             indexes[dumps] = _index_dumps(dumps, owners, program, lists.values())
-        found, hidden_count = indexes[dumps].find(functions)
+        creator_id = owners.dumps[dumps[-1]].counts.opened_by.get(key.lease_id)
+        found, hidden_count = indexes[dumps].find(spans, creator_id)
         if found:
             with_stacks[lock.lock.id] = replace(listed, stacks=found, hidden_stacks=hidden_count)
     return with_stacks
@@ -76,18 +79,19 @@ def _may_have_job(lock: LockReport) -> bool:
     return is_held and (leak is None or leak.is_guess)
 
 
-def _is_on_its_job(creator: ListedStack, functions: Sequence[_FunctionId]) -> bool:
-    is_inside = any(frame.function_id in functions for frame in creator.frames)
+def _is_on_its_job(creator: ListedStack, spans: Sequence[_Span]) -> bool:
+    frames = creator.frames
+    is_inside = any(it.file == file and it.line in lines for file, lines in spans for it in frames)
     return is_inside or creator.basis is StackBasis.OWN
 
 
-def _select_holders(places: Iterable[ListedPlace], name: bytes) -> tuple[_FunctionId, ...]:
-    """Return the functions that may hold a lock, without those that fit other families as well."""
+def _select_spans(places: Iterable[ListedPlace], name: bytes) -> tuple[_Span, ...]:
+    """Return the code that may run under a lock, without what fits other families as well."""
     holders = [place for place in places if place.role is Role.HOLDER]
     best_bytes = max((place.reached_bytes for place in holders), default=0)
     # `"stock/" + id` may hold /locks/stock/7 although another function spells all of that.
     needed_bytes = min(best_bytes, name.rstrip(b"/").rfind(b"/"))
-    fitting = (place.function_id for place in holders if place.reached_bytes >= needed_bytes)
+    fitting = ((it.file, it.held_lines) for it in holders if it.reached_bytes >= needed_bytes)
     return tuple(dict.fromkeys(fitting))
 
 
@@ -95,12 +99,12 @@ class _Position(NamedTuple):
     """Where a goroutine is in the source."""
 
     frames: _Frames
-    functions: Mapping[_FunctionId, bool]
-    """Those whose lock it may be working under. True if the function only started it."""
+    spans: Mapping[_Span, bool]
+    """Those whose lock it may be working under. True if it was only started there."""
 
 
 class _Locator:
-    """Tells in which functions a goroutine has got past the lock call."""
+    """Tells which lock calls a goroutine has got past."""
 
     def __init__(
         self, program: Program, acquisitions: Iterable[Acquisition], lists: Iterable[CodeList]
@@ -112,26 +116,30 @@ class _Locator:
         places = [place for listed in lists for place in listed.places]
         self._helpers = {place.function_id for place in places if place.is_helper}
         self._lock_calls = {(it.file, it.line) for it in places if it.role is Role.HOLDER}
+        self._held_lines: dict[str, set[range]] = defaultdict(set)
+        for place in places:
+            self._held_lines[place.file].add(place.held_lines)
         # Most goroutines of a large process have one of a few stacks.
         self.locate = cache(self._locate)
         self._is_acquiring = cache(self._has_yet_to_acquire)
+        self._list_spans = cache(self._find_spans)
 
     def _locate(self, stack: tuple[Frame, ...], started_at: Frame | None) -> _Position:
         frames = tuple(self._program.list_own_frames(stack))
-        functions: dict[_FunctionId, bool] = {}
+        spans: dict[_Span, bool] = {}
         # lint does not know a library's lock calls, but a goroutine in one has no further frame.
         if not frames or self._is_lock_call(frames[0]):
-            return _Position(frames, functions)
+            return _Position(frames, spans)
         for frame in frames:
             if self._is_acquiring(frame):  # its callers are waiting with it
-                return _Position(frames[:MAX_STACK_FRAMES], functions)
-            functions[frame.function_id] = False
+                return _Position(frames[:MAX_STACK_FRAMES], spans)
+            spans |= dict.fromkeys(self._list_spans(frame), False)
         if starter := started_at and self._program.find_own_frame(started_at):
-            functions.setdefault(starter.function_id, True)
-            # Such as the server that `main` starts before it locks.
-            if self._is_acquiring(starter):
-                del functions[starter.function_id]
-        return _Position(frames[:MAX_STACK_FRAMES], functions)
+            spans = dict.fromkeys(self._list_spans(starter), True) | spans
+        return _Position(frames[:MAX_STACK_FRAMES], spans)
+
+    def _find_spans(self, frame: CodePlace) -> list[_Span]:
+        return [(frame.file, it) for it in self._held_lines[frame.file] if frame.line in it]
 
     def _is_lock_call(self, frame: CodePlace) -> bool:
         return frame.function_id in self._helpers or (frame.file, frame.line) in self._lock_calls
@@ -145,32 +153,43 @@ class _Locator:
 
 
 class _StackIndex:
-    """The different stacks of one process, by the functions whose lock they may be under."""
+    """
+    The different stacks of one process, by the code whose lock they may be under.
+
+    A goroutine that has created a session, or that got its job from one that has, is filed under
+    that creator's ID. It is taken to work for that creator's sessions alone.
+    """
 
     def __init__(
-        self, locator: _Locator, first: Mapping[int, Goroutine], last: Mapping[int, Goroutine]
+        self, locator: _Locator, first: Mapping[int, Goroutine], last: GoroutineCounts
     ) -> None:
         self._stacks: list[ListedStack] = []
-        self._inside: dict[_FunctionId, set[int]] = defaultdict(set)
-        self._started: dict[_FunctionId, set[int]] = defaultdict(set)
-        numbers: dict[_Frames, int] = {}
-        # Of equal stacks, the first has waited longest. And a lower number means a longer wait.
-        for key, goroutine in sorted(last.items(), key=lambda item: -item[1].wait.at_least_s):
+        self._numbers: dict[tuple[_Span, bool, int | None], set[int]] = defaultdict(set)
+        numbers: dict[tuple[_Frames, int | None], int] = {}
+        # The shortest waits get the lowest numbers. If hung jobs hid a working one, people would
+        # free its lock.
+        for key, goroutine in sorted(last.working.items(), key=lambda it: it[1].wait.at_least_s):
             if (before := first.get(key)) is None:
                 continue  # a short request
-            frames, functions = locator.locate(goroutine.frames, goroutine.started_at)
+            frames, spans = locator.locate(goroutine.frames, goroutine.started_at)
             # One goroutine serves all the requests of a connection, so its ID is not enough.
-            earlier = locator.locate(before.frames, before.started_at).functions
-            for function in functions.keys() & earlier.keys():
-                number = numbers.setdefault(frames, len(numbers))
+            earlier = locator.locate(before.frames, before.started_at).spans
+            for span in spans.keys() & earlier.keys():
+                is_started = spans[span]
+                locker = goroutine.parent_number if is_started else key
+                creator_id = locker if locker in last.creators else None
+                number = numbers.setdefault((frames, creator_id), len(numbers))
                 if number == len(self._stacks):
                     self._stacks.append(ListedStack(frames, StackBasis.FUNCTION, goroutine.wait))
-                (self._started if functions[function] else self._inside)[function].add(number)
+                self._numbers[span, is_started, creator_id].add(number)
         self.find = cache(self._find)
 
-    def _find(self, functions: tuple[_FunctionId, ...]) -> tuple[tuple[ListedStack, ...], int]:
-        """Return the stacks to show, first those inside a function, and how many more there are."""
-        groups = [index[it] for index in (self._inside, self._started) for it in functions]
+    def _find(
+        self, spans: tuple[_Span, ...], creator_id: int | None
+    ) -> tuple[tuple[ListedStack, ...], int]:
+        """Return the stacks to show, first those inside a span, and how many more there are."""
+        keys = product((False, True), spans, dict.fromkeys([creator_id, None]))
+        groups = [self._numbers[span, is_started, owner] for is_started, span, owner in keys]
         best = dict.fromkeys(number for group in groups for number in nsmallest(MAX_STACKS, group))
         shown = tuple(self._stacks[number] for number in islice(best, MAX_STACKS))
         return shown, len(set().union(*groups)) - len(shown)
@@ -182,4 +201,4 @@ def _index_dumps(
     first, last = owners.dumps[names[0]], owners.dumps[names[-1]]
     before = first.counts.working if first.working_before is None else first.working_before
     locator = _Locator(program, owners.source.acquisitions, lists)
-    return _StackIndex(locator, before, last.counts.working)
+    return _StackIndex(locator, before, last.counts)

@@ -60,6 +60,8 @@ class Goroutine(NamedTuple):
     started_at: Frame | None = None
     """The `go` statement that started it."""
     wait: Wait = Wait()
+    parent_number: int | None = None
+    """The ID of the goroutine that ran that statement."""
 
 
 class CallSite(NamedTuple):

@@ -52,6 +52,8 @@ class ListedPlace(Struct, frozen=True):
     role: Role = Role.HOLDER
     reached_bytes: int = 0
     """For a holder: how far into the lock's name the strings reach that lead to it."""
+    held_lines: range = range(0)
+    """For a holder: the lines of its file that may run under the lock."""
     is_finding: bool = False
     """Whether the fact is a lint finding."""
     is_deferred: bool = False

@@ -209,7 +209,8 @@ def _abandoned_lease_lines(finding: Finding, report: Report) -> Iterator[HolderL
 def _doubt(finding: Finding, listed: CodeList, *, is_brief: bool) -> str:
     """Say why the holder's process confirmed none of the places; "" if that does not help."""
     undecided = first_evidence([finding.verdict], CodeUndecided)
-    if undecided is None or listed.stacks:
+    # The stack of the session's creator says more. Any other goroutine confirms nothing.
+    if undecided is None or any(it.basis is not StackBasis.FUNCTION for it in listed.stacks):
         return ""
     if undecided.why is CodeDoubt.OTHER_SOURCE:
         return f"Not confirmed: {undecided.describe_doubt()}"

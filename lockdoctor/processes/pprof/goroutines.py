@@ -199,7 +199,7 @@ def _list_working(stacks: Mapping[int, Stack]) -> Iterator[tuple[int, Goroutine]
         frames = _application_frames(stack.frames, limit=None)
         labels = (_classify_function(frame.function) for frame in stack.frames)
         if frames and _CALL_BY_WAITER_ROLE.keys().isdisjoint(labels):
-            yield number, Goroutine(frames, stack.started_at, stack.wait)
+            yield number, Goroutine(frames, stack.started_at, stack.wait, stack.parent_number)
 
 
 _CALL_BY_WAITER_ROLE = {"lock-waiter": "Lock", "candidate": "Campaign"}

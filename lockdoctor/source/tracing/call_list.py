@@ -107,6 +107,7 @@ def _list_call(match: Match, matches: NameMatches) -> list[ListedPlace]:
             site.function,
             fact,
             reached_bytes=match.reached_bytes,
+            held_lines=site.held_lines,
             is_finding=leak is not None and not leak.is_in_helper,
             is_deferred=leak is None and handling is Handling.DEFERRED,
         )

@@ -12,7 +12,7 @@ from tree_sitter import Node
 
 from lockdoctor.lint.engine import Analysis
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, LintRule, Place, Violation
-from lockdoctor.lint.go.edits import find_loop
+from lockdoctor.lint.go.edits import find_loop, find_statement, first_line, last_line
 from lockdoctor.lint.go.holds import CriticalSection
 from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
@@ -56,6 +56,7 @@ class LockCallers:
                     owns_session=site.shares_session is False,
                     leak=self._find_leak(site),
                     release_fact=describe_release(self.analysis.locks, site),
+                    held_lines=_find_held_lines(site),
                 )
         for lock in sorted(self.analysis.python_locks, key=lambda lock: lock.place):
             place = lock.acquired_at or lock.place
@@ -263,3 +264,13 @@ class LockCallers:
             if found.literal_line in (None, leak.literal_line)
         )
         return next(reported, leak)
+
+
+def _find_held_lines(site: CriticalSection) -> range:
+    # A release that is deferred, in a literal, or past a statement's first line may not have run.
+    release = re.compile(rf"(?!defer |go |.*\bfunc\().*\b{site.release_name or 'Unlock'}\(")
+    statement = find_statement(site.call).next_named_sibling
+    while statement is not None and not release.match(node_text(statement)):
+        statement = statement.next_named_sibling
+    last = first_line(statement) if statement else last_line(site.function.node)
+    return range(first_line(site.call), last + 1)

@@ -75,6 +75,8 @@ class CallerSite(Struct, frozen=True, kw_only=True):
     """Whether the program locks on the same session repeatedly."""
     leak: LockLeak | None = None
     release_fact: ReleaseFact = NO_FACT
+    held_lines: range = range(0)
+    """In Go: from the call to a release in its block, or to the end of its function or literal."""
 
 
 class Acquisition(NamedTuple):

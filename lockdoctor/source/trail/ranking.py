@@ -16,7 +16,7 @@ from lockdoctor.core.report.code_list import (
 from lockdoctor.source.trail.acquirers import Acquirer
 from lockdoctor.source.trail.lock_calls import Chain, Step
 from lockdoctor.source.trail.project import count_shared_directories
-from lockdoctor.source.trail.roles import find_releaser, is_wrapper, releases
+from lockdoctor.source.trail.roles import find_held_lines, find_releaser, is_wrapper, releases
 from lockdoctor.source.trail.spelling import Name, has_placeholder, list_lookup_keys
 
 
@@ -39,7 +39,8 @@ def list_places(acquirers: Sequence[Acquirer], name: Name) -> TrailPlaces:
 def list_users(users: Sequence[Acquirer], helper: Chain, reached_bytes: int) -> TrailPlaces:
     """List the callers of a helper that can acquire any lock, the helper, and its releaser."""
     holders = [
-        _list(it.chain[0], f"may acquire it through {it.call.name}", reached_bytes) for it in users
+        _list_holder(it.chain, f"may acquire it through {it.call.name}", reached_bytes)
+        for it in users
     ]
     helpers = [_list(helper[0], "may acquire it")]
     helpers += map(_list, filter(None, [find_releaser(helper[-1].function)]))
@@ -113,10 +114,12 @@ def _list_holders(acquirers: Sequence[Acquirer], name: Name) -> list[ListedPlace
     wrappers: list[ListedPlace] = []
     for acquirer in acquirers:
         reached = acquirer.reached_bytes
-        place = _list(acquirer.chain[0], _describe(acquirer, best, name), reached)
+        place = _list_holder(acquirer.chain, _describe(acquirer, best, name), reached)
         inner = _find_inner_workers(acquirer)
         workers += [
-            _list(step, "", reached) for step in reversed(inner) if step.function not in ranked
+            _list_holder(acquirer.behind[at:], "", reached)
+            for at in reversed(range(len(inner)))
+            if inner[at].function not in ranked
         ]
         if not (acquirer.function in called and is_wrapper(acquirer.chain)):
             (callers if inner else workers).append(place)
@@ -125,9 +128,8 @@ def _list_holders(acquirers: Sequence[Acquirer], name: Name) -> list[ListedPlace
     places = list(dict.fromkeys([*workers, *callers]))
     # Such a wrapper may leak for all its callers, so a scan must show it.
     places[MAX_SCAN_PLACES - 1 : MAX_SCAN_PLACES - 1] = wrappers
-    return places or [
-        _list(best.chain[0], "", best.reached_bytes)
-    ]  # wrappers can call each other in a circle
+    # Wrappers can call each other in a circle.
+    return places or [_list_holder(best.chain, "", best.reached_bytes)]
 
 
 def _find_inner_workers(acquirer: Acquirer) -> Chain:
@@ -161,10 +163,13 @@ def _list_helpers(acquirers: Sequence[Acquirer]) -> list[ListedPlace]:
     return [_list(step) for step in dict.fromkeys(steps) if by_function[step.function] == step]
 
 
-def _list(step: Step, fact: str = "", reached_bytes: int = 0) -> ListedPlace:
+def _list_holder(chain: Chain, fact: str, reached_bytes: int) -> ListedPlace:
+    place = _list(chain[0], fact)
+    return replace(place, reached_bytes=reached_bytes, held_lines=find_held_lines(chain))
+
+
+def _list(step: Step, fact: str = "") -> ListedPlace:
     function, call = step
     code = call.callee if call else function.identifier or function.code
     fact = fact or (f"calls {call.name}" if call else "")
-    return ListedPlace(
-        function.file.path, code.line, function.label, fact, reached_bytes=reached_bytes
-    )
+    return ListedPlace(function.file.path, code.line, function.label, fact)

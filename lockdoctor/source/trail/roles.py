@@ -63,6 +63,18 @@ def _runs_callback(chain: Chain) -> bool:
     return is_passed_on and _runs_callback(behind)
 
 
+def find_held_lines(chain: Chain) -> range:
+    """Return the lines of a chain's first function that may run under its lock."""
+    (function, call), behind = chain[0], chain[1:]
+    if call is None:
+        return range(0)
+    end = call.code
+    # Without a callback, the lock outlives the call. Sibling literals, such as handlers, lack it.
+    if not (call.has_callback or (behind and _runs_callback(behind))):
+        end = next((code for code in call.code.walk_up() if code.is_function), function.code)
+    return range(call.code.line, end.node.end_point.row + 2)
+
+
 def releases(function: Function) -> bool:
     return any(not is_in_process(call) for call in function.list_calls(says_release))
 

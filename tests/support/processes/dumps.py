@@ -12,21 +12,22 @@ def frame(function, line):
     return f"main.{function}(0x1)\n\t/build/main.go:{line} +0x1d\n"
 
 
-def goroutine(number, *frames, state="select", started_at=("main", 1)):
+def goroutine(number, *frames, state="select", started_at=("main", 1), parent=1):
     """Write one goroutine. A frame is a function of main.go and a line, or else its text."""
     calls = "".join(it if isinstance(it, str) else frame(*it) for it in frames)
     function, line = started_at
-    start = f"created by main.{function} in goroutine 1\n\t/build/main.go:{line} +0x2a\n"
+    start = f"created by main.{function} in goroutine {parent}\n\t/build/main.go:{line} +0x2a\n"
     return f"goroutine {number} [{state}]:\n{calls}{start}\n"
 
 
-def session(lease):
-    """Write the two goroutines of a session that goroutine SESSION_CREATOR has created."""
+def session(lease, creator=SESSION_CREATOR):
+    """Write the two goroutines of a session. They get the two IDs after their creator's."""
     place = "\t/mod/etcd@v3/lease.go:9 +0x1\n"
-    end = f"{place}created by {CLIENT}.F in goroutine {SESSION_CREATOR}\n{place}\n"
+    end = f"{place}created by {CLIENT}.F in goroutine {creator}\n{place}\n"
     return (
-        f"goroutine 2 [select]:\n{CLIENT}.(*lessor).keepAliveCtxCloser(0x1, {lease:#x})\n{end}"
-        f"goroutine 3 [select]:\n{CLIENT}/concurrency.NewSession.func1()\n{end}"
+        f"goroutine {creator + 1} [select]:\n"
+        f"{CLIENT}.(*lessor).keepAliveCtxCloser(0x1, {lease:#x})\n{end}"
+        f"goroutine {creator + 2} [select]:\n{CLIENT}/concurrency.NewSession.func1()\n{end}"
     )
 
 

@@ -197,6 +197,88 @@ def test_two_different_stacks_are_shown_and_the_rest_counted():
     assert stack_text(report).count("1 more stack. These goroutines may be") == 1
 
 
+def test_hung_jobs_do_not_hide_one_that_is_working():
+    hung = [
+        goroutine(9 + n, at("step", line), COUNTING[1], state="select, 30 minutes")
+        for n, line in enumerate(["one", "two"])
+    ]
+
+    assert stacks(scan(*hung, goroutine(20, COUNTING[1])))[0] == ["count"]
+
+
+NEIGHBORS = f"""{MAIN}func routes() {{
+	handle("/count", func() {{
+		m := concurrency.NewMutex(shared, "/shop/stock/"+id)
+		m.Lock(ctx)
+		defer func() {{ m.Unlock(context.TODO()) }}()
+		step() // handler
+	}})
+	handle("/events", func() {{
+		step() // other handler
+	}})
+}}
+func (c *Counter) Run(ids chan string) {{
+	for {{
+		id := <-ids // idle
+		m := concurrency.NewMutex(shared, "/shop/stock/"+id)
+		m.Lock(ctx)
+		if id == "" {{
+			m.Unlock(ctx)
+			continue
+		}}
+		step() // method
+		m.Unlock(ctx)
+		step() // released
+	}}
+}}
+func (p *Purger) Run() {{
+	step() // other method
+}}
+func restock(id string) {{
+	m := concurrency.NewMutex(shared, "/shop/stock/"+id)
+	retry(func() error {{ // retrying
+		return m.TryLock(ctx)
+	}})
+	defer m.Unlock(context.TODO())
+}}
+func withLock(name string, work func()) {{
+	m := concurrency.NewMutex(shared, name)
+	m.Lock(ctx)
+	defer m.Unlock(context.TODO())
+	work() // calls back
+}}
+func audit(id string) {{
+	withLock("/shop/stock/"+id, func() {{ // passes
+		step() // callback
+	}})
+	step() // after callback
+}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("callers", "is_shown"),
+    [
+        ([("routes.func1", "handler")], True),
+        ([("routes.func2", "other handler")], False),
+        ([("(*Counter).Run", "method")], True),
+        ([("(*Counter).Run", "idle")], False),
+        ([("(*Counter).Run", "released")], False),
+        ([("(*Purger).Run", "other method")], False),
+        ([("restock", "retrying")], False),
+        ([("audit.func1", "callback"), ("withLock", "calls back"), ("audit", "passes")], True),
+        ([("audit", "after callback")], False),
+    ],
+    ids=lambda value: value[0][1] if isinstance(value, list) else "",
+)
+def test_goroutine_is_shown_only_on_lines_that_run_under_the_lock(callers, is_shown):
+    Path("main.go").write_text(NEIGHBORS)
+
+    report = scan(goroutine(9, at("step", "one"), *(at(*it, NEIGHBORS) for it in callers)))
+
+    assert bool(stacks(report)) is is_shown
+
+
 OWN_SESSION = """package main
 import "go.etcd.io/etcd/client/v3/concurrency"
 func main() {
@@ -234,6 +316,37 @@ def test_creator_that_has_left_the_function_is_not_taken_for_the_job(creator, ot
         base += goroutine(9, at("step", "pauses", OWN_SESSION), started_at=started_at)
 
     assert stack_text(scan(base=base + session(LEASE))).endswith(ending)
+
+
+@pytest.mark.parametrize(
+    "other",
+    [
+        goroutine(20, at("count", "inside", OWN_SESSION)),
+        goroutine(
+            9,
+            at("step", "pauses", OWN_SESSION),
+            started_at=at("count", "starts", OWN_SESSION),
+            parent=20,
+        ),
+    ],
+    ids=["inside", "started"],
+)
+def test_job_with_another_session_is_not_shown(other):
+    Path("main.go").write_text(OWN_SESSION)
+
+    assert stacks(scan(other, base=session(LEASE)))
+    assert not stacks(scan(other, base=session(LEASE) + session(LEASE + 1, creator=20)))
+
+
+def test_stack_of_another_goroutine_does_not_confirm_a_fix():
+    code = OWN_SESSION.replace("	held.Store", "	if failed() { return }\n	held.Store")
+    Path("main.go").write_text(code)
+    worker = goroutine(9, at("step", "pauses", code), started_at=at("count", "starts", code))
+
+    lines = code_lines(scan(worker, base=session(LEASE)))
+
+    assert [line.label for line in lines] == ["Code", "Stack", "Fix"]
+    assert lines[0].remark.startswith("Not confirmed")
 
 
 FRAMES = [
