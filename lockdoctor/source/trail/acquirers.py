@@ -357,12 +357,11 @@ def _runs(use: Use, method: Function) -> bool:
 
 def _may_be_method_of(call: Call, owner: str) -> bool:
     """Return whether `mu.Lock()` can be a method of the project's own lock, and no mutex's."""
-    file = call.code.file
-    if pattern := file.grammar.declares_mutex:
-        variable = re.escape(call.receiver_name.encode())
-        if variable and re.search(pattern % variable, file.content):
-            return False
-    return owner.encode() in file.content
+    file, variable = call.code.file, re.escape(call.receiver_name.encode())
+    if not (pattern := file.grammar.declares_mutex):
+        return True  # an imported object does not name its class
+    is_declared = variable and re.search(pattern % variable, file.content)
+    return not is_declared and owner.encode() in file.content
 
 
 def _list_unseen(places: Iterable[Code], seen: set[Code]) -> Sequence[Code]:

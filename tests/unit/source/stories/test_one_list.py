@@ -99,6 +99,17 @@ def test_mutex_in_memory_is_not_the_projects_own_lock(files):
     assert functions(list_places(files, b"/depot/gate")) == ["enter", "Lock"]
 
 
+def test_caller_of_an_imported_lock_object_is_listed():
+    files = {
+        "coord.py": "import etcd3\nclass GateLock:\n    def lock(self):\n"
+        '        self.held = client.lock("/depot/gate")\n        self.held.acquire()\n'
+        "gate = GateLock()\n",
+        "prices.py": "from coord import gate\ndef load():\n    gate.lock()\n    parse()\n",
+    }
+
+    assert functions(list_places(files, b"/depot/gate", Recipe.SINGLE_KEY))[0] == "load"
+
+
 def test_other_back_end_comes_after_etcd():
     files = {
         "Names.java": 'class Names { static final String STOCK_LOCK = "/depot/stock"; }',
