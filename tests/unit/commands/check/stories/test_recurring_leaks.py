@@ -98,6 +98,21 @@ def test_third_mail_doubts_a_leak_only_if_no_earlier_hold_was_force_released(
     assert ("2 similar locks were force-released." in accounts.mails[-1]) is is_freed
 
 
+def test_leak_is_not_doubted_after_one_restart_ended_several(accounts):
+    names = [accounts.hold() for _ in range(3)]
+    accounts.check_until_mailed(names[0])
+    for name in names:
+        accounts.cluster.revoke(accounts.leases[name])
+    accounts.check()
+    name = accounts.hold()
+    accounts.hold(name=name)
+
+    accounts.check_until_mailed(name)
+
+    assert read_counts(accounts.mails[-1]) == (4, None)
+    assert re.search(r"lockdoctor (\w+)", accounts.mails[-1])[1] == "show"
+
+
 def revoke(accounts, name):
     accounts.run(f"revoke {name}", typed=f"{name}\n")
 
