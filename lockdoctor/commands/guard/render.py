@@ -150,7 +150,7 @@ def format_notes(report: GuardReport) -> Iterator[str]:
     if report.expired_unknown_keys:
         yield _format_expired_unknown_keys(report.expired_unknown_keys)
     if report.may_have_missed_expiries:
-        yield "Expired locks may have been missed, because the watch on etcd was interrupted."
+        yield "Expired locks may have been missed, because the watch on etcd broke or fell behind."
     if report.has_unusable_source and not any(it.places for it in report.lock_code.values()):
         yield (
             "--source has no Go or Python code that uses etcd locks, and guard cannot name code in"
