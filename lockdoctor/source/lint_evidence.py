@@ -241,10 +241,8 @@ class _ReportTracer:
         is_newest = creator.sessions == 1 or creator.later_sessions == 0
         if is_session_shared(lock) or not (is_newest or isinstance(answer, StillRunning)):
             return None
-        is_own = isinstance(answer, StillRunning) and not answer.is_shared
-        basis = StackBasis.OWN if is_own else StackBasis.CREATOR
         frames = tuple(program.list_own_frames(creator.stack or ()))
-        return ListedStack(frames, basis, creator.wait) if frames else None
+        return ListedStack(frames, StackBasis.CREATOR, creator.wait) if frames else None
 
     def _trace_holder(
         self, lock: LockReport, verdict: Verdict, owner: Owner, lease: LeaseId

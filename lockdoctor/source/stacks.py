@@ -12,7 +12,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Mapping, Sequence
 from functools import cache
 from heapq import nsmallest
-from itertools import islice, product
+from itertools import product
 from typing import NamedTuple, TypeAlias
 
 from msgspec.structs import replace
@@ -57,17 +57,19 @@ def add_stacks(
         program = owners.match_program(owner) if owner and dumps else None
         if not isinstance(program, Program):  # the dump may be of another process or build
             continue
-        spans = _select_spans(listed.places, lock.lock.name)
+        holders = _select_holders(listed.places, lock.lock.name)
         creator = next(iter(listed.stacks), None)
-        if creator and _is_on_its_job(creator, spans):
+        if creator and _is_on_its_job(creator, holders):
             stacks = (replace(creator, basis=StackBasis.OWN),)
             with_stacks[lock.lock.id] = replace(listed, stacks=stacks)
             continue
         if dumps not in indexes:
             indexes[dumps] = _index_dumps(dumps, owners, program, lists.values())
         creator_id = owners.dumps[dumps[-1]].counts.opened_by.get(key.lease_id)
+        spans = frozenset((it.file, it.held_lines) for it in holders)
         found, hidden_count = indexes[dumps].find(spans, creator_id)
-        if found:
+        # If the creator is all that was found, its own stack says more.
+        if any(creator is None or it.frames != creator.frames[:MAX_STACK_FRAMES] for it in found):
             with_stacks[lock.lock.id] = replace(listed, stacks=found, hidden_stacks=hidden_count)
     return with_stacks
 
@@ -79,20 +81,21 @@ def _may_have_job(lock: LockReport) -> bool:
     return is_held and (leak is None or leak.is_guess)
 
 
-def _is_on_its_job(creator: ListedStack, spans: Sequence[_Span]) -> bool:
-    frames = creator.frames
-    is_inside = any(it.file == file and it.line in lines for file, lines in spans for it in frames)
-    return is_inside or creator.basis is StackBasis.OWN
+def _is_on_its_job(creator: ListedStack, holders: Sequence[ListedPlace]) -> bool:
+    """Return whether a session's creator is known not to have handed the lock on."""
+    return any(
+        place.releases_itself and frame.file == place.file and frame.line in place.held_lines
+        for place, frame in product(holders, creator.frames)
+    )
 
 
-def _select_spans(places: Iterable[ListedPlace], name: bytes) -> tuple[_Span, ...]:
-    """Return the code that may run under a lock, without what fits other families as well."""
+def _select_holders(places: Iterable[ListedPlace], name: bytes) -> list[ListedPlace]:
+    """Return the places that may hold a lock, without those that fit other families as well."""
     holders = [place for place in places if place.role is Role.HOLDER]
     best_bytes = max((place.reached_bytes for place in holders), default=0)
     # `"stock/" + id` may hold /locks/stock/7 although another function spells all of that.
     needed_bytes = min(best_bytes, name.rstrip(b"/").rfind(b"/"))
-    fitting = ((it.file, it.held_lines) for it in holders if it.reached_bytes >= needed_bytes)
-    return tuple(dict.fromkeys(fitting))
+    return [place for place in holders if place.reached_bytes >= needed_bytes]
 
 
 class _Position(NamedTuple):
@@ -164,7 +167,7 @@ class _StackIndex:
         self, locator: _Locator, first: Mapping[int, Goroutine], last: GoroutineCounts
     ) -> None:
         self._stacks: list[ListedStack] = []
-        self._numbers: dict[tuple[_Span, bool, int | None], set[int]] = defaultdict(set)
+        self._numbers: dict[tuple[_Span, int | None], set[int]] = defaultdict(set)
         numbers: dict[tuple[_Frames, int | None], int] = {}
         # The shortest waits get the lowest numbers. If hung jobs hid a working one, people would
         # free its lock.
@@ -175,24 +178,22 @@ class _StackIndex:
             # One goroutine serves all the requests of a connection, so its ID is not enough.
             earlier = locator.locate(before.frames, before.started_at).spans
             for span in spans.keys() & earlier.keys():
-                is_started = spans[span]
-                locker = goroutine.parent_number if is_started else key
+                locker = goroutine.parent_number if spans[span] else key
                 creator_id = locker if locker in last.creators else None
                 number = numbers.setdefault((frames, creator_id), len(numbers))
                 if number == len(self._stacks):
                     self._stacks.append(ListedStack(frames, StackBasis.FUNCTION, goroutine.wait))
-                self._numbers[span, is_started, creator_id].add(number)
+                self._numbers[span, creator_id].add(number)
         self.find = cache(self._find)
 
     def _find(
-        self, spans: tuple[_Span, ...], creator_id: int | None
+        self, spans: frozenset[_Span], creator_id: int | None
     ) -> tuple[tuple[ListedStack, ...], int]:
-        """Return the stacks to show, first those inside a span, and how many more there are."""
-        keys = product((False, True), spans, dict.fromkeys([creator_id, None]))
-        groups = [self._numbers[span, is_started, owner] for is_started, span, owner in keys]
-        best = dict.fromkeys(number for group in groups for number in nsmallest(MAX_STACKS, group))
-        shown = tuple(self._stacks[number] for number in islice(best, MAX_STACKS))
-        return shown, len(set().union(*groups)) - len(shown)
+        """Return the stacks to show, the shortest wait first, and how many more there are."""
+        groups = (self._numbers[key] for key in product(spans, {creator_id, None}))
+        numbers = set[int]().union(*groups)
+        shown = tuple(self._stacks[number] for number in nsmallest(MAX_STACKS, numbers))
+        return shown, len(numbers) - len(shown)
 
 
 def _index_dumps(

@@ -54,6 +54,8 @@ class ListedPlace(Struct, frozen=True):
     """For a holder: how far into the lock's name the strings reach that lead to it."""
     held_lines: range = range(0)
     """For a holder: the lines of its file that may run under the lock."""
+    releases_itself: bool = False
+    """For a holder: whether it is known to keep the lock to itself until it releases it."""
     is_finding: bool = False
     """Whether the fact is a lint finding."""
     is_deferred: bool = False
@@ -86,9 +88,9 @@ class StackBasis(enum.Enum):
     """Why a goroutine is shown for a lock."""
 
     OWN = enum.auto()
-    """It created the holder's session, and is still in a function that may hold the lock."""
+    """It created the holder's session, and is still in a function that releases the lock itself."""
     CREATOR = enum.auto()
-    """It created that session, but is elsewhere now."""
+    """It created that session, but may have handed the lock on."""
     FUNCTION = enum.auto()
     """It is in a function that may hold the lock, or such a function started it."""
 

@@ -22,6 +22,7 @@ from lockdoctor.source.tracing.session_map import LockLeak, SessionMap
 from lockdoctor.source.tracing.trace import CodeAnswer
 
 _SINGLETON = "a deliberate singleton looks the same"
+_OWN_RELEASES = frozenset({Handling.NOT_DEFERRED, Handling.CALLERS_CONTEXT, Handling.DEFERRED})
 
 
 def list_lock_code(
@@ -108,6 +109,7 @@ def _list_call(match: Match, matches: NameMatches) -> list[ListedPlace]:
             fact,
             reached_bytes=match.reached_bytes,
             held_lines=site.held_lines,
+            releases_itself=handling in _OWN_RELEASES,
             is_finding=leak is not None and not leak.is_in_helper,
             is_deferred=leak is None and handling is Handling.DEFERRED,
         )

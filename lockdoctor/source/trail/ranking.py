@@ -16,7 +16,13 @@ from lockdoctor.core.report.code_list import (
 from lockdoctor.source.trail.acquirers import Acquirer
 from lockdoctor.source.trail.lock_calls import Chain, Step
 from lockdoctor.source.trail.project import count_shared_directories
-from lockdoctor.source.trail.roles import find_held_lines, find_releaser, is_wrapper, releases
+from lockdoctor.source.trail.roles import (
+    find_held_lines,
+    find_releaser,
+    is_wrapper,
+    passes_callback,
+    releases,
+)
 from lockdoctor.source.trail.spelling import Name, has_placeholder, list_lookup_keys
 
 
@@ -165,7 +171,12 @@ def _list_helpers(acquirers: Sequence[Acquirer]) -> list[ListedPlace]:
 
 def _list_holder(chain: Chain, fact: str, reached_bytes: int) -> ListedPlace:
     place = _list(chain[0], fact)
-    return replace(place, reached_bytes=reached_bytes, held_lines=find_held_lines(chain))
+    return replace(
+        place,
+        reached_bytes=reached_bytes,
+        held_lines=find_held_lines(chain),
+        releases_itself=passes_callback(chain),
+    )
 
 
 def _list(step: Step, fact: str = "") -> ListedPlace:

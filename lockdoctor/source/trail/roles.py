@@ -26,7 +26,7 @@ def is_wrapper(chain: Chain) -> bool:
         return False
     if call is None or says_enter(function.name) or _runs_callback(chain):
         return True
-    if call.has_callback or (behind and _runs_callback(behind)):
+    if passes_callback(chain):
         return False  # `withLock(name, work)` has released the lock when it returns
     if says_only_acquire(function.name):
         return True
@@ -63,14 +63,20 @@ def _runs_callback(chain: Chain) -> bool:
     return is_passed_on and _runs_callback(behind)
 
 
+def passes_callback(chain: Chain) -> bool:
+    """Return whether the first function of a chain has its work run by the call that locks."""
+    call, behind = chain[0].call, chain[1:]
+    return call is not None and (call.has_callback or bool(behind and _runs_callback(behind)))
+
+
 def find_held_lines(chain: Chain) -> range:
     """Return the lines of a chain's first function that may run under its lock."""
-    (function, call), behind = chain[0], chain[1:]
+    function, call = chain[0]
     if call is None:
         return range(0)
     end = call.code
     # Without a callback, the lock outlives the call. Sibling literals, such as handlers, lack it.
-    if not (call.has_callback or (behind and _runs_callback(behind))):
+    if not passes_callback(chain):
         end = next((code for code in call.code.walk_up() if code.is_function), function.code)
     return range(call.code.line, end.node.end_point.row + 2)
 

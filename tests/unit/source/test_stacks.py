@@ -193,17 +193,25 @@ def test_two_different_stacks_are_shown_and_the_rest_counted():
 
     report = scan(*running)
 
-    assert stacks(report) == [["step", "count"], ["step", "recount"]]
+    assert stacks(report) == [["step", "count"], ["step"]]
     assert stack_text(report).count("1 more stack. These goroutines may be") == 1
 
 
-def test_hung_jobs_do_not_hide_one_that_is_working():
+@pytest.mark.parametrize(
+    "working",
+    [
+        goroutine(20, at("step", "three"), at("recount", "in recount")),
+        goroutine(20, at("step", "three"), started_at=at("recount", "starts recount")),
+    ],
+    ids=["inside", "started"],
+)
+def test_hung_jobs_do_not_hide_one_that_is_working(working):
     hung = [
         goroutine(9 + n, at("step", line), COUNTING[1], state="select, 30 minutes")
         for n, line in enumerate(["one", "two"])
     ]
 
-    assert stacks(scan(*hung, goroutine(20, COUNTING[1])))[0] == ["count"]
+    assert stack_text(scan(*hung, working)).startswith(f"step (main.go:{at('', 'three')[1]})")
 
 
 NEIGHBORS = f"""{MAIN}func routes() {{
@@ -300,16 +308,20 @@ func step() {
 
 
 @pytest.mark.parametrize(
-    ("creator", "others", "ending"),
+    ("release", "creator", "others", "ending"),
     [
-        (("count", "inside"), "", "A healthy job can wait as long."),
-        (("main", "serving"), "", "but other code may be using the lock."),
-        (("main", "serving"), "starts", "may be working on another lock."),
+        ("defer m.Unlock(context.TODO())", ("count", "inside"), "starts", "can wait as long."),
+        ("jobs <- m", ("count", "inside"), "", "but other code may be using the lock."),
+        ("go finish(m)", ("count", "inside"), "starts", "may be working on other locks."),
+        ("held.Store(s, m)", ("main", "serving"), "", "but other code may be using the lock."),
+        ("held.Store(s, m)", ("main", "serving"), "starts", "may be working on another lock."),
     ],
-    ids=["inside", "has stored the lock", "has handed it on"],
+    ids=["keeps it", "sent it", "started a job", "stored it and left", "started a job and left"],
 )
-def test_creator_that_has_left_the_function_is_not_taken_for_the_job(creator, others, ending):
-    Path("main.go").write_text(OWN_SESSION)
+def test_creator_is_taken_for_the_job_only_where_it_releases_the_lock(
+    release, creator, others, ending
+):
+    Path("main.go").write_text(OWN_SESSION.replace("held.Store(s, m)", release))
     base = goroutine(SESSION_CREATOR, at(*creator, OWN_SESSION), state="select, 9 minutes")
     if others:
         started_at = at("count", others, OWN_SESSION)
