@@ -95,8 +95,9 @@ def _list_call(match: Match, matches: NameMatches) -> list[ListedPlace]:
     """List one call, and a helper of it that leaks."""
     site, leak = match.site, match.site.leak
     handling, fact = site.release_fact
-    if leak is not None and not leak.is_in_helper:
-        fact = describe_lock_leak(leak, site.release)
+    own_leak = None if leak is None or leak.is_in_helper else leak
+    if own_leak is not None:
+        fact = describe_lock_leak(own_leak, site.release)
     # A finding comes with a fix, so any doubt about the name counts.
     if not (matches.is_certain(match) if leak else matches.is_best_spelled(match)):
         fact = "; ".join(filter(None, ["may acquire it", fact]))
@@ -110,8 +111,8 @@ def _list_call(match: Match, matches: NameMatches) -> list[ListedPlace]:
             reached_bytes=match.reached_bytes,
             held_lines=site.held_lines,
             releases_itself=handling in _OWN_RELEASES,
-            is_finding=leak is not None and not leak.is_in_helper,
-            is_deferred=leak is None and handling is Handling.DEFERRED,
+            is_finding=own_leak is not None,
+            is_deferred=own_leak is None and handling is Handling.DEFERRED,
         )
     ]
     if leak is not None and leak.is_in_helper:

@@ -277,6 +277,16 @@ def test_list_says_once_that_a_deferred_release_does_not_survive_a_hang():
     assert code_lines(scan(module(code)))[0].text.count("; a hang keeps the lock") == 1
 
 
+def test_deferred_release_keeps_its_caution_beside_a_bug_in_the_helper():
+    unlock = "h.mutex.Unlock(context.Background())"
+    helpers = HELPERS.replace(unlock, f"if err := {unlock}; err != nil {{\nreturn\n}}", 1)
+
+    report = scan(module(function("count", "defer lk.Release()", helper="Acquire"), helpers))
+
+    assert functions(report) == ["Release", "count"]
+    assert "release is deferred; a hang keeps the lock" in code_lines(report)[0].text
+
+
 def test_scan_shows_a_helper_only_in_its_first_list():
     code = does("count", '"stock/"+id') + does("sweep", '"other"')
 
