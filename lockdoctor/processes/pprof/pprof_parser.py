@@ -35,6 +35,14 @@ Limits on lines, line length, frames per stack, arguments per call and listed go
 No real dump reaches them: Go prints 100 to 128 frames, and 64 MiB hold about 150,000 goroutines.
 """
 
+MAX_BACKDATING_S = 120
+"""
+How much Go can overstate a wait: in a quiet process, a wait of 5s can have "2 minutes".
+
+The garbage collection that first finds a goroutine waiting gives it the time of the previous one
+(markroot in runtime/mgcmark.go). Unless GOGC is off, one runs every two minutes (forcegcperiod).
+"""
+
 _GZIP = b"\x1f\x8b"
 _WEB_PAGE = re.compile(r"<[!a-zA-Z]")
 _HTTP_HEAD = re.compile(rb"HTTP/[\d.]+ (\d{3})[^\n]{0,200}\n(?:[^\r\n]{1,8192}\r?\n){0,100}\r?\n")
@@ -245,7 +253,7 @@ class _Goroutine:
         self.number = int(header[1])
         self.state = header[2].partition(",")[0].removesuffix("labels:").strip()
         self.frames: list[Frame] = []
-        self._blocked_s = 60 * int(minutes[1]) if minutes else 0
+        self._blocked_s = max(0, 60 * int(minutes[1]) - MAX_BACKDATING_S) if minutes else 0
         self._started_by: int | None = None
         self._starter = ""
         """The function that has its `go` statement."""

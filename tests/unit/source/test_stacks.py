@@ -174,12 +174,13 @@ def test_no_stack_is_shown_if_it_may_mislead(options):
 @pytest.mark.parametrize(
     ("state", "wait"),
     [
-        ("sync.WaitGroup.Wait, 22 minutes", "It has waited there for 22m+ (sync.WaitGroup.Wait)."),
-        ("select (scan), 1 minutes, locked to thread", "It has waited there for 60s+ (select)."),
+        ("sync.WaitGroup.Wait, 22 minutes", "It has waited there for 20m+ (sync.WaitGroup.Wait)."),
+        ("select (scan), 3 minutes, locked to thread", "It has waited there for 60s+ (select)."),
+        ("select, 2 minutes", ""),  # Go prints this for a wait of seconds, too
         ("select", ""),
     ],
 )
-def test_wait_is_shown_if_the_dump_has_minutes(state, wait):
+def test_wait_is_shown_if_the_dump_proves_a_minute(state, wait):
     rows = stack_text(scan(goroutine(9, *COUNTING, state=state))).split("\n")
 
     assert rows[1:-1] == ([f"{wait} A healthy job can wait as long."] if wait else [])

@@ -44,7 +44,7 @@ def test_full_dump_is_requested_only_if_process_has_sessions() -> None:
     with serving_paths(PAGES) as server:
         (last,) = poll_urls(f"orders-7f={server.url}").processes
         assert (last.name, last.counts.sessions) == ("orders-7f", 1)
-        assert (last.source, last.counts.oldest_keepalive_s) == (server.url, 186 * 60)
+        assert (last.source, last.counts.oldest_keepalive_s) == (server.url, 184 * 60)
         assert server.asked == [f"{GOROUTINE_PATH}?debug=1", f"{GOROUTINE_PATH}?debug=2"]
     idle = b"goroutine profile: total 1\n1 @ 0x1\n#\t0x1\tmain.main+0x1\tmain.go:1\n"
     with serving_paths(PAGES | {f"{GOROUTINE_PATH}?debug=1": http(idle)}) as server:
