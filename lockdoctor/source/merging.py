@@ -52,7 +52,9 @@ def merge_places(lint: LintPlaces, trail: TrailPlaces, matches: Iterable[ListedP
 def _join_calls(lint: LintPlaces, trail: TrailPlaces) -> list[ListedPlace]:
     """List each function once. lint knows how it releases the lock, and the trail its role."""
     known = {place.function_id for place in lint.listed.places}
-    added = [it for it in trail.holders if it.function_id not in known]
+    # The process can point to `main` for its session, and the trail for the line with the name.
+    callers = {place.function_id for place in lint.listed.places if place.role is not Role.TRACED}
+    added = [it for it in trail.holders if it.function_id not in callers]
     added = [it for it in added if it.function_id not in lint.ruled_out]
     helpers = [place for place in added if place.function_id in lint.helpers]
     added = [place for place in added if place not in helpers]

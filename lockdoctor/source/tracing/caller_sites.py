@@ -267,6 +267,9 @@ class LockCallers:
 
 
 def _find_held_lines(site: CriticalSection) -> range:
+    # `withLock(name, work)` runs the jobs of every family. Only its caller tells them apart.
+    if any(site.function.find_calls(name) for name in site.function.parameter_names):
+        return range(0)
     # A release that is deferred, in a literal, or past a statement's first line may not have run.
     release = re.compile(rf"(?!defer |go |.*\bfunc\().*\b{site.release_name or 'Unlock'}\(")
     statement = find_statement(site.call).next_named_sibling

@@ -71,8 +71,9 @@ def passes_callback(chain: Chain) -> bool:
 
 def find_held_lines(chain: Chain) -> range:
     """Return the lines of a chain's first function that may run under its lock."""
-    function, call = chain[0]
-    if call is None:
+    (function, call), behind = chain[0], chain[1:]
+    # In `go rollup("orders")`, only `rollup` holds the lock. Its caller goes on to other jobs.
+    if call is None or (behind and not is_wrapper(behind)):
         return range(0)
     end = call.code
     # Without a callback, the lock outlives the call. Sibling literals, such as handlers, lack it.

@@ -288,6 +288,73 @@ def test_goroutine_is_shown_only_on_lines_that_run_under_the_lock(callers, is_sh
     assert bool(stacks(report)) is is_shown
 
 
+STARTS_JOBS = f"""{CODE}func start() {{
+	go count("north") // names
+	go step() // unrelated
+	step() // carries on
+}}
+"""
+
+
+@pytest.mark.parametrize(
+    ("frames", "started", "is_shown"),
+    [
+        (COUNTING, "names", True),
+        (COUNTING[:1], "unrelated", False),
+        ((COUNTING[0], at("start", "carries on", STARTS_JOBS)), "", False),
+    ],
+    ids=["the job", "a later goroutine", "the caller"],
+)
+def test_function_that_only_names_a_job_is_not_under_its_lock(frames, started, is_shown):
+    Path("main.go").write_text(STARTS_JOBS)
+    started_at = at("start", started, STARTS_JOBS) if started else SERVING
+
+    report = scan(goroutine(9, *frames, started_at=started_at), lock=a_lock(b"/shop/stock/north"))
+
+    assert bool(stacks(report)) is is_shown
+
+
+def test_helper_that_runs_callbacks_brings_in_no_other_familys_job():
+    code = f"""{MAIN}func acquire(name string) *concurrency.Mutex {{
+	m := concurrency.NewMutex(shared, "/shop/"+name)
+	m.Lock(ctx)
+	return m
+}}
+func withLock(name string, work func()) {{
+	m := acquire(name)
+	defer m.Unlock(context.TODO())
+	work() // calls back
+}}
+func audit(id string) {{
+	withLock("stock/"+id, step) // passes
+}}
+func task(kind, id string) {{
+	withLock(kind+"-"+id, step)
+}}
+func report(id string) {{
+	m := acquire("report-"+id)
+	jobs <- m
+}}
+"""
+    Path("main.go").write_text(code)
+    callers = [("withLock", "calls back"), ("audit", "passes")]
+    auditing = goroutine(9, at("step", "one"), *(at(*it, code) for it in callers))
+
+    assert stacks(scan(auditing))
+    assert not stacks(scan(auditing, lock=a_lock(b"/shop/report-7")))
+
+
+def test_function_that_created_the_session_keeps_its_line_with_the_name():
+    call = 'go withLock("/shop/mailer", step) // names\n\tserve()'
+    code = NEIGHBORS.replace("serve()", call)
+    Path("main.go").write_text(code)
+    base = goroutine(SESSION_CREATOR, at("main", "serving", code)) + session(LEASE)
+
+    (listed,) = scan(base=base, lock=a_lock(b"/shop/mailer")).lock_code.values()
+
+    assert at("main", "names", code) in [(it.function, it.line) for it in listed.places]
+
+
 OWN_SESSION = """package main
 import "go.etcd.io/etcd/client/v3/concurrency"
 func main() {
