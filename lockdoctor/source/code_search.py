@@ -13,13 +13,13 @@ from lockdoctor.core.evidence.leads import CodeMentions
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Lock, LockId, Recipe
 from lockdoctor.core.report.code_list import CodeList, ListedPlace, TrailPlaces
 from lockdoctor.lint.source_files import may_belong_to
-from lockdoctor.source.lint_evidence import match_name, match_python_name
+from lockdoctor.source.by_identifier.parsing import ParsedSource, list_gaps, parse_source
+from lockdoctor.source.by_lint.call_list import list_lock_places
+from lockdoctor.source.by_lint.evidence import match_name, match_python_name
+from lockdoctor.source.by_lint.session_map import CallerSite, SessionMap
+from lockdoctor.source.by_text.matches import list_constants, list_lease_grants, list_mentions
+from lockdoctor.source.by_text.search import find_mentions, measure_shared_bytes
 from lockdoctor.source.merging import LintPlaces, merge_places, select_mentions
-from lockdoctor.source.parsing import ParsedSource, list_gaps, parse_source
-from lockdoctor.source.text_matches import list_constants, list_lease_grants, list_mentions
-from lockdoctor.source.text_search import find_mentions, measure_shared_bytes
-from lockdoctor.source.tracing.call_list import list_lock_places
-from lockdoctor.source.tracing.session_map import CallerSite, SessionMap
 from lockdoctor.source.tree import Holder, RunLimit, SourceTree, WantedName
 
 

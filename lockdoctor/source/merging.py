@@ -10,7 +10,7 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.leads import Mention
 from lockdoctor.core.report.code_list import CodeList, ListedPlace, Role, TrailPlaces
 from lockdoctor.lint.source_files import language_of_file
-from lockdoctor.source.trail.languages import UNPARSED_SUFFIXES
+from lockdoctor.source.by_identifier.languages import UNPARSED_SUFFIXES
 from lockdoctor.source.tree import WantedName
 
 

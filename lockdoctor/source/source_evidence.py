@@ -24,20 +24,20 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import select_traced_keys
 from lockdoctor.errors import format_install_hint
 from lockdoctor.processes.local.script_name import language_of_program
-from lockdoctor.source.code_search import CodeSearch, WantedLock
-from lockdoctor.source.lint_evidence import (
+from lockdoctor.source.by_identifier.languages import find_grammar, has_parsers
+from lockdoctor.source.by_lint.evidence import (
     add_lint_evidence,
     find_holder,
     find_holder_verdict,
     match_name,
     replace_verdict,
 )
-from lockdoctor.source.owners import Owners
+from lockdoctor.source.by_lint.loading import map_any_source
+from lockdoctor.source.by_lint.owners import Owners
+from lockdoctor.source.by_lint.session_map import CallerSite, SessionMap
+from lockdoctor.source.by_lint.trace import CodeAnswer
+from lockdoctor.source.code_search import CodeSearch, WantedLock
 from lockdoctor.source.stacks import add_stacks
-from lockdoctor.source.tracing.loading import map_any_source
-from lockdoctor.source.tracing.session_map import CallerSite, SessionMap
-from lockdoctor.source.tracing.trace import CodeAnswer
-from lockdoctor.source.trail.languages import find_grammar, has_parsers
 from lockdoctor.source.tree import NO_LIMIT, RunLimit, SourceTree
 
 

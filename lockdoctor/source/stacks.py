@@ -30,9 +30,9 @@ from lockdoctor.core.report.code_list import (
     StackBasis,
 )
 from lockdoctor.core.report.findings import LockReport
-from lockdoctor.source.owners import Owners
-from lockdoctor.source.tracing.locate import Program
-from lockdoctor.source.tracing.session_map import Acquisition
+from lockdoctor.source.by_lint.locate import Program
+from lockdoctor.source.by_lint.owners import Owners
+from lockdoctor.source.by_lint.session_map import Acquisition
 
 MAX_STACKS = 2
 """How many different stacks a lock shows."""

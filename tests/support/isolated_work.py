@@ -6,7 +6,7 @@ import signal
 import sys
 from pathlib import Path
 
-from lockdoctor.source.isolation import MAX_MEMORY_BYTES
+from lockdoctor.source.by_identifier.isolation import MAX_MEMORY_BYTES
 
 
 def finish():

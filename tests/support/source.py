@@ -2,9 +2,9 @@
 
 from unittest import mock
 
-from lockdoctor.source.isolation import Outcome
-from lockdoctor.source.lint_evidence import add_lint_evidence
-from lockdoctor.source.owners import Owners
+from lockdoctor.source.by_identifier.isolation import Outcome
+from lockdoctor.source.by_lint.evidence import add_lint_evidence
+from lockdoctor.source.by_lint.owners import Owners
 from lockdoctor.source.source_evidence import Source
 
 
@@ -15,5 +15,7 @@ def add_evidence(report, sessions):
 def add_source(path, report, warn=print, **options):
     """Run the trail in this process, which is faster, and raises its errors."""
     source = Source(path, warn)
-    with mock.patch("lockdoctor.source.parsing.run_isolated", lambda work, _: Outcome([*work()])):
+    with mock.patch(
+        "lockdoctor.source.by_identifier.parsing.run_isolated", lambda work, _: Outcome([*work()])
+    ):
         return source.add_lists(source.add_evidence(report), **options)

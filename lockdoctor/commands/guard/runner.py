@@ -60,10 +60,10 @@ from lockdoctor.runtime.exit_status import ExitStatus
 from lockdoctor.runtime.signals import DeferredSignals, SignalAwareRunner
 from lockdoctor.runtime.terminal import is_live_terminal, print_message, write_output
 from lockdoctor.scan.prepare import load_config, resolve_connection_settings
+from lockdoctor.source.by_lint.evidence import find_leaking_code
+from lockdoctor.source.by_lint.loading import map_sessions
+from lockdoctor.source.by_lint.session_map import SessionMap
 from lockdoctor.source.code_search import CodeSearch, WantedLock
-from lockdoctor.source.lint_evidence import find_leaking_code
-from lockdoctor.source.tracing.loading import map_sessions
-from lockdoctor.source.tracing.session_map import SessionMap
 from lockdoctor.source.tree import Holder, RunLimit
 
 DEFAULT_PREFIX = "/guard/"

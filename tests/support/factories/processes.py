@@ -50,8 +50,8 @@ from lockdoctor.core.locks.locks import LockId
 from lockdoctor.core.report.code_list import CodeList, ListedPlace
 from lockdoctor.core.report.report import Report
 from lockdoctor.processes.server_metrics.counters import combine_member_changes
-from lockdoctor.source.tracing.call_list import list_lock_code
-from lockdoctor.source.tracing.leads import NameMatches
+from lockdoctor.source.by_lint.call_list import list_lock_code
+from lockdoctor.source.by_lint.leads import NameMatches
 
 
 def live_sessions(**fields: Any) -> ProcessSessions:

@@ -1,7 +1,7 @@
 """A Go module with lock helpers of several shapes, to which a test adds the callers."""
 
 from lockdoctor.lint.source_files import Source
-from lockdoctor.source.tracing.source_map import map_source_sessions
+from lockdoctor.source.by_lint.source_map import map_source_sessions
 
 HELPERS = """package dlock
 

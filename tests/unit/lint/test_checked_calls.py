@@ -6,8 +6,8 @@ from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import Role
 from lockdoctor.lint.messages import format_fix, format_summary
 from lockdoctor.lint.source_files import Source
-from lockdoctor.source.tracing.leads import NameMatches
-from lockdoctor.source.tracing.source_map import map_source_sessions
+from lockdoctor.source.by_lint.leads import NameMatches
+from lockdoctor.source.by_lint.source_map import map_source_sessions
 from tests.support.lint.go_module import HANDLE, caller, lint_module, summarize
 from tests.support.lint.go_source import HEAD, go
 

@@ -6,7 +6,7 @@ import pytest
 
 from lockdoctor.lint.engine import lint_sources
 from lockdoctor.lint.findings import Role
-from lockdoctor.source.tracing.source_map import map_source_sessions
+from lockdoctor.source.by_lint.source_map import map_source_sessions
 from tests.support.commands.scan import run_in_process
 from tests.support.lint.go_module import (
     HANDLE,

@@ -4,7 +4,7 @@ import pytest
 
 from lockdoctor.lint.release_facts import Handling
 from lockdoctor.lint.source_files import Source
-from lockdoctor.source.tracing.source_map import map_source_sessions
+from lockdoctor.source.by_lint.source_map import map_source_sessions
 from tests.support.lint.go_source import HEAD, OPEN, go
 
 PLAIN, DEFERRED = "work()\nm.Unlock(context.Background())", "defer m.Unlock(ctx)\nwork()"

@@ -1,9 +1,9 @@
 """How a report describes a release method that skips Close if Unlock fails."""
 
 from lockdoctor.lint.source_files import Source
-from lockdoctor.source.tracing.call_list import list_session_code
-from lockdoctor.source.tracing.leads import find_session_lead
-from lockdoctor.source.tracing.source_map import map_source_sessions
+from lockdoctor.source.by_lint.call_list import list_session_code
+from lockdoctor.source.by_lint.leads import find_session_lead
+from lockdoctor.source.by_lint.source_map import map_source_sessions
 from tests.support.paths import TESTS
 
 

@@ -411,7 +411,7 @@ def test_missing_stack_is_explained_by_the_dumps_that_were_given(counts, expecte
         frame(HEAD + code, "main", "func main"),
         frame(OWN_SESSIONS, "acquire", "func acquire", "x/dlock", "dlock.go", "/build/shop/dlock"),
     ]
-    monkeypatch.setattr("lockdoctor.source.owners.read_go_functions", lambda _: executable)
+    monkeypatch.setattr("lockdoctor.source.by_lint.owners.read_go_functions", lambda _: executable)
     local = LocalProcess(pid=1, program="app", user="app", leases=frozenset({LEASE}))
     dumps = (a_process(name="app", counts=goroutine_counts(**counts)),) if counts else ()
 

@@ -7,8 +7,8 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.source import parsing
-from lockdoctor.source.isolation import Outcome
+from lockdoctor.source.by_identifier import parsing
+from lockdoctor.source.by_identifier.isolation import Outcome
 from lockdoctor.source.tree import RunLimit
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
@@ -116,7 +116,7 @@ def test_largest_files_without_the_name_are_skipped_first(
     for name, text in files.items():
         (tmp_path / name).write_text(text)
     limit_bytes = sum(map(len, files.values())) + spare_bytes
-    monkeypatch.setattr("lockdoctor.source.trail.search.MAX_PROJECT_BYTES", limit_bytes)
+    monkeypatch.setattr("lockdoctor.source.by_identifier.search.MAX_PROJECT_BYTES", limit_bytes)
 
     report = add_source(tmp_path, a_report(a_leak(b"/shop/stock/7")))
 
@@ -129,7 +129,7 @@ def test_lint_skips_only_large_files_without_etcd_once_its_memory_is_used(tmp_pa
     files = {"a.go": "package main\n", "b.go": f"package main\n{padding}", "c.go": GO_JOB + padding}
     for name, text in files.items():
         (tmp_path / name).write_text(text)
-    monkeypatch.setattr("lockdoctor.source.tracing.loading.MAX_KEPT_BYTES", 1)
+    monkeypatch.setattr("lockdoctor.source.by_lint.loading.MAX_KEPT_BYTES", 1)
     warnings = []
 
     report = add_source(tmp_path, a_report(a_leak(b"/shop/floor")), warnings.append)

@@ -9,7 +9,7 @@ from lockdoctor.core.evidence.process_data import Frame, LocalProcess, SessionCr
 from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import Confidence
 from lockdoctor.lint.source_files import Source
-from lockdoctor.source.tracing.source_map import map_source_sessions
+from lockdoctor.source.by_lint.source_map import map_source_sessions
 from tests.support.factories.processes import a_process, goroutine_counts
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, leaked_sessions
 from tests.support.factories.reports import a_report

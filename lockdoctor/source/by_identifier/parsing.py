@@ -1,0 +1,75 @@
+"""Has a child process parse --source, and says what is missing if a search did not finish."""
+
+from __future__ import annotations
+
+from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
+from pathlib import Path
+
+from msgspec import Struct
+from msgspec.structs import replace
+
+from lockdoctor.core.evidence.coverage import CoverageGap, SourcePart
+from lockdoctor.core.formatting import count
+from lockdoctor.core.report.code_list import ListedPlace, TrailPlaces
+from lockdoctor.source.by_identifier.isolation import OUT_OF_TIME, run_isolated
+from lockdoctor.source.by_identifier.languages import find_grammar, has_parsers
+from lockdoctor.source.tree import Line, RunLimit, SourceTree, WantedName
+
+_NO_TRAIL = TrailPlaces()
+
+
+class ParsedSource(Struct, frozen=True):
+    """What the child has found. A name or a line is missing if it failed before that."""
+
+    trails: Mapping[WantedName, TrailPlaces] = {}
+    functions: Mapping[Line, str] = {}
+    failure: str = ""
+    """Why it did not finish, as the rest of a sentence."""
+
+    def find_trail(self, name: WantedName) -> TrailPlaces:
+        return self.trails.get(name, _NO_TRAIL)
+
+    def name_function(self, match: ListedPlace) -> ListedPlace:
+        """Return a text match with the function that it is in."""
+        return replace(match, function=self.functions.get(Line(match.file, match.line), ""))
+
+
+def parse_source(
+    root: Path,
+    names: Sequence[WantedName],
+    matches: Iterable[ListedPlace],
+    limit: RunLimit,
+) -> ParsedSource:
+    """Follow the names, and find the function of each text match. This needs the `lint` extra."""
+    lines = dict.fromkeys(Line(it.file, it.line) for it in matches if find_grammar(it.file))
+    if not ((names or lines) and has_parsers()):
+        return ParsedSource()
+    from lockdoctor.source.by_identifier.search import follow_names  # noqa: PLC0415  # an extra
+
+    # A new tree has a new time limit, so a slow text search still leaves time for this one.
+    has_time = SourceTree(root, limit).has_time
+    outcome = run_isolated(partial(follow_names, root, names, list(lines)), has_time)
+    trails: dict[WantedName, TrailPlaces] = {}
+    functions: dict[Line, str] = {}
+    for result in outcome.results:
+        match result:
+            case WantedName() as name, TrailPlaces() as trail:
+                trails[name] = trail
+            case Line() as line, str(function):
+                functions[line] = function
+    return ParsedSource(trails, functions, outcome.failure)
+
+
+def list_gaps(tree: SourceTree, parsed: ParsedSource, limit: RunLimit) -> list[CoverageGap]:
+    """Return one gap if the text search of a tree, or the parsing, has left something out."""
+    skipped = max((trail.skipped_files for trail in parsed.trails.values()), default=0)
+    failure = parsed.failure or (OUT_OF_TIME if tree.is_cut_short else "")
+    if not failure and skipped:
+        failure = f"skipped {count(skipped, 'large file')} to save memory"
+    if not failure:
+        return []
+    why = f"the search {failure}, so functions may be missing. Try a smaller directory"
+    if limit.is_interrupted():
+        why = "the search was interrupted, so functions may be missing"
+    return [CoverageGap(what=SourcePart("--source"), count=None, why=why)]

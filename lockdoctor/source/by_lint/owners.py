@@ -1,0 +1,60 @@
+"""Finds the inspected process that keeps a lease alive, and its part of the source."""
+
+from __future__ import annotations
+
+from typing import NamedTuple
+
+from lockdoctor.core.evidence.code import CodeDoubt
+from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.report.report import Report
+from lockdoctor.processes.local.procfs import read_go_functions
+from lockdoctor.source.by_lint.locate import Program, match_executable, match_stacks
+from lockdoctor.source.by_lint.session_map import SessionMap
+
+
+class Owner(NamedTuple):
+    """The process that keeps a lease alive, by the name of its dump, its PID, or both."""
+
+    dump: str | None
+    pid: int | None
+
+
+class Owners:
+    """The Go processes of a report, beside the source that they may have been built from."""
+
+    def __init__(self, report: Report, source: SessionMap) -> None:
+        self.source = source
+        self.dumps = {dump.name: dump for dump in report.processes}
+        self._locals = [process for process in report.local_processes or () if not process.is_proxy]
+        self._programs: dict[Owner, Program | CodeDoubt] = {}
+
+    def is_abandoned(self, lease: LeaseId) -> bool:
+        """Return whether etcd's client library, not the user's code, left this lease behind."""
+        return any(lease in process.abandoned_leases for process in self._locals)
+
+    def find(self, lease: LeaseId) -> Owner | None:
+        """Return the inspected process that owns a lease; None if none does or it was abandoned."""
+        if self.is_abandoned(lease):
+            return None
+        local = next((process for process in self._locals if lease in process.leases), None)
+        owner = Owner(next(iter(self.list_dumps(lease)), None), local.pid if local else None)
+        return None if owner == (None, None) else owner
+
+    def list_dumps(self, lease: LeaseId) -> tuple[str, ...]:
+        """Return the names of the dumps that show a lease. Saved ones can be of one process."""
+        dumps = self.dumps.items()
+        return tuple(name for name, dump in dumps if lease in dump.counts.argument_values)
+
+    def match_program(self, owner: Owner) -> Program | CodeDoubt:
+        """Return the part of the source that a process runs, or why that is unknown."""
+        if owner not in self._programs:
+            self._programs[owner] = self._compare(owner)
+        return self._programs[owner]
+
+    def _compare(self, owner: Owner) -> Program | CodeDoubt:
+        # An executable allows a stricter comparison than a dump.
+        if owner.pid is not None and (functions := read_go_functions(owner.pid)):
+            return match_executable(self.source, functions)
+        if owner.dump is not None:
+            return match_stacks(self.source, self.dumps[owner.dump].counts.waiting_frames)
+        return CodeDoubt.NOT_COMPARED

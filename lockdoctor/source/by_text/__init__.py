@@ -1,0 +1,1 @@
+"""Finds places by searching the text of any file, without a parser."""
