@@ -2,7 +2,7 @@
 
 from unittest import mock
 
-from lockdoctor.source.by_identifier.isolation import Outcome
+from lockdoctor.source.by_identifier.isolation import ChildOutput
 from lockdoctor.source.by_lint.evidence import add_lint_evidence
 from lockdoctor.source.by_lint.owners import Owners
 from lockdoctor.source.source_evidence import Source
@@ -16,6 +16,7 @@ def add_source(path, report, warn=print, **options):
     """Run the trail in this process, which is faster, and raises its errors."""
     source = Source(path, warn)
     with mock.patch(
-        "lockdoctor.source.by_identifier.parsing.run_isolated", lambda work, _: Outcome([*work()])
+        "lockdoctor.source.by_identifier.parsing.run_isolated",
+        lambda work, _: ChildOutput([*work()]),
     ):
         return source.add_lists(source.add_evidence(report), **options)

@@ -46,7 +46,7 @@ _START_CHILD = f"import sys; sys.path[:] = sys.argv[1:]; from {__name__} import 
 _LOG = logging.getLogger(__name__)
 
 
-class Outcome(Struct, Generic[T], frozen=True):
+class ChildOutput(Struct, Generic[T], frozen=True):
     """What a generator yielded, and why it did not finish."""
 
     results: list[T]
@@ -54,7 +54,7 @@ class Outcome(Struct, Generic[T], frozen=True):
     """The rest of a sentence, such as `ran out of time`; empty if the generator finished."""
 
 
-def run_isolated(work: Callable[[], Iterable[T]], has_time: Callable[[], bool]) -> Outcome[T]:
+def run_isolated(work: Callable[[], Iterable[T]], has_time: Callable[[], bool]) -> ChildOutput[T]:
     """
     Return what a generator yields in a child process. After a failure, that is a part of it.
 
@@ -65,7 +65,7 @@ def run_isolated(work: Callable[[], Iterable[T]], has_time: Callable[[], bool]) 
     try:
         child = _start_child()
     except OSError as error:
-        return Outcome([], f"could not start ({error.strerror})")
+        return ChildOutput([], f"could not start ({error.strerror})")
     request, output = pickle.dumps(work), list[bytes]()
     # `communicate` would block on a child that is stopped, and cannot resume after a timeout.
     talk = threading.Thread(target=lambda: output.extend(child.communicate(request)), daemon=True)
@@ -81,7 +81,7 @@ def run_isolated(work: Callable[[], Iterable[T]], has_time: Callable[[], bool]) 
     if errors:
         _LOG.debug("the search of --source wrote: %s", errors.decode(errors="replace"))
     results, is_complete = _load_results(written.removeprefix(_GREETING))
-    return Outcome(results, "" if is_complete else _describe_exit(status))
+    return ChildOutput(results, "" if is_complete else _describe_exit(status))
 
 
 def _start_child() -> subprocess.Popen[bytes]:

@@ -49,16 +49,16 @@ def parse_source(
 
     # A new tree has a new time limit, so a slow text search still leaves time for this one.
     has_time = SourceTree(root, limit).has_time
-    outcome = run_isolated(partial(follow_names, root, names, list(lines)), has_time)
+    output = run_isolated(partial(follow_names, root, names, list(lines)), has_time)
     trails: dict[WantedName, TrailPlaces] = {}
     functions: dict[Line, str] = {}
-    for result in outcome.results:
+    for result in output.results:
         match result:
             case WantedName() as name, TrailPlaces() as trail:
                 trails[name] = trail
             case Line() as line, str(function):
                 functions[line] = function
-    return ParsedSource(trails, functions, outcome.failure)
+    return ParsedSource(trails, functions, output.failure)
 
 
 def list_gaps(tree: SourceTree, parsed: ParsedSource, limit: RunLimit) -> list[CoverageGap]:

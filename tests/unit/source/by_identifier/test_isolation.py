@@ -10,7 +10,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.source.by_identifier.isolation import Outcome, run_isolated
+from lockdoctor.source.by_identifier.isolation import ChildOutput, run_isolated
 from tests.support import isolated_work
 from tests.support.paths import ROOT
 
@@ -22,7 +22,7 @@ def run(work, *args, has_time=lambda: True):
 
 
 def test_finished_child_has_no_failure():
-    assert run(isolated_work.finish) == Outcome(["first", "second"])
+    assert run(isolated_work.finish) == ChildOutput(["first", "second"])
 
 
 @pytest.mark.parametrize(
@@ -60,7 +60,7 @@ def test_child_is_killed_when_the_time_is_up(tmp_path, is_stopped):
 
     outcome = run(isolated_work.hang_in_native_code, pid_file, has_time=has_time)
 
-    assert outcome == Outcome(["first"], "ran out of time")
+    assert outcome == ChildOutput(["first"], "ran out of time")
     with pytest.raises(ProcessLookupError):
         os.kill(int(pid_file.read_text()), 0)
 

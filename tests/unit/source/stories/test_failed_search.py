@@ -8,7 +8,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.source.by_identifier import parsing
-from lockdoctor.source.by_identifier.isolation import Outcome
+from lockdoctor.source.by_identifier.isolation import ChildOutput
 from lockdoctor.source.tree import RunLimit
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
@@ -56,7 +56,7 @@ def test_deep_indentation_gives_either_the_function_or_a_warning(shop):
 
 
 def test_crash_leaves_lints_places_and_the_text_matches(shop, monkeypatch):
-    monkeypatch.setattr(parsing, "run_isolated", lambda *_: Outcome([], "crashed"))
+    monkeypatch.setattr(parsing, "run_isolated", lambda *_: ChildOutput([], "crashed"))
 
     screen = flatten(shop.run("scan /shop/ --source ."))
 
@@ -75,7 +75,7 @@ def test_failure_changes_no_verdict_and_is_in_json(shop, monkeypatch):
 
     scan()  # later runs reuse its samples
     kinds, gaps = scan()
-    monkeypatch.setattr(parsing, "run_isolated", lambda *_: Outcome([], "crashed"))
+    monkeypatch.setattr(parsing, "run_isolated", lambda *_: ChildOutput([], "crashed"))
     kinds_after, gaps_after = scan()
 
     assert (kinds_after, len(gaps), len(gaps_after)) == (kinds, 0, 1)
@@ -84,7 +84,7 @@ def test_failure_changes_no_verdict_and_is_in_json(shop, monkeypatch):
 def test_signal_ends_the_search_and_not_the_report(shop, monkeypatch):
     def interrupt(_, has_time):
         signal.raise_signal(signal.SIGTERM)
-        return Outcome([], "" if has_time() else "ran out of time")
+        return ChildOutput([], "" if has_time() else "ran out of time")
 
     monkeypatch.setattr(parsing, "run_isolated", interrupt)
 
