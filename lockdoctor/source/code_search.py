@@ -8,12 +8,14 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.coverage import CoverageGap
+from lockdoctor.core.evidence.coverage import CoverageGap, SourcePart
 from lockdoctor.core.evidence.leads import CodeMentions
+from lockdoctor.core.formatting import count
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Lock, LockId, Recipe
 from lockdoctor.core.report.code_list import CodeList, ListedPlace, TrailPlaces
 from lockdoctor.lint.source_files import may_belong_to
-from lockdoctor.source.by_identifier.parsing import ParsedSource, list_gaps, parse_source
+from lockdoctor.source.by_identifier.isolation import OUT_OF_TIME
+from lockdoctor.source.by_identifier.parsing import ParsedSource, parse_source
 from lockdoctor.source.by_lint.call_list import list_lock_places
 from lockdoctor.source.by_lint.evidence import match_name, match_python_name
 from lockdoctor.source.by_lint.session_map import CallerSite, SessionMap
@@ -94,7 +96,7 @@ class CodeSearch(NamedTuple):
             wanted.lock.id: self._build_list(wanted, name, mentions.get(wanted.lock.id), parsed)
             for wanted, name in zip(locks, names, strict=True)
         }
-        gaps = list_gaps(tree, parsed, self.limit)
+        gaps = _list_gaps(tree, parsed, self.limit)
         return FoundCode(lists, mentions, list(map(parsed.name_function, grants)), gaps)
 
     def _build_list(
@@ -124,3 +126,17 @@ class CodeSearch(NamedTuple):
         sites = (site for site in callers if is_compared and site.place.file.endswith(".go"))
         ruled_out = {(site.place.file, site.function) for site in sites}
         return LintPlaces(wanted.listed, ruled_out, helpers=self.sessions.helpers)
+
+
+def _list_gaps(tree: SourceTree, parsed: ParsedSource, limit: RunLimit) -> list[CoverageGap]:
+    """Return one gap if the text search of a tree, or the parsing, has left something out."""
+    skipped = max((trail.skipped_files for trail in parsed.trails.values()), default=0)
+    failure = parsed.failure or (OUT_OF_TIME if tree.is_cut_short else "")
+    if not failure and skipped:
+        failure = f"skipped {count(skipped, 'large file')} to save memory"
+    if not failure:
+        return []
+    why = f"the search {failure}, so functions may be missing. Try a smaller directory"
+    if limit.is_interrupted():
+        why = "the search was interrupted, so functions may be missing"
+    return [CoverageGap(what=SourcePart("--source"), count=None, why=why)]

@@ -1,4 +1,4 @@
-"""Has a child process parse --source, and says what is missing if a search did not finish."""
+"""Has a child process parse --source, and collects what it finds."""
 
 from __future__ import annotations
 
@@ -9,10 +9,8 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.coverage import CoverageGap, SourcePart
-from lockdoctor.core.formatting import count
 from lockdoctor.core.report.code_list import ListedPlace, TrailPlaces
-from lockdoctor.source.by_identifier.isolation import OUT_OF_TIME, run_isolated
+from lockdoctor.source.by_identifier.isolation import run_isolated
 from lockdoctor.source.by_identifier.languages import find_grammar, has_parsers
 from lockdoctor.source.tree import Line, RunLimit, SourceTree, WantedName
 
@@ -59,17 +57,3 @@ def parse_source(
             case Line() as line, str(function):
                 functions[line] = function
     return ParsedSource(trails, functions, output.failure)
-
-
-def list_gaps(tree: SourceTree, parsed: ParsedSource, limit: RunLimit) -> list[CoverageGap]:
-    """Return one gap if the text search of a tree, or the parsing, has left something out."""
-    skipped = max((trail.skipped_files for trail in parsed.trails.values()), default=0)
-    failure = parsed.failure or (OUT_OF_TIME if tree.is_cut_short else "")
-    if not failure and skipped:
-        failure = f"skipped {count(skipped, 'large file')} to save memory"
-    if not failure:
-        return []
-    why = f"the search {failure}, so functions may be missing. Try a smaller directory"
-    if limit.is_interrupted():
-        why = "the search was interrupted, so functions may be missing"
-    return [CoverageGap(what=SourcePart("--source"), count=None, why=why)]
