@@ -32,7 +32,7 @@ from lockdoctor.source.by_lint.evidence import (
     match_name,
     replace_verdict,
 )
-from lockdoctor.source.by_lint.loading import map_any_source
+from lockdoctor.source.by_lint.loading import map_sessions
 from lockdoctor.source.by_lint.owners import Owners
 from lockdoctor.source.by_lint.session_map import CallerSite, SessionMap
 from lockdoctor.source.by_lint.trace import CodeAnswer
@@ -52,7 +52,10 @@ class Source:
             ConfigError: The source cannot be read.
         """
         self._path = path
-        self._sessions = map_any_source(path, warn)
+        try:
+            self._sessions = map_sessions(path, warn)
+        except ImportError:  # the trail needs the `lint` extra too, so one warning covers both
+            self._sessions = None
         self._owners: Owners | None = None
         self._callers = self._sessions.callers if self._sessions else ()
         if not has_parsers() and any(map(find_grammar, SourceTree(path).program_paths)):

@@ -49,6 +49,7 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.local_server import temporary_etcd
 from lockdoctor.files.inputs import GUARD_BASELINE, read_text
 from lockdoctor.files.safe_writes import BASELINE, JUNIT, check_output_path, write_file
+from lockdoctor.lint.linter import require_extra
 from lockdoctor.options.cluster import EVERY_KEY, select_prefixes
 from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.sources import ProcessFlags
@@ -75,7 +76,8 @@ _Result = TypeVar("_Result")
 def run_guard(flags: GuardFlags) -> int:
     require_command(flags.command)
     baseline = _load_baseline(flags)
-    source = map_sessions(flags.source) if flags.source else None
+    with require_extra():
+        source = (map_sessions(flags.source) or SessionMap()) if flags.source else None
     if flags.junit:
         check_output_path(flags.junit, JUNIT)
     with DeferredSignals() as interruptions, _prepare_etcd(flags) as (settings, request, environ):

@@ -1,4 +1,4 @@
-"""Reads and lints the directory of --source, with or without the `lint` extra."""
+"""Reads and lints the directory of --source. This module loads without the `lint` extra."""
 
 from __future__ import annotations
 
@@ -8,7 +8,6 @@ from pathlib import Path
 from msgspec.structs import replace
 
 from lockdoctor.core.formatting import count, safe
-from lockdoctor.lint.linter import require_extra
 from lockdoctor.lint.source_files import Source, read_sources
 from lockdoctor.source.by_lint.session_map import SessionMap
 from lockdoctor.source.tree import LARGE_FILE_BYTES
@@ -17,40 +16,22 @@ MAX_KEPT_BYTES = 100 << 20
 """Once lint has this much Go and Python in memory, it skips the large files that lack etcd."""
 
 
-def map_sessions(path: Path) -> SessionMap:
+def map_sessions(path: Path, warn: Callable[[str], None] = lambda _: None) -> SessionMap | None:
     """
-    Find where the Go source under a path creates sessions, and what becomes of them.
-
-    The map is empty if the source is in a language that lint does not read.
-
-    Raises:
-        ConfigError: The path cannot be read, or tree-sitter is not installed.
-    """
-    sources = list(_read_within_memory(path))
-    if not any(source.is_reported for source in sources):
-        return SessionMap()
-    with require_extra():
-        from lockdoctor.source.by_lint.source_map import map_source_sessions  # noqa: PLC0415  # an extra
-    return map_source_sessions(sources)
-
-
-def map_any_source(path: Path, warn: Callable[[str], None]) -> SessionMap | None:
-    """
-    Analyze the Go and Python files of a source in any language; None if there is nothing to do.
+    Analyze the Go and Python files of a source in any language; None if it has none.
 
     Args:
         warn: Called with each reason why the analysis is incomplete.
 
     Raises:
         ConfigError: The path itself cannot be read.
+        ImportError: There are such files, and the `lint` extra is not installed.
     """
     sources = list(_read_within_memory(path))
     if not any(source.is_reported for source in sources):
         return None
-    try:
-        from lockdoctor.source.by_lint.source_map import map_source_sessions  # noqa: PLC0415  # an extra
-    except ImportError:  # the search for names needs the extra too, and says so
-        return None
+    from lockdoctor.source.by_lint.source_map import map_source_sessions  # noqa: PLC0415  # an extra
+
     if skipped := [source for source in sources if source.is_reported and source.skip_reason]:
         first = f"{safe(skipped[0].path)}: {skipped[0].skip_reason}"
         warn(f"Could not analyze {count(len(skipped), 'file')} of --source ({first}).")
