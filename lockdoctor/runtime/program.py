@@ -25,8 +25,25 @@ def find_program() -> list[str]:
     """Return the command, as a list of words, that starts this lockdoctor without using PATH."""
     script = shutil.which(sys.argv[0]) if Path(sys.argv[0]).name.startswith("lockdoctor") else None
     if script is None:
-        return [sys.executable, "-m", "lockdoctor"]
+        return [*find_python(), "-m", "lockdoctor"]
     # The .pyz build looks up Python in PATH, so name the interpreter explicitly. Symlinks are not
     # resolved, because an upgrade may change their target.
     path = str(Path(script).absolute())
-    return [sys.executable, path] if script.endswith(".pyz") else [path]
+    return [*find_python(), path] if script.endswith(".pyz") else [path]
+
+
+def find_python() -> list[str]:
+    """
+    Return the command that starts this Python, with the options that limit what it imports.
+
+    Without them, another process could import files from the user's project that this one ignores.
+    """
+    options = {
+        "-E": sys.flags.ignore_environment,
+        "-s": sys.flags.no_user_site,
+        "-P": getattr(sys.flags, "safe_path", False),  # since Python 3.11
+    }
+    if sys.flags.isolated:
+        options = {"-I": True}  # it implies those three
+    options["-S"] = sys.flags.no_site
+    return [sys.executable, *(option for option, is_set in options.items() if is_set)]

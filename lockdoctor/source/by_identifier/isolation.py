@@ -22,6 +22,8 @@ from typing import Any, Generic, TypeVar
 
 from msgspec import Struct
 
+from lockdoctor.runtime.program import find_python
+
 T = TypeVar("T")
 
 MAX_MEMORY_BYTES = 700 << 20
@@ -89,7 +91,7 @@ def _start_child() -> subprocess.Popen[bytes]:
     # Python 3.10 has no -P, but also imports nothing before it runs the command.
     options = ["-P"] if sys.version_info >= (3, 11) else []
     return subprocess.Popen(  # our own interpreter and code
-        [sys.executable, *options, "-c", _START_CHILD, *sys.path],
+        [*find_python(), *options, "-c", _START_CHILD, *sys.path],
         stdin=subprocess.PIPE,
         stdout=subprocess.PIPE,
         stderr=subprocess.PIPE,

@@ -1,6 +1,7 @@
 """A suggested command starts lockdoctor even if it is not in PATH, as under sudo."""
 
 import shlex
+import subprocess
 import sys
 
 import pytest
@@ -37,3 +38,12 @@ def test_module_is_started_through_its_interpreter(script, monkeypatch):
     monkeypatch.setattr(sys, "argv", [str(script / "__main__.py")])
 
     assert shlex.split(name_program()) == [sys.executable, "-m", "lockdoctor"]
+
+
+@pytest.mark.parametrize(("options", "kept"), [("-I", ["-I"]), ("-Es", ["-E", "-s"]), ("-B", [])])
+def test_module_is_started_as_isolated_as_this_process(options, kept):
+    code = "from lockdoctor.runtime.program import find_program; print(*find_program()[1:])"
+
+    words = subprocess.check_output([sys.executable, options, "-c", code], text=True).split()
+
+    assert words == [*kept, "-m", "lockdoctor"]
