@@ -8,24 +8,22 @@ client walks the map twice a second, so it is always in RAM. Only lease IDs leav
 
 from __future__ import annotations
 
-import re
 import struct
 import time
-from collections.abc import Collection, Iterator
+from collections.abc import Collection
 from typing import NamedTuple
 
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.processes.local.memory import ProcessMemory
+from lockdoctor.processes.local.words import WORD_BYTES, WordFinder
 
 VALUE_OFFSETS = (8, 64)
 """From a map key to its value: adjacent since Go 1.24, after a bucket's 8 keys before that."""
 
-_WORD_BYTES = 8
 _YEAR_1885 = -2_682_288_000
 """The epoch of the wall clock in a time.Time with a monotonic reading, in POSIX seconds."""
 
 _KEEP_ALIVE = struct.Struct("<13Q")
-_NONZERO = re.compile(rb"[^\0]")
 
 
 class SearchResult(NamedTuple):
@@ -57,8 +55,8 @@ def find_kept_alive(
     readers: dict[LeaseId, int] = {}
     is_complete = True
     for address, chunk in memory.chunks():
-        for offset, lease in finder.find(chunk):
-            if not readers.get(lease):
+        for offset, word in finder.find(chunk):
+            if not readers.get(lease := LeaseId(word)):
                 counts = (_count_readers(memory, address + offset + gap) for gap in VALUE_OFFSETS)
                 readers.update((lease, count) for count in counts if count is not None)
         if time.monotonic() > until:
@@ -66,41 +64,6 @@ def find_kept_alive(
             break
     abandoned = frozenset(lease for lease, count in readers.items() if not count)
     return SearchResult(frozenset(readers), is_complete, abandoned)
-
-
-class WordFinder:
-    """
-    Finds many 64-bit words in one pass, at C speed.
-
-    The IDs that one etcd member grants share their upper half, which is its member ID and its
-    start time. Each distinct upper half gets one bit of a byte. A table maps each of the upper
-    bytes to the bits of the halves that have it, and a word can match only if one bit survives
-    all four tables. This is a Bloom filter, applied to a whole chunk with bytes.translate.
-    """
-
-    def __init__(self, leases: Collection[LeaseId]) -> None:
-        """Prepare the search. IDs that fit in 32 bits are skipped: memory is full of those."""
-        self._leases = {
-            lease.to_bytes(_WORD_BYTES, "little", signed=True): lease
-            for lease in leases
-            if lease >> 32 not in (0, -1)
-        }
-        self._tables = {position: bytearray(256) for position in (7, 6, 5, 4)}
-        for number, half in enumerate({word[4:] for word in self._leases}):
-            for position, table in self._tables.items():
-                table[half[position - 4]] |= 1 << number % 8
-
-    def find(self, chunk: bytes) -> Iterator[tuple[int, LeaseId]]:
-        """Yield the offset and value of each aligned word that is one of the leases."""
-        mask = -1
-        for position, table in self._tables.items():
-            mask &= int.from_bytes(chunk[position::_WORD_BYTES].translate(table), "little")
-            if not mask:
-                return
-        for match in _NONZERO.finditer(mask.to_bytes(len(chunk) // _WORD_BYTES, "little")):
-            offset = match.start() * _WORD_BYTES
-            if lease := self._leases.get(chunk[offset : offset + _WORD_BYTES]):
-                yield offset, lease
 
 
 def _count_readers(memory: ProcessMemory, value_address: int) -> int | None:
@@ -115,7 +78,7 @@ def _count_readers(memory: ProcessMemory, value_address: int) -> int | None:
         donec chan struct{}
     """
     address = _read_word(memory, value_address)
-    if not address or address % _WORD_BYTES:
+    if not address or address % WORD_BYTES:
         return None
     words = _KEEP_ALIVE.unpack(memory.read(address, _KEEP_ALIVE.size))
     channels, length, capacity, _, contexts, _, deadline, _, zone, next_at, _, next_zone, done = (
@@ -130,7 +93,7 @@ def _count_readers(memory: ProcessMemory, value_address: int) -> int | None:
     ):
         return None
     if length:
-        is_live = _is_open_channel(memory, _read_word(memory, channels), _WORD_BYTES)
+        is_live = _is_open_channel(memory, _read_word(memory, channels), WORD_BYTES)
     else:
         # closeRequireLeader makes new, empty slices and leaves the entry in the map (etcd issue
         # 22094). A canceled context instead shortens them, which keeps their capacity.
@@ -140,9 +103,9 @@ def _count_readers(memory: ProcessMemory, value_address: int) -> int | None:
 
 def _is_open_channel(memory: ProcessMemory, address: int, element_bytes: int) -> bool:
     """Return whether the runtime.hchan at this address is open and has elements of this size."""
-    size, closed = struct.unpack("<H2xI", memory.read(address + 3 * _WORD_BYTES, _WORD_BYTES))
+    size, closed = struct.unpack("<H2xI", memory.read(address + 3 * WORD_BYTES, WORD_BYTES))
     return bool(size == element_bytes and not closed)
 
 
 def _read_word(memory: ProcessMemory, address: int) -> int:
-    return int.from_bytes(memory.read(address, _WORD_BYTES), "little")
+    return int.from_bytes(memory.read(address, WORD_BYTES), "little")

@@ -9,10 +9,8 @@ import time
 from pathlib import Path
 
 import pytest
-from hypothesis import given
-from hypothesis import strategies as st
 
-from lockdoctor.processes.local.go_memory import WordFinder, find_kept_alive
+from lockdoctor.processes.local.go_memory import find_kept_alive
 from lockdoctor.processes.local.memory import ProcessMemory
 
 BASE = 0xC000000000
@@ -89,21 +87,6 @@ def test_entry_without_channels_is_found_only_as_a_lost_leader_leaves_it(
 
 def test_search_past_deadline_is_marked_incomplete():
     assert find_kept_alive(_FakeMemory(), {LEASE}, until=0) == ({LEASE}, False, set())
-
-
-IDS = st.integers(1 << 32, (1 << 63) - 1) | st.integers(-(1 << 63), -(1 << 33))
-
-
-@given(leases=st.lists(IDS, min_size=1, max_size=30), data=st.data())
-def test_word_finder_agrees_with_a_plain_loop(leases, data):
-    near = st.sampled_from(leases).flatmap(
-        lambda lease: st.integers(0, 62).map(lambda bit: lease ^ 1 << bit)
-    )
-    words = data.draw(st.lists(st.sampled_from([0, *leases]) | near | IDS, max_size=60))
-
-    matches = WordFinder(leases).find(struct.pack(f"<{len(words)}q", *words))
-
-    assert list(matches) == [(8 * at, word) for at, word in enumerate(words) if word in leases]
 
 
 @pytest.mark.skipif(not Path("/proc/self/pagemap").exists(), reason="needs Linux")
