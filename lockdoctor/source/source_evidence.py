@@ -2,6 +2,8 @@
 
 from __future__ import annotations
 
+import math
+import time
 from collections.abc import Callable, Iterable
 from pathlib import Path
 
@@ -14,6 +16,7 @@ from lockdoctor.core.evidence.code import (
     LeakingCode,
     StillRunning,
 )
+from lockdoctor.core.evidence.coverage import CoverageGap, SourcePart
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, CodeMentions, Fit
 from lockdoctor.core.locks.locks import Lock, LockId, Recipe
@@ -40,25 +43,36 @@ from lockdoctor.source.code_search import CodeSearch, WantedLock
 from lockdoctor.source.stacks import add_stacks
 from lockdoctor.source.tree import NO_LIMIT, RunLimit, SourceTree
 
+_LINT_OUT_OF_TIME = CoverageGap(
+    what=SourcePart("--source"),
+    count=None,
+    why="lint ran out of time, so leaks and their fixes may be missing. Use a longer --timeout",
+)
+
 
 class Source:
     """The directory of --source."""
 
-    def __init__(self, path: Path, warn: Callable[[str], None]) -> None:
+    def __init__(self, path: Path, warn: Callable[[str], None], max_s: float = math.inf) -> None:
         """
-        Lint the directory.
+        Lint the directory. If that takes longer than `max_s`, go on without lint's results.
 
         Raises:
             ConfigError: The source cannot be read.
         """
         self._path = path
+        self._sessions: SessionMap | None = None
+        self._gaps: tuple[CoverageGap, ...] = ()
+        limit = RunLimit(ends_at=time.monotonic() + max_s)
         try:
-            self._sessions = map_sessions(path, warn)
-        except ImportError:  # the trail needs the `lint` extra too, so one warning covers both
-            self._sessions = None
+            self._sessions = map_sessions(path, warn, limit.ends_at)
+        except ImportError:
+            pass  # the trail needs the `lint` extra too, so one warning covers both
+        except TimeoutError:
+            self._gaps = (_LINT_OUT_OF_TIME,)
         self._owners: Owners | None = None
         self._callers = self._sessions.callers if self._sessions else ()
-        if not has_parsers() and any(map(find_grammar, SourceTree(path).program_paths)):
+        if not has_parsers() and any(map(find_grammar, SourceTree(path, limit).program_paths)):
             warn(
                 "--source only searches the text: finding the functions needs the `lint` extra."
                 f" {format_install_hint('lint')}"
@@ -89,7 +103,8 @@ class Source:
         ]
         languages = _list_leaking_languages(report)
         search = CodeSearch(self._path, self._sessions or SessionMap(), limit)
-        report = replace(report, source_root=search.directory)
+        gaps = (*report.coverage_gaps, *self._gaps)
+        report = replace(report, source_root=search.directory, coverage_gaps=gaps)
         if not (wanted or languages):
             return report
         scanned = (lock.lock.name for lock in report.all_locks)

@@ -328,3 +328,11 @@ def test_long_report_after_a_signal_is_not_cut_while_its_reader_lags_behind() ->
             time.sleep(0.005)  # the pipe is full nearly all the time
 
     assert (running.returncode, received) == (130, size)
+
+
+def test_time_that_was_spent_before_counts_toward_the_timeout() -> None:
+    stop = StopRequest()
+
+    asyncio.run(run_with_timeout(until_stopped(stop), stop, 6000, spent_s=6000))
+
+    assert "--timeout 6000s" in stop.reason

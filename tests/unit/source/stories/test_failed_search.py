@@ -1,14 +1,19 @@
 """--source never costs the report, and says once what it has left out."""
 
 import json
+import math
 import re
 import signal
+import time
 from pathlib import Path
+from unittest import mock
 
 import pytest
 
+from lockdoctor.source import source_evidence
 from lockdoctor.source.by_identifier import parsing
 from lockdoctor.source.by_identifier.isolation import ChildOutput
+from lockdoctor.source.by_lint.loading import map_sessions
 from lockdoctor.source.tree import RunLimit
 from tests.support.factories.report_examples import a_leak
 from tests.support.factories.reports import a_report
@@ -101,6 +106,52 @@ def test_text_search_that_runs_out_of_time_is_reported_once(tmp_path):
     (gap,) = add_source(tmp_path, report, limit=RunLimit(ends_at=0.0)).coverage_gaps
 
     assert ("ran out of time" in gap.why, gap.is_failure) == (True, False)
+
+
+def test_lint_that_never_ends_costs_only_its_own_results(shop, monkeypatch):
+    def analyze_forever(_):
+        while True:
+            pass
+
+    in_time = flatten(shop.run("scan /shop/ --source ."))
+    status = shop.status
+    monkeypatch.setattr("lockdoctor.scan.bootstrap.MIN_LINT_SHARE", 0)
+    monkeypatch.setattr("lockdoctor.source.by_lint.source_map.analyze_sources", analyze_forever)
+
+    late = flatten(shop.run("scan /shop/ --source . --timeout 60.5s"))
+
+    trails_place, gap = "sweep passes the name to NewMutex", "Not read: --source: lint ran out"
+    assert (trails_place in in_time, in_time.count(gap)) == (False, 0)
+    assert (trails_place in late, late.count(gap)) == (True, 1)
+    assert shop.status == status
+
+
+@pytest.mark.parametrize(
+    ("flags", "share_s"),
+    [
+        ("", math.inf),
+        ("--timeout 260s", 100),
+        ("--timeout 200s --window 0", 100),
+        ("--timeout 60s", 6),
+    ],
+)
+def test_lint_gets_half_of_what_the_window_leaves_or_else_a_tenth(
+    shop, monkeypatch, flags, share_s
+):
+    shares = []
+    monkeypatch.setattr(source_evidence, "time", mock.Mock(monotonic=lambda: 0.0))
+    monkeypatch.setattr(source_evidence, "map_sessions", lambda *args: shares.append(args[-1]))
+
+    shop.run(f"scan /shop/ --source . {flags}")
+
+    assert shares == [share_s]
+
+
+def test_reading_the_files_counts_toward_lints_time(tmp_path):
+    (tmp_path / "notes.py").touch()
+
+    with pytest.raises(TimeoutError):
+        map_sessions(tmp_path, ends_at=time.monotonic() - 1)
 
 
 @pytest.mark.parametrize(("spare_bytes", "gap_count"), [(0, 0), (-1, 1)])
