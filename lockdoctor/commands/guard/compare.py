@@ -36,6 +36,7 @@ from lockdoctor.errors import (
     ClusterUnreachableError,
     WrongClusterError,
 )
+from lockdoctor.etcd.watch import MIN_REPLAY_RATE
 from lockdoctor.processes.correlate import find_creators
 from lockdoctor.processes.source_types import ProcessData, ProcessSource
 
@@ -47,7 +48,7 @@ MAX_PAUSE_S = 0.5
 """The longest pause between two snapshots, so that a lease is seen before it expires."""
 
 MAX_REPLAY_STALL_S = 60.0
-"""The replay of the command's writes is given up if it reaches no new revision for this long."""
+"""The replay is given up if it reaches no new revision for this long after the watch's own wait."""
 
 NEVER_REVOKING_RECIPES = frozenset({Recipe.PYTHON_ETCD3, Recipe.SINGLE_KEY})
 """
@@ -221,8 +222,8 @@ async def _retake_snapshot(cluster: Cluster, request: GuardRequest, before: Snap
 class _Writes:
     """What was written under the guarded prefixes between two snapshots."""
 
-    advanced_at: float
-    """When the replay began, or last reached a new revision."""
+    give_up_at: float
+    """When the replay counts as stalled, unless it reaches a new revision first."""
     gap: ReplayGap | None = None
     """Why some writes may be missing here."""
     has_written: bool = False
@@ -249,7 +250,7 @@ async def _replay_writes(
     cluster: Cluster, clock: Clock, request: GuardRequest, before: Snapshot, after: Snapshot
 ) -> _Writes:
     """Replay the changes between two snapshots with a watch, to see keys that came and went."""
-    writes = _Writes(advanced_at=clock.now())
+    writes = _Writes(give_up_at=clock.now() + MAX_REPLAY_STALL_S)
     if after.revision <= before.revision:
         return writes
     replay = asyncio.ensure_future(_collect_writes(cluster, request, before, after, writes))
@@ -257,7 +258,7 @@ async def _replay_writes(
     try:
         await asyncio.wait({replay, stall}, return_when=asyncio.FIRST_COMPLETED)
         if not replay.done():
-            log.debug("the replay reached no new revision for %.0fs", MAX_REPLAY_STALL_S)
+            log.debug("the replay stalled before revision %d", after.revision)
             writes.gap = ReplayGap.UNFINISHED
     finally:
         stall.cancel()
@@ -268,7 +269,7 @@ async def _replay_writes(
 
 
 async def _wait_for_stall(clock: Clock, writes: _Writes) -> None:
-    while (left_s := writes.advanced_at + MAX_REPLAY_STALL_S - clock.now()) > 0:
+    while (left_s := writes.give_up_at - clock.now()) > 0:
         await clock.sleep(left_s)
 
 
@@ -278,13 +279,17 @@ async def _collect_writes(
     """Add each prefix's events to `writes`, until its watch has reached the later snapshot."""
     try:
         for prefix in request.prefixes:
-            revision = before.revision
+            revision, status = before.revision, await cluster.status()
+            # etcd also replays other clients' writes, in silence. The watch allows time for that
+            # before it reports progress, such as 62s for 620,000 revisions, which is no stall.
+            allowed_s = MAX_REPLAY_STALL_S + (status.revision - revision) / MIN_REPLAY_RATE
+            writes.give_up_at = status.answered_at + allowed_s
             events = cast("AsyncGenerator[WatchEvent]", cluster.watch(prefix, revision + 1))
             async with aclosing(events):
                 async for event in events:
                     writes.add(event, request.policy)
                     if not isinstance(event, WatchGap) and event.revision > revision:
-                        revision, writes.advanced_at = event.revision, event.seen_at
+                        revision, writes.give_up_at = event.revision, event.seen_at + allowed_s
                     if revision >= after.revision:
                         break
     except (ClusterTimeoutError, ClusterUnreachableError) as error:

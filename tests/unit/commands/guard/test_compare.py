@@ -23,6 +23,7 @@ from lockdoctor.core.inference.watch_events import WatchEvent, WatchProgress
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.errors import AccessDeniedError, ClusterUnreachableError, WrongClusterError
+from lockdoctor.etcd.watch import MIN_REPLAY_RATE
 from tests.support.fakes.cluster import FakeClock, FakeCluster
 
 LOCK, SESSION = LeftoverKind.LOCK, LeftoverKind.SESSION
@@ -218,6 +219,20 @@ def test_stalled_replay_leaves_the_writes_unknown(
 
     assert (report.leftovers, report.has_written) == ((), has_written)
     assert (report.replay_gap, report.may_have_missed_sessions) == (ReplayGap.UNFINISHED, True)
+
+
+@pytest.mark.parametrize(("silent_s", "gap"), [(63, None), (123, ReplayGap.UNFINISHED)])
+def test_wait_for_other_clients_writes_is_no_stall(silent_s: float, gap: ReplayGap | None) -> None:
+    """The watch waits 62s for them, before its first event and again after its last."""
+
+    def command(cluster: FakeCluster) -> None:
+        leak_session_with_slow_replay(silent_s, 0, 0, silent_s)(cluster)
+        cluster._revision += 62 * MIN_REPLAY_RATE
+
+    report = run_guard(command)
+
+    assert report.replay_gap is gap
+    assert [leftover.kind for leftover in report.leftovers] == ([] if gap else [SESSION])
 
 
 def test_progress_that_never_reaches_the_end_of_the_command_is_a_stall() -> None:
