@@ -199,14 +199,17 @@ def test_failed_command_keeps_its_status_and_leak_is_reported(
 
 
 def test_command_without_writes_fails_only_with_require_writes(
-    etcd: EtcdServer, capfd: pytest.CaptureFixture[str]
+    etcd: EtcdServer, tmp_path: Path, capfd: pytest.CaptureFixture[str]
 ) -> None:
     """A test run with cached results never touches etcd, and so proves nothing."""
-    args = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
+    junit = tmp_path / "guard.xml"
+    args = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/", "--junit", str(junit)]
 
     assert main([*args, "--", "true"]) == 0
     assert "The command wrote no keys under /my-lock/." in capfd.readouterr().err
+    assert "<error " not in junit.read_text()
     assert main([*args, "--require-writes", "--", "true"]) == 3
+    assert '<error message="The command wrote no keys' in junit.read_text()
 
 
 @pytest.mark.parametrize(

@@ -136,17 +136,8 @@ def _format_code_lists(report: GuardReport) -> Iterator[str]:
 
 def format_notes(report: GuardReport) -> Iterator[str]:
     """Yield caveats about the result, such as ignored leases or unused baseline entries."""
-    if report.has_written is False:
-        yield (
-            f"The command wrote no keys {_format_scope(report)}. If its results were cached, run it"
-            " again (Go: -count=1)."
-        )
-    if report.replay_gap:
-        yield (
-            f"The command's writes {_format_scope(report)} are"
-            f" {'partly ' if report.has_written else ''}unknown, because"
-            f" {_REPLAY_GAP_CAUSES[report.replay_gap]}."
-        )
+    if note := _format_writes_note(report):
+        yield note
     if report.expired_unknown_keys:
         yield _format_expired_unknown_keys(report.expired_unknown_keys)
     if report.may_have_missed_expiries:
@@ -164,6 +155,22 @@ def format_notes(report: GuardReport) -> Iterator[str]:
     for entry in report.unused_entries:
         yield f"Unused baseline entry: {safe(entry.line)}"
     yield from map(gap_text, report.coverage_gaps)
+
+
+def _format_writes_note(report: GuardReport) -> str:
+    """Say that the command wrote no keys, or that some of its writes are unknown; otherwise ""."""
+    if report.has_written is False:
+        return (
+            f"The command wrote no keys {_format_scope(report)}. If its results were cached, run it"
+            " again (Go: -count=1)."
+        )
+    if report.replay_gap:
+        return (
+            f"The command's writes {_format_scope(report)} are"
+            f" {'partly ' if report.has_written else ''}unknown, because"
+            f" {_REPLAY_GAP_CAUSES[report.replay_gap]}."
+        )
+    return ""
 
 
 def _format_expired_unknown_keys(keys: tuple[bytes, ...]) -> str:
@@ -258,16 +265,26 @@ def _creator_json(creator: SessionCreator) -> Json:
 JUNIT_SUITE = "lockdoctor guard"
 
 
-def write_junit(report: GuardReport, out: TextIO) -> None:
-    """Write a JUnit report with one failed test case per leftover, or a single passing one."""
-    failure_count = str(len(report.leftovers))
-    counts = {"tests": str(max(1, len(report.leftovers))), "failures": failure_count, "errors": "0"}
+def write_junit(report: GuardReport, out: TextIO, *, is_inconclusive: bool) -> None:
+    """
+    Write a JUnit report with one failed test case per leftover.
+
+    Without leftovers it has a single case, which passes, or is an error if `is_inconclusive`.
+    """
+    has_error = is_inconclusive and not report.leftovers
+    counts = {
+        "tests": str(max(1, len(report.leftovers))),
+        "failures": str(len(report.leftovers)),
+        "errors": "1" if has_error else "0",
+    }
     suite = ET.Element(
         "testsuite", {"name": JUNIT_SUITE, **counts, "time": f"{report.watched_s:.3f}"}
     )
     if not report.leftovers:
         summary = format_summary(replace(report, expired=()))
-        ET.SubElement(suite, "testcase", {"classname": JUNIT_SUITE, "name": summary})
+        case = ET.SubElement(suite, "testcase", {"classname": JUNIT_SUITE, "name": summary})
+        if has_error:
+            ET.SubElement(case, "error", {"message": _format_writes_note(report)})
     for leftover in report.leftovers:
         case = ET.SubElement(
             suite, "testcase", {"classname": JUNIT_SUITE, "name": _junit_case_name(leftover)}

@@ -283,8 +283,11 @@ def _report_result(flags: GuardFlags, report: GuardReport, command_status: int) 
 
     If the command itself failed, its status is returned.
     """
+    status = _decide_status(flags, report)
     if flags.junit:
-        write_file(flags.junit, JUNIT, lambda out: write_junit(report, out))
+        is_inconclusive = status is ExitStatus.NOT_EXAMINED
+        write = partial(write_junit, report, is_inconclusive=is_inconclusive)
+        write_file(flags.junit, JUNIT, write)
     if flags.format == OutputFormat.JSON:
         write_output("the report", partial(write_guard_json, report, command_status))
     else:
@@ -292,8 +295,11 @@ def _report_result(flags: GuardFlags, report: GuardReport, command_status: int) 
             sys.stderr.writelines(f"{line}\n" for line in table_lines(report))
             print_message(format_summary(report))
             sys.stderr.writelines(f"{line}\n" for line in format_details(report))
-    if command_status:
-        return command_status
+    return command_status or status
+
+
+def _decide_status(flags: GuardFlags, report: GuardReport) -> ExitStatus:
+    """Return the exit status for a command that succeeded."""
     if flags.require_writes and report.has_written is False:
         return ExitStatus.NOT_EXAMINED
     if report.leftovers:

@@ -110,7 +110,7 @@ def guard(shell: Shell) -> None:
 
 def _guard_with_unknown_writes(shell: Shell) -> None:
     """Hide a command's writes: by a compaction, and then by a watch that delivers nothing."""
-    line = "lockdoctor guard --prefix /suite/ --require-writes -- true"
+    line = "lockdoctor guard --prefix /suite/ --require-writes --junit guard.xml -- true"
 
     async def stay_silent(*_: object) -> AsyncIterator[None]:
         await shell.clock.sleep(3600)
@@ -121,10 +121,12 @@ def _guard_with_unknown_writes(shell: Shell) -> None:
 
     shell.cluster.at(shell.clock.now() + 1.5, lambda: (write(), shell.cluster.compact()))
     _run_guard(shell, "unknown", line, lasts_s=3)
+    shell.show("unknown", "guard.xml")
     shell.cluster.at(shell.clock.now() + 1.5, write)
     with pytest.MonkeyPatch.context() as patch:
         patch.setattr(EtcdCluster, "watch", stay_silent)
         _run_guard(shell, "unknown", line, lasts_s=3)
+    shell.show("unknown", "guard.xml")
 
 
 def _run_guard(shell: Shell, page: str, line: str, *, lasts_s: float) -> None:
