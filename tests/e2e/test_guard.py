@@ -121,7 +121,7 @@ def test_leftover_lock_gets_the_functions_for_its_name(tmp_path, capfd, name, co
 
     output = capfd.readouterr().err
     assert re.findall(rf"{name}:\d+ +(\w+)", output) == ["pay"]
-    assert "cannot name code" not in output
+    assert "In other languages" not in output
 
 
 @pytest.mark.parametrize(
@@ -132,19 +132,17 @@ def test_leftover_lock_gets_the_functions_for_its_name(tmp_path, capfd, name, co
         (["orders.ts", "build.py"], "."),
     ],
 )
-def test_source_in_another_language_is_noted_and_the_command_runs(
-    etcd: EtcdServer,
-    tmp_path: Path,
-    capfd: pytest.CaptureFixture[str],
-    files: list[str],
-    source: str,
+def test_source_in_another_language_is_noted_only_if_a_leftover_gets_no_code(
+    tmp_path: Path, capfd: pytest.CaptureFixture[str], files: list[str], source: str
 ) -> None:
     for name in files:
         (tmp_path / name).touch()
-    args = ["guard", "--endpoints", etcd.endpoint, "--prefix", "/my-lock/"]
+    args = ["guard", "--start-etcd", "--window", "0", "--source", str(tmp_path / source), "--"]
 
-    assert main([*args, "--source", str(tmp_path / source), "--", "sh", "-c", "exit 7"]) == 7
-    assert capfd.readouterr().err.count("cannot name code in other languages") == 1
+    assert main([*args, "true"]) == 0
+    assert "--source" not in capfd.readouterr().err
+    assert main([*args, sys.executable, "-c", LEAVES_A_LOCK]) == 1
+    assert capfd.readouterr().err.count("In other languages") == 1
 
 
 @pytest.mark.parametrize("encoding", ["utf-8-sig", "utf-16"])

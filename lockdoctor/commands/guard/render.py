@@ -142,10 +142,11 @@ def format_notes(report: GuardReport) -> Iterator[str]:
         yield _format_expired_unknown_keys(report.expired_unknown_keys)
     if report.may_have_missed_expiries:
         yield "Expired locks may have been missed, because the watch on etcd broke or fell behind."
-    if report.has_unusable_source and not any(it.places for it in report.lock_code.values()):
+    has_places = any(listed.places for listed in report.lock_code.values())
+    if report.has_unusable_source and (report.leftovers or report.expired) and not has_places:
         yield (
-            "--source has no Go or Python code that uses etcd locks, and guard cannot name code in"
-            " other languages."
+            "--source has no Go or Python code that uses etcd locks. In other languages, guard only"
+            " searches for a lock's name, and only for text output."
         )
     if report.unattributed_count:
         yield (
