@@ -4,7 +4,7 @@ from __future__ import annotations
 
 import re
 from collections import defaultdict
-from collections.abc import Iterable, Iterator, Mapping, ValuesView
+from collections.abc import Iterable, Iterator, Mapping, Sequence, ValuesView
 from functools import cached_property
 from statistics import median
 
@@ -260,9 +260,7 @@ class HoldRecord(Struct, frozen=True, dict=True):
         stuck = [past for past in self.holds if past.was_stuck]
         earlier = [past for past in stuck if past.ended_at >= since_at]
         reported = (past for past in earlier if past.was_reported)
-        # Two holds of the same lock never overlap, even if their times suggest it: `ended_at` is
-        # when a run found the key gone, which can be after the next hold began.
-        if not any(past.ended_at <= now - held_s or past.lock == lock for past in reported):
+        if all(_holds_overlap([past.lock, lock], now - held_s, past.ended_at) for past in reported):
             return None
         is_one_lock = all(past.lock == lock for past in earlier)
         has_dropped = any(past.count > 1 for past in stuck)
@@ -278,6 +276,15 @@ class HoldRecord(Struct, frozen=True, dict=True):
             family=b"" if is_one_lock else family_pattern(lock.name),
         )
 
+    def were_reported_together(self, now: float) -> bool:
+        """Return whether the recent reported holds all overlapped, as one fault's leaks do."""
+        recent = [past for past in self.reported if now - past.ended_at < RECURRENCE_WINDOW_S]
+        return bool(recent) and _holds_overlap(
+            [past.lock for past in recent],
+            last_began_at=max(past.ended_at - past.at_least_s for past in recent),
+            first_ended_at=min(past.ended_at for past in recent),
+        )
+
     def measure(self, ending: Ending) -> HoldBounds | None:
         """Return bounds on the measured holds with the given ending; None if there are none."""
         measured = [past for past in self._with_ending(ending) if past.is_measured]
@@ -291,6 +298,13 @@ class HoldRecord(Struct, frozen=True, dict=True):
 
     def _with_ending(self, *endings: Ending) -> list[PastHold]:
         return [past for past in self.holds if past.ending in endings]
+
+
+def _holds_overlap(locks: Sequence[LockId], last_began_at: float, first_ended_at: float) -> bool:
+    """Return whether several holds existed at the same time. `locks` has the lock of each."""
+    # Two holds of the same lock never overlap, even if their times suggest it: `ended_at` is when
+    # a run found the key gone, which can be after the next hold began.
+    return len(set(locks)) == len(locks) and last_began_at < first_ended_at
 
 
 def select_kept_holds(holds: Iterable[PastHold]) -> list[PastHold]:

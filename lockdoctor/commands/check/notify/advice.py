@@ -7,7 +7,7 @@ from itertools import islice
 
 from lockdoctor.commands.check.finding_details import block_lines, format_step, login_lines
 from lockdoctor.commands.check.health import CheckResult
-from lockdoctor.commands.check.notify.findings import list_force_released, were_reported_together
+from lockdoctor.commands.check.notify.findings import list_force_released
 from lockdoctor.commands.check.notify.long_ttl import MIN_UNRENEWED_S
 from lockdoctor.commands.check.notify.model import (
     SESSIONS_SUBJECT,
@@ -88,10 +88,11 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
     lines = []
     recurrence, init = find_recurrence(block.finding), healthy_step(block.finding, block.report)
     is_recurring = recurrence is not None and recurrence.times >= MIN_RECURRENCES
-    is_recurring = is_recurring and not were_reported_together(block.finding, message.at)
+    record = block.finding.lock.record if block.finding.lock else None
+    is_one_fault = record is not None and record.were_reported_together(message.at)
     may_be_job = block.situation is not Situation.KNOWN_LEAK and not notification.is_outlier
     was_freed = bool(list_force_released(block.finding, message.at))
-    if init and init in steps and is_recurring and may_be_job and not was_freed:
+    if init and init in steps and is_recurring and may_be_job and not (is_one_fault or was_freed):
         steps.remove(init)
         lines.append(format_step(init._replace(label="If these are healthy jobs", note="")))
     lines += block_lines(block, steps)

@@ -197,16 +197,6 @@ def list_force_released(finding: Finding, now: float) -> list[PastHold]:
     ]
 
 
-def were_reported_together(finding: Finding, now: float) -> bool:
-    """Return whether the family's recent reported holds all overlapped, as one fault's leaks do."""
-    reported = finding.lock.record.reported if finding.lock and finding.lock.record else ()
-    recent = [past for past in reported if now - past.ended_at < RECURRENCE_WINDOW_S]
-    # Two holds of the same lock never overlap, even if their times suggest it.
-    if not recent or len({past.lock for past in recent}) < len(recent):
-        return False
-    return max(it.ended_at - it.at_least_s for it in recent) < min(it.ended_at for it in recent)
-
-
 def find_source_lock(verdict: Verdict) -> bytes | None:
     """Return the lock whose waiters cause a session leak, or the name pattern of a lock pile-up."""
     match verdict.reason:
