@@ -76,6 +76,21 @@ def test_enter_saves_a_warning_only_if_none_comes_later(freed, existing, time, d
     assert "Later commands" not in screen
 
 
+@pytest.mark.parametrize(
+    ("times", "default"),
+    [("4m\n\n4m\n", YES), ("4m\n\n6m\n", NO_DEFAULT), ("6m\n\n4m\n", NO_DEFAULT)],
+    ids=["both earlier", "second later", "first later"],
+)
+def test_enter_saves_several_warnings_only_if_none_comes_later(freed, times, default):
+    freed.lock("/docks/east")
+    freed.run("revoke /docks/east --force --yes")
+    FILE.write_text('suspect_after = "5m"\n')
+
+    screen = freed.run("init /bins/north/ /docks/east/", times + ENTERS)
+
+    assert (default_of(screen), saved().count("[[lock]]")) == (default, 2 if default == YES else 0)
+
+
 @pytest.mark.parametrize(("last", "is_saved"), [("y\n", True), ("n\n", False), ("", False)])
 @pytest.mark.parametrize("answer", ["j\n10h\n", "l\n"], ids=["limit", "leader"])
 def test_enter_asks_again_about_a_limit_or_a_kind(incident, answer, last, is_saved):
