@@ -118,14 +118,13 @@ class CodeSearch(NamedTuple):
         return listed
 
     def _ask_lint(self, wanted: WantedLock) -> LintPlaces:
-        lock, callers = wanted.lock, self.sessions.callers
+        lock, source = wanted.lock, self.sessions
+        listed = wanted.listed.with_places(map(source.identify, wanted.listed.places))
         if lock.recipe is not Recipe.GO_MUTEX:
-            calls = list_lock_places(match_python_name(lock, callers))
-            return LintPlaces(wanted.listed, general_calls=calls)
-        is_compared = wanted.is_traced or match_name(lock, callers).is_name_spelled
-        sites = (site for site in callers if is_compared and site.place.file.endswith(".go"))
-        ruled_out = {(site.place.file, site.function) for site in sites}
-        return LintPlaces(wanted.listed, ruled_out, helpers=self.sessions.helpers)
+            calls = list_lock_places(match_python_name(lock, source.callers))
+            return LintPlaces(listed, general_calls=list(map(source.identify, calls)))
+        is_compared = wanted.is_traced or match_name(lock, source.callers).is_name_spelled
+        return LintPlaces(listed, source.go_callers if is_compared else (), helpers=source.helpers)
 
 
 def _list_gaps(tree: SourceTree, parsed: ParsedSource, limit: RunLimit) -> list[CoverageGap]:

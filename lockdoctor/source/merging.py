@@ -8,7 +8,7 @@ from msgspec import Struct
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.leads import Mention
-from lockdoctor.core.report.code_list import CodeList, ListedPlace, Role, TrailPlaces
+from lockdoctor.core.report.code_list import CodeList, FunctionId, ListedPlace, Role, TrailPlaces
 from lockdoctor.lint.source_files import language_of_file
 from lockdoctor.source.by_identifier.languages import UNPARSED_SUFFIXES
 from lockdoctor.source.tree import WantedName
@@ -18,11 +18,11 @@ class LintPlaces(Struct, frozen=True):
     """What lint knows about one lock."""
 
     listed: CodeList = CodeList()
-    ruled_out: Collection[tuple[str, str]] = ()
-    """The files and functions of the calls that lint has compared with the name or the process."""
+    ruled_out: Collection[FunctionId] = ()
+    """The functions whose calls lint has compared with the name or the process."""
     general_calls: Sequence[ListedPlace] = ()
     """Calls that fit any name. They are listed only if the trail leads through them."""
-    helpers: Collection[tuple[str, str]] = ()
+    helpers: Collection[FunctionId] = ()
     """The functions that return with the lock held. The trail can mistake one for a holder."""
 
 
@@ -35,7 +35,7 @@ def merge_places(lint: LintPlaces, trail: TrailPlaces, matches: Iterable[ListedP
     A tie keeps each search's own order, with lint's before the trail's.
     """
     listed = lint.listed
-    running = {frame.function_id for stack in listed.stacks for frame in stack.frames}
+    frames = [frame for stack in listed.stacks for frame in stack.frames]
     best_reach = max((place.reached_bytes for place in listed.places), default=0)
 
     def rank(place: ListedPlace) -> tuple[int, bool, int]:
@@ -44,7 +44,8 @@ def merge_places(lint: LintPlaces, trail: TrailPlaces, matches: Iterable[ListedP
         fits_less = is_holder and place.reached_bytes < best_reach
         if place.is_finding and (place.function == listed.fixed_function or not fits_less):
             return 0, False, 0
-        return place.role, not (is_holder and place.function_id in running), -place.reached_bytes
+        is_running = is_holder and any(map(place.is_in_function_of, frames))
+        return place.role, not is_running, -place.reached_bytes
 
     return listed.with_places(sorted([*_join_calls(lint, trail), *matches], key=rank))
 

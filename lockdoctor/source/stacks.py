@@ -117,7 +117,7 @@ class _Locator:
         for acquisition in acquisitions:
             self._acquisitions[acquisition.file].append(acquisition)
         places = [place for listed in lists for place in listed.places]
-        self._helpers = {place.function_id for place in places if place.is_helper}
+        self._helpers = {place for place in places if place.is_helper}
         self._lock_calls = {(it.file, it.line) for it in places if it.role is Role.HOLDER}
         self._held_lines: dict[str, set[range]] = defaultdict(set)
         for place in places:
@@ -145,7 +145,8 @@ class _Locator:
         return [(frame.file, it) for it in self._held_lines[frame.file] if frame.line in it]
 
     def _is_lock_call(self, frame: CodePlace) -> bool:
-        return frame.function_id in self._helpers or (frame.file, frame.line) in self._lock_calls
+        is_in_helper = any(helper.is_in_function_of(frame) for helper in self._helpers)
+        return is_in_helper or (frame.file, frame.line) in self._lock_calls
 
     def _has_yet_to_acquire(self, frame: CodePlace) -> bool:
         is_closure = "." in frame.function

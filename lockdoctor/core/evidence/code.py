@@ -21,11 +21,6 @@ class CodePlace(Struct, frozen=True):
     line: int
     function: str
 
-    @property
-    def function_id(self) -> tuple[str, str]:
-        """Its file and function. A dump adds `.func1` to the name for a function literal."""
-        return self.file, self.function.partition(".")[0]
-
     def describe(self) -> str:
         """Return the place for a sentence: `withLock (main.go:71)`."""
         return f"{safe(self.function)} ({safe(self.file)}:{self.line})"

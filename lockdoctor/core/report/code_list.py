@@ -8,6 +8,7 @@ from __future__ import annotations
 
 import enum
 from collections.abc import Iterable, Sequence
+from typing import TypeAlias
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -23,6 +24,9 @@ MAX_SCAN_PLACES = 4
 
 MAX_STACK_FRAMES = 4
 """How many calls of a stack are shown."""
+
+FunctionId: TypeAlias = tuple[str, str, int]
+"""A function's file, name and first line. Methods of different types can share the first two."""
 
 
 class Role(enum.IntEnum):
@@ -60,15 +64,20 @@ class ListedPlace(Struct, frozen=True):
     """Whether the fact is a lint finding."""
     is_deferred: bool = False
     """Whether the fact is only that the release always runs, so that a count can replace it."""
+    function_lines: range = range(0)
+    """The lines of its function, with the function literals in it; empty if they are unknown."""
 
     @property
     def is_helper(self) -> bool:
         return self.role is Role.HELPER
 
     @property
-    def function_id(self) -> tuple[str, str]:
-        """Its file and function. A dump adds `.func1` to the name for a function literal."""
-        return self.file, self.function.partition(".")[0]
+    def function_id(self) -> FunctionId:
+        return self.file, self.function, self.function_lines.start
+
+    def is_in_function_of(self, frame: CodePlace) -> bool:
+        """Return whether a call on a stack is in the same function, or in a literal in it."""
+        return frame.file == self.file and frame.line in self.function_lines
 
 
 class TrailPlaces(Struct, frozen=True):

@@ -50,6 +50,7 @@ class PythonLock(Struct, frozen=True, kw_only=True):
 
     place: Place
     function: str
+    function_lines: range
     name: NamePattern
     """Without the `/locks/` that the client puts before it."""
     acquired_at: Place | None
@@ -113,6 +114,7 @@ def check_python(
                 PythonLock(
                     place=scope.locate(call),
                     function=scope.function,
+                    function_lines=range(first_line, getattr(function, "end_lineno", 0) + 1),
                     name=find_lock_name(call, variables),
                     acquired_at=acquired_at.get(call),
                     parameter=find_name_parameter(call, function),

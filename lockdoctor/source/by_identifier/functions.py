@@ -113,6 +113,12 @@ class Function(NamedTuple):
         return self.code.file
 
     @property
+    def lines(self) -> range:
+        """The lines that it covers; none for the top level."""
+        end = self.code.node.end_point.row + 2
+        return range(0) if self.is_top_level else range(self.code.line, end)
+
+    @property
     def owner(self) -> str:
         return self.code.find_owner()
 

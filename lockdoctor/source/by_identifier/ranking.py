@@ -183,4 +183,6 @@ def _list(step: Step, fact: str = "") -> ListedPlace:
     function, call = step
     code = call.callee if call else function.identifier or function.code
     fact = fact or (f"calls {call.name}" if call else "")
-    return ListedPlace(function.file.path, code.line, function.label, fact)
+    return ListedPlace(
+        function.file.path, code.line, function.label, fact, function_lines=function.lines
+    )

@@ -29,7 +29,7 @@ def list_lock_code(
     matches: NameMatches,
     answer: CodeAnswer | None,
     stack: ListedStack | None,
-    leaks: Iterable[Violation],
+    source: SessionMap,
     leak: LeakingCode | CodeLead | None,
 ) -> CodeList:
     """
@@ -38,25 +38,26 @@ def list_lock_code(
     Args:
         answer: What the holder's process showed, if it was found.
         stack: Where the goroutine that created the holder's own session is now.
-        leaks: All the findings that can explain an open session.
         leak: The finding whose fix to show.
     """
     places = list_lock_places(matches)
     if isinstance(answer, CodeUndecided) and not matches.is_name_spelled:
-        places += _list_candidates(answer, leaks)
+        places += _list_candidates(answer, source.leaks)
     is_in_stack = isinstance(answer, StillRunning) and stack and not answer.parked_in
     traced = _list_traced_places(answer) if answer and not is_in_stack else []
-    return replace(_build_list(traced, places, leak), stacks=(stack,) if stack else ())
+    return replace(_build_list(traced, places, leak, source), stacks=(stack,) if stack else ())
 
 
-def list_session_code(facts: Sequence[Evidence], leaks: Sequence[Violation]) -> CodeList:
+def list_session_code(
+    facts: Sequence[Evidence], leaks: Sequence[Violation], source: SessionMap
+) -> CodeList:
     """Return the places for keyless leases, given the evidence on them and lint's findings."""
     answers = [fact for fact in facts if isinstance(fact, CodeAnswer)]
     traced = [place for answer in answers for place in _list_traced_places(answer)]
     doubts = (answer for answer in answers if isinstance(answer, CodeUndecided))
     candidates = (place for doubt in doubts for place in _list_candidates(doubt, ()))
     leak = next((fact for fact in facts if isinstance(fact, LeakingCode | CodeLead)), None)
-    return _build_list(traced, [*_list_findings(leaks), *candidates], leak)
+    return _build_list(traced, [*_list_findings(leaks), *candidates], leak, source)
 
 
 def rank_session_leaks(
@@ -174,6 +175,7 @@ def _build_list(
     traced: Sequence[ListedPlace],
     others: Iterable[ListedPlace],
     leak: LeakingCode | CodeLead | None,
+    source: SessionMap,
 ) -> CodeList:
     """
     Join the places from a process with those from the source alone.
@@ -182,8 +184,10 @@ def _build_list(
         leak: The finding whose fix to show.
     """
     # A process may name a function's session, and the source the lock on it. That is one leak.
-    named = {(place.file, place.function) for place in traced if place.is_finding}
-    unnamed = (it for it in others if not (it.is_finding and (it.file, it.function) in named))
+    named = {source.identify(place).function_id for place in traced if place.is_finding}
+    unnamed = (
+        it for it in others if not (it.is_finding and source.identify(it).function_id in named)
+    )
     listed = CodeList().with_places([*traced, *unnamed])
     if leak is None:
         return listed

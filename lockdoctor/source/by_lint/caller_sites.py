@@ -10,6 +10,7 @@ from itertools import islice
 
 from tree_sitter import Node
 
+from lockdoctor.core.report.code_list import FunctionId
 from lockdoctor.lint.engine import Analysis
 from lockdoctor.lint.findings import SESSION_LEAK_RULES, Cause, LintRule, Place, Violation
 from lockdoctor.lint.go.edits import find_loop, find_statement, first_line, last_line
@@ -38,26 +39,31 @@ class LockCallers:
         holds = (hold for hold in self.analysis.locks.holds if not hold.function.file.is_test)
         return sorted(holds, key=lambda hold: hold.place)
 
+    @cached_property
+    def outermost_sites(self) -> list[CriticalSection]:
+        """The acquisitions of locks that no callers stand for."""
+        sites = (site for site in self.sites if not self._has_callers(site))
+        return [site for site in sites if site.acquisition.kind != "Election"]
+
     def describe_callers(self) -> Iterator[CallerSite]:
         """Yield each acquisition in Go that no callers stand for, and each lock in Python."""
         module = self.analysis.module
         flow = NameFlow(module)
-        for site in self.sites:
-            if not self._has_callers(site) and site.acquisition.kind != "Election":
-                yield CallerSite(
-                    place=site.place,
-                    function=site.function.name,
-                    names=tuple(self.find_names(site, flow)),
-                    release=site.release_name or "releasing it",
-                    is_released=site.is_released,
-                    is_checked=all(map(self._is_checked, self._list_links(site))),
-                    has_other_backends=module.has_several_backends(site.call, site.function.file),
-                    shares_session=bool(site.shares_session) and not self._runs_once(site),
-                    owns_session=site.shares_session is False,
-                    leak=self._find_leak(site),
-                    release_fact=describe_release(self.analysis.locks, site),
-                    held_lines=_find_held_lines(site),
-                )
+        for site in self.outermost_sites:
+            yield CallerSite(
+                place=site.place,
+                function=site.function.name,
+                names=tuple(self.find_names(site, flow)),
+                release=site.release_name or "releasing it",
+                is_released=site.is_released,
+                is_checked=all(map(self._is_checked, self._list_links(site))),
+                has_other_backends=module.has_several_backends(site.call, site.function.file),
+                shares_session=bool(site.shares_session) and not self._runs_once(site),
+                owns_session=site.shares_session is False,
+                leak=self._find_leak(site),
+                release_fact=describe_release(self.analysis.locks, site),
+                held_lines=_find_held_lines(site),
+            )
         for lock in sorted(self.analysis.python_locks, key=lambda lock: lock.place):
             place = lock.acquired_at or lock.place
             found = self._findings.get((place, LintRule.LOCK_NOT_RELEASED))
@@ -78,9 +84,9 @@ class LockCallers:
                 release_fact=lock.release_fact,
             )
 
-    def list_helpers(self) -> Iterator[tuple[str, str]]:
-        """Yield the file and name of each function that only acquires a lock for its callers."""
-        return ((it.place.file, it.function.name) for it in self.sites if self._has_callers(it))
+    def list_helpers(self) -> Iterator[FunctionId]:
+        """Yield each function that only acquires a lock for its callers."""
+        return (it.function.id for it in self.sites if self._has_callers(it))
 
     def list_acquisitions(self) -> Iterator[Acquisition]:
         """Yield the lines of each lock call, of its retry loop, and of what leads to the first."""

@@ -223,9 +223,7 @@ class _ReportTracer:
         lock = replace_verdict(lock, verdict, traced)
         stack = self._find_stack(lock, owner, holder.lease_id, answer)
         leak = first_evidence([traced], LeakingCode) or first_evidence([traced], CodeLead)
-        self.lock_lists[lock.lock.id] = list_lock_code(
-            matches, answer, stack, self._source.leaks, leak
-        )
+        self.lock_lists[lock.lock.id] = list_lock_code(matches, answer, stack, self._source, leak)
         return lock
 
     def _find_stack(
@@ -301,13 +299,14 @@ class _ReportTracer:
         leaking = [verdict for verdict in verdicts if verdict.kind in SESSION_LEAKS]
         if leaking:
             facts = [fact for verdict in leaking for fact in verdict.evidence]
-            return list_session_code(facts, self._session_leaks)
+            return list_session_code(facts, self._session_leaks, self._source)
         # The leases are no finding yet, but the report names a process that has many.
         # Filter first: ranking searches each finding's callers, and most scans need none of them.
         files = self._keyless_files
         own = (leak for leak in self._source.leaks if leak.place.file in files)
         leaks = rank_session_leaks(own, self._source, files)
-        return list_session_code(list(filter(None, [find_session_lead(leaks)])), leaks)
+        lead = find_session_lead(leaks)
+        return list_session_code([lead] if lead else [], leaks, self._source)
 
     @cached_property
     def _session_leaks(self) -> list[Violation]:

@@ -2,11 +2,13 @@
 
 from __future__ import annotations
 
-from collections.abc import Callable, Mapping
+from collections.abc import Callable, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec import Struct
+from msgspec.structs import replace
 
+from lockdoctor.core.report.code_list import FunctionId, ListedPlace
 from lockdoctor.lint.findings import Place, Violation
 from lockdoctor.lint.lock_names.name_patterns import ANY_NAME, NamePattern
 from lockdoctor.lint.release_facts import NO_FACT, ReleaseFact
@@ -17,7 +19,7 @@ class SessionSite(Struct, frozen=True, kw_only=True):
 
     place: Place
     function: str
-    function_id: tuple[str, str, int]
+    function_id: FunctionId
     is_closure: bool = False
     open_lines: range
     """The lines of the function at which the session can exist. In a loop, that is all of it."""
@@ -109,8 +111,10 @@ class SessionMap(Struct, frozen=True, kw_only=True):
     sites: tuple[SessionSite, ...] = ()
     callers: tuple[CallerSite, ...] = ()
     acquisitions: tuple[Acquisition, ...] = ()
-    helpers: frozenset[tuple[str, str]] = frozenset()
-    """The file and name of each Go function that returns a held lock to some of `callers`."""
+    go_callers: frozenset[FunctionId] = frozenset()
+    """The Go functions that have one of `callers`."""
+    helpers: frozenset[FunctionId] = frozenset()
+    """The Go functions that return a held lock to some of `callers`."""
     other_leaks: tuple[Violation, ...] = ()
     """Findings in functions that create no session, such as a lock on a shared session."""
     leaks: tuple[Violation, ...] = ()
@@ -121,3 +125,11 @@ class SessionMap(Struct, frozen=True, kw_only=True):
     """By path: the files of every `package main`, and of those that use sessions or locks."""
     go_paths: tuple[str, ...] = ()
     """The paths of all Go files."""
+    functions: Mapping[str, Sequence[FunctionSpan]] = {}
+    """By path: the Go and Python functions in which lint can list a place."""
+
+    def identify(self, place: ListedPlace) -> ListedPlace:
+        """Return one of lint's places with the lines of its function, as the trail's have them."""
+        spans = (span for span in self.functions.get(place.file, ()) if place.line in span.lines)
+        lines = next((span.lines for span in spans if span.name == place.function), range(0))
+        return replace(place, function_lines=lines)

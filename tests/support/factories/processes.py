@@ -52,6 +52,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.processes.server_metrics.counters import combine_member_changes
 from lockdoctor.source.by_lint.call_list import list_lock_code
 from lockdoctor.source.by_lint.leads import NameMatches
+from lockdoctor.source.by_lint.session_map import SessionMap
 
 
 def live_sessions(**fields: Any) -> ProcessSessions:
@@ -105,7 +106,8 @@ def with_code_lists(report: Report) -> Report:
                 lists[lock.lock.id] = CodeList(places=(place,), fix=lead.fix)
             case [LeakingCode() | StillRunning() as answer]:
                 leak = answer if isinstance(answer, LeakingCode) else None
-                lists[lock.lock.id] = list_lock_code(NameMatches((), ""), answer, None, (), leak)
+                matches, source = NameMatches((), ""), SessionMap()
+                lists[lock.lock.id] = list_lock_code(matches, answer, None, source, leak)
     return replace(report, lock_code=lists)
 
 

@@ -9,10 +9,10 @@ from tests.support.paths import TESTS
 
 def test_release_method_that_skips_close_is_not_said_to_create_a_session():
     path = TESTS / "unit/lint/ownership_patterns/skipped_where_the_release_fails.go"
-    leaks = map_source_sessions([Source("a.go", path.read_bytes())]).leaks
+    source = map_source_sessions([Source("a.go", path.read_bytes())])
 
-    lead = find_session_lead(leaks)
-    (place,) = list_session_code([lead], leaks).places
+    lead = find_session_lead(source.leaks)
+    (place,) = list_session_code([lead], source.leaks, source).places
 
     assert (place.function, place.fact) == ("Release", "leaves its session open if Unlock fails")
     assert lead.describe() == "Release (a.go:32) has a session, and leaves it open if Unlock fails."
