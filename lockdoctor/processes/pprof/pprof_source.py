@@ -203,5 +203,8 @@ def _unreachable_gap(target: PprofTarget, error: ProcessReadError) -> CoverageGa
     url = target.address.display_url
     why = f"{url}: {error}"
     if error.http_status == HTTPStatus.NOT_FOUND:
-        why = f"no pprof endpoint at {url} (404). Import net/http/pprof, or use --pid"
+        why = (
+            f"no pprof endpoint at {url} (404). Try another of the process's ports. If none has"
+            " one, import net/http/pprof, or use --pid"
+        )
     return CoverageGap(what=ProcessPart(target.name), count=None, why=why)
