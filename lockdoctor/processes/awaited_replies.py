@@ -8,9 +8,9 @@ from collections.abc import Iterator, Mapping
 
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.report.leases_in_question import list_leases_in_question
 from lockdoctor.core.report.report import Report
-from lockdoctor.core.report.unknown_keys import select_traced_keys
-from lockdoctor.processes.correlate import find_live_leases
+from lockdoctor.processes.correlate import find_unexplained_leases
 from lockdoctor.processes.source_types import AwaitedReplies, ProcessData
 
 _LOG = logging.getLogger("lockdoctor.sampler")
@@ -24,11 +24,8 @@ MAX_AWAITED_WAITERS = 10
 
 def find_awaited_replies(report: Report, found: ProcessData) -> AwaitedReplies | None:
     """Return the replies that would name the holders that are still unknown; None if none is."""
-    unexplained = find_live_leases(report).difference(
-        *(process.leases for process in found.local if not process.is_proxy),
-        *(dump.counts.argument_values for dump in report.processes),
-    )
-    unknown = unexplained.intersection(_list_leases_in_question(report))
+    unexplained = find_unexplained_leases(report, found)
+    unknown = unexplained.intersection(list_leases_in_question(report, with_undetermined=False))
     traces = [session.trace for session in report.sessions]
     traces += (trace for lock in report.all_locks for trace in lock.traces.values())
     ttls, longest_s = {}, 0.0
@@ -68,22 +65,6 @@ def _list_next_waiters(
                 trace = lock.traces.get(waiter.lease_id)
                 sampled_ttl_s = trace.granted_ttl_s if trace else None
                 yield waiter.lease_id, sampled_ttl_s or holder_ttls[holder.lease_id]
-
-
-def _list_leases_in_question(report: Report) -> Iterator[LeaseId]:
-    """Yield the leases of findings, of keys that may be locks, and of a report's only subject."""
-    locks = [lock for _, lock in report.located_findings if lock]
-    locks += select_traced_keys(report.unknown_rows, report.possible_locks)
-    if len(report.listed_groups) == 1 and report.lock_count <= 1:
-        locks += report.listed_groups
-    yield from (
-        lock.lock.holder.lease_id for lock in locks if lock.lock.holder and not lock.is_released
-    )
-    for verdict, lock in report.located_findings:
-        if lock is None:
-            yield from verdict.leases
-    if len(report.sessions) == 1 and not report.lock_groups:
-        yield report.sessions[0].trace.lease_id
 
 
 def _estimate_period_s(trace: RenewalTrace, ttl_s: int) -> float:

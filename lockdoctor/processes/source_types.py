@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Awaitable, Callable, Collection, Iterable, Mapping, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 from typing import Protocol, runtime_checkable
 
 from msgspec import Struct, field
@@ -63,12 +63,8 @@ class ProcessData(Struct, frozen=True, kw_only=True):
     clients: tuple[LeaseClient, ...] = ()
     """The addresses that use each lease, from --pcap and --etcd-log."""
     coverage_gaps: tuple[CoverageGap, ...] = ()
-    watch_replies: Callable[[AwaitedReplies], Awaitable[ProcessData]] | None = None
-    """
-    Continues a LeaseSearch in a way that works for any language, but waits for a keepalive.
-
-    Its result replaces this data. None if there is no process to watch.
-    """
+    further_search: FurtherSearch | None = None
+    """Continues a LeaseSearch beyond Go's sessions; None if there is no process to search."""
 
     @classmethod
     def merge(cls, sources: Iterable[ProcessData]) -> ProcessData:
@@ -81,6 +77,16 @@ class ProcessData(Struct, frozen=True, kw_only=True):
             clients=tuple(client for source in sources for client in source.clients),
             coverage_gaps=tuple(gap for source in sources for gap in source.coverage_gaps),
         )
+
+
+class FurtherSearch(Protocol):
+    """The searches for holders that have no Go session. Each returns `found` with its results."""
+
+    async def find_candidates(self, found: ProcessData, leases: Sequence[LeaseId]) -> ProcessData:
+        """Look once for the IDs of the leases in Python processes, the most important first."""
+
+    async def watch_replies(self, found: ProcessData, awaited: AwaitedReplies) -> ProcessData:
+        """Find the processes that receive keepalive replies, which means waiting for one."""
 
 
 class ProcessSource(Protocol):

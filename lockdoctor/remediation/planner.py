@@ -31,8 +31,8 @@ from lockdoctor.output.messages.clients import shorten_name
 from lockdoctor.output.messages.holder import (
     count_waiters_in_holder_process,
     describe_source_gaps,
+    holder_log_lines,
     is_source_gap,
-    list_logs,
     name_lease_holder,
     recall_lease_holder,
 )
@@ -185,7 +185,7 @@ async def _plan_candidate(
     return replace(
         planned,
         process=_name_holder(report, candidate),
-        logs=tuple(list_logs(report, candidate.lease_id)),
+        logs=tuple(line.text for line in holder_log_lines(report, candidate.lease_id)),
         own_waiters=_count_own_waiters(report, candidate),
     )
 

@@ -2,14 +2,16 @@
 
 import contextlib
 import json
+import re
 import shutil
+import subprocess
 import sys
 from functools import partial
 
 import pytest
 
 from lockdoctor.processes.local import procfs, reply_watch
-from tests.support.commands.scan import run_in_process, scan
+from tests.support.commands.scan import PROGRAM, run_in_process, scan
 from tests.support.etcd.certificates import Authority
 from tests.support.etcd.grpc_proxy import grpc_proxy
 from tests.support.etcd.load_balancers import load_balancer
@@ -92,10 +94,11 @@ def test_never_names_a_process_that_has_only_met_the_lease(server, start):
 
     assert find_receivers(server.endpoint, *pids) == {}
     text = screen(server.endpoint, "show", KEY, *pids)
-    assert "Holder: not found" in text
-    candidates = text.partition("Candidates:")[2]
-    assert f"(pid {holder['child']}," in candidates
-    assert not any(f"pid {pid}," in text for pid in (server.pid, waiter["pid"], observer["pid"]))
+    assert "Holder:" not in text
+    assert "and 1 more: each has" in text  # the child, the granter, the former one and the observer
+    text = screen(server.endpoint, "show", KEY, *pids[:3])
+    assert f"(pid {holder['child']}," in text.partition("Candidates:")[2]
+    assert not any(f"pid {pid}," in text for pid in (server.pid, waiter["pid"]))
 
     start("write", "other")
     assert find_receivers(server.endpoint, "--local") == {holder["pid"]: [granter["lease"]]}
@@ -122,6 +125,21 @@ def test_names_the_client_of_a_proxy_and_not_the_proxy(server, start, stack, tmp
         if process["reply_leases"] and not process["is_proxy"]
     }
     assert named == {holder["pid"]: [holder["lease"]] for holder in holders}
+
+
+def test_python_client_of_a_known_proxy_is_a_candidate_but_another_lockdoctor_is_not(
+    server, stack, tmp_path
+):
+    proxy = stack.enter_context(load_balancer("haproxy", server, tmp_path, 60))
+    pid = start_python(stack, f"http://{proxy}", "grant", KEY)["pid"]
+    watch = [*PROGRAM, "watch", KEY, f"--endpoints={server.endpoint}", "--no-history"]
+    watching = stack.enter_context(subprocess.Popen(watch, stderr=subprocess.PIPE))
+    stack.callback(watching.kill)
+    assert b"Watching" in watching.stderr.readline()
+
+    text = screen(server.endpoint, "show", KEY, "--local", "--window=0")
+
+    assert re.findall(r"\(pid (\d+), user", text.partition("Candidates:")[2]) == [str(pid)]
 
 
 def test_proxy_that_lockdoctor_itself_uses_is_never_named(start, stack):
@@ -169,7 +187,9 @@ def test_holder_is_remembered_but_its_exit_proves_nothing(server, start, tmp_pat
         shown = run("show", "--local")
     later = run("show", "--window=0")
 
-    assert not any("receives" in text or f"(pid {pid})" in text for text in without_wait)
+    assert not any("receives" in text or f"(pid {pid}) on " in text for text in without_wait)
+    assert f"(pid {pid}, user " in without_wait[0].partition("Candidates:")[2]
+    assert "Candidates" not in without_wait[1]
     assert f"(pid {pid}, user " in shown
     assert "which receives its keepalive replies" in shown
     assert f"(pid {pid}) on " in later

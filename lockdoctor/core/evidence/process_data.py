@@ -345,13 +345,23 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     """
     Those of `leases` for which the client closed the keepalive channel when etcd lost its leader.
     """
+    int_leases: frozenset[LeaseId] = frozenset()
+    """
+    The leases whose IDs a Python process has as live `int` objects.
+
+    A waiter or a reader of the keys has them too, so they are used only to list candidates.
+    """
+    is_go: bool = False
+    """Whether it has Go code, and so was searched for the keepalive map of etcd's client."""
+    is_server: bool = False
+    """Whether it is an etcd member, or a proxy through which lockdoctor reaches one."""
     is_proxy: bool = False
     """
     Whether the process is a known proxy, which holds no locks itself. etcd's own proxy keeps
     `leases` alive on behalf of its clients.
     """
     is_candidate: bool = False
-    """Whether this is a non-Go process that is connected to etcd, and whose leases are unknown."""
+    """For JSON: whether it is connected to etcd, is not a Go program, and has no known lease."""
     replies: SeenReplies | None = None
     """
     The keepalive replies found in the process's memory; None if the run did not look for any. They
@@ -366,6 +376,15 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     def reply_leases(self) -> frozenset[LeaseId]:
         """The leases whose keepalive replies the process was seen to receive."""
         return self.replies.new if self.replies else frozenset()
+
+    @property
+    def old_replies(self) -> frozenset[LeaseId]:
+        """The leases for which it has a keepalive reply that may be old, or meant for another."""
+        return self.replies.unproven if self.replies else frozenset()
+
+    @property
+    def is_cpython(self) -> bool:
+        return self.program.startswith("python")
 
     @property
     def title(self) -> str:

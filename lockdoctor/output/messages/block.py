@@ -37,6 +37,7 @@ from lockdoctor.output.messages.findings import (
 from lockdoctor.output.messages.holder import (
     NOT_READ,
     describe_source_gaps,
+    has_candidates,
     has_exited,
     has_searched,
     holder_lines,
@@ -199,6 +200,16 @@ def merge_lines(
     return merged
 
 
+def drop_repeated_cautions(lines: Iterable[HolderLine], shown: set[HolderLine]) -> list[HolderLine]:
+    """Remove the caution from each line that an earlier lock had too. Note the others."""
+    kept = []
+    for line in lines:
+        text = line.text.removesuffix(line.caution) if line in shown else line.text
+        kept.append(line._replace(text=text))
+        shown.add(line)
+    return kept
+
+
 def unflagged_lines(report: Report, *, with_keyless: bool = True) -> list[HolderLine]:
     """
     Return the Holder and Code lines for what has no finding, then any source failures.
@@ -207,8 +218,9 @@ def unflagged_lines(report: Report, *, with_keyless: bool = True) -> list[Holder
         with_keyless: False if `list_traced_locks` already gives the owners of keyless leases.
     """
     lines: list[HolderLine] = []
+    cautioned: set[HolderLine] = set()
     for block in islice(_list_unflagged_blocks(report), MAX_UNFOLDED):
-        first, *rest = *block.holder, *block.code
+        first, *rest = *drop_repeated_cautions(block.holder, cautioned), *block.code
         if block.finding.lock and report.lock_count > 1:
             first = first.about(brief_title(block.finding.lock))
         lines += first, *rest
@@ -239,7 +251,9 @@ def _list_unflagged_blocks(report: Report) -> Iterator[Block]:
         if is_remembered and not is_searched and lock.verdict.kind is VerdictKind.HEALTHY:
             continue
         is_known = has_exited(lock, report) or is_holder_known(block.finding, report)
-        is_missed = is_searched and report.lock_count == 1
+        is_missed = is_searched and (
+            report.lock_count == 1 or has_candidates(block.finding, report)
+        )
         if ((is_known or is_missed) and block.holder) or block.code:
             yield block
 

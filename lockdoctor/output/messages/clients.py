@@ -6,7 +6,7 @@ from collections.abc import Iterable, Iterator, Sequence
 from typing import NamedTuple, TypeVar
 
 from lockdoctor.core.evidence.fact import Evidence
-from lockdoctor.core.evidence.process_data import LocalProcess, ProcessReport
+from lockdoctor.core.evidence.process_data import LocalProcess, LogLocation, ProcessReport
 from lockdoctor.core.formatting import (
     BRIEF_WIDTH,
     safe,
@@ -16,8 +16,16 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.code_list import ListedPlace
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.suggested_commands import quote_word
 
 T = TypeVar("T")
+
+HOLDER, LOG = "Holder", "Log"
+
+MAX_LISTED = 3
+"""The maximum number of processes, addresses or code locations to list. JSON lists all."""
+
+DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 
 class HolderLine(NamedTuple):
@@ -33,6 +41,8 @@ class HolderLine(NamedTuple):
     """The sentence after that list."""
     subject: str = ""
     """The locks that the list is about, unless that is clear."""
+    caution: str = ""
+    """The end of `text` that a screen leaves out if it has shown the same line before."""
 
     def about(self, subject: str) -> HolderLine:
         """Return the line with the names of its locks before it."""
@@ -49,6 +59,10 @@ class Client(NamedTuple):
     leases: frozenset[LeaseId]
     """The leases that the process keeps alive, or whose keepalive replies it receives."""
 
+    @classmethod
+    def of(cls, process: LocalProcess, dump: ProcessReport | None = None) -> Client:
+        return cls(process, dump, process.leases | process.reply_leases)
+
     def only_receives(self, leases: Iterable[LeaseId]) -> bool:
         """Return whether the process is linked to any of these leases only by keepalive replies."""
         return self.local is not None and not self.local.reply_leases.isdisjoint(leases)
@@ -64,6 +78,18 @@ class Client(NamedTuple):
     def name(self) -> str:
         return f"{self.program} (pid {self.local.pid})" if self.local else self.program
 
+    @property
+    def description(self) -> str:
+        """The name with the PID, user, pod, container and unit, as far as they are known."""
+        local = self.local
+        if local is None:
+            is_saved = self.dump is not None and self.dump.is_saved
+            return f"{self.name} (when the dump was taken)" if is_saved else self.name
+        scopes = {"pod": local.pod, "container": local.container, "unit": local.unit}
+        parts = [f"pid {local.pid}", f"user {shorten_name(local.user)}"]
+        parts += [f"{kind} {shorten_name(name)}" for kind, name in scopes.items() if name]
+        return f"{self.program} ({', '.join(parts)})"
+
 
 def merge_clients(report: Report) -> Iterator[Client]:
     """Yield each inspected process once, merging a dump and a local process that share a lease."""
@@ -74,9 +100,20 @@ def merge_clients(report: Report) -> Iterator[Client]:
         dump = next((dump for dump in dumps if dump.counts.argument_values & local.leases), None)
         if dump:
             dumps.remove(dump)
-        yield Client(local, dump, local.leases | local.reply_leases)
+        yield Client.of(local, dump)
     for dump in dumps:
         yield Client(None, dump, dump.counts.argument_values)
+
+
+def log_lines(processes: Iterable[LocalProcess]) -> list[HolderLine]:
+    """Return the log files or `journalctl` commands of some processes, ready to paste."""
+    logs = dict.fromkeys(log for process in processes for log in process.logs)
+    return [HolderLine(LOG, _format_log(log), is_command=True) for log in logs]
+
+
+def _format_log(log: LogLocation) -> str:
+    text = " ".join(map(quote_word, log.words))
+    return f"probably {text}" if log.is_guess else text
 
 
 def list_evidence(finding: Finding) -> Sequence[Evidence]:

@@ -4,14 +4,12 @@ from __future__ import annotations
 
 import ipaddress
 import math
-from collections.abc import Collection, Iterator
+from collections.abc import Collection, Iterator, Sequence
 from itertools import takewhile
 
 from lockdoctor.core.evidence.coverage import CoverageGap, ProcessPart, SourcePart, reason_text
 from lockdoctor.core.evidence.process_data import (
     MIN_KEYLESS_LEASES,
-    LocalProcess,
-    LogLocation,
     ProcessReport,
 )
 from lockdoctor.core.evidence.processes import (
@@ -28,33 +26,34 @@ from lockdoctor.core.formatting import (
 )
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.model.recent_runs import SeenHolder
-from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport
+from lockdoctor.core.report.leases_in_question import list_traced_leases
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import is_unknown_kind
+from lockdoctor.output.messages.candidates import (
+    candidate_lines,
+    list_candidates,
+    not_found_lines,
+)
 from lockdoctor.output.messages.clients import (
+    DUMP_CAVEAT,
+    HOLDER,
+    MAX_LISTED,
     Client,
     HolderLine,
     collect_evidence,
     list_evidence,
+    log_lines,
     merge_clients,
     shorten_name,
 )
-from lockdoctor.output.messages.suggested_commands import quote_word
 from lockdoctor.output.rows import read_holder_name
 
-HOLDER, LOG = "Holder", "Log"
-CANDIDATES, FIND_PROCESS, NOT_READ = "Candidates", "Find it", "Not read"
-
-MAX_LISTED = 3
-"""The maximum number of processes, addresses or code locations to list. JSON lists all."""
+FIND_PROCESS, NOT_READ = "Find it", "Not read"
 
 _ADDRESS_TYPES = frozenset({WrittenFrom, KeptAliveFrom})
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
-_ELSEWHERE_HINT = "It may be on another host; see `lockdoctor help processes`."
-_NO_WAIT_HINT = "Without waiting for a keepalive, only Go's sessions can be found."
-_DUMP_CAVEAT = "A dump can hide lease IDs; --pid shows them all."
 
 
 def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
@@ -71,10 +70,12 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         found = keepalive_process_lines(report, verdict.leases, is_leak=True) or _count_lines(
             finding
         )
-        return found or [*_address_lines(finding)] or [*_not_found_lines(report, verdict.leases)]
+        found = found or [*_address_lines(finding)]
+        if found or not (verdict.leases and has_searched(report)):
+            return found
+        return [*not_found_lines(report, verdict.leases, is_session=True)]
     key = lock.lock.holder
-    # After a lost lock, the current holder is not the one that the finding is about.
-    if key is None or lock.is_released or verdict.kind is VerdictKind.LOST_LOCK:
+    if key is None or not list_traced_leases(finding):
         return []
     if clients := [client for client in merge_clients(report) if key.lease_id in client.leases]:
         first, *others = (
@@ -85,45 +86,52 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         )
         if waiters := describe_own_waiters(lock, report):
             first = first._replace(text=f"{first.text}; {waiters}")
-        logs = list_logs(report, key.lease_id)
-        return [first, *others, *(HolderLine(LOG, log, is_command=True) for log in logs)]
+        return [first, *others, *holder_log_lines(report, key.lease_id)]
     if has_exited(lock, report):
         # The history stores process names only for holders. If this client was still a waiter when
         # it was found, its name is unknown.
         seen = report.seen_holders.get(key.lease_id)
         process = safe(seen.process) if seen else "its process"
         return [HolderLine(HOLDER, f"{process} has exited. {_describe_expiry(lock, report)}")]
-    lines = list(_address_lines(finding))
-    if recalled := recall_lease_holder(report, key.lease_id):
-        remark = ". This search did not find it." if has_searched(report) else ""
+    return _list_leads(lock, key.lease_id, report, list(_address_lines(finding)))
+
+
+def _list_leads(
+    lock: LockReport, lease_id: LeaseId, report: Report, addresses: Sequence[HolderLine]
+) -> list[HolderLine]:
+    """Return what is known about a lock's holder if this run did not find its process."""
+    lines = list(addresses)
+    candidates = candidate_lines(report, [lease_id])
+    if recalled := recall_lease_holder(report, lease_id):
+        is_missed = has_searched(report) and not candidates
+        remark = ". This search did not find it." if is_missed else ""
         lines.append(HolderLine(HOLDER, recalled + remark))
     if not lines and (claimed := read_holder_name(lock.lock)):
         lines.append(HolderLine(HOLDER, f"{shorten_name(claimed)} (from the key's value)"))
-    if lines or not has_searched(report):
+    if not has_searched(report) or lease_id == NO_LEASE:
         return lines
     # Most keys of unknown kind are cache entries, which have no holder to find.
     is_beside_findings = is_unknown_kind(lock) and len(report.flagged_locks) > 1
-    if key.has_lease and not is_beside_findings:
-        lines += _not_found_lines(report, [key.lease_id])
-    return lines
+    if lines or is_beside_findings:
+        return lines + candidates
+    return [*not_found_lines(report, [lease_id], is_session=lock.lock.has_queue)]
 
 
-def list_logs(report: Report, lease_id: LeaseId) -> list[str]:
-    """Return the log files or `journalctl` commands of a lease's processes, ready to paste."""
+def has_candidates(finding: Finding, report: Report) -> bool:
+    """Return whether a process has the ID of a finding's lease, whether or not it is the holder."""
+    return bool(list_candidates(report, list_traced_leases(finding)))
+
+
+def holder_log_lines(report: Report, lease_id: LeaseId) -> list[HolderLine]:
+    """Return the Log lines of the processes that this run found to hold a lease."""
     processes = (client.local for client in merge_clients(report) if lease_id in client.leases)
-    logs = dict.fromkeys(log for process in processes if process for log in process.logs)
-    return [_format_log(log) for log in logs]
-
-
-def _format_log(log: LogLocation) -> str:
-    text = " ".join(map(quote_word, log.words))
-    return f"probably {text}" if log.is_guess else text
+    return log_lines(filter(None, processes))
 
 
 def _name_holder(client: Client, *, is_by_replies: bool) -> HolderLine:
     # A proxy would receive the replies too, so state only what was observed.
     proof = ", which receives its keepalive replies" if is_by_replies else ""
-    return HolderLine(HOLDER, _describe_client(client) + proof)
+    return HolderLine(HOLDER, client.description + proof)
 
 
 def find_holding_client(lock: LockReport, report: Report) -> Client | None:
@@ -276,9 +284,9 @@ def keepalive_process_lines(
             if only_receives
             else f"keeps {amount} alive"
         )
-        text = f"{_describe_client(client)} {action}."
+        text = f"{client.description} {action}."
         if client.local is None and kept < MIN_KEYLESS_LEASES <= len(counted):
-            text += f" {_DUMP_CAVEAT}"
+            text += f" {DUMP_CAVEAT}"
         lines.append(HolderLine(HOLDER, text + _describe_goroutines(client.dump)))
     if more := len(lines[MAX_LISTED:]):
         lines[MAX_LISTED:] = [HolderLine(HOLDER, count(more, "more process", "more processes"))]
@@ -296,18 +304,6 @@ def _count_lines(finding: Finding) -> list[HolderLine]:
         for fact in collect_evidence(finding, ProcessSessions)[:MAX_LISTED]
         if fact.kept is None
     ]
-
-
-def _describe_client(client: Client) -> str:
-    """Name a process with its PID, user, pod, container and unit, as far as they are known."""
-    local = client.local
-    if local is None:
-        is_saved = client.dump is not None and client.dump.is_saved
-        return f"{client.name} (when the dump was taken)" if is_saved else client.name
-    scopes = {"pod": local.pod, "container": local.container, "unit": local.unit}
-    parts = [f"pid {local.pid}", f"user {shorten_name(local.user)}"]
-    parts += [f"{kind} {shorten_name(name)}" for kind, name in scopes.items() if name]
-    return f"{client.program} ({', '.join(parts)})"
 
 
 def _describe_goroutines(dump: ProcessReport | None) -> str:
@@ -353,71 +349,3 @@ def _ss_command(address: str) -> str | None:
         else f"{ip}:{port_number}"
     )
     return f"sudo ss -tnp src {source}"
-
-
-def list_unproven(report: Report, leases: Collection[LeaseId]) -> list[Client]:
-    """Return the processes that had a keepalive reply for these leases, which may be stale."""
-    return [
-        client
-        for client in merge_clients(report)
-        if client.local and client.local.replies
-        if not client.local.replies.unproven.isdisjoint(leases)
-    ]
-
-
-def _has_watched_replies(report: Report) -> bool:
-    """Return whether this run waited for a keepalive, which finds holders in any language."""
-    return any(process.replies is not None for process in report.local_processes or ())
-
-
-def _not_found_lines(report: Report, leases: Collection[LeaseId]) -> Iterator[HolderLine]:
-    """Say where the search for the owner of some leases looked, and list the candidates."""
-    if not (leases and has_searched(report)):
-        return
-    clients = list(merge_clients(report))
-    if _has_watched_replies(report):
-        candidates = list_unproven(report, leases)
-        hint = "" if candidates else _ELSEWHERE_HINT
-        why = "has had a keepalive reply, but no new one was seen"
-        # Leave out etcd's own members. They are the local processes whose replies were not watched.
-        clients = [client for client in clients if not client.local or client.local.replies]
-    else:
-        candidates = [client for client in clients if client.local and client.local.is_candidate]
-        hint, why = _NO_WAIT_HINT, "connected to etcd"
-    unread = {gap.what.name for gap in report.coverage_gaps if isinstance(gap.what, ProcessPart)}
-    if unread:  # an unreadable process is a likelier explanation than either hint
-        hint = ""
-    searched = [
-        client
-        for client in clients
-        if client not in candidates and not (client.local and client.local.name in unread)
-    ]
-    if proxy := _find_proxy(report, leases):
-        name = "etcd's gRPC proxy" if proxy.leases else shorten_name(proxy.program)
-        # A proxy can have sessions of its own, as etcd's does with --experimental-leasing-prefix.
-        yield HolderLine(
-            HOLDER,
-            f"a client of {name} (pid {proxy.pid}), or the proxy itself."
-            " Use --local on the hosts of the proxy's clients.",
-        )
-    elif searched:
-        where = searched[0].name if len(searched) == 1 else f"{len(searched):,} processes"
-        hint = _DUMP_CAVEAT if any(client.local is None for client in searched) else hint
-        yield HolderLine(HOLDER, f"not found in {where}. {hint}".rstrip())
-    elif candidates or _has_watched_replies(report):
-        yield HolderLine(HOLDER, f"not found. {hint}".rstrip())
-    elif not describe_source_gaps(report):
-        yield HolderLine(HOLDER, "no process on this host is connected to the cluster.")
-    if candidates:
-        names = ", ".join(map(_describe_client, candidates[:MAX_LISTED]))
-        more = f" and {len(candidates) - MAX_LISTED:,} more" if candidates[MAX_LISTED:] else ""
-        yield HolderLine(CANDIDATES, f"{names}{more}: {why}.")
-
-
-def _find_proxy(report: Report, leases: Collection[LeaseId]) -> LocalProcess | None:
-    """Return a known proxy that the keepalives of any of these leases pass through."""
-    proxies = (process for process in report.local_processes or () if process.is_proxy)
-    return next(
-        (proxy for proxy in proxies if (proxy.leases | proxy.reply_leases).intersection(leases)),
-        None,
-    )

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections.abc import Iterator, Sequence
+from collections.abc import Callable, Iterator, Sequence
 from functools import partial
 from itertools import chain, islice, takewhile
 
@@ -94,20 +94,36 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     # Without the step that follows it, an unproven `revoke` would look like the only choice.
     healthy = (step for step in steps[MAX_STEPS : MAX_STEPS + 1] if step.purpose is Purpose.DECLARE)
     steps = [*steps[:MAX_STEPS], *healthy]
+    return add_tracing_steps(steps, report, blocks, partial(rescan_command, report))
+
+
+def add_tracing_steps(
+    steps: Sequence[Step],
+    report: Report,
+    blocks: Sequence[Block],
+    repeat_run: Callable[[Flags], str],
+) -> list[Step]:
+    """
+    Add what comes after a search for processes: the steps that show their code and their stacks.
+
+    Args:
+        repeat_run: Returns the user's command with some more flags.
+    """
+    steps = list(steps)
     if _needs_source_hint(report, blocks, steps):
         # It belongs with the steps that only look, before those that act.
         looking = list(takewhile(lambda step: step.purpose is Purpose.OTHER, steps))
-        steps.insert(len(looking), find_code(partial(rescan_command, report), report))
-    return add_stack_steps(list(filter(is_short, steps)), report, partial(rescan_command, report))
+        steps.insert(len(looking), find_code(repeat_run, report))
+    return add_stack_steps(list(filter(is_short, steps)), report, repeat_run)
 
 
 def _needs_source_hint(report: Report, blocks: Sequence[Block], steps: Sequence[Step]) -> bool:
-    """Return whether this run found a leak's process, and nothing points to --source yet."""
+    """Return whether this run looked for a leak's process, and nothing points to --source yet."""
     if not has_searched(report) or any(step.purpose is Purpose.FIND_CODE for step in steps):
         return False
     leaks = [it for it in blocks if it.is_long_hold or it.situation is Situation.SESSION_LEAK]
     has_code = report.source_root or any(find_code_answer(block.finding) for block in leaks)
-    return not has_code and any(is_holder_known(block.finding, report) for block in leaks)
+    return bool(leaks) and not has_code
 
 
 def _wait_for_next_use(report: Report) -> Step:

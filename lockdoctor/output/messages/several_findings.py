@@ -27,7 +27,14 @@ from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output import status
 from lockdoctor.output.messages import findings as wording
-from lockdoctor.output.messages.block import ALSO, Block, keyless_lines, merge_lines, name_locks
+from lockdoctor.output.messages.block import (
+    ALSO,
+    Block,
+    drop_repeated_cautions,
+    keyless_lines,
+    merge_lines,
+    name_locks,
+)
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import (
     find_code_list,
@@ -36,7 +43,11 @@ from lockdoctor.output.messages.code_lines import (
     names_leaking_line,
 )
 from lockdoctor.output.messages.findings import find_leaking_lease, underlying_leak
-from lockdoctor.output.messages.holder import is_holder_found, may_have_found_holders
+from lockdoctor.output.messages.holder import (
+    has_candidates,
+    is_holder_found,
+    may_have_found_holders,
+)
 from lockdoctor.output.messages.reasons import describe_limit
 from lockdoctor.output.messages.run_notes import is_keepalive_remembered
 from lockdoctor.output.messages.situations import LeakSign, Situation
@@ -55,13 +66,20 @@ _SIGN_TEXTS = {
 
 
 def has_traced_locks(report: Report) -> bool:
-    """Return whether this run found a holder or a line of code, so that each lock needs a block."""
+    """Return whether this run found a process or a line of code, so each lock needs a block."""
     # Most runs have no such source, and asking each of thousands of findings is slow
     # (`python -m tests.benchmarks.jobs renewed`).
     if not (may_have_code(report) or may_have_found_holders(report)):
         return False
     findings = (block.finding for block in _list_lock_blocks(report))
-    return any(find_code_list(it, report).places or is_holder_found(it, report) for it in findings)
+    return any(
+        find_code_list(finding, report).places or _has_process(finding, report)
+        for finding in findings
+    )
+
+
+def _has_process(finding: Finding, report: Report) -> bool:
+    return is_holder_found(finding, report) or has_candidates(finding, report)
 
 
 def _list_lock_blocks(report: Report) -> list[Block]:
@@ -253,10 +271,12 @@ def list_traced_locks(report: Report, *, shows_all: bool) -> Iterator[tuple[str,
     if flagged_count > MAX_ROWS and not shows_all:
         groups[:flagged_count] = _select_groups(blocks[:flagged_count])
     codes = list_code_once([group[0] for group in groups])
+    cautioned: set[HolderLine] = set()
     for (block, *others), code in zip(groups, codes, strict=True):
+        holder = drop_repeated_cautions(block.holder, cautioned)
         also = [HolderLine(ALSO, f"{name_locks(others)}.")] if others else []
-        if block.finding.lock and (block.holder or code):
-            yield lock_title(block.finding.lock.lock), [*block.holder, *code, *also]
+        if block.finding.lock and (holder or code):
+            yield lock_title(block.finding.lock.lock), [*holder, *code, *also]
     if more := len(blocks) - sum(map(len, groups)):
         yield and_more(more, "more lock", ALL_FLAG_HINT), []
     if lines := keyless_lines(report):
@@ -279,11 +299,7 @@ def _select_groups(blocks: Sequence[Block]) -> list[list[Block]]:
     by_priority = [
         *first_by_line.values(),
         *(index for index, finding in enumerate(findings) if names_leaking_line(finding)),
-        *(
-            index
-            for index, found in enumerate(findings)
-            if is_holder_found(found, blocks[0].report)
-        ),
+        *(index for index, found in enumerate(findings) if _has_process(found, blocks[0].report)),
         *range(len(groups)),
     ]
     chosen = list(dict.fromkeys(by_priority))[:MAX_ROWS]

@@ -12,9 +12,9 @@ from itertools import islice, takewhile
 
 from lockdoctor.core.evidence.process_data import Listener, LocalProcess
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.model.verdict import SESSION_LEAKS, VerdictKind
-from lockdoctor.core.report.findings import Finding
+from lockdoctor.core.report.leases_in_question import list_holders_in_question, list_traced_leases
 from lockdoctor.core.report.report import Report
+from lockdoctor.output.messages.candidates import list_candidates
 from lockdoctor.output.messages.clients import merge_clients, shorten_name
 from lockdoctor.output.messages.steps import Purpose, Step, is_short
 from lockdoctor.output.messages.suggested_commands import Flags
@@ -31,14 +31,18 @@ def add_stack_steps(
     steps: Sequence[Step], report: Report, repeat_run: Callable[[Flags], str]
 ) -> list[Step]:
     """
-    Add a step for each process behind a finding, before the first step that changes something.
+    Add a step for each holder of a finding and each sole candidate, before the steps that act.
 
     Args:
         repeat_run: Returns the user's command with some more flags.
     """
     if not report.local_processes:
         return list(steps)
-    built = (_build_step(process, report, repeat_run) for process in _list_holders(report))
+    candidates = _list_sole_candidates(report)
+    built = (
+        _build_step(process, report, repeat_run, may_wait=process in candidates)
+        for process in dict.fromkeys((*_list_holders(report), *candidates))
+    )
     added = islice((step for step in built if step and is_short(step)), MAX_STACK_STEPS)
     looking = list(takewhile(lambda step: step.purpose not in _ACTING, steps))
     return [*looking, *added, *steps[len(looking) :]]
@@ -49,7 +53,7 @@ def _list_holders(report: Report) -> Iterable[LocalProcess]:
     processes = [it.local for it in merge_clients(report) if it.local and not it.dump]
     found: dict[int, LocalProcess] = {}
     for finding in report.located_findings:
-        leases = _list_leases(finding)
+        leases = list_traced_leases(finding)
         for process in processes:
             # Only Go's stacks can say where a session without a lock came from.
             receives = finding.lock and not process.reply_leases.isdisjoint(leases)
@@ -58,23 +62,26 @@ def _list_holders(report: Report) -> Iterable[LocalProcess]:
     return found.values()
 
 
-def _list_leases(finding: Finding) -> Sequence[LeaseId]:
-    verdict, lock = finding
-    if lock is None:
-        return verdict.leases if verdict.kind in SESSION_LEAKS else ()
-    # After a lost lock, the current holder is not the one that the finding is about.
-    if lock.lock.holder is None or lock.is_released or verdict.kind is VerdictKind.LOST_LOCK:
-        return ()
-    return [lock.lock.holder.lease_id]
+def _list_sole_candidates(report: Report) -> list[LocalProcess]:
+    """Return each process that is the only candidate for a lock whose holder was not found."""
+    found = set[LeaseId]().union(*(client.leases for client in merge_clients(report)))
+    sole: dict[int, LocalProcess] = {}
+    for lease_id in list_holders_in_question(report, with_undetermined=True):
+        candidates = [] if lease_id in found else list_candidates(report, [lease_id])
+        if len(candidates) == 1:
+            sole.setdefault(candidates[0].pid, candidates[0])
+    return list(sole.values())
 
 
 def _build_step(
-    process: LocalProcess, report: Report, repeat_run: Callable[[Flags], str]
+    process: LocalProcess, report: Report, repeat_run: Callable[[Flags], str], *, may_wait: bool
 ) -> Step | None:
     label = f"See what pid {process.pid} is doing"
-    if process.program.startswith("python"):
-        command = f"py-spy dump --nonblocking --pid {process.pid}"
-        return Step(label, command, "this omits waiting asyncio tasks")
+    if process.is_cpython:
+        note = "this omits waiting asyncio tasks"
+        if may_wait:
+            note = f"a stack inside acquire is a waiter's; {note}"
+        return Step(label, f"py-spy dump --nonblocking --pid {process.pid}", note)
     if process.program == "java":
         note = "this pauses it, and omits futures and virtual threads"
         return Step(label, f"jcmd {process.pid} Thread.print", note)

@@ -32,11 +32,12 @@ from lockdoctor.core.model.verdict import (
 from lockdoctor.core.report.findings import Finding, LockReport, find_busiest_lock
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
+from lockdoctor.output.messages.candidates import has_only_old_replies
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, find_code_list
 from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import brief_title, find_leaking_lease, underlying_leak
-from lockdoctor.output.messages.holder import is_holder_known, list_unproven, name_lease_holder
+from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
 from lockdoctor.output.messages.release_steps import (
     GroupRelease,
     ask_about_each,
@@ -142,27 +143,22 @@ def find_holder(finding: Finding, report: Report, *, for_all: bool = False) -> S
 
     is_here = user_flags.is_in_project and not user_flags.is_portable
     lease_id = lock.lock.holder.lease_id
-    # A process is normally identified by its keepalives. Without them, it can be found only through
-    # a Go session. Go's locks always have a queue, so a lock without a queue is untraceable.
-    is_untraceable = lock.slow_expiry is not None and not (lock.lock.has_queue or for_all)
-    if is_untraceable or is_holder_known(finding, report):
-        if answer or not (is_here or is_untraceable or name_lease_holder(report, lease_id)):
+    if is_holder_known(finding, report):
+        if answer or not (is_here or name_lease_holder(report, lease_id)):
             return None
         is_go = collect_evidence(finding, KeptAliveBy) and not for_all  # others may not be Go
         where = "in its Go module" if is_go else "in its source"
         return find_code(build, report, where)
-    if report.local_processes is not None and (lock.is_not_kept_alive or lock.slow_expiry):
-        return None  # all other methods also need a keepalive
-    # If no local process showed any trace of the lease, the holder is on another host or could not
-    # be read.
-    if not list_unproven(report, [lease_id]):
+    if not has_only_old_replies(report, [lease_id]):
+        if user_flags.has_local:  # even a sole candidate may only be a waiter
+            return Step("Search other hosts", build({"--local": True}), "there, as root")
         command = build({"--local": True, "--source": "." if is_here else None})
         purpose = Purpose.FIND_CODE if is_here else Purpose.OTHER
         if for_all:  # shortened to fit `scan --all-keys --local` in 80 columns
             return Step("Find the holders", command, "as root, per host", purpose=purpose)
         return Step("Find the holder", command, ON_EACH_HOST, purpose=purpose)
-    # The holder may be on this host, but --local could not prove it and would fail again. Suggest
-    # another method.
+    # A process here has had the keepalive replies, but --local could not prove it and would fail
+    # again. Suggest another method.
     label = "Find the holder"
     endpoint = report.cluster.endpoint
     if endpoint.startswith("https:") or any(map(_TLS_FLAG.match, user_flags.portable)):

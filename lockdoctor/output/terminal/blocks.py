@@ -162,19 +162,27 @@ def message_parts(
         yield LabeledText(message.label.ljust(width), message.text, TONE_STYLES[message.tone])
         if message.groups:
             yield _Groups(message.groups)
-        yield from (render_line(line, limit) for line in message.lines)
+        yield from render_aligned(message.lines, limit)
         if message.lines and message is not messages[-1]:
             yield Text("")
 
 
 def line_parts(lines: Sequence[HolderLine], limit: PlaceLimit) -> list[RenderableType]:
     """Render Holder and Code lines that belong to no message, as a paragraph."""
-    return [Text(""), *(render_line(line, limit) for line in lines)] if lines else []
+    return [Text(""), *render_aligned(lines, limit)] if lines else []
 
 
-def render_line(line: HolderLine, limit: PlaceLimit | None = None) -> RenderableType:
+def render_aligned(lines: Sequence[HolderLine], limit: PlaceLimit | None) -> list[RenderableType]:
+    """Render the lines about one subject, with their texts in one column."""
+    width = max((len(f"{INDENT}{line.label}: ") for line in lines), default=0)
+    return [render_line(line, limit, width) for line in lines]
+
+
+def render_line(
+    line: HolderLine, limit: PlaceLimit | None = None, label_width: int = 0
+) -> RenderableType:
     """Render an indented Holder, Code or Fix line."""
-    label = f"{INDENT}{line.label}: ".ljust(LINE_LABEL_WIDTH)
+    label = f"{INDENT}{line.label}: ".ljust(max(LINE_LABEL_WIDTH, label_width))
     if line.places:
         return (limit or PlaceLimit()).lay_out(label, line)
     if line.is_command:
@@ -214,7 +222,10 @@ class StepList(Struct, frozen=True):
                 yield from LabeledText(padded, step.text).__rich_console__(console, options)
             elif _measure(step) <= text_width:
                 yield Segment(f"{set_cell_size(label, label_width)}{_join_note(step)}\n")
-            elif not self.is_compact and cell_len(step.command) <= text_width:
+            elif (
+                not self.is_compact
+                and max(cell_len(step.command), cell_len(f"({step.note})")) <= text_width
+            ):
                 yield Segment(f"{set_cell_size(label, label_width)}{step.command}\n")
                 yield Segment(f"{' ' * label_width}({step.note})\n")
             else:

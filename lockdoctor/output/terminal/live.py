@@ -12,8 +12,9 @@ from rich.text import Text
 from lockdoctor.core.report.notes import EmptyPrefix, SimilarPrefix
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import MAX_UNFOLDED, Block
+from lockdoctor.output.messages.clients import HOLDER
 from lockdoctor.output.messages.findings import brief_title
-from lockdoctor.output.messages.holder import HOLDER, is_holder_known
+from lockdoctor.output.messages.holder import is_holder_known
 from lockdoctor.output.messages.run_notes import note_text
 from lockdoctor.output.rows import MAX_ROWS, report_rows
 from lockdoctor.output.terminal.blocks import LabeledText

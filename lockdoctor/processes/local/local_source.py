@@ -27,6 +27,7 @@ from lockdoctor.processes.local import go_binary, procfs
 from lockdoctor.processes.local.connections import Socket, find_clients
 from lockdoctor.processes.local.go_memory import find_kept_alive
 from lockdoctor.processes.local.memory import ProcessMemory
+from lockdoctor.processes.local.python_memory import find_live_ints
 from lockdoctor.processes.local.reply_watch import ReplyWatch
 from lockdoctor.processes.source_types import AwaitedReplies, ProcessData
 from lockdoctor.runtime.system import PROC
@@ -87,7 +88,7 @@ class LocalProcesses:
 
 
 class _HostSearch:
-    """One search: of Go's keepalive maps, and then for replies. Both share the time limits."""
+    """One search for Go's keepalive maps, Python's ints and replies, which share time limits."""
 
     def __init__(self, name: str, pids: Sequence[int], *, discover: bool) -> None:
         self._part, self._pids, self._discover = SourcePart(name), pids, discover
@@ -101,15 +102,19 @@ class _HostSearch:
         self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]
     ) -> ProcessData:
         """Return the processes, with the leases in their keepalive maps."""
-        found = await self._run(partial(self._search, leases, endpoints, ports), ProcessData())
-        watch_replies = partial(self._watch_replies, found) if found.local else None
-        return replace(found, watch_replies=watch_replies)
+        return await self._run(partial(self._search, leases, endpoints, ports), ProcessData())
 
-    async def _watch_replies(self, found: ProcessData, awaited: AwaitedReplies) -> ProcessData:
+    async def find_candidates(self, found: ProcessData, leases: Sequence[LeaseId]) -> ProcessData:
+        """Add to each Python process which of the leases' IDs it has."""
+        return await self._run(partial(self._search_ints, found, leases), found)
+
+    async def watch_replies(self, found: ProcessData, awaited: AwaitedReplies) -> ProcessData:
+        """Add to each process the keepalive replies that it receives."""
         return await self._run(partial(self._watch, found, awaited), found)
 
     async def _run(self, work: Callable[[], list[_Result]], earlier: ProcessData) -> ProcessData:
         """Return the results of blocking work, or the earlier ones if it hangs."""
+        is_stuck = False
         try:
             # The grace period is for a read that hangs, as on a process stuck in the kernel.
             results = await run_in_thread(
@@ -118,9 +123,12 @@ class _HostSearch:
         except ProcessReadError as error:
             gap = _coverage_gap(self._part, f"{error}. Name one process with --pid")
             results = [*earlier.local, *earlier.coverage_gaps, gap]
+            is_stuck = True
+        local = tuple(result for result in results if isinstance(result, LocalProcess))
         return ProcessData(
-            local=tuple(result for result in results if isinstance(result, LocalProcess)),
+            local=local,
             coverage_gaps=tuple(result for result in results if isinstance(result, CoverageGap)),
+            further_search=self if local and not is_stuck else None,
         )
 
     def _inspect(self, pid: int, leases: Collection[LeaseId]) -> list[_Result]:
@@ -128,7 +136,11 @@ class _HostSearch:
         is_connected = pid in self._clients.direct or pid not in self._pids
         results = list(_inspect_process(pid, leases, self._until, is_connected=is_connected))
         self._spent_s[pid] = time.monotonic() - started_at
-        return results
+        is_server = self._is_server(pid)
+        return [
+            replace(result, is_server=is_server) if isinstance(result, LocalProcess) else result
+            for result in results
+        ]
 
     def _search(
         self, leases: Collection[LeaseId], endpoints: Collection[Socket], ports: Collection[int]
@@ -174,22 +186,50 @@ class _HostSearch:
             )
             yield _coverage_gap(self._part, why)
 
+    def _search_ints(self, found: ProcessData, leases: Sequence[LeaseId]) -> list[_Result]:
+        """Return the results of the search, with the lease IDs in each Python process. Blocks."""
+        processes = {process.pid: process for process in found.local}
+        gaps = list(found.coverage_gaps)
+        for pid in self._list_possible_clients(found):
+            try:
+                process = processes.get(pid) or procfs.identify(pid)
+            except OSError:  # it has exited
+                continue
+            # `python -m lockdoctor watch` in another terminal has every ID.
+            if not process.is_cpython or (process.script or "").startswith("lockdoctor"):
+                continue
+            started_at, matches = time.monotonic(), set[LeaseId]()
+            until = min(self._until, started_at + self._get_budget_s(pid))
+            try:
+                with contextlib.closing(ProcessMemory(PROC / str(pid))) as memory:
+                    matches.update(find_live_ints(memory, leases, until))
+            except OSError as error:  # what was found before it still counts
+                gaps.append(_explain_error(ProcessPart(process.name), error))
+            self._spent_s[pid] = self._spent_s.get(pid, 0.0) + time.monotonic() - started_at
+            processes[pid] = replace(process, int_leases=frozenset(matches))
+        return [*processes.values(), *gaps]
+
+    def _get_budget_s(self, pid: int) -> float:
+        return PROCESS_TIMEOUT_S - self._spent_s.get(pid, 0.0)
+
+    def _list_possible_clients(self, found: ProcessData) -> list[int]:
+        """Return the processes that may use a lease without a Go session."""
+        pids = [process.pid for process in found.local]
+        # A proxy that passes TLS through, or splices, has no reply in its memory to show for it.
+        for proxy in filter(self._is_known_proxy, found.local if self._discover else ()):
+            pids += sorted(self._clients.indirect.get(proxy.pid, ()))
+        return list(filter(self._may_watch, dict.fromkeys(pids)))
+
     def _watch(self, found: ProcessData, awaited: AwaitedReplies) -> list[_Result]:
         """Return the results of the search, with the replies that each process receives. Blocks."""
         processes = {process.pid: process for process in found.local}
-        pids = list(processes)
         clients = {
             pid: [client for client in sorted(behind) if self._may_watch(client)]
             for pid, behind in (self._clients.indirect.items() if self._discover else ())
         }
-        # A proxy that passes TLS through, or splices, has no reply in its memory to show for it.
-        proxies = filter(self._is_known_proxy, found.local)
-        pids += (client for proxy in proxies for client in clients.get(proxy.pid, ()))
-        watch = ReplyWatch(
-            awaited, clients, lambda pid: PROCESS_TIMEOUT_S - self._spent_s.get(pid, 0.0)
-        )
+        watch = ReplyWatch(awaited, clients, self._get_budget_s)
         is_cut_short = time.monotonic() + awaited.period_s > self._until
-        seen = watch.run(filter(self._may_watch, pids), self._until)
+        seen = watch.run(self._list_possible_clients(found), self._until)
         for pid, replies in seen.items():
             with contextlib.suppress(OSError):  # it has exited
                 if pid in processes or replies != SeenReplies():
@@ -225,9 +265,10 @@ class _HostSearch:
 
     def _may_watch(self, pid: int) -> bool:
         """Return whether a process can be a client. A member has all the replies that it sends."""
-        if pid == os.getpid() or pid in self._clients.servers or procfs.is_lockdoctor(pid):
-            return False
-        return not _has_function(pid, go_binary.ETCD_SERVER)
+        return not (pid == os.getpid() or procfs.is_lockdoctor(pid) or self._is_server(pid))
+
+    def _is_server(self, pid: int) -> bool:
+        return pid in self._clients.servers or _has_function(pid, go_binary.ETCD_SERVER)
 
 
 def _add_replies(process: LocalProcess, replies: SeenReplies) -> LocalProcess:
@@ -281,7 +322,7 @@ def _inspect_process(
         with procfs.open_go_binary(pid) as binary:
             word_size = go_binary.read_word_size(binary) if binary else None
         if word_size is None:
-            # It has no keepalive map, so only its replies can show its leases.
+            # It has no keepalive map, so only the further searches can show its leases.
             yield replace(process, is_candidate=is_connected)
         elif word_size != 8:  # noqa: PLR2004 - 64 bits
             yield _coverage_gap(part, "32-bit programs cannot be searched. Use --pprof")
@@ -322,6 +363,7 @@ def _search_memory(
         has_pprof = bool(result.leases) and _has_function(process.pid, go_binary.PPROF_HANDLER)
         yield replace(
             process,
+            is_go=True,
             leases=result.leases,
             pprof_listeners=procfs.list_listeners(process.pid) if has_pprof else (),
             abandoned_leases=result.abandoned,

@@ -16,8 +16,8 @@ from lockdoctor.core.formatting import count, printable, safe
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.json.values import SCHEMA_VERSION, Json, text_and_base64, timestamp_json
 from lockdoctor.output.messages.block import Block
+from lockdoctor.output.messages.clients import HOLDER
 from lockdoctor.output.messages.code_lines import CODE, FIX
-from lockdoctor.output.messages.holder import HOLDER
 from lockdoctor.output.messages.steps import Purpose
 
 EVENT_ALERT_DURATION_S = 300.0

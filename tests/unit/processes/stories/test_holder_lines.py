@@ -116,16 +116,6 @@ def test_a_count_from_a_dump_is_a_lower_bound_and_one_from_memory_is_not():
     assert "at least" not in KeptAliveBy("app", 1, 30, saved=False, pid=7).sentence()
 
 
-def test_candidates_are_never_the_holder():
-    report = with_local(process(1), process(2, program="java", is_candidate=True))
-
-    (_, searched), (label, candidates) = lines(report)
-
-    assert searched.startswith("not found in orders (pid 1)")
-    assert (label, candidates.partition(",")[0]) == ("Candidates", "java (pid 2")
-    assert (is_known(report), name_lease_holder(report, HELD)) == (False, None)
-
-
 def with_replies(pid, new=(), unproven=(), **fields):
     replies = SeenReplies(new=frozenset(new), unproven=frozenset(unproven))
     return process(pid, replies=replies, **{"program": "java", **fields})
@@ -142,13 +132,18 @@ def test_replies_name_the_holder_but_change_no_verdict():
 
 
 def test_after_a_keepalive_only_a_process_with_an_old_reply_is_a_candidate():
-    waiter = with_replies(1, is_candidate=True)
+    waiter = with_replies(1)
 
     ((_, elsewhere),) = lines(with_local(waiter))
     report = with_local(waiter, with_replies(2, unproven=[HELD]))
 
     assert "another host" in elsewhere
-    assert lines(report)[1][1].startswith("java (pid 2, user app): ")
+    assert lines(report) == [
+        (
+            "Candidates",
+            "java (pid 2, user app): has had a keepalive reply, but no new one was seen.",
+        )
+    ]
     assert not is_known(report)
 
 
