@@ -28,11 +28,12 @@ def install_shell(source: Path) -> list[str]:
     return ["bash", str(source)]
 
 
-def install_python(source: Path) -> list[str]:
+def install_python(source: Path, python: str = sys.executable) -> list[str]:
+    version = subprocess.check_output([python, "--version"], text=True).split()[1]
     directory = _install(
-        f"python{sys.version_info.major}.{sys.version_info.minor}",
+        f"python{version}",
         [SERVICES / "requirements.txt"],
-        [sys.executable, "-m", "venv", "."],
+        [python, "-m", "venv", "."],
         ["bin/pip", "install", "--quiet", "--disable-pip-version-check", "-r", "requirements.txt"],
     )
     return [str(directory / "bin" / "python"), str(source)]

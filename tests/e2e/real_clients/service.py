@@ -37,6 +37,9 @@ class Service:
     def request(self, tenant: str, items: int = ITEMS) -> str:
         """Send a request, and return the answer."""
         self.process.stdin.write(f"{tenant} {items}\n".encode())
+        return self.read_answer()
+
+    def read_answer(self) -> str:
         answered, _, _ = select.select([self.process.stdout], [], [], ANSWER_TIMEOUT_S)
         assert answered, f"the service did not answer within {ANSWER_TIMEOUT_S}s"
         answer = self.process.stdout.readline().decode().strip()
