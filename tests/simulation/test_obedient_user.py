@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from tests.simulation.obedient.session_story import SessionStory
 from tests.simulation.obedient.setup_story import SetupStory
 from tests.simulation.obedient.story import Story
 
@@ -63,3 +64,15 @@ def test_printed_steps_make_no_existing_setup_worse(seed: int, must_occur: str) 
 
     assert story.shift.violations == [], REPLAY.format("setup", seed)
     assert story.shift.exercised[must_occur]
+
+
+@pytest.mark.parametrize(
+    "seed", range(4), ids=["unproven", "proven", "unproven, job blocks", "proven, job blocks"]
+)
+def test_each_printed_step_frees_a_leak_without_the_job_on_its_session(seed: int) -> None:
+    story = SessionStory(seed)
+
+    story.play()
+
+    assert story.shift.violations == [], REPLAY.format("session", seed)
+    assert story.shift.exercised["steps for a leak beside a job"] == 4  # mail, check, scan and show

@@ -193,8 +193,8 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     """
     Return the `lockdoctor revoke` step that resolves a finding, if there is a safe one.
 
-    The step also frees the session's other leaked locks. Otherwise a waiter would get this lock,
-    only to block on the next.
+    For a proven leak, the step also frees the session's other proven leaks. Otherwise a waiter
+    would get this lock, only to block on the next.
     """
     if finding.lock and finding.lock.is_not_kept_alive and not finding.lock.leak:
         return _free_now(finding, report)
@@ -207,8 +207,8 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     return release_session(finding, report)
 
 
-def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
-    """Return a finding, followed by the other leaked locks that the same session holds."""
+def _list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
+    """Return a proven leak, followed by the other proven leaks that the same session holds."""
     lease_id, lock = find_leaking_lease(finding), finding.lock
     if lease_id is None or lock is None or not is_session_shared(lock):
         return [finding]
@@ -217,8 +217,19 @@ def _list_session_findings(finding: Finding, report: Report) -> list[Finding]:
     # To keep that cheap, only the first finding of a large session lists the others.
     if len(held) > commands.DEFAULT_MAX_TARGETS and held[0].verdict.lock != lock.lock.id:
         return [finding]
-    others = (other for other in held if find_leaking_lease(other) == lease_id)
-    return [finding, *(other for other in others if other.verdict.lock != lock.lock.id)]
+    others = (
+        other
+        for other in held
+        if other.verdict.lock != lock.lock.id and find_leaking_lease(other) == lease_id
+        if other.lock and not other.lock.is_in_grace_period
+        if classify_finding(other) in RELEASABLE and not _may_be_healthy(other)
+    )
+    return [finding, *others]
+
+
+def _may_be_healthy(finding: Finding) -> bool:
+    """Return whether a hold is unproven, or may be late only because it waited for a lock."""
+    return is_unproven(finding) or has_queued(finding)
 
 
 def is_only_suspect(finding: Finding) -> bool:
@@ -226,38 +237,27 @@ def is_only_suspect(finding: Finding) -> bool:
     return headline_status(finding.verdict) == SUSPECT
 
 
-def _keep_releasable(finding: Finding, *same_session: Finding) -> list[Finding]:
-    others = [
-        other
-        for other in same_session
-        if other.lock and not other.lock.is_in_grace_period
-        if classify_finding(other) in RELEASABLE
-    ]
-    # If several locks are only suspects, most may be jobs that just began, so leave those out.
-    if sum(map(is_only_suspect, (finding, *others))) > 1:
-        others = [other for other in others if not is_only_suspect(other)]
-    return [finding, *others]
-
-
 def release_session(first: Finding, report: Report, *, is_named: bool = False) -> Step | None:
     """
-    Return the step that frees a finding's lock, and its session's other leaks.
+    Return the step that frees a finding's lock and, if it is proven, its session's other leaks.
+
+    `revoke` asks only once for the locks of one session. So a hold that may be healthy gets a step
+    of its own, or the answer for a leak would also free a job.
 
     Args:
         is_named: Name the lock in a conditional label, since "it" could be another step's lock.
     """
-    _, *others = findings = _list_session_findings(first, report)
-    releasable = _keep_releasable(*findings)
-    release = release_group(releasable, report)
+    findings = [first] if _may_be_healthy(first) else _list_session_leaks(first, report)
+    release = release_group(findings, report)
     if release is None or len(release.command) > MAX_STEP_CHARS:
         return None
-    label = "Free the locks" if others else "Free the lock"
-    if is_unproven(first) or has_queued(first):
-        subject = brief_title(first.lock) if is_named and first.lock else "it"
-        label = "If they have leaked" if release.lock_count > 1 else f"If {subject} has leaked"
+    if _may_be_healthy(first):
+        label = f"If {brief_title(first.lock) if is_named and first.lock else 'it'} has leaked"
     elif release.lock_count < len(findings):
         label = f"Free {release.lock_count:,} of them"
-    return _build_release_step(label, release, releasable)
+    else:
+        label = "Free the locks" if findings[1:] else "Free the lock"
+    return _build_release_step(label, release, findings)
 
 
 def release_several(findings: Sequence[Finding], report: Report, proof: str) -> Step | None:

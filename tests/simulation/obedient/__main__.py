@@ -7,10 +7,11 @@ import sys
 from collections import Counter
 from itertools import product
 
+from tests.simulation.obedient.session_story import SessionStory
 from tests.simulation.obedient.setup_story import SetupStory
 from tests.simulation.obedient.story import Story
 
-STORIES = {"crashes": Story, "setup": SetupStory}
+STORIES = {"crashes": Story, "setup": SetupStory, "session": SessionStory}
 
 
 def main() -> int:

@@ -38,6 +38,7 @@ class Violation(enum.Enum):
     SILENCE = "cron has not reported a leak"
     UNNAMED = "an all-clear does not name what it skipped"
     SPREAD = "a printed step applies --kind to more than the named keys"
+    BUNDLED = "a printed step does not free a leak without the job on its session"
     FAILURE = "a command crashed, or was refused as bad usage"
 
 

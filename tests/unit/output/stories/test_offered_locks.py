@@ -212,17 +212,25 @@ def test_offer_shows_the_most_important_caution(hold, note):
 @pytest.mark.parametrize(
     ("first", "second", "label", "command"),
     [
-        (a_hold("a"), a_leak("b"), "If they have leaked", "/l/a /l/b"),
+        (a_hold("a"), a_leak("b"), "If it has leaked", "/l/a"),
+        (a_hold("a", waiters=1), a_hold("b", waiters=1), "If it has leaked", "/l/a"),
+        (
+            a_leak("a", HolderWaits(b"/x", is_attempt=True, limit_s=60.0)),
+            a_leak("b"),
+            "If it has leaked",
+            "/l/a",
+        ),
         (
             with_lock(a_leak("a"), seniority=Seniority.OLDEST),
             a_leak("b"),
             "Free the locks",
             "/l/a /l/b",
         ),
-        (a_leak("a"), a_hold("b"), "Free the locks", "/l/a /l/b"),
+        (a_leak("a"), a_hold("b"), "Free the lock", "/l/a"),
+        (a_leak("a"), a_hold("b", waiters=1), "Free the lock", "/l/a"),
         (a_hold("a"), a_hold("b"), "If it has leaked", "/l/a"),
-        (a_leak("a"), a_hold("b", max_hold_s=600.0), "Free 1 of them", "/l/a"),
-        (a_leak("a"), a_leak("b", HolderWaits(b"/x")), "Free 1 of them", "/l/a"),
+        (a_leak("a"), a_hold("b", max_hold_s=600.0), "Free the lock", "/l/a"),
+        (a_leak("a"), a_leak("b", HolderWaits(b"/x")), "Free the lock", "/l/a"),
         (a_hold("a"), a_hold("b", is_in_grace_period=True), "If it has leaked", "/l/a"),
         (a_leak("a"), a_hold("leader"), "Free the lock", "/l/a"),
         (a_leak("a"), with_lock(a_leak("b"), foreign_holder=True), "Free the lock", "/l/a"),
@@ -234,7 +242,7 @@ def test_offer_shows_the_most_important_caution(hold, note):
         ),
     ],
 )
-def test_lock_is_freed_with_only_the_leaks_of_its_session(first, second, label, command):
+def test_lock_is_freed_with_only_the_proven_leaks_of_its_session(first, second, label, command):
     first, second = (on_one_session(hold, SHARED) for hold in (first, second))
 
     assert own_offer(first, second) == (label, f"lockdoctor revoke {command} --how release")
