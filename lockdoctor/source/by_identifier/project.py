@@ -51,6 +51,7 @@ _NEAR_BYTES = 200
 _NEAR_WORDS = (b"lock", b"mutex", b"acquire")
 
 _MODULE_NAME = re.compile(rb"\w+(?:-\w+)*")
+_GO_PACKAGE = re.compile(rb"^package (\w+)", re.MULTILINE)
 
 
 class Project:
@@ -134,6 +135,7 @@ class Project:
         caller, name = find_function(call.code), call.name
         found = self._list_functions(caller.file, name)
         found = [it for it in found if it.name != name or (it != caller and it.accepts(call))]
+        found = [it for it in found if not _names_other_package(call.receiver, it.file)]
         siblings = [it for it in found if (it.file, it.owner) == (caller.file, caller.owner)]
         if caller.is_self(call.receiver) or call.receiver_name == caller.owner:
             return siblings or found
@@ -272,6 +274,8 @@ def _may_refer_to(use: Code, definition: Code, owner: str) -> bool:
     if use.find_binding() or Function.named_by(use):
         return False
     if qualifier := use.qualifier:
+        if _names_other_package(qualifier, home):
+            return False
         # `Permission.EXPORT` is no use of `Jobs.EXPORT`, but `jobs.EXPORT` may be.
         name = qualifier.last_name
         is_other_type = name[:1].isupper() and not name.isupper() and name not in {owner, *SELF}
@@ -279,6 +283,20 @@ def _may_refer_to(use: Code, definition: Code, owner: str) -> bool:
     if home.grammar.imports_directories and file.directory != home.directory:
         return False
     return not (is_local(word, find_function(use)) or (file is not home and _defines(file, word)))
+
+
+def _names_other_package(qualifier: Code | None, home: File) -> bool:
+    """Return whether a qualifier is a Go package that a file is not in, as in `errors.New`."""
+    if qualifier is None or qualifier.text not in qualifier.file.go_imports:
+        return False
+    if is_local(qualifier.text, find_function(qualifier)):  # a variable hides the import
+        return False
+    if qualifier.file.directory == home.directory:  # no package imports itself
+        return True
+    # At the top of --source, the directory has no name. And `go-dlock` has the package `dlock`.
+    imported = qualifier.file.go_imports[qualifier.text].lower()
+    declared = _GO_PACKAGE.search(home.content)
+    return imported != home.module and not (declared and declared[1].decode() in imported)
 
 
 def _may_be_name(literal: bytes) -> bool:

@@ -24,6 +24,9 @@ _MAX_TARGET_DEPTH = 4
 
 _IDENTIFIER = re.compile(rb"[A-Za-z_]\w*")
 
+_GO_IMPORT = re.compile(r'(?:(\w+)[ \t]+)?"(?:[^"/\n]*/)*?([^"/\n]+)(?:/v\d+)?"')
+"""Matches an import's alias, and the end of its path without a version such as /v2."""
+
 
 @dataclass(eq=False)
 class File:
@@ -48,6 +51,13 @@ class File:
         stem = self.path.rpartition("/")[2].partition(".")[0]
         is_directory = self.grammar.imports_directories or stem in self.grammar.index_files
         return (self.directory.rpartition("/")[2] if is_directory else stem).lower()
+
+    @cached_property
+    def go_imports(self) -> dict[str, str]:
+        """The last part of each import's path, by the name that the file uses for it."""
+        texts = (it.text for it in self.root.children if it.type == "import_declaration")
+        found = (pair for text in texts for pair in _GO_IMPORT.findall(text.removeprefix("import")))
+        return {alias or last_part: last_part for alias, last_part in found}
 
     @cached_property
     def lowercase(self) -> bytes:

@@ -255,3 +255,53 @@ def test_named_lock_that_the_source_lacks_says_so(incident):
     Path("a.py").write_text("pass")
 
     assert "found no mention" in incident.run("show /shop/sweep --kind election --source .")
+
+
+DLOCK = """package dlock
+import (
+	"errors"
+	"go.etcd.io/etcd/client/v3/concurrency"
+)
+func New(name string, client *Client, options ...Option) *Lock {
+	return &Lock{m: concurrency.NewMutex(open(client), name)}
+}
+func check(l *Lock) {
+	l.problem = errors.New("no name was given")
+}
+"""
+
+
+@pytest.mark.parametrize(
+    ("directory", "imported", "package"),
+    [
+        ("dlock", '"shop/dlock"', "dlock"),
+        ("dlock", 'dl "shop/dlock"', "dl"),
+        ("locking", '"shop/locking"', "dlock"),
+        ("checkout", 'dl "example.com/go-dlock/v2"', "dl"),
+    ],
+)
+def test_call_that_names_another_package_is_not_the_lock_helpers(directory, imported, package):
+    jobs = f"""package main // in a {directory}
+import (
+	"container/ring"
+	lru "example.com/cache/v2"
+	{imported}
+)
+func count(id string) {{ {package}.New(id, client); work() }}
+func spin(n int) {{ ring.New(n); work() }}
+func remember(id string) {{ lru.New(id); work() }}
+"""
+    files = {f"{directory}/dlock.go": DLOCK, "cmd/main.go": jobs}
+
+    assert functions(list_places(files, b"/depot/stock/7")) == ["count"]
+
+
+def test_name_that_goes_to_another_packages_function_does_not_reach_ours():
+    jobs = """package main
+import ("shop/dlock"; "example.com/cache")
+func count(id string) { dlock.New("/depot/stock/"+id, client); work() }
+func remember(id string) { cache.New("/depot/stock/"+id, client); work() }
+"""
+    files = {"dlock/dlock.go": DLOCK, "main.go": jobs}
+
+    assert functions(list_places(files, b"/depot/stock/7")) == ["count"]
