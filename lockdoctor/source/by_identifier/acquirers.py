@@ -23,7 +23,7 @@ from lockdoctor.source.by_identifier.project import Project
 from lockdoctor.source.by_identifier.roles import is_wrapper, releases
 from lockdoctor.source.by_identifier.spelling import Name, Part, could_name_a_lock
 from lockdoctor.source.by_identifier.syntax import Code, File
-from lockdoctor.source.by_identifier.values import Use, read_use
+from lockdoctor.source.by_identifier.values import Use, follow_variables, read_use
 from lockdoctor.source.by_identifier.vocabulary import says_acquire, says_enter, split_words
 
 MAX_PARTS = 12
@@ -225,10 +225,33 @@ class Trail:
                 use for it in found for use in self._find_parameter_uses(it.call, it.argument)
             )
             found = self._follow(stored, name).acquirers or found
-        found = _add_creators(found, uses)
+        creators = _list_passing_creators(found, uses)
+        found = _add_creators(found, creators or list(self._find_creators(found, uses, name)))
         # A helper that gets the part from one of its callers does not add it for all the others.
         called = {function for it in found if it.argument for function, _ in it.behind}
         return [it for it in found if not (it.function in called and is_wrapper(it.chain))]
+
+    def _find_creators(
+        self, found: Sequence[Acquirer], uses: Iterable[Use], name: Name
+    ) -> Iterator[Acquirer]:
+        """
+        Yield the functions that create and acquire an object whose own class has the name.
+
+        In `with PenLock(client, pen):`, the name is not an argument, so it leads to no caller.
+        """
+        given = [call.name for use in uses for call in _list_creations(use)]
+        members = [
+            it
+            for it in found
+            if it.function.owner and not any(new.endswith(it.function.owner) for new in given)
+        ]
+        # If no method acquires the lock, the constructor does.
+        for method in [it for it in members if not it.function.is_constructor] or members:
+            for call in self._project.find_creations(method.function):
+                use = read_use(call.code)
+                is_other = use.function.is_test or _has_other_literals(call, name)
+                if not is_other and _acquires_object(use, call, method):
+                    yield Acquirer(use.function, call, None, method.chain, hops=0)
 
     def _follow(self, starts: Iterable[Code], name: Name) -> _Walk:
         """Return the acquirers that some values reach, the nearest first."""
@@ -323,36 +346,64 @@ class Trail:
                 )
 
 
-def _add_creators(found: Sequence[Acquirer], uses: Iterable[Use]) -> list[Acquirer]:
+def _list_passing_creators(found: Sequence[Acquirer], uses: Iterable[Use]) -> list[Acquirer]:
     """
-    Add the functions that put the name into an object and call its acquiring method.
+    Return the functions that put the name into an object and call its acquiring method.
 
     In `Claim(client, "shelf").take()`, no word says that this locks, but the name leads to `take`.
-    That method and the constructor then count as helpers, unless they release the lock too.
     """
     # With a parameter, a wrapper may complete the name, so all its callers can hold the lock.
     methods = [it for it in found if not (it.function.parameters and is_wrapper(it.chain))]
     methods = [it for it in methods if it.function.owner and not it.function.is_constructor]
     creators = []
     for use in uses if methods else ():
-        for call in use.calls:
-            argument = call.find_argument(use.value) if call.creates_object else None
-            own = (it for it in methods if argument and call.name.endswith(it.function.owner))
+        for call in _list_creations(use):
+            own = (it for it in methods if call.name.endswith(it.function.owner))
             if method := next((it for it in own if _runs(use, it.function)), None):
+                argument = call.find_argument(use.value)
                 creators.append(Acquirer(use.function, call, argument, method.chain, hops=0))
+    return creators
+
+
+def _list_creations(use: Use) -> list[Call]:
+    """Return the constructor calls that get a value as an argument."""
+    return [call for call in use.calls if call.creates_object and call.find_argument(use.value)]
+
+
+def _add_creators(found: Sequence[Acquirer], creators: Sequence[Acquirer]) -> list[Acquirer]:
+    """Put the creators of objects in place of the constructor and the method that they call."""
     called = {it.behind[0].function for it in creators}
     owners = {function.owner for function in called}
 
     def is_helper(function: Function) -> bool:
         is_constructor = function.is_constructor and function.owner in owners
+        # One that releases the lock too does the work itself.
         return (function in called or is_constructor) and not releases(function)
 
     return [*creators, *(it for it in found if not is_helper(it.function))]
 
 
+def _acquires_object(use: Use, creation: Call, method: Acquirer) -> bool:
+    """Return whether a new object is a lock that its creator acquires, and not a service."""
+    function = method.function
+    if says_enter(function.name):
+        return _is_entered(use)
+    if function.is_constructor:
+        return _is_entered(use) or is_named(creation)
+    # A wrapper's callers are found by its name, even if other code has created the object.
+    keeps_lock = not (is_wrapper(method.chain) or releases(function))
+    return is_named(creation) and keeps_lock and _runs(use, function)
+
+
 def _runs(use: Use, method: Function) -> bool:
     """Return whether the function that creates an object calls a method, or enters the object."""
-    return use.is_scoped or bool(use.function.list_calls(lambda name: name == method.name))
+    return _is_entered(use) or bool(use.function.list_calls(lambda name: name == method.name))
+
+
+def _is_entered(use: Use) -> bool:
+    """Return whether a value or its variable is the subject of a block such as Python's `with`."""
+    later = follow_variables(use.function, [it.text for it in use.targets], lambda _: False)
+    return use.is_scoped or any(it.is_scoped and not it.calls for it in later)
 
 
 def _may_be_method_of(call: Call, owner: str) -> bool:

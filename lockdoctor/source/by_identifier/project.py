@@ -130,6 +130,13 @@ class Project:
         uses = self.find_uses(function.identifier) if function.identifier else []
         return [call for call in map(Call.of, uses) if call and function.accepts(call)]
 
+    def find_creations(self, method: Function) -> list[Call]:
+        """Return the calls that create an object of a method's type: `Gate()`, or `NewGate()`."""
+        words = method.owner, f"New{method.owner}"
+        firsts = (use for word in words for use in method.file.root.find_word(word)[:1])
+        calls = (Call.of(use) for first in firsts for use in self.find_uses(first))
+        return [call for call in calls if call and call.creates_object]
+
     def _find_definitions(self, call: Call) -> list[Function]:
         """Return the functions that a call may run, likeliest first. A type has all its methods."""
         caller, name = find_function(call.code), call.name

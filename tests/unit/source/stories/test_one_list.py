@@ -66,6 +66,21 @@ def describe(n): return coord.Claim(c, SHELF, n).held
     assert functions(places, Role.HELPER) == ["take", "drop"]
 
 
+def test_with_block_is_listed_beside_the_constructor_that_lint_knows():
+    code = """import etcd3
+class PenLock:
+    def __init__(self, client, pen): self._lock = client.lock(f"pens/{pen}")
+    def __enter__(self): self._lock.acquire()
+    def __exit__(self, *_): self._lock.release()
+def feed(client, pen):
+    with PenLock(client, pen): work()
+"""
+    places = list_places({"pens.py": code}, b"/locks/pens/7", Recipe.PYTHON_ETCD3)
+
+    assert sorted(functions(places)) == ["__init__", "feed"]
+    assert functions(places, Role.HELPER) == ["__enter__", "__exit__"]
+
+
 @pytest.mark.parametrize(
     ("lease", "expected"), [("None", ["count"]), ("lease", ["count", "note"])], ids=str
 )
