@@ -18,7 +18,7 @@ from typing import NamedTuple, TypeAlias
 from msgspec.structs import replace
 
 from lockdoctor.core.evidence.code import CodePlace, LeakingCode
-from lockdoctor.core.evidence.process_data import Frame, Goroutine, GoroutineCounts
+from lockdoctor.core.evidence.process_data import Frame, Goroutine, GoroutineCounts, Wait
 from lockdoctor.core.locks.locks import Kind, LockId
 from lockdoctor.core.model.verdict import first_evidence
 from lockdoctor.core.report.code_list import (
@@ -69,7 +69,8 @@ def add_stacks(
         spans = frozenset((it.file, it.held_lines) for it in holders)
         found, hidden_count = indexes[dumps].find(spans, creator_id)
         # If the creator is all that was found, its own stack says more.
-        if any(creator is None or it.frames != creator.frames[:MAX_STACK_FRAMES] for it in found):
+        own_frames = creator.frames[:MAX_STACK_FRAMES] if creator else None
+        if any(stack.frames != own_frames or stack.goroutine_count > 1 for stack in found):
             with_stacks[lock.lock.id] = replace(listed, stacks=found, hidden_stacks=hidden_count)
     return with_stacks
 
@@ -156,6 +157,19 @@ class _Locator:
         )
 
 
+class _Group(NamedTuple):
+    """Some goroutines with the same stack."""
+
+    size: int
+    rank: tuple[int, int]
+    """The shortest wait in seconds, and the ID of that goroutine."""
+    longest: Wait
+
+    def merge(self, other: _Group) -> _Group:
+        longest = max(self.longest, other.longest, key=lambda wait: wait.at_least_s)
+        return _Group(self.size + other.size, min(self.rank, other.rank), longest)
+
+
 class _StackIndex:
     """
     The different stacks of one process, by the code whose lock they may be under.
@@ -167,12 +181,9 @@ class _StackIndex:
     def __init__(
         self, locator: _Locator, first: Mapping[int, Goroutine], last: GoroutineCounts
     ) -> None:
-        self._stacks: list[ListedStack] = []
-        self._numbers: dict[tuple[_Span, int | None], set[int]] = defaultdict(set)
-        numbers: dict[tuple[_Frames, int | None], int] = {}
-        # The shortest waits get the lowest numbers. If hung jobs hid a working one, people would
-        # free its lock.
-        for key, goroutine in sorted(last.working.items(), key=lambda it: it[1].wait.at_least_s):
+        self._goroutines: dict[tuple[_Span, int | None], dict[int, _Frames]] = defaultdict(dict)
+        self._waits = {key: goroutine.wait for key, goroutine in last.working.items()}
+        for key, goroutine in last.working.items():
             if (before := first.get(key)) is None:
                 continue  # a short request
             frames, spans = locator.locate(goroutine.frames, goroutine.started_at)
@@ -181,20 +192,37 @@ class _StackIndex:
             for span in spans.keys() & earlier.keys():
                 locker = goroutine.parent_number if spans[span] else key
                 creator_id = locker if locker in last.creators else None
-                number = numbers.setdefault((frames, creator_id), len(numbers))
-                if number == len(self._stacks):
-                    self._stacks.append(ListedStack(frames, StackBasis.FUNCTION, goroutine.wait))
-                self._numbers[span, creator_id].add(number)
+                self._goroutines[span, creator_id][key] = frames
         self.find = cache(self._find)
+        # Thousands of locks, each with a creator of its own, can share those without one.
+        self._group = cache(self._group_by_frames)
 
     def _find(
         self, spans: frozenset[_Span], creator_id: int | None
     ) -> tuple[tuple[ListedStack, ...], int]:
         """Return the stacks to show, the shortest wait first, and how many more there are."""
-        groups = (self._numbers[key] for key in product(spans, {creator_id, None}))
-        numbers = set[int]().union(*groups)
-        shown = tuple(self._stacks[number] for number in nsmallest(MAX_STACKS, numbers))
-        return shown, len(numbers) - len(shown)
+        groups = dict(self._group(spans, None))
+        for frames, own in self._group(spans, creator_id).items() if creator_id else ():
+            groups[frames] = own.merge(groups[frames]) if frames in groups else own
+        # If hung jobs hid a working one, people would free its lock.
+        first = nsmallest(MAX_STACKS, groups.items(), key=lambda item: item[1].rank)
+        shown = tuple(
+            ListedStack(frames, StackBasis.FUNCTION, group.longest, group.size)
+            for frames, group in first
+        )
+        return shown, len(groups) - len(shown)
+
+    def _group_by_frames(
+        self, spans: frozenset[_Span], creator_id: int | None
+    ) -> dict[_Frames, _Group]:
+        found: dict[int, _Frames] = {}
+        for span in spans:
+            found |= self._goroutines.get((span, creator_id), {})
+        groups: dict[_Frames, _Group] = {}
+        for key, frames in found.items():
+            one = _Group(1, (self._waits[key].at_least_s, key), self._waits[key])
+            groups[frames] = groups[frames].merge(one) if frames in groups else one
+        return groups
 
 
 def _index_dumps(

@@ -105,12 +105,14 @@ class StackBasis(enum.Enum):
 
 
 class ListedStack(Struct, frozen=True):
-    """What a goroutine of the holder's process is doing."""
+    """What a goroutine of the holder's process is doing, or several that are at the same lines."""
 
     frames: tuple[CodePlace, ...]
     """Its calls in the source, innermost first."""
     basis: StackBasis
     wait: Wait = Wait()
+    """The longest wait among the goroutines."""
+    goroutine_count: int = 1
 
 
 class CodeList(Struct, frozen=True, kw_only=True):

@@ -113,7 +113,11 @@ def _stack_lines(listed: CodeList) -> Iterator[HolderLine]:
     """Yield a line for each stack, with its wait. The last one has the caution for all."""
     for stack in listed.stacks:
         rows = [" < ".join(map(_format_frame, stack.frames[:MAX_STACK_FRAMES]))]
-        if stack.wait.at_least_s:
+        if stack.goroutine_count > 1:
+            waited = f", and one has waited for {lower_bound(stack.wait.at_least_s)}"
+            here = f"{stack.goroutine_count:,} goroutines are here"
+            rows.append(f"{here}{waited if stack.wait.at_least_s else ''}.")
+        elif stack.wait.at_least_s:
             waited = f"{lower_bound(stack.wait.at_least_s)} ({safe(stack.wait.reason)})"
             rows.append(f"It has waited there for {waited}. A healthy job can wait as long.")
         if stack is listed.stacks[-1]:
@@ -128,7 +132,8 @@ def _qualify_stacks(listed: CodeList) -> str:
     if listed.stacks[0].basis is StackBasis.OWN:
         return ""
     if not listed.stacks[1:]:
-        return "This goroutine may be working on another lock."
+        subject = "Each" if listed.stacks[0].goroutine_count > 1 else "This goroutine"
+        return f"{subject} may be working on another lock."
     more = f"{count(listed.hidden_stacks, 'more stack')}. " if listed.hidden_stacks else ""
     return f"{more}These goroutines may be working on other locks."
 

@@ -187,6 +187,23 @@ def test_wait_is_shown_if_the_dump_proves_a_minute(state, wait):
     assert rows[-1] == "This goroutine may be working on another lock."
 
 
+@pytest.mark.parametrize(
+    ("minutes", "waited"), [((0, 16), ", and one has waited for 14m+"), ((0, 2), "")]
+)
+@pytest.mark.parametrize("step", [1, -1], ids=["hung job last", "hung job first"])
+def test_goroutines_at_one_line_are_counted_with_the_longest_wait(minutes, waited, step):
+    running = (
+        goroutine(9 + number, *COUNTING, state=f"select, {wait} minutes")
+        for number, wait in enumerate(minutes[::step])
+    )
+    elsewhere = goroutine(30, at("step", "one"), at("bill", "in bill"), state="select, 99 minutes")
+
+    assert stack_text(scan(*running, elsewhere)).split("\n")[1:] == [
+        f"2 goroutines are here{waited}.",
+        "Each may be working on another lock.",
+    ]
+
+
 def test_two_different_stacks_are_shown_and_the_rest_counted():
     running = [goroutine(9 + n, *COUNTING) for n in range(3)]
     running.append(goroutine(20, at("step", "two"), started_at=at("count", "starts count")))
