@@ -19,6 +19,9 @@ _CLOSURE = re.compile(r"\.(?:func|gowrap|deferwrap)\d+")
 _GENERATED = re.compile(r"\.(?:init|glob)\b|-(?:range\d+|fm)\b")
 """Marks code that the compiler names itself, such as the initializer of a package variable."""
 
+_DEPENDENCY = re.compile(r"@v\d+\.\d+\.\d|/vendor/[^/]+\.[^/]+/")
+"""A module's version, or a vendored import path. Jenkins builds the user's own code in `shop@2`."""
+
 NO_LINE = 1
 """The line that Go reports for a goroutine in an empty loop."""
 
@@ -95,7 +98,7 @@ class Program:
             start = f".{name}.".rfind(f".{place.function}.")
             return CodePlace(place.file, frame.line, name[max(0, start) :])
         # A package that has nothing to do with locks was not parsed, so only its path can tell.
-        if "@" in frame.directory or "/vendor/" in frame.directory:
+        if _DEPENDENCY.search(frame.directory):
             return None
         paths = self._paths_by_name.get(frame.file, ())
         path = next((path for path in paths if _count_common_suffix(dirname(path), frame)), "")

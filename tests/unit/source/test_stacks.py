@@ -204,6 +204,25 @@ def test_goroutines_at_one_line_are_counted_with_the_longest_wait(minutes, waite
     ]
 
 
+@pytest.mark.parametrize(
+    ("directory", "is_own"),
+    [
+        ("/ci/workspace/shop@2/depot", True),
+        ("/home/vendor/shop/depot", True),
+        ("/go/pkg/mod/example.com/lib@v1.2.0/depot", False),
+        ("/src/shop/vendor/example.com/lib/depot", False),
+    ],
+)
+def test_call_in_a_package_without_locks_is_kept_unless_it_is_a_dependencys(directory, is_own):
+    Path("depot").mkdir()
+    Path("depot/fetch.go").write_text("package depot\nfunc Fetch() {\n\tpause()\n}\n")
+    fetching = f"example.com/shop/depot.Fetch()\n\t{directory}/fetch.go:3 +0x1\n"
+
+    (stack,) = stacks(scan(goroutine(9, fetching, *COUNTING)))
+
+    assert stack == ["Fetch"] * is_own + ["step", "count"]
+
+
 def test_two_different_stacks_are_shown_and_the_rest_counted():
     running = [goroutine(9 + n, *COUNTING) for n in range(3)]
     running.append(goroutine(20, at("step", "two"), started_at=at("count", "starts count")))
