@@ -5,9 +5,12 @@ import json
 import re
 import shutil
 import sys
+from random import Random
+from urllib.request import ProxyHandler, build_opener
 
 import pytest
 
+from lockdoctor.processes.pprof.pprof_source import GOROUTINE_PATH
 from tests.support.commands.scan import scan
 from tests.support.etcd.servers import EtcdServer
 from tests.support.go_programs import SOURCES, build
@@ -112,6 +115,45 @@ def test_each_lock_of_one_process_is_traced_to_its_own_function(server, tmp_path
     assert (candidates["tenant-a"], candidates["job"]) == (["leakTenant"], [])
     for scanned in mismatches:
         assert set(outcomes(scanned).values()) == {"other-source"}
+
+
+def test_no_partial_dump_says_that_a_working_holder_has_returned(server, tmp_path):
+    random = Random(7)  # noqa: S311  # no secret
+    flags = (NO_WINDOW, f"--pprof-file={tmp_path / 'dump.txt'}", f"--source={SOURCES / 'tenants'}")
+
+    def trace(*goroutines):
+        (tmp_path / "dump.txt").write_bytes(b"\n\n".join(goroutines) + b"\n")
+        locks = scan(server.endpoint, b"/app/", *flags).document["locks"]
+        return {
+            (lock["name"], fact["kind"])
+            for lock in locks
+            for verdict in lock["verdicts"]
+            for fact in verdict["evidence"]
+            if fact["kind"] in {"leaking-code", "still-running"}
+        }
+
+    with running("tenants", server, locks=6) as (pprof, _):
+        url = f"http://{pprof.rpartition('=')[2].removeprefix('http://')}{GOROUTINE_PATH}?debug=2"
+        dump = build_opener(ProxyHandler({})).open(url).read()
+        goroutines = dump.strip().split(b"\n\n")
+        others = [stack for stack in goroutines if not stack.startswith(b"goroutine 1 ")]
+        whole, without_main = trace(*goroutines), trace(*others)
+        partial = trace(*(stack for stack in others if b"etcd" in stack))
+        text = screen(server.endpoint, "scan", "/app/job", *flags)
+        for _ in range(8):
+            partial |= trace(*random.sample(others, len(others) * 2 // 3))
+            last = random.randrange(2, len(goroutines))
+            cut = random.randrange(goroutines[last].index(b"\n"), goroutines[last].rindex(b"\n"))
+            partial |= trace(*goroutines[:last], goroutines[last][:cut])
+
+    assert {("/app/tenant-a", "leaking-code"), ("/app/job", "still-running")} <= whole
+    assert ("/app/job", "still-running") in without_main
+    assert ("/app/tenant-a", "leaking-code") not in without_main
+    # The reverse can happen: a leak looks in use if the dump lacks its creator's newer session.
+    assert {answer for answer in partial if "leaking-code" in answer} <= whole
+    assert "Holder: dump.txt" in text
+    assert "the dump is partial" in text
+    assert "has returned" not in text
 
 
 def test_only_the_call_that_leaked_other_sessions_makes_its_lock_a_likely_leak(server, monkeypatch):

@@ -79,6 +79,7 @@ class Creator(NamedTuple):
     sessions: int
     """The number of sessions that it created and that are still open."""
     has_ended: bool
+    """Whether it is known to have exited, which only a whole dump shows."""
     frames: tuple[Frame, ...]
     """
     The goroutine's stack within the application's own code, innermost call first. If the goroutine
@@ -90,7 +91,7 @@ class Creator(NamedTuple):
     """
     The whole current stack in the application's code.
 
-    None if the goroutine has exited, or the dump omits some of its frames.
+    None if the goroutine has exited, or the dump lacks any of its frames.
     """
     wait: Wait = Wait()
 
@@ -102,6 +103,7 @@ class SessionCreator(NamedTuple):
     goroutine_id: int
     """The goroutine's ID, which Go never reuses."""
     has_ended: bool
+    """Whether it is known to have exited, which only a whole dump shows."""
     frames: tuple[Frame, ...]
     """The goroutine's stack in the last dump that showed it, innermost first; empty if none did."""
     parked_in: str = ""
@@ -110,7 +112,7 @@ class SessionCreator(NamedTuple):
     """
     The whole current stack in the application's code.
 
-    None if the goroutine has exited, or the dump omits some of its frames.
+    None if the goroutine has exited, or the dump lacks any of its frames.
     """
     sessions: int = 1
     """The number of sessions that the goroutine created and that are still open."""
@@ -168,9 +170,9 @@ class GoroutineCounts(Struct, frozen=True, kw_only=True):
     identifies that lease.
     """
     is_whole: bool
-    """False if the dump is truncated, so that every count is a lower bound."""
+    """False if the dump is cut short or filtered, so that every count is a lower bound."""
     creators: Mapping[int, Creator] = {}
-    """The goroutines that created sessions, by ID. Needs Go 1.21+ and a complete debug=2 dump."""
+    """The goroutines that created sessions, by ID. Needs Go 1.21+ and a debug=2 dump."""
     opened_by: Mapping[LeaseId, int] = {}
     """The ID of the goroutine that created each lease's session. This needs Go 1.22 or later."""
     origins: Mapping[LeaseId, tuple[Frame, ...]] = {}

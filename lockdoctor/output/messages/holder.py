@@ -54,6 +54,10 @@ FIND_PROCESS, NOT_READ = "Find it", "Not read"
 _ADDRESS_TYPES = frozenset({WrittenFrom, KeptAliveFrom})
 
 _WHERE_TO_RUN = "On that host, or inside the container if it has this address, run:"
+_PARTIAL_DUMP = (
+    "the dump is partial, so a goroutine that it lacks may still be running. Use a whole,"
+    " unfiltered dump."
+)
 
 
 def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
@@ -242,12 +246,14 @@ def is_source_gap(gap: CoverageGap) -> bool:
 
 
 def describe_source_gaps(report: Report) -> list[str]:
-    """Return a line, with advice, for each process, capture or log that could not be read."""
-    return [
+    """Return a line, with advice, for each process, dump, capture or log not read in full."""
+    unread = [
         f"{safe(gap.what.name)}: {reason_text(gap.why).rstrip('.')}."
         for gap in report.coverage_gaps
         if isinstance(gap.what, ProcessPart | SourcePart)
     ]
+    partial = (dump for dump in report.processes if not dump.counts.is_whole)
+    return unread + [f"{safe(dump.name)}: {_PARTIAL_DUMP}" for dump in partial]
 
 
 def keepalive_process_lines(

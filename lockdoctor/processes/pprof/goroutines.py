@@ -96,7 +96,7 @@ class Stack(Struct, frozen=True, kw_only=True):
     blocked_s: int | None = None
     """The minimum time blocked (Go prints whole minutes), or None if the format omits it."""
     is_complete: bool = True
-    """False if Go left out frames, as it does in the middle of a stack of over 100."""
+    """False if frames may be missing. Go itself omits the middle of a stack of over 100."""
     keepalive_arguments: frozenset[int] = frozenset()
     """
     The raw arguments of a keepalive call, which are the lease ID and some pointers.
@@ -128,8 +128,8 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
     only while it is running, or with GODEBUG=tracebackancestors.
 
     Args:
-        is_complete: Whether the dump has every goroutine. If not, no creators are reported, since a
-            missing goroutine would look like one that exited.
+        is_complete: Whether the dump has every goroutine. If not, a missing creator may still be
+            running, so it has neither ended nor a stack.
     """
     counts: Counter[str] = Counter()
     callers: Counter[tuple[str, Frame]] = Counter()
@@ -163,11 +163,13 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
                 origin = _application_frames(stack.parent_frames)
                 lease_origins |= dict.fromkeys(stack.lease_ids, origin)
     session_creators = {
-        number: _describe_creator(sessions, stacks_by_number.get(number), origins[number])
+        number: _describe_creator(
+            sessions, stacks_by_number.get(number), origins[number], is_complete=is_complete
+        )
         for number, sessions in sessions_by_creator.items()
     }
-    for creator in session_creators.values():
-        if creator.frames and not creator.has_ended:
+    for number, creator in session_creators.items():
+        if creator.frames and number in stacks_by_number:
             callers["NewSession", creator.frames[0]._replace(directory="")] += creator.sessions
     return GoroutineCounts(
         goroutines=counts["all"],
@@ -181,11 +183,9 @@ def count_goroutines(stacks: Iterable[Stack], *, is_complete: bool = True) -> Go
         callers=_top_call_sites(callers),
         argument_values=frozenset(map(_to_lease_id, words)),
         is_whole=is_complete,
-        creators=session_creators if is_complete else {},
+        creators=session_creators,
         opened_by={
-            lease: number
-            for lease, number in opened_by.items()
-            if is_complete and number in session_creators
+            lease: number for lease, number in opened_by.items() if number in session_creators
         },
         origins=lease_origins,
         waiting_frames=frozenset(waiting_frames),
@@ -239,10 +239,12 @@ def _classify_stack(frames: tuple[Frame, ...]) -> str:
     return "other"
 
 
-def _describe_creator(sessions: int, stack: Stack | None, origin: tuple[Frame, ...]) -> Creator:
-    """Describe the goroutine that created some sessions. `stack` is None if it has exited."""
+def _describe_creator(
+    sessions: int, stack: Stack | None, origin: tuple[Frame, ...], *, is_complete: bool
+) -> Creator:
+    """Describe the goroutine that created some sessions. `stack` is None if the dump lacks it."""
     if stack is None:
-        return Creator(sessions, has_ended=True, frames=_application_frames(origin))
+        return Creator(sessions, has_ended=is_complete, frames=_application_frames(origin))
     parked_in = _name_endless_wait(stack.state)
     frames = stack.frames if parked_in else origin or stack.frames
     # After SIGQUIT, a goroutine that is running on another thread has no frames at all.

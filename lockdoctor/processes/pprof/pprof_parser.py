@@ -8,11 +8,13 @@ goroutineheader and printArgs in runtime/traceback.go.
 
 from __future__ import annotations
 
+import contextlib
+import json
 import re
 import zlib
 from collections.abc import Iterable, Iterator
 from functools import lru_cache
-from itertools import islice
+from itertools import chain, islice
 
 from lockdoctor.core.evidence.process_data import Frame, GoroutineCounts
 from lockdoctor.errors import ProcessReadError
@@ -56,6 +58,8 @@ Go 1.26 writes `[select labels:{"job": "a"}]:`, and 1.27 `[select] {job: a}:`. A
 """
 _SCHEDULER_STATE = "idle"
 """The state of "goroutine 0" after SIGQUIT, which is a thread's own stack, and can repeat."""
+_MAIN = 1
+"""The number of the goroutine that runs `main`. No other goroutine has created it."""
 _MINUTES = re.compile(r", (\d{1,9}) minutes\b")
 _ARGUMENTS = re.compile(r"[0-9a-fx?{}, _.]*")
 _WORD = re.compile(r"\b0x([0-9a-f]{1,16})\b(?!\?)")
@@ -70,22 +74,30 @@ _STACK_COUNT = re.compile(r"(?<![\w.])(\d{1,9}) +@(?: |$)")
 _SHARED_FRAME = re.compile(r"#\s+0x[0-9a-f]+\s+(\S+)\s+(\S.*)")
 
 
-def parse_dump(raw: bytes) -> GoroutineCounts:
+def parse_dump(raw: bytes, *, is_saved: bool = True) -> GoroutineCounts:
     """
     Parse a goroutine dump in any format, and count its etcd sessions, keepalives and waiters.
 
     If a log contains several dumps, the last one is used.
+
+    Args:
+        is_saved: Whether it comes from a file, which a person may have filtered or a log cut short.
 
     Raises:
         ProcessReadError: The input is not a goroutine dump, or is too damaged to trust.
     """
     data = _decompress(_strip_http_headers(raw))
     text = decode(data, GOROUTINE_DUMP).replace("\xa0", " ")  # wikis paste no-break spaces
-    if _TOTAL.search(text):
+    is_at_limit = len(data) >= MAX_BYTES
+    if last_total := max(_TOTAL.finditer(text), key=re.Match.start, default=None):
+        # A later debug=2 dump takes precedence, but the traceback of one goroutine does not.
+        if _GOROUTINE.search(text, last_total.end()):
+            with contextlib.suppress(ProcessReadError):
+                rest = text[text.rfind("\n", 0, last_total.start()) + 1 :]
+                return _count_listed(rest, is_saved=is_saved, is_at_limit=is_at_limit)
         return _count_grouped(_read_lines(text))
     if _GOROUTINE.search(text):
-        is_truncated = len(data) >= MAX_BYTES or not text.rstrip(" \t").endswith("\n")
-        return _count_listed(_read_lines(text), is_truncated=is_truncated)
+        return _count_listed(text, is_saved=is_saved, is_at_limit=is_at_limit)
     head = text[:200].lstrip()
     if data[:1] in pprof_protobuf.FIRST_BYTES and head and not _WEB_PAGE.match(head):
         return count_goroutines(pprof_protobuf.parse_stacks(data))
@@ -131,10 +143,23 @@ def _explain_not_a_dump(head: str) -> str:
 
 def _read_lines(text: str) -> Iterator[str]:
     """Yield a dump's lines without log envelopes, within the limits on their number and length."""
-    for number, line in enumerate(unwrap_log_lines(split_lines(text))):
+    lines = chain.from_iterable(map(_unquote_dump, unwrap_log_lines(split_lines(text))))
+    for number, line in enumerate(lines):
         if number >= MAX_LINES:
             raise ProcessReadError("it has over two million lines. Cut it down to the dump")
         yield line[:MAX_LINE_CHARS].rstrip()
+
+
+def _unquote_dump(line: str) -> Iterable[str]:
+    """Return the lines of a dump that a logger has quoted as one field; else the line itself."""
+    if "\\t" not in line or not (header := _GOROUTINE.search(line) or _TOTAL.search(line)):
+        return (line,)
+    try:
+        # The added quote ends a field that the log has cut short.
+        field, _ = json.JSONDecoder(strict=False).raw_decode(f'"{line[header.start() :]}"')
+    except ValueError:
+        return (line,)
+    return split_lines(field) if "\n" in field else (line,)
 
 
 def _damaged_error() -> ProcessReadError:
@@ -165,11 +190,11 @@ def _count_grouped(lines: Iterable[str]) -> GoroutineCounts:
     return count_goroutines(stacks, is_complete=sum(count for count, _ in groups) >= total)
 
 
-def _count_listed(lines: Iterable[str], *, is_truncated: bool) -> GoroutineCounts:
+def _count_listed(text: str, *, is_saved: bool, is_at_limit: bool) -> GoroutineCounts:
     """Count a debug=2 dump or a crash traceback, which list every goroutine separately."""
     dump = None
     # Use the last dump, but never let a single goroutine's panic replace a full dump.
-    for candidate in _split_dumps(lines):
+    for candidate in _split_dumps(_read_lines(text)):
         if dump is None or not candidate.is_one_traceback:
             dump = candidate
     if dump is None or not any(goroutine.frames for goroutine in dump.goroutines):
@@ -179,11 +204,20 @@ def _count_listed(lines: Iterable[str], *, is_truncated: bool) -> GoroutineCount
             "it shows only the running goroutine. Set GOTRACEBACK=all for panics, or use"
             " `kill -QUIT` or goroutine?debug=2"
         )
-    counts = count_goroutines(
-        (goroutine.stack for goroutine in dump.goroutines),
-        is_complete=not is_truncated and not dump.has_gaps,
+    ends_within_line = not text.rstrip(" \t").endswith("\n")
+    if is_saved:  # an editor adds a final newline, and a shell's $(...) removes it
+        is_partial = dump.lacks_goroutines or (ends_within_line and not dump.ends_with_location)
+    else:
+        is_partial = ends_within_line
+    has_gaps = dump.has_gaps or dump.lacks_start
+    is_whole = not (is_partial or is_at_limit or has_gaps)
+    # Where lines are missing, a stack may lack the very call that holds the lock.
+    stacks = (
+        goroutine.build_stack(may_lack_calls=dump.has_gaps or not (is_whole or goroutine.has_end))
+        for goroutine in dump.goroutines
     )
-    if dump.has_gaps and not counts.sessions and not counts.keepalives:
+    counts = count_goroutines(stacks, is_complete=is_whole)
+    if has_gaps and not counts.sessions and not counts.keepalives:
         raise _damaged_error()  # "no sessions" would clear a process that may have thousands
     return counts
 
@@ -216,8 +250,19 @@ class _Dump:
     def __init__(self) -> None:
         self.goroutines: list[_Goroutine] = []
         self.has_gaps = False
-        """Whether a location line had no call before it, so lines were dropped or wrapped."""
+        """Whether a goroutine's lines are out of order, so some were dropped or wrapped."""
+        self.lacks_start = False
+        """Whether it begins within a stack, as the tail of a log does."""
+        self.ends_with_location = False
+        """Whether the last line is the location of a call, with its offset."""
         self._current: _Goroutine | None = None
+
+    @property
+    def lacks_goroutines(self) -> bool:
+        """Whether it was filtered or cut short. A filter that keeps `main` goes unnoticed."""
+        has_main = any(goroutine.number == _MAIN for goroutine in self.goroutines)
+        last = self.goroutines[-1]
+        return not has_main or not (last.has_end or last.number == _MAIN)
 
     @property
     def is_one_traceback(self) -> bool:
@@ -227,20 +272,24 @@ class _Dump:
     def add(self, goroutine: _Goroutine) -> None:
         if len(self.goroutines) >= MAX_GOROUTINES:
             raise ProcessReadError(f"it has over {MAX_GOROUTINES:,} goroutines. Use debug=1")
-        self._current = goroutine
+        self._current, self.ends_with_location = goroutine, False
         if goroutine.state != _SCHEDULER_STATE:
             self.goroutines.append(goroutine)
 
     def parse_line(self, line: str) -> bool:
         """Add a line to the current goroutine; return False if it is not part of a stack."""
-        current = self._current
+        current, self.ends_with_location = self._current, False
         if location := _LINE_NUMBER.search(line, max(0, line.rfind(":"))):
             place = line[: location.start(1) if location[1] else None].partition(" fp=0x")[0]
             place = _strip_log_prefix(place)
             if not location[1] and "/" not in place and "\\" not in place:
                 return False  # another line of the log, which ends in `db.go:12`
             is_expected = current is not None and current.parse_location(place)
-            self.has_gaps |= bool(location[1]) and not is_expected
+            self.ends_with_location = bool(location[1])
+            if location[1] and current is None:
+                self.lacks_start = True
+            elif location[1] and not is_expected:
+                self.has_gaps = True
             return True
         return current is not None and current.parse_call(line)
 
@@ -281,7 +330,7 @@ class _Goroutine:
             self._ancestors += 1
         elif creator := _CREATOR.search(line, max(0, line.rfind("created by "))):
             self._function = ""
-            if not self._ancestors:
+            if not (self._ancestors or self._started_at):
                 self._starter = creator[1]
                 self._started_by = int(creator[2]) if creator[2] else None
         else:
@@ -289,8 +338,10 @@ class _Goroutine:
         return True
 
     def parse_location(self, location: str) -> bool:
-        """Complete the pending call with its file and line. Return False if no call is pending."""
+        """Complete the pending call with its file and line. Return False if none can be due."""
         function, self._function = self._function, None
+        if self._started_at and not self._ancestors:  # the next goroutine's header is missing
+            return False
         frames = self._origin if self._ancestors else self.frames
         if function and self._ancestors <= 1 and len(frames) < MAX_FRAMES:
             frames.append(_make_frame(function, location))
@@ -299,7 +350,13 @@ class _Goroutine:
         return function is not None
 
     @property
-    def stack(self) -> Stack:
+    def has_end(self) -> bool:
+        """Whether its last line is there: that of `created by`, or in goroutine 1 of `main`."""
+        if self.number == _MAIN:
+            return any(frame.function == "main.main" for frame in self.frames)
+        return self._started_at is not None
+
+    def build_stack(self, *, may_lack_calls: bool) -> Stack:
         return Stack(
             frames=tuple(self.frames),
             number=self.number,
@@ -308,7 +365,7 @@ class _Goroutine:
             started_at=self._started_at,
             parent_frames=tuple(self._origin),
             blocked_s=self._blocked_s,
-            is_complete=self._is_complete,
+            is_complete=self._is_complete and not may_lack_calls,
             keepalive_arguments=frozenset(self._words),
         )
 

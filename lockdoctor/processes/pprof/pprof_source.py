@@ -154,7 +154,7 @@ class PprofProcesses:
         )
         raw = await http_get(address, self._context, until=until, max_bytes=MAX_BYTES)
         took_s = time.monotonic() - started_at
-        counts = await _parse_in_thread(raw, until)
+        counts = await _parse_in_thread(raw, until, is_saved=False)
         if debug > 1 and counts.creators:
             self._sightings[target.name].add(counts, took_s)
         return counts
@@ -187,15 +187,17 @@ def _to_process_data(results: Sequence[ProcessSnapshot | CoverageGap]) -> Proces
 async def _parse_saved_dump(file: Path, raw: bytes) -> ProcessSnapshot | CoverageGap:
     name = "stdin" if str(file) == STDIN else file.name
     try:
-        counts = await _parse_in_thread(raw, time.monotonic() + TIMEOUT_S)
+        counts = await _parse_in_thread(raw, time.monotonic() + TIMEOUT_S, is_saved=True)
     except ProcessReadError as error:
         return CoverageGap(what=ProcessPart(name), count=None, why=str(error))
     return ProcessSnapshot(name=name, source=str(file), seen_at=None, counts=counts)
 
 
-async def _parse_in_thread(raw: bytes, until: float) -> GoroutineCounts:
+async def _parse_in_thread(raw: bytes, until: float, *, is_saved: bool) -> GoroutineCounts:
     return await run_in_thread(
-        partial(parse_dump, raw), until=until, timeout_message="the dump was not parsed"
+        partial(parse_dump, raw, is_saved=is_saved),
+        until=until,
+        timeout_message="the dump was not parsed",
     )
 
 

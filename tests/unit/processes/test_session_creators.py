@@ -44,7 +44,7 @@ def running(number: int, *calls: str) -> str:
 
 
 def parsed(*goroutines: str) -> GoroutineCounts:
-    return parse_dump("".join(goroutines).encode())
+    return parse_dump("".join(goroutines).encode(), is_saved=False)
 
 
 @pytest.mark.parametrize("build", NAMES_THE_LEASE)
@@ -70,12 +70,6 @@ def test_creators_need_go_1_21_and_lease_ids_go_1_22(build: str) -> None:
         10 if build in NAMES_THE_CREATOR else 0
     )
     assert bool(counts.opened_by) == (build in NAMES_THE_LEASE)
-
-
-def test_truncated_profile_reports_no_creators() -> None:
-    """A creator that seems to have exited may be in the missing part."""
-    raw = ALL[NAMES_THE_LEASE[-1]].raw
-    assert parse_dump(raw[: len(raw) // 2]).creators == {}
 
 
 def test_exited_creator_keeps_frames_from_earlier_profile() -> None:

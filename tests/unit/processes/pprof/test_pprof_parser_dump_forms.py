@@ -34,6 +34,23 @@ def test_panic_of_one_goroutine_is_refused_rather_than_counted_as_no_sessions():
         parse(PANIC + PANIC.replace("9001", "9002"))
 
 
+@pytest.mark.parametrize(
+    ("log", "last"),
+    [(GROUPED + LISTED, LISTED), (LISTED + GROUPED, GROUPED), (GROUPED + PANIC, GROUPED)],
+    ids=["debug=2 last", "debug=1 last", "one panic last"],
+)
+def test_last_dump_is_used_whatever_its_format(log, last):
+    assert parse(log) == parse(last)
+
+
+def test_field_that_the_log_has_cut_short_is_a_lower_bound():
+    line = FORMS["one JSON field"](LISTED)
+
+    counts = parse(line[: line.rindex("created by")] + "\n")
+
+    assert (counts.is_whole, counts.keepalives) == (False, parse(LISTED).keepalives)
+
+
 def test_panic_with_every_goroutine_is_read():
     assert parse(f"panic: boom\n\n{LISTED}exit status 2\n") == parse(LISTED)
 
