@@ -182,7 +182,7 @@ class Advice(enum.Enum):
         f"Revoke the sessions one at a time, and scan again after each. {_FIX_LOCK_ORDER}"
     )
     RELEASE_EACH_LOCK = (
-        "Find the code that acquires a lock with a new name and never releases it. If these locks"
+        "Fix the code that acquires a lock with a new name and never releases it. If these locks"
         " are long jobs or held by design, set their kind or max_hold in lockdoctor.toml."
     )
     REGISTER_ONCE = (

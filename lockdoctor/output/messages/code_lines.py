@@ -30,7 +30,7 @@ from lockdoctor.core.formatting import (
     shorten_middle,
 )
 from lockdoctor.core.locks.leases import hex_id
-from lockdoctor.core.model.verdict import RESTART_COST, SESSION_LEAKS, first_evidence
+from lockdoctor.core.model.verdict import RESTART_COST, SESSION_LEAKS, VerdictKind, first_evidence
 from lockdoctor.core.report.code_list import (
     MAX_DETAILED_PLACES,
     MAX_STACK_FRAMES,
@@ -47,6 +47,7 @@ from lockdoctor.output.messages.clients import (
     list_evidence,
     merge_clients,
 )
+from lockdoctor.output.messages.findings import underlying_leak
 
 CODE, STACK, FIX = "Code", "Stack", "Fix"
 
@@ -68,6 +69,7 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
     """Return a finding's Code, Stack and Fix lines, from --source or else from goroutine dumps."""
     if abandoned := list(_abandoned_lease_lines(finding, report)):
         return abandoned
+    finding = _choose_example(finding, report)
     answer = find_code_answer(finding)
     listed, root = find_code_list(finding, report), report.source_root
     if not listed.places and isinstance(answer, CodeUndecided):
@@ -80,9 +82,19 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
 
 def find_code_list(finding: Finding, report: Report) -> CodeList:
     """Return the places in --source for a finding's lock, or for its leaked sessions."""
+    finding = _choose_example(finding, report)
     if finding.lock:
         return report.lock_code.get(finding.lock.lock.id, _NO_CODE)
     return report.session_code if finding.verdict.kind in SESSION_LEAKS else _NO_CODE
+
+
+def _choose_example(finding: Finding, report: Report) -> Finding:
+    """Return a pile-up's oldest lock, whose code stands for all; any other finding as it is."""
+    if finding.verdict.kind is VerdictKind.LOCK_PILE_UP and report.lock_code:
+        for lock in report.all_locks:
+            if lock.lock.holder and lock.lock.holder.key == finding.verdict.key:
+                return underlying_leak(Finding(lock.verdict, lock))
+    return finding
 
 
 def list_lines(listed: CodeList, root: str, restart: str = "") -> list[HolderLine]:

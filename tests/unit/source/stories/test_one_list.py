@@ -1,6 +1,7 @@
 """One list from three searches: etcd first, helpers last, and the callers of a general helper."""
 
 import json
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -320,3 +321,38 @@ func remember(id string) { cache.New("/depot/stock/"+id, client); work() }
     files = {"dlock/dlock.go": DLOCK, "main.go": jobs}
 
     assert functions(list_places(files, b"/depot/stock/7")) == ["count"]
+
+
+CLAIM_TICKET = """package main
+import "go.etcd.io/etcd/client/v3/concurrency"
+func claimTicket(ctx context.Context, s *concurrency.Session, id string) {
+	m := concurrency.NewMutex(s, "/locks/tickets/"+id)
+	m.Lock(ctx)
+}
+"""
+
+
+@pytest.mark.parametrize(
+    ("path", "code"),
+    [
+        ("main.go", CLAIM_TICKET),
+        (
+            "A.java",
+            'class A { void claimTicket() { client.lock("/locks/tickets/" + id, lease); } }',
+        ),
+    ],
+    ids=["lint", "trail"],
+)
+def test_pile_up_gets_the_list_of_its_own_locks(incident, path, code):
+    Path(path).write_text(code)
+    Path("other.py").write_text("def sweep(): client.lock('/locks/floor')")
+    incident.lock("/locks/floor")
+    for number in range(12):
+        claim = partial(incident.lock, f"/locks/tickets/{number}")
+        incident.cluster.at(incident.cluster.now + 2 * number, claim)
+
+    screen = incident.run("scan /locks/ --window 40s --source .")
+
+    paragraph = screen.partition("Held locks named /locks/tickets/*")[2].partition("\n\n")[0]
+    assert ("claimTicket" in paragraph, "sweep" in paragraph) == (True, False), screen
+    assert "Find the code" not in screen
