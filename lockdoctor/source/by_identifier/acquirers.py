@@ -246,11 +246,12 @@ class Trail:
             if it.function.owner and not any(new.endswith(it.function.owner) for new in given)
         ]
         # If no method acquires the lock, the constructor does.
-        for method in [it for it in members if not it.function.is_constructor] or members:
+        methods = [it for it in members if not it.function.is_constructor] or members
+        for method in filter(_may_lock_for_creator, methods):
             for call in self._project.find_creations(method.function):
                 use = read_use(call.code)
                 is_other = use.function.is_test or _has_other_literals(call, name)
-                if not is_other and _acquires_object(use, call, method):
+                if not is_other and _acquires_object(use, method.function):
                     yield Acquirer(use.function, call, None, method.chain, hops=0)
 
     def _follow(self, starts: Iterable[Code], name: Name) -> _Walk:
@@ -383,16 +384,22 @@ def _add_creators(found: Sequence[Acquirer], creators: Sequence[Acquirer]) -> li
     return [*creators, *(it for it in found if not is_helper(it.function))]
 
 
-def _acquires_object(use: Use, creation: Call, method: Acquirer) -> bool:
-    """Return whether a new object is a lock that its creator acquires, and not a service."""
+def _may_lock_for_creator(method: Acquirer) -> bool:
+    """Return False for a service's method, which holds the lock for its own work."""
     function = method.function
-    if says_enter(function.name):
-        return _is_entered(use)
-    if function.is_constructor:
-        return _is_entered(use) or is_named(creation)
+    if says_enter(function.name) or function.is_constructor:
+        return True
     # A wrapper's callers are found by its name, even if other code has created the object.
-    keeps_lock = not (is_wrapper(method.chain) or releases(function))
-    return is_named(creation) and keeps_lock and _runs(use, function)
+    return says_acquire(function.owner) and not (is_wrapper(method.chain) or releases(function))
+
+
+def _acquires_object(use: Use, method: Function) -> bool:
+    """Return whether the function that creates an object has a method of it acquire the lock."""
+    if says_enter(method.name):
+        return _is_entered(use)
+    if method.is_constructor:
+        return _is_entered(use) or says_acquire(method.owner)
+    return _runs(use, method)
 
 
 def _runs(use: Use, method: Function) -> bool:
