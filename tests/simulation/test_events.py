@@ -71,3 +71,11 @@ def test_hold_that_outgrows_its_family_is_not_called_healthy_while_the_watch_is_
 @pytest.mark.slow
 def test_leases_that_etcd_still_fails_to_revoke_are_not_resolved() -> None:
     assert check_continuous_scan(world(5770), as_serve=True).first_false == []
+
+
+@pytest.mark.slow
+def test_waiters_of_a_rebuilt_cluster_do_not_keep_aging() -> None:
+    tally = check_continuous_scan(world(270040310), as_serve=True)
+
+    assert tally.first_false == []
+    assert tally.checked["Waiters"]

@@ -73,6 +73,8 @@ class KeyWatcher:
         self._on_key_deleted = on_key_deleted
         self._stop = stop
         self._first = snapshot
+        self._read_revision = snapshot.revision
+        """The revision of the latest read. Reads are linearizable, so it never goes back."""
         self._checkpoint: KeySnapshot | None = None
         """A read of the cluster's revision that the watch has not caught up with yet."""
         self._asked_at = snapshot.asked_at
@@ -120,12 +122,13 @@ class KeyWatcher:
         Record a freshly read revision: the keys are current once the watch has reached it.
 
         Raises:
-            WrongClusterError: The revision is lower than that of the first snapshot.
+            WrongClusterError: The revision is lower than that of an earlier read.
         """
-        # Compare with the first snapshot, not with the watch's revision. The watch may already have
+        # Compare with the previous read, not with the watch's revision. The watch may already have
         # delivered events that are newer than the checkpoint.
-        if checkpoint.revision < self._first.revision:
+        if checkpoint.revision < self._read_revision:
             raise WrongClusterError.for_replaced_data()
+        self._read_revision = checkpoint.revision
         # Do not replace a pending checkpoint. On a busy cluster, a lagging watch might never catch
         # up with a target that keeps moving.
         self._checkpoint = self._checkpoint or checkpoint

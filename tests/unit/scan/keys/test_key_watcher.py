@@ -5,10 +5,12 @@ from __future__ import annotations
 from collections.abc import AsyncIterator
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.core.inference.watch_events import KeyPut, WatchEvent, WatchGap, WatchProgress
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.locks.policy import Policy
+from lockdoctor.errors import WrongClusterError
 from lockdoctor.scan.keys.key_watcher import CATCH_UP_TIMEOUT_S, KeyWatcher
 from tests.support.eventually import run
 from tests.support.fakes.cluster import FakeClock, FakeCluster
@@ -55,3 +57,21 @@ def test_late_event_is_awaited_or_reported_as_gap(late_s: float, *, is_missed: b
 
     assert any(isinstance(event, KeyPut) for event in events) is not is_missed
     assert any(isinstance(event, WatchGap) for event in events) is is_missed
+
+
+def test_revision_that_goes_back_after_the_first_read_means_replaced_data() -> None:
+    """Otherwise the watch counts as caught up after a restore, and its old keys keep aging."""
+
+    async def scenario() -> None:
+        cluster = FakeCluster(FakeClock())
+        first = await cluster.keys(b"/l/")
+        watch = KeyWatcher(
+            cluster, b"/l/", first, Policy().may_matter, lambda _: None, StopRequest()
+        )
+        for writes in (0, 3, 3):
+            watch.add_checkpoint(replace(first, revision=first.revision + writes))
+        with pytest.raises(WrongClusterError):
+            watch.add_checkpoint(replace(first, revision=first.revision + 2))
+        await watch.close()
+
+    run(scenario())
