@@ -252,7 +252,8 @@ def _build_heading(targets: Sequence[Target]) -> str:
         )
     (target,) = targets
     facts = [target_status(target)]
-    if target.held_at_least_s:
+    # Several locks of one session each have their own time, which the plan's table shows.
+    if target.held_at_least_s and not target.approved_holds[1:]:
         facts.append(f"held {lower_bound(target.held_at_least_s)}")
     if target.usual_length:
         facts.append(target.usual_length)

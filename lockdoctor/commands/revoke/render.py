@@ -259,9 +259,8 @@ def _status_tone(status: str) -> Tone:
 
 
 def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
-    """Yield one table row per hold of a target. Only the first shows the age and the deletions."""
+    """Yield one table row per hold of a target. Only the first shows the deletions."""
     for index, hold in enumerate(target.approved_holds):
-        held_s = None if index else target.held_at_least_s
         # Show "?" if waiters are invisible. Clients that wait for a single-key lock write no key,
         # and neither does Vitess's TryLock.
         is_hidden = not hold.has_queue or hold.has_keyless_callers
@@ -270,7 +269,7 @@ def _build_lock_rows(target: Target, plan: RevokePlan) -> Iterator[_Row]:
             lock=display_name(hold.lock.name),
             status=hold_status(hold, target),
             lease=hex_id(target.lease_id) if target.lease_id else EMPTY_CELL,
-            held=lower_bound(held_s) if held_s else EMPTY_CELL,
+            held=lower_bound(hold.held_at_least_s) if hold.held_at_least_s else EMPTY_CELL,
             waiters=format_waiters(None if is_unknown else hold.waiters, hold.gave_up),
             deletes="(same lease)" if index else _describe_deletions(target, plan),
         )

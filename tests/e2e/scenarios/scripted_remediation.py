@@ -119,7 +119,6 @@ async def plan_for(
         ),
         verdict=VerdictKind.LEAKED_LOCK,
         confidence=Confidence.PROVEN,
-        held_at_least_s=None,
         evidence=(),
     )
     return RevokePlan(

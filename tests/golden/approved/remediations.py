@@ -70,12 +70,12 @@ def _plan(plan: Callable[[], Any], **flags: Any) -> Parts:
 
 def _suspect(name=b"/my-lock/", lease=0x0AA7A2AF21901807, status="blocking", waiters=5, **fields):
     key = a_key(lock=name, lease_id=lease)
+    hold = an_approved_hold(name, hold=key, held_at_least_s=385.0, status=status, waiters=waiters)
     return a_target(
         lease_id=LeaseId(lease),
-        approved_holds=(an_approved_hold(name, hold=key, status=status, waiters=waiters),),
+        approved_holds=(hold,),
         verdict=VerdictKind.SUSPECTED_LEAK,
         confidence=Confidence.POSSIBLE,
-        held_at_least_s=385.0,
         **fields,
     )
 

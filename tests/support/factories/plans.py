@@ -43,6 +43,7 @@ def an_approved_hold(name: bytes = ORDERS, **fields: Any) -> ApprovedHold:
     defaults: dict[str, Any] = {
         "hold": a_key(lock=name),
         "is_holder": True,
+        "held_at_least_s": 750.0,
         "waiters": 3,
         "next_key": NEXT,
     }
@@ -56,7 +57,6 @@ def a_target(action: Action = Action.REVOKE, **fields: Any) -> Target:
         "approved_holds": (an_approved_hold(),),
         "verdict": VerdictKind.LEAKED_LOCK,
         "confidence": Confidence.PROVEN,
-        "held_at_least_s": 750.0,
         "evidence": EVIDENCE,
     }
     return Target(action=action, **{**defaults, **fields})
@@ -69,7 +69,7 @@ def a_shared_target() -> Target:
     return a_target(
         approved_holds=(
             an_approved_hold(),
-            an_approved_hold(b"/my-lock/invoices", waiters=0, next_key=None),
+            an_approved_hold(b"/my-lock/invoices", held_at_least_s=None, waiters=0, next_key=None),
         ),
         others=(registered, *others),
         outside=(registered.key,),
@@ -80,7 +80,6 @@ def a_session_target() -> Target:
     return a_target(
         lease_id=LeaseId(0x51),
         approved_holds=(),
-        held_at_least_s=None,
         verdict=VerdictKind.SESSION_PILE_UP,
     )
 

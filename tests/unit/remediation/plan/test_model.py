@@ -65,6 +65,7 @@ def test_leaked_holder_is_planned_with_queue_and_evidence_but_no_value() -> None
         lock=lock.id,
         hold=replace(a_key(), value_size=len(b"secret")),
         is_holder=True,
+        held_at_least_s=45.2,
         waiters=2,
         next_key=lock.waiters[0].key,
         status="leaked",

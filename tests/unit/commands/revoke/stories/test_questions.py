@@ -133,3 +133,19 @@ def test_table_cuts_no_long_name_on_a_narrow_terminal(incident, monkeypatch, com
         incident.lock(name)
 
     assert set(names) <= set(incident.run(command).splitlines())
+
+
+def test_each_lock_of_one_session_shows_its_own_hold_time(incident):
+    lease = incident.lock("/bins/north")
+    incident.run("scan /bins/")
+    incident.cluster.clock.advance(20 * 60)
+    incident.lock("/bins/south", lease)
+    incident.run("scan /bins/")
+    incident.cluster.clock.advance(5 * 60)
+
+    screen = incident.run("revoke /bins/north /bins/south --how release", typed="n\n")
+
+    rows = re.findall(r"^\S*(north|south) .* (\d+)m\w*\+ ", screen, re.MULTILINE)
+    assert rows == [("north", "25"), ("south", "5")]
+    assert "and 1 more lock (" in screen
+    assert "held 25m" not in screen
