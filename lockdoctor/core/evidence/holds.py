@@ -93,8 +93,18 @@ class ReportedBefore(Evidence, frozen=True, tag="reported-before"):
     family: bytes = b""
     """The family's name pattern if some of the holds were of other locks; otherwise empty."""
 
+    @property
+    def _is_lower_bound(self) -> bool:
+        # `times` leaves out the family's other open holds. After one leak has ended, two open ones
+        # cannot both be the "2nd time".
+        return bool(self.family) or not self.is_exact
+
     def clause(self) -> str:
-        nth = f"{humanize.ordinal(self.times)} time" if self.is_exact else f"{self.times}+ times"
+        nth = (
+            f"{self.times}+ times"
+            if self._is_lower_bound
+            else f"{humanize.ordinal(self.times)} time"
+        )
         where = f" for {brief_name(self.family)}" if self.family else ""
         return f"{nth} in {duration(self.within_s)}{where}"
 
@@ -106,7 +116,7 @@ class ReportedBefore(Evidence, frozen=True, tag="reported-before"):
         return f"The earlier {'ones' if self.times > 2 else 'one'} ended after {lengths}."  # noqa: PLR2004
 
     def sentence(self) -> str:
-        opening = "This is the" if self.is_exact else "It was reported"
+        opening = "This has happened" if self._is_lower_bound else "This is the"
         return f"{opening} {self.clause()}. {self.describe_earlier()}"
 
 

@@ -113,13 +113,25 @@ def test_leak_is_not_doubted_after_one_restart_ended_several(accounts):
     assert re.search(r"lockdoctor (\w+)", accounts.mails[-1])[1] == "show"
 
 
+def test_two_open_leaks_after_an_ended_one_are_not_both_the_second_time(accounts):
+    name = accounts.hold()
+    accounts.check_until_mailed(name)
+    accounts.cluster.revoke(accounts.leases[name])
+    accounts.check()
+
+    for _ in range(2):
+        accounts.check_until_mailed(accounts.hold())
+
+    assert ["2+ times in 7d for /accounts/*" in mail for mail in accounts.mails[-2:]] == [True] * 2
+
+
 def revoke(accounts, name):
     accounts.run(f"revoke {name}", typed=f"{name}\n")
 
 
 def read_counts(mail):
-    """Return which time a mail's first finding is, and how many holds were force-released."""
-    nth = re.search(r"(\d+)\w\w time in 7d", mail)
+    """Return the recurrences of a mail's first finding, and how many holds were force-released."""
+    nth = re.search(r"(\d+)\+ times in 7d", mail)
     freed = re.search(r"^(\d+) .* force-released\.$", mail, re.MULTILINE)
     return int(nth[1]) if nth else None, int(freed[1]) if freed else None
 
