@@ -171,7 +171,9 @@ class _Table(NamedTuple):
         )
         oldest = max((group for group, _ in family.parts), key=lambda group: group.held_s)
         row = family_row(family.pattern, family.parts)
-        status = join_markup((*badges, _remark(oldest)))
+        # A younger lock can warn first, because it may have a setting of its own.
+        first_to_warn = min((oldest, *(group for group, _ in family.parts)), key=time_to_warning_s)
+        status = join_markup((*badges, _remark(first_to_warn)))
         return self._cells(collapsed_section(row.name), status, row, oldest)
 
     def _cells(self, name: str, status: str, row: LockRow, lock: LockReport) -> Sequence[str]:
