@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 from collections.abc import Iterable, Iterator
+from itertools import islice
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -40,7 +41,7 @@ from lockdoctor.core.evidence.groups import LocksPileUp, RegisteredRepeatedly
 from lockdoctor.core.evidence.holds import KeptOut
 from lockdoctor.core.evidence.queue import Ending
 from lockdoctor.core.evidence.sessions import SessionLeak
-from lockdoctor.core.formatting import brief_name, safe
+from lockdoctor.core.formatting import brief_name, display_name, safe
 from lockdoctor.core.locks.locks import Hold, Kind
 from lockdoctor.core.locks.policy import is_under_prefix
 from lockdoctor.core.model.hold_lengths import RECURRENCE_WINDOW_S, PastHold, family_pattern
@@ -48,7 +49,9 @@ from lockdoctor.core.model.verdict import AlertStage, Verdict, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport, expand_locks
 from lockdoctor.core.report.notes import HistoryReplaced
 from lockdoctor.core.report.report import Report
+from lockdoctor.core.report.unknown_keys import rank_leased_keys, rank_likely_locks
 from lockdoctor.output import status
+from lockdoctor.output.messages.findings import MAX_LISTED, join_names
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
 from lockdoctor.output.messages.run_notes import name_unleased
 from lockdoctor.output.messages.undetermined import describe_unclassified
@@ -267,8 +270,10 @@ def _list_skipped_key_notes(report: Report) -> Iterator[Notification]:
     if report.unclassified:
         yield make_note(
             f"This check skips {describe_unclassified(report.unclassified)}.\n"
-            "That is right for registrations. If a key is a lock, run `lockdoctor init` with its"
-            " name, or its leaks go unreported.",
+            "That is right for registrations. If a key is a lock, its leaks go unreported: run"
+            " `lockdoctor init` with its name while it is held, or give it a [[lock]] with"
+            ' kind = "lock".\n'
+            f"Skipped: {_name_skipped_keys(report)}",
             UNKNOWN_KEYS_SUBJECT,
         )
     if report.unleased_names:
@@ -278,6 +283,13 @@ def _list_skipped_key_notes(report: Report) -> Iterator[Notification]:
             ' kind = "lock" to be warned.',
             UNLEASED_SUBJECT,
         )
+
+
+def _name_skipped_keys(report: Report) -> str:
+    """Name the likeliest locks among the skipped keys, which may be gone when the note is read."""
+    keys = [key.lock for directory in rank_leased_keys(report.lock_groups) for key in directory]
+    names = dict.fromkeys(key.name for key in (*rank_likely_locks(keys), *keys))
+    return join_names([display_name(name) for name in islice(names, MAX_LISTED)], len(names))
 
 
 def _list_empty_elections(check: CheckResult) -> Iterator[Notification]:

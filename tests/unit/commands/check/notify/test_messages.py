@@ -283,6 +283,21 @@ def test_keys_of_unknown_kind_are_mentioned_once_even_if_they_return(cron):
     assert "1 leased key of unknown kind under /l/jobs/" in mail
 
 
+@pytest.mark.parametrize(
+    ("workers", "names"),
+    [(0, "/l/ship/105"), (3, "/l/ship/105, /l/workers/web-0 and 2 more")],
+)
+def test_note_on_keys_of_unknown_kind_names_the_likeliest_lock_first(cron, workers, names):
+    """A short hold is gone before anyone can list the keys."""
+    for number in range(workers):
+        cron.cluster.put(b"/l/workers/web-%d" % number, b"10.0.0.1:80", cron.cluster.session(240))
+    cron.cluster.put(b"/l/ship/105", b"", cron.cluster.session(240))
+
+    (mail,) = cron.run_for(10).values()
+
+    assert f"Skipped: {names}\n" in mail
+
+
 def test_mail_on_a_hand_made_lock_counts_no_waiters_and_repeats_the_doubt(cron):
     cron.cluster.put(b"/l/lock/backup", b"locked", cron.cluster.session(240))
 
