@@ -109,22 +109,26 @@ def _ask_to_write(
         which = "in this directory" if is_found else "that read this file"
         dialog.say("", f"Later commands {which} will use its connection and history.")
     question = f"\n{'Create' if file.is_new else 'Write this to'} {file.name}?"
-    if _only_adds_warnings(file, content, tables):
+    risk = _find_risk(file, content, tables)
+    if risk is None:
         return dialog.confirm(question, default=True)
-    return dialog.confirm(question, default=None if dialog.has_answers else False)
+    why = f"Enter does not confirm this change, because it {risk}."
+    return dialog.confirm(question, default=None if dialog.has_answers else False, why=why)
 
 
-def _only_adds_warnings(file: ConfigFile, content: bytes, tables: Sequence[Family]) -> bool:
-    """Return whether a file's new content can neither widen what scripts delete nor hide a leak."""
+def _find_risk(file: ConfigFile, content: bytes, tables: Sequence[Family]) -> str | None:
+    """Say how a file's new content can widen what scripts delete, or hide a leak; else None."""
     old, new = file.parse(file.content), file.parse(content)
     before, after = old.build_policy({}), new.build_policy({})
-    return (
-        all(family.new_table.only_warns for family in tables)
-        and not any(delays_warning(family, before, after) for family in tables)
-        # `revoke --yes` scans the file's prefixes, and its login may be allowed to delete.
-        and all(table in old.tables for table in new.tables if table.scope is Scope.PREFIX)
-        and identify(new.connection) == identify(old.connection)
-    )
+    if not all(family.new_table.only_warns for family in tables):
+        return "sets a limit or a kind"
+    if any(delays_warning(family, before, after) for family in tables):
+        return "delays a warning"
+    if any(table not in old.tables for table in new.tables if table.scope is Scope.PREFIX):
+        return "adds a prefix, which `revoke --yes` will scan"
+    if identify(new.connection) != identify(old.connection):
+        return "saves a login or a client certificate, which may allow `revoke` to delete keys"
+    return None
 
 
 def _count_additions(file: ConfigFile, tables: Sequence[Family], comments: Sequence[str]) -> str:

@@ -74,8 +74,8 @@ class Dialog:
             self._explained.add(text)
             self.say(text)
 
-    def confirm(self, question: str, *, default: bool | None = False) -> bool:
-        """Ask a question that takes yes or no. Without a default, Enter asks again."""
+    def confirm(self, question: str, *, default: bool | None = False, why: str = "") -> bool:
+        """Ask for a yes or a no. Without a default, Enter asks again, and says `why` once."""
         keys = {True: "Y/n", False: "y/N", None: "y/n"}[default]
         while True:
             answer = self.read(f"{question} [{keys}] ").lower()
@@ -85,6 +85,8 @@ class Dialog:
                 return answer.startswith("y")
             if not answer and default is not None:
                 return default
+            if why and not answer:
+                self.explain(why)
             self.say("Type y or n.")
 
     def read(self, prompt: str) -> str:

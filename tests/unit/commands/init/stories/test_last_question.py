@@ -18,6 +18,11 @@ def default_of(screen):
     return re.search(r"\.toml\? \[(...)\]", screen)[1]
 
 
+def reasons_of(screen):
+    """Return the first words of each explanation of why Enter does not confirm."""
+    return re.findall(r"because it (\w+ a \w+)", unwrapped(screen))
+
+
 def saved():
     return FILE.read_text() if FILE.exists() else ""
 
@@ -74,6 +79,7 @@ def test_enter_saves_a_warning_only_if_none_comes_later(freed, existing, time, d
 
     assert (default_of(screen), saved() != before) == (default, default == YES)
     assert "Later commands" not in screen
+    assert reasons_of(screen) == ([] if default == YES else ["delays a warning"])
 
 
 @pytest.mark.parametrize(
@@ -101,6 +107,7 @@ def test_enter_asks_again_about_a_limit_or_a_kind(incident, answer, last, is_sav
 
     assert (default_of(screen), "[[lock]]" in saved()) == (NO_DEFAULT, is_saved)
     assert (UNSAVED in unwrapped(screen)) is not is_saved
+    assert reasons_of(screen) == ["sets a limit"]
 
 
 def test_enter_does_not_save_a_warning_with_a_kind(incident):
@@ -129,12 +136,14 @@ def test_enter_does_not_save_the_prefix_of_a_new_file(incident):
     screen = incident.run("init /bins/", f"k\n{ENTERS}")
 
     assert (default_of(screen), saved()) == (NO_DEFAULT, "")
+    assert reasons_of(screen) == ["adds a prefix"]
 
 
 def test_enter_does_not_save_a_login(freed):
     screen = freed.run("init /bins/north/ --user admin:secret", ENTERS)
 
     assert (default_of(screen), saved()) == (NO_DEFAULT, "")
+    assert reasons_of(screen) == ["saves a login"]
 
 
 def test_login_that_the_file_has_already_does_not_change_the_default(freed):
