@@ -17,6 +17,7 @@ from lockdoctor.core.model.prior_runs import NO_PRIOR_RUNS, KeySightings, PriorF
 from lockdoctor.core.model.run_record import FindingSeen
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.files.history_location import HistoryLocation
+from lockdoctor.history.reader import open_reader
 from lockdoctor.history.save_run import SWEEP_AFTER_RUNS
 from lockdoctor.history.sqlite_store import open_history
 from tests.support.factories.history import (
@@ -32,6 +33,7 @@ from tests.support.factories.history import (
     query_prior_runs,
     stored,
 )
+from tests.support.factories.past_holds import a_past_hold
 from tests.support.factories.reports import HOLDER, NOON, a_lease_sample
 
 LEAK = FindingSeen(VerdictKind.LEAKED_LOCK, ORDERS)
@@ -384,6 +386,52 @@ def test_overlapping_run_adds_only_later_samples(path: HistoryLocation) -> None:
     ]
 
     assert moments == [NOON + 30, NOON + 40, NOON + 60]
+
+
+def read_hold(path: HistoryLocation) -> tuple[float | None, float]:
+    """Return when HOLD was first seen to hold its lock and last seen, in seconds after NOON."""
+    with open_reader(path, a_clock(NOON + 60 * MINUTES)) as reader:
+        (hold,) = reader.find_records(HOLD.key).holds
+    held_at = hold.held_first_answered_at
+    return held_at and round(held_at - NOON), round(hold.last_asked_at - NOON)
+
+
+@pytest.mark.parametrize("check_boot", ["this host", "another host"])
+@pytest.mark.parametrize(
+    ("was_holder", "has_ended", "expected"),
+    [
+        (True, True, (60, 240)),
+        (True, False, (60, 240)),
+        (False, True, (60, 240)),
+        (False, False, (None, 0)),
+    ],
+    ids=["holder ends", "etcd stops", "waiter acquires and ends", "only seen waiting"],
+)
+def test_run_that_is_stored_late_keeps_a_later_sighting(
+    path: HistoryLocation,
+    check_boot: str,
+    expected: tuple[float | None, float],
+    *,
+    was_holder: bool,
+    has_ended: bool,
+) -> None:
+    """`serve` stores its run after five minutes, with the keys that it read at the start."""
+    ended = [a_past_hold(hold=HOLD, ended_at=NOON + 250)] if has_ended else []
+    seen = a_hold_seen(NOON, is_holder=was_holder)
+    with open_history(path, a_clock(NOON, boot_id="this host")) as serve:
+        for at in (NOON + 60, NOON + 240):
+            stored(path, a_run(at), a_clock(at, boot_id=check_boot))
+        serve.record(a_run(NOON, ended_at=NOON + 300, holds=[seen], ended=ended))
+
+    assert read_hold(path) == expected
+
+
+def test_sighting_by_a_clock_that_was_ahead_is_replaced(path: HistoryLocation) -> None:
+    stored(path, a_run(NOON))
+    stored(path, a_run(NOON + 30 * MINUTES), a_clock(NOON + 30 * MINUTES, boot_id="ahead"))
+    stored(path, a_run(NOON + 120))
+
+    assert read_hold(path) == (0, 120)
 
 
 def test_queries_do_not_affect_later_queries(path: HistoryLocation) -> None:

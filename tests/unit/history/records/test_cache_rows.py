@@ -110,6 +110,20 @@ def test_cached_and_full_runs_store_the_same_holds(
     assert actual.usual == expected.usual
 
 
+def test_run_that_is_stored_late_keeps_the_sighting_of_a_check_that_skipped_the_lock(
+    history_place: HistoryLocation,
+) -> None:
+    with open_history(history_place, a_clock(NOON)) as serve:
+        for at in (NOON + 60, NOON + 240):
+            store(history_place, a_run(at), examined=())
+        serve.record(a_run(NOON, ended_at=NOON + 300, command="serve", judged_by="serve"))
+
+    with open_reader(history_place, a_clock(NOON + DAY_S)) as reader:
+        (hold,) = reader.find_records(b"/my-lock/orders").holds
+
+    assert hold.last_asked_at == NOON + 240
+
+
 def test_cached_hold_keeps_its_age_after_first_run_is_pruned(tmp_path: Path) -> None:
     place = tmp_path / "history"
     days = int(DEFAULT_KEEP_S / DAY_S) + 5
