@@ -19,7 +19,10 @@ from tests.support.paths import ROOT
 from tests.support.releases import PREVIOUS
 
 FILES = Path(__file__).parent / "files"
-RELEASED = re.findall(r"^## (\S+) - \d", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE)
+RELEASED = [
+    *re.findall(r"^## (\S+) - \d", (ROOT / "CHANGELOG.md").read_text("utf-8"), re.MULTILINE),
+    *(f"0.{minor}.0" for minor in range(14, 0, -1)),  # these share one section
+]
 WITH_BASELINES = [release for release in RELEASED if release != "0.1.0"]  # no lint or guard yet
 
 
