@@ -56,11 +56,15 @@ def start_java_processes(monkeypatch, leases_by_pid):
             for pid, leases in leases_by_pid.items()
         )
 
-    async def watch_replies(awaited):
-        return ProcessData(local=find(awaited.ttls))
+    class Further:
+        async def find_candidates(self, found, _leases):
+            return found
+
+        async def watch_replies(self, _found, awaited):
+            return ProcessData(local=find(awaited.ttls))
 
     async def search(*_):
-        return ProcessData(local=find(), watch_replies=watch_replies)
+        return ProcessData(local=find(), further_search=Further())
 
     monkeypatch.setattr(LocalProcesses, "search", search)
 

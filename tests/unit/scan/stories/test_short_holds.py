@@ -110,7 +110,7 @@ def test_unrenewed_hold_is_no_orphan_and_gets_its_expiry(incident, after_s):
         text = unwrapped(incident.run(line))
         assert "A restart may not free it sooner." in text
         assert "lockdoctor revoke" in text
-        assert ("--source ." in text, "Find the holder" in text) == (True, False)
+        assert "--local" in text  # which can find a Python process without keepalives
         assert not any(words in text for words in ("orphan", "kept alive,", "send a keepalive"))
 
 
