@@ -1,5 +1,7 @@
 """A key of unknown kind that used to change hands is named once when it stays."""
 
+import re
+
 import pytest
 
 from lockdoctor.commands.check.health import Health
@@ -29,7 +31,8 @@ def hold(cron, *lengths_s, key=KEY, value=b"worker-1"):
         assert check.health is Health.OK
         cron.cluster.revoke(lease)
         mails += cron.run_for(5).values()
-    return [mail for mail in mails if key.decode() in mail]
+    # The note on all skipped keys names it too, on that note's last line.
+    return [mail for mail in mails if key.decode() in re.sub(r"Skipped: .*", "", mail)]
 
 
 def test_key_that_stays_after_three_handovers_is_named_once_for_its_directory(cron):
