@@ -20,6 +20,7 @@ COMMITS = {
     "0.14.0": "316f3049",
     "1.0.0": "975295ab",
     "1.1.0": "f8039b82",
+    "1.2.0": "9f1b815d",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]
