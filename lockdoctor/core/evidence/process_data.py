@@ -363,7 +363,7 @@ class LocalProcess(Struct, frozen=True, kw_only=True):
     `leases` alive on behalf of its clients.
     """
     is_candidate: bool = False
-    """For JSON: whether it is connected to etcd, is not a Go program, and has no known lease."""
+    """Whether it is connected to etcd, is not a Go program, and has no known lease."""
     replies: SeenReplies | None = None
     """
     The keepalive replies found in the process's memory; None if the run did not look for any. They

@@ -5,7 +5,7 @@ from __future__ import annotations
 from collections.abc import Collection, Iterator, Sequence
 
 from lockdoctor.core.evidence.coverage import ProcessPart, SourcePart
-from lockdoctor.core.evidence.process_data import LocalProcess
+from lockdoctor.core.evidence.process_data import MIN_KEYLESS_LEASES, LocalProcess
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
@@ -22,17 +22,24 @@ from lockdoctor.output.messages.clients import (
 CANDIDATES = "Candidates"
 
 _ELSEWHERE = "It may be on another host"
-_NO_WAIT_HINT = "A scan that waits for a keepalive finds more holders."
+_NO_WAIT_HINT = " A scan that waits for a keepalive finds more holders."
+_UNCONNECTED_HINT = " A client that is not connected now needs --pid."
 
 
 def list_candidates(report: Report, leases: Collection[LeaseId]) -> list[LocalProcess]:
-    """Return the processes that have the ID of any of these leases, which proves no holder."""
-    return [
-        process
-        for process in report.local_processes or ()
-        if not process.is_proxy
-        if not (process.int_leases.isdisjoint(leases) and process.old_replies.isdisjoint(leases))
-    ]
+    """Return the processes that have the IDs of these leases, which proves no holder."""
+    # Of many leases, a healthy service has one or two of its own.
+    needed = max(1, min(MIN_KEYLESS_LEASES, len(leases)))
+    processes = (process for process in report.local_processes or () if not process.is_proxy)
+    found = [process for process in processes if _count_ids(process, leases) >= needed]
+    # If an earlier run has found the holder, any other process is a waiter or a reader.
+    if len(leases) == 1 and (seen := report.seen_holders.get(min(leases))):
+        return [process for process in found if Client.of(process).name == seen.process]
+    return found
+
+
+def _count_ids(process: LocalProcess, leases: Collection[LeaseId]) -> int:
+    return sum(lease in process.int_leases or lease in process.old_replies for lease in leases)
 
 
 def has_only_old_replies(report: Report, leases: Collection[LeaseId]) -> bool:
@@ -52,17 +59,27 @@ def candidate_lines(report: Report, leases: Collection[LeaseId]) -> list[HolderL
     if has_only_old_replies(report, leases):
         fact, caution = "has had a keepalive reply, but no new one was seen.", ""
     elif len(leases) > 1:
-        fact = "has the IDs of some of these leases."
-        caution = f" {subject} may only have read them from etcd."
+        fewest = min(_count_ids(process, leases) for process in candidates)
+        fact = f"has the IDs of at least {fewest:,} of these {len(leases):,} leases."
+        caution = f" {subject} may only have read them, with their owner {_elsewhere(report)}."
     else:
         fact = "has this lease's ID."
-        caution = (
-            f" {subject} may only be waiting, with the holder on another host or in another"
-            " process."
-        )
+        caution = f" {subject} may only be waiting, with the holder {_elsewhere(report)}."
     text = f"{', '.join(names[:MAX_LISTED])}{more}: {each}{fact}{caution}"
     line = HolderLine(CANDIDATES, text, caution=caution)
     return [line] if candidates[1:] else [line, *log_lines(candidates)]
+
+
+def _elsewhere(report: Report) -> str:
+    """Say where else a holder can be. Name the clients in which this run could not look for it."""
+    unsearched = [
+        process
+        for process in report.local_processes or ()
+        if process.is_candidate and process.replies is None
+        if not (process.is_cpython or process.is_server)
+    ]
+    examples = f", such as {_join_alternatives(unsearched)}" if unsearched else ""
+    return f"on another host or in another process{examples}"
 
 
 def not_found_lines(
@@ -84,13 +101,13 @@ def not_found_lines(
             f"a client of {name} (pid {proxy.pid}), or the proxy itself."
             " Use --local on the hosts of the proxy's clients.",
         )
-    elif not candidates and (text := _describe_search(report, is_session=is_session)):
-        yield HolderLine(HOLDER, text)
+    elif not candidates:
+        yield from _describe_search(report, is_session=is_session)
     yield from candidates
 
 
-def _describe_search(report: Report, *, is_session: bool) -> str:
-    """Say where the holder can still be; "" if the Not read lines already explain it."""
+def _describe_search(report: Report, *, is_session: bool) -> Iterator[HolderLine]:
+    """Say where the holder can still be, unless the Not read lines already explain it."""
     gaps = [gap.what for gap in report.coverage_gaps]
     unread = {part.name for part in gaps if isinstance(part, ProcessPart)}
     searched = [
@@ -98,23 +115,23 @@ def _describe_search(report: Report, *, is_session: bool) -> str:
         for client in merge_clients(report)
         if not (client.local and (client.local.is_server or client.local.name in unread))
     ]
-    if not searched:
-        if any(isinstance(part, ProcessPart | SourcePart) for part in gaps):
-            return ""
-        if report.user_flags.pids and not report.user_flags.has_local:
-            return "not found."
-        return "no process on this host is connected to the cluster."
     processes = [client.local for client in searched if client.local]
     processes.sort(key=lambda process: process.is_go)
     if possible := [process for process in processes if not (is_session and process.is_go)]:
-        text = f"not found. {_ELSEWHERE}, or be {_join_alternatives(possible)}."
-        return text if report.window_s else f"{text} {_NO_WAIT_HINT}"
-    where = searched[0].name if len(searched) == 1 else f"{len(searched):,} processes"
-    if len(processes) < len(searched):
-        return f"not found in {where}. {DUMP_CAVEAT}"
-    if unread:  # an unreadable process is the likelier explanation
-        return f"not found in {where}."
-    return f"not found in {where}. {_ELSEWHERE}; see `lockdoctor help processes`."
+        hints = _UNCONNECTED_HINT if report.user_flags.has_local else ""
+        hints += "" if report.window_s else _NO_WAIT_HINT
+        text = f"not found. {_ELSEWHERE}, or be {_join_alternatives(possible)}.{hints}"
+        yield HolderLine(HOLDER, text, caution=hints)
+    elif searched:
+        where = searched[0].name if len(searched) == 1 else f"{len(searched):,} processes"
+        # An unreadable process is a likelier explanation than another host.
+        hint = "" if unread else f" {_ELSEWHERE}; see `lockdoctor help processes`."
+        has_dump = len(processes) < len(searched)
+        yield HolderLine(HOLDER, f"not found in {where}.{f' {DUMP_CAVEAT}' if has_dump else hint}")
+    elif not any(isinstance(part, ProcessPart | SourcePart) for part in gaps):
+        is_pid_only = report.user_flags.pids and not report.user_flags.has_local
+        nobody = "no process on this host is connected to the cluster."
+        yield HolderLine(HOLDER, "not found." if is_pid_only else nobody)
 
 
 def _join_alternatives(processes: Sequence[LocalProcess]) -> str:

@@ -80,7 +80,7 @@ def _build_step(
     if process.is_cpython:
         note = "this omits waiting asyncio tasks"
         if may_wait:
-            note = f"a stack inside acquire is a waiter's; {note}"
+            note = "a stack inside acquire is a waiter's; one outside the lock proves nothing"
         return Step(label, f"py-spy dump --nonblocking --pid {process.pid}", note)
     if process.program == "java":
         note = "this pauses it, and omits futures and virtual threads"

@@ -5,7 +5,13 @@ import io
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.core.evidence.process_data import LocalProcess, LogLocation, SeenReplies
+from lockdoctor.core.evidence.process_data import (
+    MIN_KEYLESS_LEASES,
+    LocalProcess,
+    LogLocation,
+    SeenReplies,
+)
+from lockdoctor.core.model.recent_runs import SeenHolder
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.leases_in_question import list_leases_in_question
 from lockdoctor.core.report.user_flags import UserFlags
@@ -17,8 +23,8 @@ from lockdoctor.output.terminal.summary import scan_parts
 from lockdoctor.processes.correlate import add_local_evidence
 from lockdoctor.processes.source_types import ProcessData
 from tests.support.factories.output import page
-from tests.support.factories.report_examples import a_leak
-from tests.support.factories.reports import a_lock_report, a_report, a_verdict
+from tests.support.factories.report_examples import a_leak, leaked_sessions
+from tests.support.factories.reports import NOON, a_lock_report, a_report, a_verdict
 from tests.support.output.screen import holder_lines
 
 LEASE = 7 << 56
@@ -83,6 +89,36 @@ def test_process_with_an_old_reply_keeps_a_waiter_from_being_the_sole_candidate(
     former = replace(JAVA, replies=SeenReplies(unproven=frozenset({LEASE})))
 
     assert list(lines(report_with(python(8, LEASE), former))) == ["Candidates"]
+
+
+@pytest.mark.parametrize("replies", [None, SeenReplies()], ids=["no wait", "watched"])
+def test_candidate_does_not_hide_a_client_that_could_not_be_searched(replies):
+    java = replace(JAVA, is_candidate=True, replies=replies)
+
+    text = lines(report_with(python(8, LEASE), java))["Candidates"]
+
+    assert text.endswith("such as java (pid 2).") is (replies is None)
+
+
+@pytest.mark.parametrize(("pid", "labels"), [(8, ["Holder", "Candidates", "Log"]), (9, ["Holder"])])
+def test_holder_that_an_earlier_run_found_is_the_only_candidate(pid, labels):
+    seen = SeenHolder(
+        hold=a_lock().lock.holder.hold, process="python3 (pid 8)", host="", seen_at=NOON
+    )
+    report = replace(report_with(python(pid, LEASE)), seen_holders={LEASE: seen})
+
+    assert list(lines(report)) == labels
+    assert ("py-spy" in str(commands(report))) is (pid == 8)
+
+
+@pytest.mark.parametrize("id_count", [MIN_KEYLESS_LEASES - 1, MIN_KEYLESS_LEASES])
+def test_service_with_a_lease_or_two_of_its_own_is_no_candidate_for_a_session_leak(id_count):
+    leases = tuple(range(LEASE, LEASE + 30))
+    report = a_report(session_verdicts=(replace(leaked_sessions(), leases=leases),))
+
+    found = lines(add_local_evidence(report, ProcessData(local=(python(8, *leases[:id_count]),))))
+
+    assert ("3 of these 30" in found.get("Candidates", "")) is (id_count == MIN_KEYLESS_LEASES)
 
 
 def test_holder_replaces_the_candidates():
