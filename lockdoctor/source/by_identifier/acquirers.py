@@ -226,13 +226,23 @@ class Trail:
             )
             found = self._follow(stored, name).acquirers or found
         creators = _list_passing_creators(found, uses)
-        found = _add_creators(found, creators or list(self._find_creators(found, uses, name)))
+        found = _add_creators(found, creators or self._find_users(found, uses, name))
         # A helper that gets the part from one of its callers does not add it for all the others.
         called = {function for it in found if it.argument for function, _ in it.behind}
         return [it for it in found if not (it.function in called and is_wrapper(it.chain))]
 
+    def _find_users(
+        self, found: Sequence[Acquirer], uses: Sequence[Use], name: Name
+    ) -> list[Acquirer]:
+        """Return the creators of an object whose class has the name, and its wrappers' callers."""
+        creators = list(self._find_creators(found, uses, name))
+        called = {creator.behind[0].function for creator in creators}
+        wrappers = (it for it in found if it.function in called and is_wrapper(it.chain))
+        callers = (caller for wrapper in wrappers for caller in self._list_callers(wrapper, name))
+        return [*creators, *(caller for caller in callers if not says_enter(caller.function.name))]
+
     def _find_creators(
-        self, found: Sequence[Acquirer], uses: Iterable[Use], name: Name
+        self, found: Sequence[Acquirer], uses: Sequence[Use], name: Name
     ) -> Iterator[Acquirer]:
         """
         Yield the functions that create and acquire an object whose own class has the name.
@@ -240,10 +250,13 @@ class Trail:
         In `with PenLock(client, pen):`, the name is not an argument, so it leads to no caller.
         """
         given = [call.name for use in uses for call in _list_creations(use)]
+        # A field is followed by its name, which another class can have too.
+        owners = {use.function.owner for use in uses if use.function.is_constructor} - {""}
         members = [
             it
             for it in found
             if it.function.owner and not any(new.endswith(it.function.owner) for new in given)
+            if it.function.owner in owners or not owners
         ]
         # If no method acquires the lock, the constructor does.
         methods = [it for it in members if not it.function.is_constructor] or members
@@ -251,7 +264,7 @@ class Trail:
             for call in self._project.find_creations(method.function):
                 use = read_use(call.code)
                 is_other = use.function.is_test or _has_other_literals(call, name)
-                if not is_other and _acquires_object(use, method.function):
+                if not is_other and _acquires_object(use, method):
                     yield Acquirer(use.function, call, None, method.chain, hops=0)
 
     def _follow(self, starts: Iterable[Code], name: Name) -> _Walk:
@@ -387,19 +400,18 @@ def _add_creators(found: Sequence[Acquirer], creators: Sequence[Acquirer]) -> li
 def _may_lock_for_creator(method: Acquirer) -> bool:
     """Return False for a service's method, which holds the lock for its own work."""
     function = method.function
-    if says_enter(function.name) or function.is_constructor:
+    if is_wrapper(method.chain) or function.is_constructor:
         return True
-    # A wrapper's callers are found by its name, even if other code has created the object.
-    return says_acquire(function.owner) and not (is_wrapper(method.chain) or releases(function))
+    return says_acquire(function.owner) and not releases(function)
 
 
-def _acquires_object(use: Use, method: Function) -> bool:
+def _acquires_object(use: Use, method: Acquirer) -> bool:
     """Return whether the function that creates an object has a method of it acquire the lock."""
-    if says_enter(method.name):
-        return _is_entered(use)
-    if method.is_constructor:
-        return _is_entered(use) or says_acquire(method.owner)
-    return _runs(use, method)
+    function = method.function
+    if function.is_constructor:
+        return _is_entered(use) or says_acquire(function.owner)
+    # `with` calls a wrapper without naming it. Its other callers are found by its name.
+    return _is_entered(use) if is_wrapper(method.chain) else _runs(use, function)
 
 
 def _runs(use: Use, method: Function) -> bool:

@@ -171,3 +171,20 @@ def test_caller_of_an_object_that_was_created_elsewhere_stays_listed():
     )
 
     assert {"feed", "water"} <= set(list_holders({"a.py": code}))
+
+
+def test_with_block_is_listed_beside_a_direct_caller_of_the_method_that_it_uses():
+    code = PYTHON_CLASS.replace("__enter__", "acquire") + (
+        "    def __enter__(self): self.acquire()\n"
+        f"{WITH_BLOCK}def shear(c, pen):\n    held = PenLock(c, pen)\n    held.acquire()\n"
+    )
+
+    assert list_holders({"a.py": code})[:2] == ["feed", "shear"]
+
+
+def test_user_of_another_class_with_the_same_field_is_no_holder():
+    gates = (PYTHON_CLASS + WITH_BLOCK).replace("Pen", "Gate").replace("pens", "gates")
+
+    holders = list_holders({"a.py": PYTHON_CLASS + WITH_BLOCK + gates.replace("feed", "swing")})
+
+    assert ("feed" in holders, "swing" in holders) == (True, False)
