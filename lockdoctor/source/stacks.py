@@ -69,8 +69,7 @@ def add_stacks(
         spans = frozenset((it.file, it.held_lines) for it in holders)
         found, hidden_count = indexes[dumps].find(spans, creator_id)
         # If the creator is all that was found, its own stack says more.
-        own_frames = creator.frames[:MAX_STACK_FRAMES] if creator else None
-        if any(stack.frames != own_frames or stack.goroutine_count > 1 for stack in found):
+        if any(creator is None or it.frames != creator.frames[:MAX_STACK_FRAMES] for it in found):
             with_stacks[lock.lock.id] = replace(listed, stacks=found, hidden_stacks=hidden_count)
     return with_stacks
 
@@ -190,7 +189,9 @@ class _StackIndex:
             # One goroutine serves all the requests of a connection, so its ID is not enough.
             earlier = locator.locate(before.frames, before.started_at).spans
             for span in spans.keys() & earlier.keys():
-                locker = goroutine.parent_number if spans[span] else key
+                # `go process(name)` can start a job that then opens a session of its own.
+                is_started = spans[span] and goroutine.parent_number in last.creators
+                locker = goroutine.parent_number if is_started else key
                 creator_id = locker if locker in last.creators else None
                 self._goroutines[span, creator_id][key] = frames
         self.find = cache(self._find)

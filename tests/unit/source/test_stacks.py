@@ -1,6 +1,7 @@
 """Which goroutines of a dump are shown for a lock on a shared session, and with what words."""
 
 import time
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -75,11 +76,11 @@ BASE = goroutine(SESSION_CREATOR, SERVING, state="select, 90 minutes") + session
 COUNTING = (at("step", "one"), at("count", "in count"))
 
 
-def a_lock(name=b"/shop/stock/7", **fields):
+def a_lock(name=b"/shop/stock/7", lease=LEASE, **fields):
     leak = a_leak(name, waiters=0)
-    holder = replace(leak.lock.holder, lease_id=LEASE)
+    holder = replace(leak.lock.holder, lease_id=lease)
     verdicts = tuple(
-        replace(it, leases=(LEASE,), lock=replace(leak.lock, **fields).id) for it in leak.verdicts
+        replace(it, leases=(lease,), lock=replace(leak.lock, **fields).id) for it in leak.verdicts
     )
     return replace(leak, lock=replace(leak.lock, holder=holder, **fields), verdicts=verdicts)
 
@@ -432,6 +433,52 @@ def test_creator_is_taken_for_the_job_only_where_it_releases_the_lock(
         base += goroutine(9, at("step", "pauses", OWN_SESSION), started_at=started_at)
 
     assert stack_text(scan(base=base + session(LEASE))).endswith(ending)
+
+
+SPAWNS_JOBS = """package main
+import "go.etcd.io/etcd/client/v3/concurrency"
+func count(cli *clientv3.Client, id string) error {
+	s, _ := concurrency.NewSession(cli)
+	m := concurrency.NewMutex(s, "/shop/"+id)
+	if err := m.Lock(ctx); err != nil {
+		s.Close()
+		return err
+	}
+	if err := step(); err != nil { // inside
+		return err
+	}
+	step() // later
+	m.Unlock(context.Background())
+	return s.Close()
+}
+func main() {
+	http.HandleFunc("/run", func(w http.ResponseWriter, r *http.Request) {
+		go count(cli, r.URL.Query().Get("id")) // spawns
+	})
+	serve() // serving
+}
+func step() error {
+	return pause() // pauses
+}
+"""
+
+
+@pytest.mark.parametrize("line", ["inside", "later"], ids=["same line", "another line"])
+def test_job_with_its_own_session_does_not_get_the_wait_of_a_sibling(line):
+    Path("main.go").write_text(SPAWNS_JOBS)
+    job = partial(goroutine, started_at=at("main.func1", "spawns", SPAWNS_JOBS), parent=5)
+    pausing = at("step", "pauses", SPAWNS_JOBS)
+    dump = goroutine(1, at("main", "serving", SPAWNS_JOBS))
+    dump += job(10, pausing, at("count", "inside", SPAWNS_JOBS))
+    dump += job(20, pausing, at("count", line, SPAWNS_JOBS), state="select, 30 minutes")
+    dump += job(30, pausing, at("count", line, SPAWNS_JOBS), state="select, 30 minutes")
+    dump += "".join(session(LEASE + number, creator=number) for number in (10, 20, 30))
+    fresh, *old = (a_lock(b"/shop/job%d" % number, LEASE + number) for number in (10, 20, 30))
+
+    report = add_source(Path(), with_dumps(a_report(fresh, *old), dump))
+
+    (stack,) = report.lock_code[fresh.lock.id].stacks
+    assert (stack.goroutine_count, stack.wait.at_least_s) == (1, 0)
 
 
 @pytest.mark.parametrize(
