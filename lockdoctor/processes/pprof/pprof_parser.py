@@ -69,6 +69,9 @@ _LINE_NUMBER = re.compile(r":\d{1,9}( \+0x[0-9a-f]+)?(?: fp=0x\w+ sp=0x\w+(?: pc
 _CRASH = re.compile(r"\bSIG[A-Z]+: |\bpanic(?::| serving)|fatal error: ")
 _PREFIX_END = re.compile(r".*[\s|>]")
 
+_CUT = "\0cut"
+"""Stands for the end of a quoted dump that stops within a line, although the log goes on."""
+
 _TOTAL = re.compile(r"goroutine profile: total (\d{1,18})")
 _STACK_COUNT = re.compile(r"(?<![\w.])(\d{1,9}) +@(?: |$)")
 _SHARED_FRAME = re.compile(r"#\s+0x[0-9a-f]+\s+(\S+)\s+(\S.*)")
@@ -159,7 +162,11 @@ def _unquote_dump(line: str) -> Iterable[str]:
         field, _ = json.JSONDecoder(strict=False).raw_decode(f'"{line[header.start() :]}"')
     except ValueError:
         return (line,)
-    return split_lines(field) if "\n" in field else (line,)
+    if "\n" not in field:
+        return (line,)
+    rest = field.rpartition("\n")[2]
+    is_cut = bool(rest) and not _LINE_NUMBER.search(rest, max(0, rest.rfind(":")))
+    return chain(split_lines(field), [_CUT] if is_cut else [])
 
 
 def _damaged_error() -> ProcessReadError:
@@ -195,11 +202,11 @@ def _count_listed(text: str, *, is_saved: bool, is_at_limit: bool) -> GoroutineC
     dump = None
     # Use the last dump, but never let a single goroutine's panic replace a full dump.
     for candidate in _split_dumps(_read_lines(text)):
-        if dump is None or not candidate.is_one_traceback:
+        if dump is None or not candidate.is_traceback:
             dump = candidate
     if dump is None or not any(goroutine.frames for goroutine in dump.goroutines):
         raise _damaged_error()
-    if dump.is_one_traceback:
+    if dump.is_traceback:
         raise ProcessReadError(
             "it shows only the running goroutine. Set GOTRACEBACK=all for panics, or use"
             " `kill -QUIT` or goroutine?debug=2"
@@ -209,7 +216,7 @@ def _count_listed(text: str, *, is_saved: bool, is_at_limit: bool) -> GoroutineC
         is_partial = dump.lacks_goroutines or (ends_within_line and not dump.ends_with_location)
     else:
         is_partial = ends_within_line
-    has_gaps = dump.has_gaps or dump.lacks_start
+    has_gaps = dump.has_gaps or dump.is_cut
     is_whole = not (is_partial or is_at_limit or has_gaps)
     # Where lines are missing, a stack may lack the very call that holds the lock.
     stacks = (
@@ -251,8 +258,8 @@ class _Dump:
         self.goroutines: list[_Goroutine] = []
         self.has_gaps = False
         """Whether a goroutine's lines are out of order, so some were dropped or wrapped."""
-        self.lacks_start = False
-        """Whether it begins within a stack, as the tail of a log does."""
+        self.is_cut = False
+        """Whether it begins within a stack, as the tail of a log does, or ends within a line."""
         self.ends_with_location = False
         """Whether the last line is the location of a call, with its offset."""
         self._current: _Goroutine | None = None
@@ -265,9 +272,9 @@ class _Dump:
         return not has_main or not (last.has_end or last.number == _MAIN)
 
     @property
-    def is_one_traceback(self) -> bool:
-        """Whether this is only the running goroutine's stack, as a panic prints by default."""
-        return len(self.goroutines) == 1 and self.goroutines[0].state == "running"
+    def is_traceback(self) -> bool:
+        """Whether it has only running goroutines, as panics and debug.Stack print them."""
+        return all(goroutine.state == "running" for goroutine in self.goroutines)
 
     def add(self, goroutine: _Goroutine) -> None:
         if len(self.goroutines) >= MAX_GOROUTINES:
@@ -279,6 +286,7 @@ class _Dump:
     def parse_line(self, line: str) -> bool:
         """Add a line to the current goroutine; return False if it is not part of a stack."""
         current, self.ends_with_location = self._current, False
+        self.is_cut |= line == _CUT
         if location := _LINE_NUMBER.search(line, max(0, line.rfind(":"))):
             place = line[: location.start(1) if location[1] else None].partition(" fp=0x")[0]
             place = _strip_log_prefix(place)
@@ -287,7 +295,7 @@ class _Dump:
             is_expected = current is not None and current.parse_location(place)
             self.ends_with_location = bool(location[1])
             if location[1] and current is None:
-                self.lacks_start = True
+                self.is_cut = True
             elif location[1] and not is_expected:
                 self.has_gaps = True
             return True

@@ -51,6 +51,20 @@ def test_field_that_the_log_has_cut_short_is_a_lower_bound():
     assert (counts.is_whole, counts.keepalives) == (False, parse(LISTED).keepalives)
 
 
+def test_field_that_is_cut_within_a_header_is_partial():
+    cut = LISTED[: LISTED.rindex("\n\ngoroutine ") + len("\n\ngorout")]
+
+    assert not parse(FORMS["one JSON field"](f"{cut}...[truncated]")).is_whole
+
+
+@pytest.mark.parametrize("dump", [LISTED, GROUPED], ids=["debug=2", "debug=1"])
+def test_logged_tracebacks_do_not_replace_a_dump(dump):
+    traceback = PANIC.partition("\n")[2]
+    logged = (FORMS["one JSON field"](traceback.replace("9001", number)) for number in "12")
+
+    assert parse(dump + "".join(logged)) == parse(dump)
+
+
 def test_panic_with_every_goroutine_is_read():
     assert parse(f"panic: boom\n\n{LISTED}exit status 2\n") == parse(LISTED)
 
