@@ -207,10 +207,11 @@ def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[lis
     details = [f"  {line}" for line in advise(alert.lead, is_brief=False)]
     details += describe_family(alert, advise)
     short = [f"  {line}" for line in advise(alert.lead)]
+    list_them = f"  List them: {rescan_command(message.check.report)}"
     if not is_chat:
         details += name_new_locks(alert.changes[MAX_NAMED_LOCKS:])
-        short += name_new_locks(alert.changes[1:])
-    list_them = f"  List them: {rescan_command(message.check.report)}"
+        # The steps are only for the worst lock, which may be a healthy job beside the leak.
+        short += [*name_new_locks(alert.changes[1:]), list_them] if alert.changes[1:] else []
     if alert.changes[MAX_NAMED_LOCKS:] and (not is_chat or is_harmless(list_them)):
         details.append(list_them)
     return [*details, *describe_incident(alert)], short

@@ -5,7 +5,7 @@ from __future__ import annotations
 import pytest
 from msgspec.structs import replace
 
-from lockdoctor.commands.check.notify.messages import format_chat, format_mail
+from lockdoctor.commands.check.notify.messages import MAX_FULL_ALERTS, format_chat, format_mail
 from lockdoctor.commands.check.notify.paragraphs import MAX_LISTED_NAMES
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.model.verdict import Severity, VerdictKind
@@ -99,6 +99,21 @@ def test_mail_names_every_new_lock_of_many_families() -> None:
     title, body, _ = format_mail(recipient.receive(a_check_result(*locks), NOON + CRON_S))
 
     assert [name for name in names if name.decode() not in title + body] == names[::9]
+
+
+def test_short_entry_leads_to_the_locks_that_it_has_no_step_for() -> None:
+    families = range(2 * MAX_FULL_ALERTS)
+    names = [
+        b"/%c/job-%d" % (ord("a") + family, number) for family in families for number in (1, 2)
+    ]
+    locks = [a_suspect(name, warns=True) for name in names]
+
+    title, body, _ = format_mail(Recipient().receive(a_check_result(*locks)))
+
+    entries = f"{title}\n{body}".split("\n\n")
+    short = [entry for entry in entries if "Also new" in entry]
+    assert short
+    assert all("List them: lockdoctor scan" in entry for entry in short)
 
 
 def test_mail_lists_a_limited_number_of_new_locks() -> None:
