@@ -369,7 +369,8 @@ class _Goroutine:
             frames=tuple(self.frames),
             number=self.number,
             state=self.state,
-            parent_number=self._started_by,
+            # Without the next line, `in goroutine 1` may be what a cut has left of 123.
+            parent_number=self._started_by if self._started_at else None,
             started_at=self._started_at,
             parent_frames=tuple(self._origin),
             blocked_s=self._blocked_s,

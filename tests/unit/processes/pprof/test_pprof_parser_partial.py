@@ -74,6 +74,14 @@ def test_creator_that_is_in_a_partial_dump_keeps_its_stack(dump):
     assert (counts.creators[1].has_ended, counts.creators[1].stack) == (False, None)
 
 
+def test_creators_number_that_is_cut_short_names_no_other_goroutine():
+    *_, last = re.finditer(rb"KeepAlive in goroutine \d(?=\d)", DUMPS[-1])
+    cut, true_creators = DUMPS[-1][: last.end()], parse_dump(DUMPS[-1]).opened_by
+    cut = cut[:-1] + b"1"  # `main`, which is in the dump
+
+    assert parse_dump(cut).opened_by.items() <= true_creators.items()
+
+
 @pytest.mark.parametrize("ending", [b"", b"\n", b"\n\nexit status 2\n"])
 def test_whole_dump_needs_no_final_newline(ending):
     assert parse_dump(DUMPS[-1].rstrip() + ending) == parse_dump(DUMPS[-1])
