@@ -326,3 +326,15 @@ def test_running_service_is_reported_as_renewing_and_is_not_stopped(
     (leftover,) = document["leftovers"]
     assert (leftover["lock"], leftover["renewed"]) == ("/my-lock/orders", True)
     assert leftover["opener"]["process"] == "orders"
+
+
+def test_unreachable_etcd_replaces_an_earlier_junit_file_with_an_error(tmp_path: Path) -> None:
+    junit = tmp_path / "guard.xml"
+    assert main(["guard", "--start-etcd", "--junit", str(junit), "--", "true"]) == 0
+    with socket.socket() as closed:
+        closed.bind(("127.0.0.1", 0))
+        args = ["guard", f"--endpoints=127.0.0.1:{closed.getsockname()[1]}", "--prefix=/g/"]
+
+        assert main([*args, "--junit", str(junit), "--", "true"]) == 3
+
+    assert '<error message="Cannot reach etcd' in junit.read_text()

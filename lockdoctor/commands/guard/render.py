@@ -292,6 +292,19 @@ def write_junit(report: GuardReport, out: TextIO, *, is_inconclusive: bool) -> N
         )
         text = _junit_failure_message(leftover, report.creators.get(leftover.lease_id))
         ET.SubElement(case, "failure", {"message": text, "type": leftover.kind.value})
+    _write_suite(suite, out)
+
+
+def write_junit_error(message: str, out: TextIO) -> None:
+    """Write a JUnit report for a run that could not read etcd."""
+    counts = {"tests": "1", "failures": "0", "errors": "1"}
+    suite = ET.Element("testsuite", {"name": JUNIT_SUITE, **counts})
+    case = ET.SubElement(suite, "testcase", {"classname": JUNIT_SUITE, "name": "read etcd"})
+    ET.SubElement(case, "error", {"message": message})
+    _write_suite(suite, out)
+
+
+def _write_suite(suite: ET.Element, out: TextIO) -> None:
     root = ET.Element("testsuites", {"name": JUNIT_SUITE})
     root.append(suite)
     ET.indent(root)

@@ -37,12 +37,21 @@ from lockdoctor.commands.guard.render import (
     table_lines,
     write_guard_json,
     write_junit,
+    write_junit_error,
 )
 from lockdoctor.config.clusters import select_cluster
 from lockdoctor.config.file import Config
 from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.policy import Limits
-from lockdoctor.errors import NO_RESPONSE_ERRORS, ConfigError, InputError, InputMissingError
+from lockdoctor.errors import (
+    NO_RESPONSE_ERRORS,
+    ClusterError,
+    ConfigError,
+    InputError,
+    InputMissingError,
+    LockdoctorError,
+    WrongClusterError,
+)
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.cluster_guard import ClusterGuard
 from lockdoctor.etcd.connection.settings import ConnectionSettings
@@ -80,6 +89,23 @@ def run_guard(flags: GuardFlags) -> int:
         source = (map_sessions(flags.source) or SessionMap()) if flags.source else None
     if flags.junit:
         check_output_path(flags.junit, JUNIT)
+    try:
+        return _guard_command(flags, source, baseline)
+    except (ClusterError, WrongClusterError) as error:
+        _write_junit_error(flags, error)
+        raise
+
+
+def _write_junit_error(flags: GuardFlags, error: LockdoctorError) -> None:
+    """Replace the JUnit file, which CI would otherwise read as an earlier run has left it."""
+    if flags.junit:
+        write_file(flags.junit, JUNIT, partial(write_junit_error, str(error)))
+
+
+def _guard_command(
+    flags: GuardFlags, source: SessionMap | None, baseline: tuple[BaselineEntry, ...]
+) -> int:
+    """Run the command, and report what it has left in etcd."""
     with DeferredSignals() as interruptions, _prepare_etcd(flags) as (settings, request, environ):
         if interruptions.received:
             return ExitStatus.INTERRUPTED
@@ -104,6 +130,7 @@ def run_guard(flags: GuardFlags) -> int:
             if not status:
                 raise
             print_message(str(error))  # the command's own failure takes precedence
+            _write_junit_error(flags, error)
             return status
         finally:
             interruptions.install()
