@@ -46,7 +46,10 @@ from lockdoctor.source.tree import NO_LIMIT, RunLimit, SourceTree
 _LINT_OUT_OF_TIME = CoverageGap(
     what=SourcePart("--source"),
     count=None,
-    why="lint ran out of time, so leaks and their fixes may be missing. Use a longer --timeout",
+    why=(
+        "lint ran out of time, so leaks, fixes and shared sessions may be missed. Use a longer"
+        " --timeout, or revoke with --how release"
+    ),
 )
 
 

@@ -115,7 +115,7 @@ def test_lint_that_never_ends_costs_only_its_own_results(shop, monkeypatch):
 
     in_time = flatten(shop.run("scan /shop/ --source ."))
     status = shop.status
-    monkeypatch.setattr("lockdoctor.scan.bootstrap.MIN_LINT_SHARE", 0)
+    monkeypatch.setattr("lockdoctor.scan.bootstrap.USUAL_LINT_S", 0)
     monkeypatch.setattr("lockdoctor.source.by_lint.source_map.analyze_sources", analyze_forever)
 
     late = flatten(shop.run("scan /shop/ --source . --timeout 60.5s"))
@@ -132,10 +132,12 @@ def test_lint_that_never_ends_costs_only_its_own_results(shop, monkeypatch):
         ("", math.inf),
         ("--timeout 260s", 100),
         ("--timeout 200s --window 0", 100),
-        ("--timeout 60s", 6),
+        ("--timeout 60s --window 60s", 6),
+        ("--timeout 60s", 15),
+        ("--timeout 20s", 10),
     ],
 )
-def test_lint_gets_half_of_what_the_window_leaves_or_else_a_tenth(
+def test_lint_gets_half_of_what_the_window_leaves_or_else_a_minimum(
     shop, monkeypatch, flags, share_s
 ):
     shares = []
