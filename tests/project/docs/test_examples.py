@@ -5,6 +5,7 @@ from __future__ import annotations
 import contextlib
 import io
 import json
+import shlex
 from collections.abc import Iterator
 from pathlib import Path
 from typing import Any
@@ -16,6 +17,8 @@ from lockdoctor.commands.demo.scenarios import LeakyService
 from lockdoctor.etcd.local_server import temporary_etcd
 from lockdoctor.remediation.journal_file import FileJournal
 from tests.project.docs.pages import PAGES, Page
+from tests.support.etcd.certificates import Authority
+from tests.support.etcd.servers import EtcdServer, ServerTls
 from tests.support.factories.reports import an_intent, an_outcome
 from tests.support.postgres_server import PostgresServer
 
@@ -29,6 +32,7 @@ SKIPPED = {
     "man --install": "test_man.py runs it",
     "http": "needs a program at that address",
     "--user": "needs a user in etcd",
+    "--cert": "needs an etcd with TLS; a test below runs it",
     "--pcap": "needs a capture of packets",
     "--pprof": "needs a Go process, or its profile",
     "--baseline": "needs an earlier report",
@@ -136,6 +140,31 @@ def test_documented_database_command_runs(
         args = [database if word.startswith(DATABASE) else word for word in words]
 
     assert main(args) in {0, 1}
+
+
+@pytest.mark.etcd
+@pytest.mark.slow
+def test_documented_init_saves_the_certificates_for_cron(
+    etcd_binary, tmp_path, monkeypatch, capsys
+):
+    [init] = [words for _, words in COMMANDS if "--cert" in words]
+    authority = Authority(tmp_path, "ca")
+    server = authority.sign("server")
+    authority.sign("monitor")
+    tls = ServerTls(cert=server.cert, key=server.key, client_ca=authority.cert)
+    monkeypatch.chdir(tmp_path)
+    with EtcdServer(tmp_path / "etcd", binary=etcd_binary, tls=tls) as etcd:
+        monkeypatch.setenv("ETCDCTL_ENDPOINTS", etcd.endpoint)
+        assert main([*init, "--write", "--window", "0"]) == 0
+        [line] = [line for line in capsys.readouterr().out.splitlines() if "* * * *" in line]
+
+        # Cron has neither the user's variables nor their directory.
+        monkeypatch.delenv("ETCDCTL_ENDPOINTS")
+        monkeypatch.chdir("/")
+        words = shlex.split(line)
+        status = main(words[words.index("check") :])
+
+    assert status == 0, capsys.readouterr()
 
 
 def test_every_skip_entry_matches_a_command() -> None:
