@@ -10,6 +10,7 @@ which, so differences do not fail the run, with one exception: no script may sta
 from __future__ import annotations
 
 import argparse
+import compileall
 import contextlib
 import dataclasses
 import shutil
@@ -306,7 +307,10 @@ def main() -> None:
             new_source = unpack_release(options.new, directory / "new") if options.new else ROOT
         except NoCommitError as error:
             parser.error(str(error))
-        # Neither side is warmed up: a program leaks more sessions beside the slower one.
+        # A program leaks more sessions beside the slower side. So neither is warmed up, and both
+        # have bytecode: a checkout may have it already, and an unpacked release does not.
+        for source in (old_source, new_source):
+            compileall.compile_dir(source / "lockdoctor", quiet=1)
         old = stack.enter_context(open_bench(find_etcd(), directory, old_source))
         new = dataclasses.replace(old, launcher=stack.enter_context(start_launcher(new_source)))
         parts = {
