@@ -16,6 +16,17 @@ from lockdoctor.lint.findings import Violation
 from lockdoctor.source.by_lint.session_map import CallerSite, FileOutline, SessionMap, SessionSite
 
 _CLOSURE = re.compile(r"\.(?:func|gowrap|deferwrap)\d+")
+_INLINED_CLOSURE = re.compile(r"(?<!^init)\.(\d+)\b")
+"""
+The `.1` of `Blend.1`: a closure that is nested, or whose function was inlined into a closure.
+
+Go 1.26 puts the callers' names first, and 1.27 does not. Source: closureName in Go's
+cmd/compile/internal/ir/func.go. `init.0` is a package's first `init`, and no closure.
+"""
+
+_TYPE_ARGUMENTS = re.compile(r"\[.*?\](?=\)?[.-]\w|$)")
+"""One list, which can contain brackets. Since Go 1.27, a type and its method can each have one."""
+
 _GENERATED = re.compile(r"\.(?:init|glob)\b|-(?:range\d+|fm)\b")
 """Marks code that the compiler names itself, such as the initializer of a package variable."""
 
@@ -113,7 +124,7 @@ class Program:
 
     def _find_sites_in_function(self, frame: Frame) -> list[SessionSite]:
         if frame not in self._sites_by_frame:
-            names, is_closure = _split_name(frame.function), bool(_CLOSURE.search(frame.function))
+            names, is_closure = _split_name(frame.function), _is_closure(frame)
             sites = [
                 site
                 for site in self.sites
@@ -135,7 +146,7 @@ def match_executable(source: SessionMap, functions: Iterable[Frame]) -> Program 
         name = _split_name(frame.function)[-1]
         return any((span.name, span.lines.start) == (name, frame.line) for span in file.functions)
 
-    declared = (frame for frame in functions if not _CLOSURE.search(frame.function))
+    declared = (frame for frame in functions if not _is_closure(frame))
     directories = _match_directories(source, declared, agrees)
     return _select_program(source, directories) if directories else CodeDoubt.OTHER_SOURCE
 
@@ -173,8 +184,12 @@ def _match_directories(
     """Return the source directories that the frames were compiled from; None if one differs."""
     matched, differing = set[str](), set[str]()
     has_programs = any(file.is_main for file in source.files.values())
-    for package in _group_by_package(frames):
-        is_main = package[0].function.startswith("main.")
+    packages = list(_group_by_package(frames))
+    # Until Go 1.27, another package's closure is named `main.` too if `main` inlines its function.
+    in_main = (it for package in packages for it in package if it.function.startswith("main."))
+    main = min(in_main, key=_is_closure, default=None)
+    for package in packages:
+        is_main = main is not None and package[0].directory == main.directory
         results = _compare_package(source, package, agrees, is_main=is_main)
         if agreeing := {directory for directory, is_same in results.items() if is_same}:
             matched |= _select_nearest(agreeing, package[0])
@@ -215,17 +230,25 @@ def _compare_package(
     return results
 
 
+def _simplify_name(function: str) -> str:
+    """Simplify `example.com/api.(*Server[int]).handle.1` to `(*Server).handle.func1`."""
+    plain = _TYPE_ARGUMENTS.sub("", function).rpartition("/")[2].partition(".")[2]
+    return _INLINED_CLOSURE.sub(r".func\1", plain)
+
+
+def _is_closure(frame: Frame) -> bool:
+    return _CLOSURE.search(_simplify_name(frame.function)) is not None
+
+
 def _split_name(function: str) -> list[str]:
     """Split `example.com/api.(*Server[int]).handle` into the names after its package."""
-    plain = re.sub(r"\[.*\]", "", function).rpartition("/")[2]
-    return re.findall(r"\w+", plain.partition(".")[2]) or [""]
+    return re.findall(r"\w+", _simplify_name(function)) or [""]
 
 
 def _shorten_name(function: str) -> str:
     """Shorten `example.com/api.(*Server).handle.func1` to `handle.func1`."""
-    plain = re.sub(r"\[.*\]", "", function).rpartition("/")[2].partition(".")[2]
     # An inlined closure is also named after its callers, as in `main.gowrap1.(*Server).handle.1`.
-    return re.sub(r"\.(\d+)$", r".func\1", plain.rpartition(").")[2])
+    return _simplify_name(function).rpartition(").")[2]
 
 
 def _select_nearest(directories: set[str], frame: Frame) -> set[str]:
