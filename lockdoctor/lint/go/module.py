@@ -153,7 +153,7 @@ class Module:
                 caller = file.enclosing_function(call) if call is not None else None
                 if call and caller and function in self.find_callees(call, file):
                     yield caller, call
-        if get_field(function.node, "type_parameters"):
+        if function.is_generic:
             yield from self._find_instantiating_callers(function)
 
     def _find_instantiating_callers(self, function: Function) -> Iterator[tuple[Function, Node]]:

@@ -24,7 +24,7 @@ from lockdoctor.lint.go.releases import (
 from lockdoctor.lint.go.resources import Resource
 from lockdoctor.lint.go.scopes import Function
 from lockdoctor.lint.go.states import Fate
-from lockdoctor.lint.go.syntax import get_field, list_arguments, node_text
+from lockdoctor.lint.go.syntax import get_called, get_field, list_arguments, node_text
 from lockdoctor.lint.go.types import GoType, TypeResolver, list_types
 from lockdoctor.lint.go.uses import Handle, split_access_path
 
@@ -216,7 +216,7 @@ def _follow_call(
 
 def _name_at_call(handle: Handle, call: Node, helper: Function) -> Handle | None:
     """Return the caller's name for one of a helper's handles, or None if it has none."""
-    operand = get_field(call, "function", "operand")
+    operand = get_field(get_called(call), "operand")
     if handle.root.isdigit():
         return handle
     if not handle.root:  # a function of the helper's package

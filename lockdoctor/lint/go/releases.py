@@ -121,7 +121,7 @@ def writes_keys(package: Package, lock_type: GoType) -> bool:
 
 def list_methods(package: Package, owner: GoType) -> list[Function]:
     """Return the methods that the module declares for a type, without the promoted ones."""
-    pattern = rb"func \((?:\w+ )?\*?" + owner.name.encode() + rb"(?:\[[^\]]*\])?\) ?(\w+)\("
+    pattern = rb"func \((?:\w+ )?\*?" + owner.name.encode() + rb"(?:\[[^\]]*\])?\) ?(\w+)[(\[]"
     return [
         file.get_function(node.parent)
         for file in (package.module.package_of(owner.file).files if owner.name else ())

@@ -8,6 +8,8 @@ from functools import cache
 import tree_sitter_go
 from tree_sitter import Language, Node, Parser
 
+from lockdoctor.lint.go.generic_methods import blank_type_parameters
+
 
 @cache
 def _go_parser() -> Parser:
@@ -16,7 +18,7 @@ def _go_parser() -> Parser:
 
 def parse_go(source: bytes) -> Node:
     """Parse Go source and return the root node. Invalid or unknown syntax becomes ERROR nodes."""
-    return _go_parser().parse(source).root_node
+    return _go_parser().parse(blank_type_parameters(source)).root_node
 
 
 def node_text(node: Node | None) -> str:
@@ -51,6 +53,12 @@ def find_descendants(node: Node | None, *types: str) -> list[Node]:
 
 def find_call_nodes(node: Node | None) -> list[Node]:
     return find_descendants(node, "call_expression")
+
+
+def get_called(call: Node) -> Node | None:
+    """Return what a call invokes, without type arguments: `s.Take[T]` is parsed as an index."""
+    called = get_field(call, "function")
+    return get_field(called, "operand") if called and called.type == "index_expression" else called
 
 
 def called_name(call: Node | None) -> str:

@@ -10,7 +10,13 @@ from typing import NamedTuple, Protocol
 from tree_sitter import Node
 
 from lockdoctor.lint.go.scopes import Function, GoFile, find_declaration
-from lockdoctor.lint.go.syntax import get_field, list_arguments, list_children, node_text
+from lockdoctor.lint.go.syntax import (
+    get_called,
+    get_field,
+    list_arguments,
+    list_children,
+    node_text,
+)
 
 _MAX_NESTING = 12
 """How many variables, fields or embedded types are followed to find one type."""
@@ -214,8 +220,7 @@ class TypeResolver:
         called = get_field(call, "function")
         if called is None or called.type == "func_literal":
             return (file, called) if called else None
-        # `Acquire[T](...)` parses as an index expression.
-        named = get_field(called, "operand") if called.type == "index_expression" else called
+        named = get_called(call)
         operand, name = get_field(named, "operand"), node_text(get_field(named, "field"))
         package = None
         if named and named.type == "identifier" and find_declaration(named, file) is None:
@@ -232,7 +237,7 @@ class TypeResolver:
 
     def find_method(self, call: Node, file: GoFile) -> Member | None:
         """Return the method that a call invokes, by the declared type of its receiver."""
-        called = get_field(call, "function")
+        called = get_called(call)
         if called is None or called.type != "selector_expression":
             return None
         receiver = self.type_of(get_field(called, "operand"), file)

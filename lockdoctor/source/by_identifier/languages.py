@@ -11,12 +11,14 @@ The tables load without the `lint` extra. A grammar is imported when its first f
 from __future__ import annotations
 
 import re
-from collections.abc import Collection, Mapping
+from collections.abc import Callable, Collection, Mapping
 from dataclasses import dataclass, field, replace
 from functools import cached_property
 from importlib import import_module
 from importlib.util import find_spec
 from typing import TYPE_CHECKING
+
+from lockdoctor.lint.go.generic_methods import blank_type_parameters
 
 if TYPE_CHECKING:
     from tree_sitter import Parser
@@ -41,6 +43,8 @@ class Grammar:
     package: str
     loader: str = "language"
     """The function in that package that returns the grammar."""
+    hide_new_syntax: Callable[[bytes], bytes] = bytes
+    """Blanks what the grammar does not know yet. Every offset stays the same."""
     clients: tuple[bytes, ...]
     """What a file contains if it imports an etcd client."""
     index_files: Collection[str] = ()
@@ -101,6 +105,7 @@ GO = Grammar(
     language="Go",
     suffixes=("go",),
     package="tree_sitter_go",
+    hide_new_syntax=blank_type_parameters,
     clients=(b"go.etcd.io", b"coreos/etcd"),
     keywords=(b"func ", b") "),
     strings={"interpreted_string_literal", "raw_string_literal"},

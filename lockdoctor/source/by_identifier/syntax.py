@@ -39,7 +39,8 @@ class File:
     @cached_property
     def root(self) -> Code:
         """The whole syntax tree. What does not parse becomes ERROR nodes, which mean nothing."""
-        return Code(self, self.grammar.parser.parse(self.content).root_node)
+        tree = self.grammar.parser.parse(self.grammar.hide_new_syntax(self.content))
+        return Code(self, tree.root_node)
 
     @cached_property
     def directory(self) -> str:

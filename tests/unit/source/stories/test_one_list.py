@@ -356,3 +356,19 @@ def test_pile_up_gets_the_list_of_its_own_locks(incident, path, code):
     paragraph = screen.partition("Held locks named /locks/tickets/*")[2].partition("\n\n")[0]
     assert ("claimTicket" in paragraph, "sweep" in paragraph) == (True, False), screen
     assert "Find the code" not in screen
+
+
+def test_generic_method_and_the_next_function_are_listed():
+    jobs = """package main
+import "shop/dlock"
+func (s *Store) Update[T any](id string, value T) {
+	dlock.New("/depot/stock/"+id, client)
+}
+func (s *Store[K]) Recount[S ~[]E, E any](id string, values S) (E, error) {
+	dlock.New("/depot/stock/"+id, client)
+}
+func count(id string) { dlock.New("/depot/stock/"+id, client) }
+"""
+    files = {"dlock/dlock.go": DLOCK, "main.go": jobs}
+
+    assert functions(list_places(files, b"/depot/stock/7")) == ["Update", "Recount", "count"]
