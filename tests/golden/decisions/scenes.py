@@ -19,6 +19,9 @@ UNLEASED = "/l/job/694da2b194abc123"
 OVER = 'max_hold = "3s"\n'
 WITHIN = 'max_hold = "1h"\n'
 LOCKS = 'kind = "lock"\n'
+OWN_LIMIT = '[[lock]]\nname = "{}"\n' + WITHIN
+ACCEPT = '[[accept]]\nlock = "/l/job"\nverdict = "{}"\nuntil = 2999-01-01\nreason = "x"'
+THREE_LOCKS = ("/l/job", "/l/mail", "/l/sync")
 ELSEWHERE = '[connection]\nendpoints = ["a:2379"]\n'
 
 
@@ -329,9 +332,7 @@ def new_holders_past_warning_age(clients):
     cluster.at(cluster.now + 5.0, partial(clients.lock, "/l/order/2", clients.session()))
 
 
-@scene(
-    OVER + '[[accept]]\nlock = "/l/job"\nverdict = "leaked-lock"\nuntil = 2999-01-01\nreason = "x"'
-)
+@scene(OVER + ACCEPT.format("leaked-lock"))
 def accepted(clients):
     """A Go mutex is leaked, but the config accepts that finding."""
     clients.lock("/l/job")
@@ -397,6 +398,86 @@ def deadlock_of_retries_over_limit(clients):
     retry_each_other(clients)
 
 
+@scene(OVER, is_scanned_first=True)
+def deadlock_with_one_retry(clients):
+    """A holds /l/job and B holds /l/mail, past their limits. A's wait blocks, and B retries."""
+    first, second = clients.lock("/l/job"), clients.lock("/l/mail")
+    clients.lock("/l/mail", first)
+    clients.repeat(5.01, partial(clients.try_lock, "/l/job", second, 5))
+
+
+@scene()
+def deadlock_of_three(clients):
+    """A, B and C each hold a lock without a limit, and wait for the next one's."""
+    sessions = [clients.lock(name) for name in THREE_LOCKS]
+    for name, session in zip((*THREE_LOCKS[1:], THREE_LOCKS[0]), sessions, strict=True):
+        clients.lock(name, session)
+
+
+@scene(OVER + ACCEPT.format("deadlock"))
+def deadlock_accepted(clients):
+    """A and B are deadlocked past their limits, but the config accepts the deadlock."""
+    deadlock(clients)
+
+
+@scene(OVER)
+def self_deadlock(clients):
+    """A holds /l/job/part past its limit, and waits behind that key for /l/job."""
+    clients.lock("/l/job", clients.lock("/l/job/part"))
+
+
+def serve_requests(clients, names, wait):
+    """Let one replica hold each lock, and give it a request for each of the others."""
+    sessions = [clients.lock(name) for name in names]
+    for (_, session), (name, _) in itertools.permutations(zip(names, sessions, strict=True), 2):
+        wait(name, session)
+    return sessions
+
+
+def campaign(clients, sessions):
+    for session in sessions:
+        clients.put(f"/election/{session:x}", f"web-{clients.letters[session]}", session)
+
+
+@scene(OVER + OWN_LIMIT.format("/l/job"))
+def cycle_named_job(clients):
+    """A runs /l/job within its own limit, and B has leaked /l/mail. Their requests block."""
+    serve_requests(clients, THREE_LOCKS[:2], clients.lock)
+
+
+@scene(OVER + OWN_LIMIT.format("/l/mail"))
+def cycle_named_leak(clients):
+    """A has leaked /l/job, and B runs /l/mail within its own limit. Both are in an election."""
+    campaign(clients, serve_requests(clients, THREE_LOCKS[:2], clients.lock))
+
+
+@scene(WITHIN)
+def cycle_on_used_sessions(clients):
+    """A and B wait for each other, within the prefix's limit. Both held /l/sync before."""
+    first, second = clients.session(), clients.session()
+    for session in (first, second):
+        clients.lock("/l/sync", session)
+        clients.cluster.delete(b"/l/sync/%x" % session)
+    for name, session in zip(THREE_LOCKS[:2] * 2, (first, second, second, first), strict=True):
+        clients.lock(name, session)
+
+
+@scene(OVER, name="/l/sync", key="/l/sync/C")
+def cycle_of_three_leaks(clients):
+    """A, B and C have each leaked a lock. Their requests block. The shortest ring lacks C."""
+    serve_requests(clients, THREE_LOCKS, clients.lock)
+
+
+@scene(OVER + OWN_LIMIT.format("/l/mail"), is_scanned_first=True)
+def cycle_of_timeouts(clients):
+    """A and C have leaked, and B's /l/mail is within its own limit. Their requests time out."""
+
+    def retry(name, session):
+        clients.repeat(5.01, partial(clients.try_lock, name, session, 5))
+
+    campaign(clients, serve_requests(clients, THREE_LOCKS, retry))
+
+
 @scene(OVER)
 def holder_waits(clients):
     """A holds /l/job past its limit and blocks C. A itself is queued for B's leaked /l/mail."""
@@ -450,7 +531,7 @@ def shared_with_registration(clients):
     clients.put("/services/web-1", "10.0.0.7:80", clients.lock("/l/job"))
 
 
-@scene(OVER + '[[lock]]\nname = "/l/mail"\n' + WITHIN)
+@scene(OVER + OWN_LIMIT.format("/l/mail"))
 def shared_with_job(clients):
     """A Go mutex is leaked. Its session is shared: it also holds /l/mail, within its limit."""
     clients.lock("/l/mail", clients.lock("/l/job"))

@@ -44,3 +44,15 @@ def oldest_leak_is_refused(clients):
     clients.put("/services/web-1", "10.0.0.7:80", clients.lock("/l/job"))
     clients.lock("/l/mail")
     clients.lock("/l/sync")
+
+
+@scene('max_hold = "2m"\n' + LOCKS, into=SEQUENCES)
+def cycle_ends(clients):
+    """A and B wait for each other for 8m. Then B closes its session, and A works for 6m more."""
+    cluster = clients.cluster
+    worker, other = clients.lock("/l/job"), clients.lock("/l/mail")
+    clients.lock("/l/mail", worker)
+    clients.lock("/l/job", other)
+    cluster.at(cluster.now + 480, partial(cluster.revoke, other))
+    cluster.at(cluster.now + 485, partial(cluster.delete, b"/l/mail/%x" % worker))
+    cluster.at(cluster.now + 840, partial(cluster.delete, b"/l/job/%x" % worker))
