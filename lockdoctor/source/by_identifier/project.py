@@ -300,10 +300,18 @@ def _names_other_package(qualifier: Code | None, home: File) -> bool:
         return False
     if qualifier.file.directory == home.directory:  # no package imports itself
         return True
-    # At the top of --source, the directory has no name. And `go-dlock` has the package `dlock`.
     imported = qualifier.file.go_imports[qualifier.text].lower()
+    if home.module in imported.split("/"):
+        return False
+    # At the top of a module, the path does not name the directory. It may spell the package's name,
+    # as `go-dlock` and `order-lock` do. If not, goimports adds that name as an alias.
     declared = _GO_PACKAGE.search(home.content)
-    return imported != home.module and not (declared and declared[1].decode() in imported)
+    package = declared[1].decode() if declared else ""
+    return package != qualifier.text and _squeeze(package) not in _squeeze(imported)
+
+
+def _squeeze(name: str) -> str:
+    return re.sub(r"[-_./]", "", name.lower())
 
 
 def _may_be_name(literal: bytes) -> bool:

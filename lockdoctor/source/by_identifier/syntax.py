@@ -24,8 +24,8 @@ _MAX_TARGET_DEPTH = 4
 
 _IDENTIFIER = re.compile(rb"[A-Za-z_]\w*")
 
-_GO_IMPORT = re.compile(r'(?:(\w+)[ \t]+)?"(?:[^"/\n]*/)*?([^"/\n]+)(?:/v\d+)?"')
-"""Matches an import's alias, and the end of its path without a version such as /v2."""
+_GO_IMPORT = re.compile(r'(?:(\w+)[ \t]+)?"(?:[^"/\n]*/)*?([^"/\n]+(?:/v\d+)?)"')
+"""Matches an import's alias, and the end of its path: `lock`, or with a version `lock/v2`."""
 
 
 @dataclass(eq=False)
@@ -55,10 +55,10 @@ class File:
 
     @cached_property
     def go_imports(self) -> dict[str, str]:
-        """The last part of each import's path, by the name that the file uses for it."""
+        """The end of each import's path, by the name that the file uses for it."""
         texts = (it.text for it in self.root.children if it.type == "import_declaration")
         found = (pair for text in texts for pair in _GO_IMPORT.findall(text.removeprefix("import")))
-        return {alias or last_part: last_part for alias, last_part in found}
+        return {alias or end.partition("/")[0]: end for alias, end in found}
 
     @cached_property
     def lowercase(self) -> bytes:

@@ -312,6 +312,30 @@ func remember(id string) {{ lru.New(id); work() }}
     assert functions(list_places(files, b"/depot/stock/7")) == ["count"]
 
 
+@pytest.mark.parametrize("argument", ["id", '"/depot/stock/"+id'])
+@pytest.mark.parametrize(
+    ("directory", "package", "imported", "qualifier"),
+    [
+        ("lock/v1", "v1", 'lockv1 "shop/lock/v1"', "lockv1"),
+        ("lock/v1", "lockv1", '"shop/lock/v1"', "lockv1"),
+        ("lock/v1", "lockv1", 'lock "shop/lock/v1"', "lock"),
+        (".", "orderlock", 'ol "example.com/order-lock"', "ol"),
+        (".", "orderlock", 'orderlock "example.com/coordination/v2"', "orderlock"),
+    ],
+)
+def test_lock_package_has_callers_although_its_path_ends_in_another_name(
+    directory, package, imported, qualifier, argument
+):
+    jobs = f"""package main
+import {imported}
+func count(id string) {{ {qualifier}.LockOrder({argument}, client); work() }}
+"""
+    helper = DLOCK.replace("dlock", package).replace("func New", "func LockOrder")
+    files = {f"{directory}/lock.go": helper, "cmd/main.go": jobs}
+
+    assert functions(list_places(files, b"/depot/stock/7")) == ["count"]
+
+
 def test_name_that_goes_to_another_packages_function_does_not_reach_ours():
     jobs = """package main
 import ("shop/dlock"; "example.com/cache")
