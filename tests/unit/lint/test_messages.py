@@ -2,7 +2,7 @@
 
 import pytest
 
-from lockdoctor.lint.messages import format_message
+from lockdoctor.lint.messages import format_fix, format_message
 from tests.support.lint.go_source import lint
 
 BODY = """{
@@ -29,3 +29,18 @@ def test_message_says_which_function_can_return(code, subject):
     (finding,) = lint(code)
 
     assert f"{subject} can return without" in format_message(finding)
+
+
+def test_fix_for_a_deferred_unlock_in_a_loop_allows_for_holding_all_the_locks():
+    (finding,) = lint("""func transfer(s *concurrency.Session, ids []string) error {
+	for _, id := range ids {
+		m := concurrency.NewMutex(s, "/accounts/"+id)
+		if err := m.Lock(ctx); err != nil {
+			return err
+		}
+		defer m.Unlock(context.TODO())
+	}
+	return move(ids)
+}""")
+
+    assert format_fix(finding).startswith("If the function needs all these locks at once")
