@@ -11,7 +11,7 @@ from lockdoctor.lint.go.edits import find_loop
 from lockdoctor.lint.go.libraries import may_return_channel
 from lockdoctor.lint.go.module import Module
 from lockdoctor.lint.go.releases import is_acquire_name
-from lockdoctor.lint.go.scopes import Function
+from lockdoctor.lint.go.scopes import Function, GoFile
 from lockdoctor.lint.go.syntax import (
     called_name,
     find_call_nodes,
@@ -28,6 +28,16 @@ _MAX_CALLS = 3
 def is_endless(loop: Node | None) -> bool:
     """Return whether a loop has no end of its own: `for {}`, or one over a ticker."""
     return _ENDLESS_LOOP.match(node_text(loop)) is not None
+
+
+def may_never_end(module: Module, loop: Node | None, file: GoFile) -> bool:
+    """Return whether a loop has no condition, or is known to range over a channel."""
+    clause = next(iter(list_children(loop)), None)
+    if clause is not None and clause.type == "for_clause":
+        return get_field(clause, "condition") is None
+    is_range = clause is not None and clause.type == "range_clause"
+    items = module.types.type_of(get_field(clause, "right"), file) if is_range else None
+    return is_endless(loop) or (items is not None and items.body.type == "channel_type")
 
 
 def is_repeated(module: Module, opening: OpeningCall) -> bool:

@@ -36,7 +36,7 @@ from lockdoctor.lint.go.packages import (
     is_never_canceled,
 )
 from lockdoctor.lint.go.releases import is_acquire_name, is_session
-from lockdoctor.lint.go.repetition import is_endless
+from lockdoctor.lint.go.repetition import may_never_end
 from lockdoctor.lint.go.resources import find_sessions
 from lockdoctor.lint.go.scopes import Function, find_defining_call
 from lockdoctor.lint.go.states import Fate, PathEnd, is_within
@@ -60,7 +60,8 @@ def check_hold(locks: ModuleLocks, hold: CriticalSection) -> Violation | NotAnal
     severity = Severity.WARNING if is_bounded else Severity.ERROR
     reopened = [end for end in hold.ends if end.fate is Fate.REOPENED]
     # A helper in a finite loop collects several locks, which the function then needs together.
-    is_collecting = hold.helpers and not is_endless(find_loop(hold.call, function))
+    loop = find_loop(hold.call, function)
+    is_collecting = hold.helpers and not may_never_end(locks.module, loop, function.file)
     if any(end.is_deferred for end in reopened) and not is_collecting:
         return resource.make_finding(rule, severity, Cause.DEFERRED_IN_LOOP)
     if skips := [end for end in hold.carried_over if _is_for_one_iteration(hold, end)]:

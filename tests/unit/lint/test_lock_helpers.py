@@ -559,6 +559,15 @@ def test_lock_that_no_path_releases_is_reported_only_if_it_cannot_be_for_life(
             None,
         ),
         ("", "defer lk.Release()", "deferred-in-loop"),
+        ("i := 0; ; i++", "defer lk.Release()", "deferred-in-loop"),
+        ("sku := range queue", "defer lk.Release()", "deferred-in-loop"),
+        ("sku := range shop.Orders", "defer lk.Release()", "deferred-in-loop"),
+        ("sku := range queue", "defer lk.Release()\nbreak", None),
+        ("sku := range queue", "lk.Release()", None),
+        ("_, sku := range <-shop.Batches", "defer lk.Release()", None),
+        ("sku := range library.List()", "defer lk.Release()", None),
+        ("i := 0; i < n; i++", "defer lk.Release()", None),
+        ("rows.Next()", "defer lk.Release()", None),
         ("range skus", "defer lk.Release()", None),
     ],
 )
@@ -579,7 +588,9 @@ def test_lock_that_outlives_its_iteration_is_reported_unless_the_loop_collects_l
         loop=loop,
         body=body,
     )
-    report = lint_module(HANDLE, caller(code))
+    types = "type Orders chan string\ntype Shop struct { Orders Orders; Batches chan []string }\n"
+    signature = "func reserve(ctx context.Context, queue <-chan string, shop *Shop) error"
+    report = lint_module(HANDLE, types + caller(code, signature))
 
     assert [finding.cause.value for finding in report.findings] == [cause] * bool(cause)
 

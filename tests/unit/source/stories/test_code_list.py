@@ -101,6 +101,25 @@ def test_fact_gets_no_fix_and_changes_no_step(release):
     assert next_steps(report) == next_steps(clean)
 
 
+@pytest.mark.parametrize(("ids", "first"), [("<-chan string", "drain"), ("[]string", "count")])
+def test_deferred_release_of_a_helper_comes_first_only_in_a_loop_over_a_channel(ids, first):
+    drain = f"""func drain(ctx context.Context, ids {ids}) {{
+	for id := range ids {{
+		lk, err := dlock.Shared(ctx, "stock/"+id)
+		if err != nil {{
+			continue
+		}}
+		defer {DETACHED}
+	}}
+}}
+"""
+
+    report = scan(module(function("count", RELEASES["deferred"][0]) + drain))
+
+    assert functions(report)[0] == first
+    assert bool(report.lock_code[LOCK.lock.id].fix) == (first == "drain")
+
+
 WATCHDOG = """type app struct{ s *concurrency.Session }
 
 func (a *app) f(ctx context.Context) error {
