@@ -23,6 +23,7 @@ from lockdoctor.processes.source_types import ProcessData
 from tests.support.eventually import eventually, run
 from tests.support.fakes.cluster import FakeClock
 from tests.support.paths import PROFILES
+from tests.support.processes.dump_forms import LISTED
 from tests.support.processes.http_server import ScriptedServer, http, serving_paths
 
 GROUPED_DUMP = (PROFILES / "etcd-3.3-vendored.debug1.txt").read_bytes()
@@ -179,6 +180,20 @@ def test_saved_profiles_are_read_on_last_poll(tmp_path: Path) -> None:
         ("etcd-3.4.debug2.txt", None)
     ]
     assert [gap.why for gap in data.coverage_gaps] == ["not a goroutine dump: it is a web page"]
+
+
+def test_dump_without_main_is_partial_only_if_it_was_saved(tmp_path: Path) -> None:
+    """A person may have filtered the file. In a live dump, `main` has called Goexit."""
+    goroutines = LISTED.encode().split(b"\n\n")
+    dump = b"\n\n".join(it for it in goroutines if not it.startswith(b"goroutine 1 "))
+    (tmp_path / "dump.txt").write_bytes(dump)
+
+    (saved,) = run(SavedDumps([tmp_path / "dump.txt"]).poll(is_last=True)).processes
+    with serving_paths(PAGES | {f"{GOROUTINE_PATH}?debug=2": http(dump)}) as server:
+        (live,) = poll_urls(server.url).processes
+
+    assert saved.counts.sessions == live.counts.sessions
+    assert (saved.counts.is_whole, live.counts.is_whole) == (False, True)
 
 
 def test_missing_directory_or_oversized_dump_is_config_error(tmp_path: Path) -> None:
