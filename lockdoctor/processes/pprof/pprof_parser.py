@@ -58,6 +58,10 @@ Go 1.26 writes `[select labels:{"job": "a"}]:`, and 1.27 `[select] {job: a}:`. A
 """
 _SCHEDULER_STATE = "idle"
 """The state of "goroutine 0" after SIGQUIT, which is a thread's own stack, and can repeat."""
+_ON_THREAD = ("running", "syscall", _SCHEDULER_STATE)
+"""How the state of the goroutine begins that a panic or a signal prints first."""
+_CALLBACK_END = ["runtime.cgocallback", "runtime.goexit"]
+"""The last calls of a callback from a thread of C. It has no `created by`."""
 _MAIN = 1
 """The number of the goroutine that runs `main`. No other goroutine has created it."""
 _MINUTES = re.compile(r", (\d{1,9}) minutes\b")
@@ -200,9 +204,10 @@ def _count_grouped(lines: Iterable[str]) -> GoroutineCounts:
 def _count_listed(text: str, *, is_saved: bool, is_at_limit: bool) -> GoroutineCounts:
     """Count a debug=2 dump or a crash traceback, which list every goroutine separately."""
     dump = None
-    # Use the last dump, but never let a single goroutine's panic replace a full dump.
+    # Use the last dump, but never let a single goroutine replace a full dump. A panic prints one,
+    # and with GOTRACEBACK=crash, each thread repeats its own after the list.
     for candidate in _split_dumps(_read_lines(text)):
-        if dump is None or not candidate.is_traceback:
+        if dump is None or (len(candidate.goroutines) > 1 and not candidate.is_traceback):
             dump = candidate
     if dump is None or not any(goroutine.frames for goroutine in dump.goroutines):
         raise _damaged_error()
@@ -216,11 +221,12 @@ def _count_listed(text: str, *, is_saved: bool, is_at_limit: bool) -> GoroutineC
         is_partial = dump.lacks_goroutines or (ends_within_line and not dump.ends_with_location)
     else:
         is_partial = ends_within_line
-    has_gaps = dump.has_gaps or dump.is_cut
+    lacks_lines = any(goroutine.has_gaps for goroutine in dump.goroutines)
+    has_gaps = lacks_lines or dump.is_cut
     is_whole = not (is_partial or is_at_limit or has_gaps)
     # Where lines are missing, a stack may lack the very call that holds the lock.
     stacks = (
-        goroutine.build_stack(may_lack_calls=dump.has_gaps or not (is_whole or goroutine.has_end))
+        goroutine.build_stack(may_lack_calls=lacks_lines or not (is_whole or goroutine.has_end))
         for goroutine in dump.goroutines
     )
     counts = count_goroutines(stacks, is_complete=is_whole)
@@ -238,11 +244,12 @@ def _split_dumps(lines: Iterable[str]) -> Iterator[_Dump]:
             follows_crash |= not dump.parse_line(line) and bool(_CRASH.search(line))
             continue
         goroutine = _Goroutine(header)
-        can_be_first = goroutine.state in {"running", _SCHEDULER_STATE}
-        if goroutine.number in numbers or (follows_crash and can_be_first):
+        is_first = follows_crash and goroutine.state.startswith(_ON_THREAD)
+        if is_first or goroutine.number in numbers:
+            later = _Dump() if is_first else dump.split_before(goroutine)
             if dump.goroutines:
                 yield dump
-            dump, numbers = _Dump(), set()
+            dump, numbers = later, {it.number for it in later.goroutines}
         follows_crash = False
         dump.add(goroutine)
         if goroutine.state != _SCHEDULER_STATE:
@@ -254,10 +261,8 @@ def _split_dumps(lines: Iterable[str]) -> Iterator[_Dump]:
 class _Dump:
     """The goroutines of one dump, filled line by line."""
 
-    def __init__(self) -> None:
-        self.goroutines: list[_Goroutine] = []
-        self.has_gaps = False
-        """Whether a goroutine's lines are out of order, so some were dropped or wrapped."""
+    def __init__(self, goroutines: Iterable[_Goroutine] = ()) -> None:
+        self.goroutines = list(goroutines)
         self.is_cut = False
         """Whether it begins within a stack, as the tail of a log does, or ends within a line."""
         self.ends_with_location = False
@@ -275,6 +280,21 @@ class _Dump:
     def is_traceback(self) -> bool:
         """Whether it has only running goroutines, as panics and debug.Stack print them."""
         return all(goroutine.state == "running" for goroutine in self.goroutines)
+
+    def split_before(self, repeated: _Goroutine) -> _Dump:
+        """
+        Remove and return the part of the next dump that came before its first repeated goroutine.
+
+        A dump begins with the goroutine that writes it, which is running. Its ID can be new.
+        """
+        for index, goroutine in reversed(list(enumerate(self.goroutines))):
+            if repeated.state == "running" or goroutine.number == repeated.number:
+                break
+            # In a crash, one that is running on another thread has no frames.
+            if goroutine.state == "running" and goroutine.frames:
+                self.goroutines, later = self.goroutines[:index], self.goroutines[index:]
+                return _Dump(later)
+        return _Dump()
 
     def add(self, goroutine: _Goroutine) -> None:
         if len(self.goroutines) >= MAX_GOROUTINES:
@@ -296,8 +316,8 @@ class _Dump:
             self.ends_with_location = bool(location[1])
             if location[1] and current is None:
                 self.is_cut = True
-            elif location[1] and not is_expected:
-                self.has_gaps = True
+            elif location[1] and current is not None and not is_expected:
+                current.has_gaps = True
             return True
         return current is not None and current.parse_call(line)
 
@@ -310,6 +330,8 @@ class _Goroutine:
         self.number = int(header[1])
         self.state = header[2].partition(",")[0].removesuffix("labels:").strip()
         self.frames: list[Frame] = []
+        self.has_gaps = False
+        """Whether its lines are out of order, so some were dropped or wrapped."""
         self._blocked_s = max(0, 60 * int(minutes[1]) - MAX_BACKDATING_S) if minutes else 0
         self._started_by: int | None = None
         self._starter = ""
@@ -359,10 +381,11 @@ class _Goroutine:
 
     @property
     def has_end(self) -> bool:
-        """Whether its last line is there: that of `created by`, or in goroutine 1 of `main`."""
+        """Whether its last line is there: `created by`, or the first call if it has no creator."""
         if self.number == _MAIN:
             return any(frame.function == "main.main" for frame in self.frames)
-        return self._started_at is not None
+        outermost = [frame.function for frame in self.frames[-len(_CALLBACK_END) :]]
+        return self._started_at is not None or outermost == _CALLBACK_END
 
     def build_stack(self, *, may_lack_calls: bool) -> Stack:
         return Stack(

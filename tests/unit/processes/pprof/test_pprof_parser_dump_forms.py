@@ -43,6 +43,42 @@ def test_last_dump_is_used_whatever_its_format(log, last):
     assert parse(log) == parse(last)
 
 
+def on_thread(number, state="running"):
+    return PANIC.partition("\n")[2].replace("9001 [running]", f"{number} [{state}]") + "\n"
+
+
+SIGQUIT = "SIGQUIT: quit\nPC=0x480a77 m=2 sigcode=0\n\n"
+SCHEDULER = "goroutine 0 [idle]:\nruntime.futex()\n\t/go/src/runtime/sys.s:557 +0x21\n\n"
+WAITING = LISTED.replace("[running]", "[select]") + "\n"
+"""A dump without the goroutine that wrote it, which comes first."""
+
+
+@pytest.mark.parametrize(
+    ("earlier", "last"),
+    [
+        (on_thread(9001) + WAITING, on_thread(9002) + WAITING),
+        (on_thread(9001) + WAITING, on_thread(9001) + WAITING),
+        (on_thread(9001) + WAITING + on_thread(9003), on_thread(9002) + WAITING),
+        (on_thread(9001) + WAITING.replace("main.main()", ""), on_thread(9002) + WAITING),
+        (on_thread(9001), on_thread(9002) + WAITING + on_thread(9001, "select")),
+        (SIGQUIT + SCHEDULER + WAITING, SIGQUIT + on_thread(9002, "syscall") + WAITING),
+    ],
+    ids=["other writer", "same writer", "traceback between", "damaged", "traceback", "SIGQUIT"],
+)
+def test_last_dump_keeps_its_first_goroutine(earlier, last):
+    assert parse(last).is_whole
+    assert parse(earlier + last) == parse(last)
+
+
+@pytest.mark.parametrize("states", [["syscall"], ["running"], ["syscall", "syscall", "running"]])
+def test_threads_that_gotraceback_crash_repeats_do_not_replace_the_list(states):
+    threads = [on_thread(9001 + index, state) for index, state in enumerate(states)]
+    listed = SIGQUIT + SCHEDULER + WAITING + "".join(threads)
+    repeats = "".join(f"rip    0x480a77\n\n-----\n\n{SIGQUIT}{it}" for it in [*threads, SCHEDULER])
+
+    assert parse(listed + repeats) == parse(listed)
+
+
 def test_field_that_the_log_has_cut_short_is_a_lower_bound():
     line = FORMS["one JSON field"](LISTED)
 

@@ -88,6 +88,19 @@ def test_whole_dump_needs_no_final_newline(ending):
     assert sum(creator.has_ended for creator in parse_dump(DUMPS[-1]).creators.values()) == 8
 
 
+def test_sigquit_dump_can_end_with_a_callback_from_c_but_not_within_one():
+    calls = ["main.onEvent", "runtime.cgocallbackg", "runtime.cgocallback", "runtime.goexit"]
+    frames = [f"{call}()\n\t/src/a.go:8 +0x1e fp=0x70 sp=0x58 pc=0x48\n" for call in calls]
+
+    def is_whole(*frames):
+        callback = f"\ngoroutine 9001 gp=0x80 m=nil [sleep, locked to thread]:\n{''.join(frames)}"
+        return parse_dump(DUMPS[-1] + callback.encode()).is_whole
+
+    assert is_whole(*frames)
+    assert not is_whole(*frames[:-1])
+    assert not is_whole(frames[0], frames[-1])  # any other goroutine has its `created by` next
+
+
 def test_live_dump_is_whole_without_main_but_not_without_its_newline():
     """Nobody has filtered it, so `main` has called Goexit."""
     without_main = b"".join(split_goroutines(DUMPS[-1])[1:])
