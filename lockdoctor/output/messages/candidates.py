@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from lockdoctor.core.evidence.coverage import ProcessPart, SourcePart
 from lockdoctor.core.evidence.process_data import MIN_KEYLESS_LEASES, LocalProcess
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
     DUMP_CAVEAT,
@@ -48,7 +49,9 @@ def has_only_old_replies(report: Report, leases: Collection[LeaseId]) -> bool:
     return bool(candidates) and all(found.int_leases.isdisjoint(leases) for found in candidates)
 
 
-def candidate_lines(report: Report, leases: Collection[LeaseId]) -> list[HolderLine]:
+def candidate_lines(
+    report: Report, leases: Collection[LeaseId], lock: LockReport | None
+) -> list[HolderLine]:
     """Return the Candidates line, and the Log lines of a sole candidate."""
     candidates = list_candidates(report, leases)
     if not candidates:
@@ -56,43 +59,62 @@ def candidate_lines(report: Report, leases: Collection[LeaseId]) -> list[HolderL
     names = [Client.of(process).description for process in candidates]
     more = f" and {len(names) - MAX_LISTED:,} more" if names[MAX_LISTED:] else ""
     each, subject = ("each ", "They") if candidates[1:] else ("", "It")
+    elsewhere = _describe_elsewhere(report, lock, candidates)
     if has_only_old_replies(report, leases):
         fact, caution = "has had a keepalive reply, but no new one was seen.", ""
     elif len(leases) > 1:
         fewest = min(_count_ids(process, leases) for process in candidates)
         fact = f"has the IDs of at least {fewest:,} of these {len(leases):,} leases."
-        caution = f" {subject} may only have read them, with their owner {_elsewhere(report)}."
+        caution = f" {subject} may only have read them, with their owner {elsewhere}."
     else:
         fact = "has this lease's ID."
-        caution = f" {subject} may only be waiting, with the holder {_elsewhere(report)}."
+        caution = f" {subject} may only be waiting, with the holder {elsewhere}."
     text = f"{', '.join(names[:MAX_LISTED])}{more}: {each}{fact}{caution}"
     line = HolderLine(CANDIDATES, text, caution=caution)
     return [line] if candidates[1:] else [line, *log_lines(candidates)]
 
 
-def _elsewhere(report: Report) -> str:
-    """Say where else a holder can be. Name the clients in which this run could not look for it."""
-    unsearched = [
+def _describe_elsewhere(
+    report: Report, lock: LockReport | None, candidates: Sequence[LocalProcess]
+) -> str:
+    """Say where a holder can be if it is none of the candidates."""
+    others = [process for process in _list_possible(report, lock) if process not in candidates]
+    # A worker that has dropped its lock object no longer has the ID, but another worker of the
+    # same service that tried the lock may have it. So name the candidates' peers first.
+    titles = {process.title for process in candidates}
+    others.sort(key=lambda process: (process.title not in titles, not process.is_cpython))
+    room = MAX_LISTED - len(candidates)
+    if others and room > 0:
+        return f"on another host, or in {_join_alternatives(others, room)}"
+    return "on another host or in another process"
+
+
+def _list_possible(report: Report, lock: LockReport | None) -> list[LocalProcess]:
+    """
+    Return the local clients that the search does not rule out as the holder, with Go's last.
+
+    A Go session is the only use of a lease that is found reliably. So only a Go process is ruled
+    out, and only for keyless leases or a lock with a queue, which it would hold with a session.
+    """
+    is_session = lock is None or lock.lock.has_queue
+    possible = (
         process
         for process in report.local_processes or ()
-        if process.is_candidate and process.replies is None
-        if not (process.is_cpython or process.is_server)
-    ]
-    examples = f", such as {_join_alternatives(unsearched)}" if unsearched else ""
-    return f"on another host or in another process{examples}"
+        if not (process.is_proxy or process.is_server or (is_session and process.is_go))
+    )
+    return sorted(possible, key=lambda process: process.is_go)
 
 
 def not_found_lines(
-    report: Report, leases: Collection[LeaseId], *, is_session: bool
+    report: Report, leases: Collection[LeaseId], lock: LockReport | None
 ) -> Iterator[HolderLine]:
     """
     Say who may be behind some leases that the search did not trace to a process.
 
     Args:
-        is_session: Whether a Go client would keep these leases alive with a session. That is the
-            only use of a lease that is found reliably, so nothing else rules a process out.
+        lock: The lock that the lease holds; None for the leases of a finding without a lock.
     """
-    candidates = candidate_lines(report, leases)
+    candidates = candidate_lines(report, leases, lock)
     if proxy := _find_proxy(report, leases):
         name = "etcd's gRPC proxy" if proxy.leases else shorten_name(proxy.program)
         # A proxy can have sessions of its own, as etcd's does with --experimental-leasing-prefix.
@@ -102,11 +124,11 @@ def not_found_lines(
             " Use --local on the hosts of the proxy's clients.",
         )
     elif not candidates:
-        yield from _describe_search(report, is_session=is_session)
+        yield from _describe_search(report, lock)
     yield from candidates
 
 
-def _describe_search(report: Report, *, is_session: bool) -> Iterator[HolderLine]:
+def _describe_search(report: Report, lock: LockReport | None) -> Iterator[HolderLine]:
     """Say where the holder can still be, unless the Not read lines already explain it."""
     gaps = [gap.what for gap in report.coverage_gaps]
     unread = {part.name for part in gaps if isinstance(part, ProcessPart)}
@@ -115,9 +137,7 @@ def _describe_search(report: Report, *, is_session: bool) -> Iterator[HolderLine
         for client in merge_clients(report)
         if not (client.local and (client.local.is_server or client.local.name in unread))
     ]
-    processes = [client.local for client in searched if client.local]
-    processes.sort(key=lambda process: process.is_go)
-    if possible := [process for process in processes if not (is_session and process.is_go)]:
+    if possible := [it for it in _list_possible(report, lock) if it.name not in unread]:
         hints = _UNCONNECTED_HINT if report.user_flags.has_local else ""
         hints += "" if report.window_s else _NO_WAIT_HINT
         text = f"not found. {_ELSEWHERE}, or be {_join_alternatives(possible)}.{hints}"
@@ -126,7 +146,7 @@ def _describe_search(report: Report, *, is_session: bool) -> Iterator[HolderLine
         where = searched[0].name if len(searched) == 1 else f"{len(searched):,} processes"
         # An unreadable process is a likelier explanation than another host.
         hint = "" if unread else f" {_ELSEWHERE}; see `lockdoctor help processes`."
-        has_dump = len(processes) < len(searched)
+        has_dump = any(client.local is None for client in searched)
         yield HolderLine(HOLDER, f"not found in {where}.{f' {DUMP_CAVEAT}' if has_dump else hint}")
     elif not any(isinstance(part, ProcessPart | SourcePart) for part in gaps):
         is_pid_only = report.user_flags.pids and not report.user_flags.has_local
@@ -134,9 +154,9 @@ def _describe_search(report: Report, *, is_session: bool) -> Iterator[HolderLine
         yield HolderLine(HOLDER, "not found." if is_pid_only else nobody)
 
 
-def _join_alternatives(processes: Sequence[LocalProcess]) -> str:
+def _join_alternatives(processes: Sequence[LocalProcess], limit: int = MAX_LISTED) -> str:
     """Name some processes: "a (pid 1), b (pid 2), c (pid 3) or 2 more"."""
-    names = [Client.of(process).name for process in processes[:MAX_LISTED]]
+    names = [Client.of(process).name for process in processes[:limit]]
     if more := len(processes) - len(names):
         names.append(f"{more:,} more")
     return " or ".join(filter(None, [", ".join(names[:-1]), names[-1]]))

@@ -77,7 +77,7 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         found = found or [*_address_lines(finding)]
         if found or not (verdict.leases and has_searched(report)):
             return found
-        return [*not_found_lines(report, verdict.leases, is_session=True)]
+        return [*not_found_lines(report, verdict.leases, lock=None)]
     key = lock.lock.holder
     if key is None or not list_traced_leases(finding):
         return []
@@ -105,7 +105,7 @@ def _list_leads(
 ) -> list[HolderLine]:
     """Return what is known about a lock's holder if this run did not find its process."""
     lines = list(addresses)
-    candidates = candidate_lines(report, [lease_id])
+    candidates = candidate_lines(report, [lease_id], lock)
     if recalled := recall_lease_holder(report, lease_id):
         is_missed = has_searched(report) and not candidates
         remark = ". This search did not find it." if is_missed else ""
@@ -118,7 +118,7 @@ def _list_leads(
     is_beside_findings = is_unknown_kind(lock) and len(report.flagged_locks) > 1
     if lines or is_beside_findings:
         return lines + candidates
-    return [*not_found_lines(report, [lease_id], is_session=lock.lock.has_queue)]
+    return [*not_found_lines(report, [lease_id], lock)]
 
 
 def has_candidates(finding: Finding, report: Report) -> bool:

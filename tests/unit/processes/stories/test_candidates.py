@@ -92,12 +92,36 @@ def test_process_with_an_old_reply_keeps_a_waiter_from_being_the_sole_candidate(
 
 
 @pytest.mark.parametrize("replies", [None, SeenReplies()], ids=["no wait", "watched"])
-def test_candidate_does_not_hide_a_client_that_could_not_be_searched(replies):
+def test_candidate_does_not_hide_a_client_in_another_language(replies):
     java = replace(JAVA, is_candidate=True, replies=replies)
 
     text = lines(report_with(python(8, LEASE), java))["Candidates"]
 
-    assert text.endswith("such as java (pid 2).") is (replies is None)
+    assert text.endswith("or in java (pid 2).")
+
+
+def test_candidate_does_not_hide_a_worker_that_has_dropped_its_lock_object():
+    tried, leaked = (replace(python(pid), script="vol.py") for pid in (8, 9))
+    tried = replace(tried, int_leases=frozenset({LEASE}))
+
+    text = lines(report_with(GO, JAVA, ETCD, python(7), tried, leaked))["Candidates"]
+
+    assert text.endswith("or in python3 vol.py (pid 9), python3 (pid 7) or 2 more.")
+
+
+@pytest.mark.parametrize("candidate_count", [1, 2, 3, 4])
+def test_candidates_line_names_three_processes_in_all(candidate_count):
+    candidates = [python(pid, LEASE) for pid in range(candidate_count)]
+
+    text = lines(report_with(*candidates, *map(python, range(10, 15))))["Candidates"]
+
+    assert text.count("(pid ") == 3
+
+
+def test_candidates_caution_omits_a_go_process_without_the_locks_session():
+    report = report_with(python(8, LEASE), GO, ETCD, locks=[a_lock(has_queue=True)])
+
+    assert lines(report)["Candidates"].endswith("on another host or in another process.")
 
 
 @pytest.mark.parametrize(("pid", "labels"), [(8, ["Holder", "Candidates", "Log"]), (9, ["Holder"])])
