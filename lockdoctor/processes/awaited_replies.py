@@ -10,7 +10,7 @@ from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.report.leases_in_question import list_leases_in_question
 from lockdoctor.core.report.report import Report
-from lockdoctor.processes.correlate import find_unexplained_leases
+from lockdoctor.processes.correlate import find_live_leases, find_unexplained_leases
 from lockdoctor.processes.source_types import AwaitedReplies, ProcessData
 
 _LOG = logging.getLogger("lockdoctor.sampler")
@@ -24,7 +24,7 @@ MAX_AWAITED_WAITERS = 10
 
 def find_awaited_replies(report: Report, found: ProcessData) -> AwaitedReplies | None:
     """Return the replies that would name the holders that are still unknown; None if none is."""
-    unexplained = find_unexplained_leases(report, found)
+    unexplained = find_unexplained_leases(report, found) & find_live_leases(report)
     unknown = unexplained.intersection(list_leases_in_question(report, with_undetermined=False))
     traces = [session.trace for session in report.sessions]
     traces += (trace for lock in report.all_locks for trace in lock.traces.values())

@@ -7,6 +7,7 @@ from collections.abc import Collection, Iterator, Sequence
 from lockdoctor.core.evidence.coverage import ProcessPart, SourcePart
 from lockdoctor.core.evidence.process_data import MIN_KEYLESS_LEASES, LocalProcess
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import (
@@ -22,7 +23,6 @@ from lockdoctor.output.messages.clients import (
 
 CANDIDATES = "Candidates"
 
-_ELSEWHERE = "It may be on another host"
 _NO_WAIT_HINT = " A scan that waits for a keepalive finds more holders."
 _UNCONNECTED_HINT = " A client that is not connected now needs --pid."
 
@@ -49,6 +49,14 @@ def has_only_old_replies(report: Report, leases: Collection[LeaseId]) -> bool:
     return bool(candidates) and all(found.int_leases.isdisjoint(leases) for found in candidates)
 
 
+def lacks_keepalives(lock: LockReport | None) -> bool:
+    """Return whether a holder's lease is expiring or gone, so that no keepalive can lead to it."""
+    if lock is None:
+        return False
+    is_gone = lock.holder_trace is not None and lock.holder_trace.is_gone
+    return is_gone or lock.is_not_kept_alive or lock.verdict.kind is VerdictKind.EXPIRING
+
+
 def candidate_lines(
     report: Report, leases: Collection[LeaseId], lock: LockReport | None
 ) -> list[HolderLine]:
@@ -68,7 +76,9 @@ def candidate_lines(
         caution = f" {subject} may only have read them, with their owner {elsewhere}."
     else:
         fact = "has this lease's ID."
-        caution = f" {subject} may only be waiting, with the holder {elsewhere}."
+        exited = "and the holder may have exited, or be"
+        holder = exited if lacks_keepalives(lock) else "with the holder"
+        caution = f" {subject} may only be waiting, {holder} {elsewhere}."
     text = f"{', '.join(names[:MAX_LISTED])}{more}: {each}{fact}{caution}"
     line = HolderLine(CANDIDATES, text, caution=caution)
     return [line] if candidates[1:] else [line, *log_lines(candidates)]
@@ -93,10 +103,10 @@ def _list_possible(report: Report, lock: LockReport | None) -> list[LocalProcess
     """
     Return the local clients that the search does not rule out as the holder, with Go's last.
 
-    A Go session is the only use of a lease that is found reliably. So only a Go process is ruled
-    out, and only for keyless leases or a lock with a queue, which it would hold with a session.
+    A live Go session is the only use of a lease that is found reliably. So only a Go process is
+    ruled out, and only for keyless leases or a lock with a queue, for which it would use a session.
     """
-    is_session = lock is None or lock.lock.has_queue
+    is_session = lock is None or (lock.lock.has_queue and not lacks_keepalives(lock))
     possible = (
         process
         for process in report.local_processes or ()
@@ -137,15 +147,16 @@ def _describe_search(report: Report, lock: LockReport | None) -> Iterator[Holder
         for client in merge_clients(report)
         if not (client.local and (client.local.is_server or client.local.name in unread))
     ]
+    elsewhere = f"It may {'have exited, or ' if lacks_keepalives(lock) else ''}be on another host"
     if possible := [it for it in _list_possible(report, lock) if it.name not in unread]:
         hints = _UNCONNECTED_HINT if report.user_flags.has_local else ""
         hints += "" if report.window_s else _NO_WAIT_HINT
-        text = f"not found. {_ELSEWHERE}, or be {_join_alternatives(possible)}.{hints}"
+        text = f"not found. {elsewhere}, or be {_join_alternatives(possible)}.{hints}"
         yield HolderLine(HOLDER, text, caution=hints)
     elif searched:
         where = searched[0].name if len(searched) == 1 else f"{len(searched):,} processes"
         # An unreadable process is a likelier explanation than another host.
-        hint = "" if unread else f" {_ELSEWHERE}; see `lockdoctor help processes`."
+        hint = "" if unread else f" {elsewhere}; see `lockdoctor help processes`."
         has_dump = any(client.local is None for client in searched)
         yield HolderLine(HOLDER, f"not found in {where}.{f' {DUMP_CAVEAT}' if has_dump else hint}")
     elif not any(isinstance(part, ProcessPart | SourcePart) for part in gaps):

@@ -32,6 +32,7 @@ from lockdoctor.core.report.report import Report
 from lockdoctor.core.report.unknown_keys import is_unknown_kind
 from lockdoctor.output.messages.candidates import (
     candidate_lines,
+    lacks_keepalives,
     list_candidates,
     not_found_lines,
 )
@@ -107,7 +108,7 @@ def _list_leads(
     lines = list(addresses)
     candidates = candidate_lines(report, [lease_id], lock)
     if recalled := recall_lease_holder(report, lease_id):
-        is_missed = has_searched(report) and not candidates
+        is_missed = has_searched(report) and not (candidates or lacks_keepalives(lock))
         remark = ". This search did not find it." if is_missed else ""
         lines.append(HolderLine(HOLDER, recalled + remark))
     if not lines and (claimed := read_holder_name(lock.lock)):
