@@ -24,6 +24,8 @@ MAX_STACK_STEPS = 3
 MAX_PORTS = 6
 """How many of a process's ports are listed."""
 
+_MAY_WAIT = "a stack inside acquire is a waiter's; one outside the lock proves nothing"
+
 _ACTING = frozenset({Purpose.REVOKE, Purpose.DECLARE, Purpose.FIX})
 
 
@@ -78,9 +80,9 @@ def _build_step(
 ) -> Step | None:
     label = f"See what pid {process.pid} is doing"
     if process.is_cpython:
-        note = "this omits waiting asyncio tasks"
+        note = "this omits waiting asyncio tasks and green threads"
         if may_wait:
-            note = "a stack inside acquire is a waiter's; one outside the lock proves nothing"
+            note = f"{_MAY_WAIT}; {note}"
         return Step(label, f"py-spy dump --nonblocking --pid {process.pid}", note)
     if process.program == "java":
         note = "this pauses it, and omits futures and virtual threads"

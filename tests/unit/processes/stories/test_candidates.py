@@ -77,6 +77,13 @@ def test_sole_candidate_gets_its_log_its_stack_and_the_steps_for_code_and_other_
         assert "py-spy dump --nonblocking --pid 8   (a stack inside acquire is a waiter's" in screen
 
 
+@pytest.mark.parametrize("field", ["int_leases", "leases"], ids=["candidate", "holder"])
+def test_py_spy_step_warns_of_green_threads(field):
+    steps = next_steps(report_with(replace(python(8), **{field: frozenset({LEASE})})))
+
+    assert "green threads" in next(step.note for step in steps if "py-spy" in step.command)
+
+
 def test_several_candidates_get_no_log_and_no_stack_and_three_are_named():
     report = report_with(*(python(pid, LEASE) for pid in range(10, 15)))
 
