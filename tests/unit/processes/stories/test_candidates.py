@@ -142,14 +142,15 @@ def test_holder_that_an_earlier_run_found_is_the_only_candidate(pid, labels):
     assert ("py-spy" in str(commands(report))) is (pid == 8)
 
 
-@pytest.mark.parametrize("id_count", [MIN_KEYLESS_LEASES - 1, MIN_KEYLESS_LEASES])
+@pytest.mark.parametrize("id_count", [1, MIN_KEYLESS_LEASES - 1, MIN_KEYLESS_LEASES])
 def test_service_with_a_lease_or_two_of_its_own_is_no_candidate_for_a_session_leak(id_count):
     leases = tuple(range(LEASE, LEASE + 30))
     report = a_report(session_verdicts=(replace(leaked_sessions(), leases=leases),))
 
     found = lines(add_local_evidence(report, ProcessData(local=(python(8, *leases[:id_count]),))))
 
-    assert ("3 of these 30" in found.get("Candidates", "")) is (id_count == MIN_KEYLESS_LEASES)
+    assert ("Candidates" in found) is (id_count == MIN_KEYLESS_LEASES)
+    assert "Candidates" not in found or "3 of these 30" in found["Candidates"]
 
 
 def test_holder_replaces_the_candidates():
