@@ -328,13 +328,62 @@ def test_running_service_is_reported_as_renewing_and_is_not_stopped(
     assert leftover["opener"]["process"] == "orders"
 
 
-def test_unreachable_etcd_replaces_an_earlier_junit_file_with_an_error(tmp_path: Path) -> None:
-    junit = tmp_path / "guard.xml"
-    assert main(["guard", "--start-etcd", "--junit", str(junit), "--", "true"]) == 0
+@pytest.fixture
+def junit(tmp_path: Path) -> Path:
+    """The JUnit file of an earlier run that passed."""
+    path = tmp_path / "guard.xml"
+    path.write_text('<testsuites name="lockdoctor guard"><testcase name="passed" /></testsuites>')
+    return path
+
+
+def read_error(junit: Path) -> str:
+    (error,) = ET.parse(junit).getroot().iter("error")  # noqa: S314  # our own
+    return error.attrib["message"]
+
+
+def test_unreachable_etcd_replaces_an_earlier_junit_file_with_an_error(junit: Path) -> None:
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))
         args = ["guard", f"--endpoints=127.0.0.1:{closed.getsockname()[1]}", "--prefix=/g/"]
 
         assert main([*args, "--junit", str(junit), "--", "true"]) == 3
 
-    assert '<error message="Cannot reach etcd' in junit.read_text()
+    assert read_error(junit).startswith("Cannot reach etcd")
+
+
+@pytest.mark.parametrize(
+    ("args", "status", "cause"),
+    [
+        (["--", "true"], 3, "no-such-etcd"),
+        (["--", "no-such-program"], 2, "no-such-program"),
+        (["--baseline", "no-such\x1bfile", "--", "true"], 2, "baseline"),
+    ],
+)
+def test_run_that_cannot_start_replaces_an_earlier_junit_file_with_an_error(
+    args: list[str], status: int, cause: str, junit: Path, monkeypatch: pytest.MonkeyPatch
+) -> None:
+    monkeypatch.setenv("LOCKDOCTOR_ETCD", "no-such-etcd")
+
+    assert main(["guard", "--start-etcd", "--junit", str(junit), *args]) == status
+    assert cause in read_error(junit)
+
+
+def test_signal_replaces_an_earlier_junit_file_with_an_error(etcd: EtcdServer, junit: Path) -> None:
+    args = ["guard", "--endpoints", etcd.endpoint, "--prefix=/g/", "--junit", str(junit)]
+    command = [sys.executable, "-m", "lockdoctor", *args, "--", "sh", "-c", "kill $PPID; exec cat"]
+
+    with subprocess.Popen(command, stdin=subprocess.PIPE, cwd=ROOT) as guard:
+        assert guard.wait() == 128 + signal.SIGTERM
+
+    assert read_error(junit).startswith("Interrupted")
+
+
+def test_junit_file_has_etcds_error_if_the_command_fails_too(
+    etcd_binary: Path, tmp_path: Path, junit: Path
+) -> None:
+    with EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server:
+        args = ["guard", "--endpoints", server.endpoint, "--prefix=/g/", "--junit", str(junit)]
+
+        assert main([*args, "--", "sh", "-c", f"kill -KILL {server.pid}; exit 7"]) == 7
+
+    assert read_error(junit).startswith("Cannot reach etcd")

@@ -296,11 +296,11 @@ def write_junit(report: GuardReport, out: TextIO, *, is_inconclusive: bool) -> N
 
 
 def write_junit_error(message: str, out: TextIO) -> None:
-    """Write a JUnit report for a run that could not read etcd."""
+    """Write a JUnit report for a run that ended without a result."""
     counts = {"tests": "1", "failures": "0", "errors": "1"}
     suite = ET.Element("testsuite", {"name": JUNIT_SUITE, **counts})
-    case = ET.SubElement(suite, "testcase", {"classname": JUNIT_SUITE, "name": "read etcd"})
-    ET.SubElement(case, "error", {"message": message})
+    case = ET.SubElement(suite, "testcase", {"classname": JUNIT_SUITE, "name": "check etcd"})
+    ET.SubElement(case, "error", {"message": safe(message)})  # XML has no control characters
     _write_suite(suite, out)
 
 

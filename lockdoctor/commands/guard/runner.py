@@ -22,6 +22,7 @@ from lockdoctor.commands.guard.baseline import (
 from lockdoctor.commands.guard.child_process import require_command, run_command
 from lockdoctor.commands.guard.compare import GuardRequest, find_leftovers, take_snapshot
 from lockdoctor.commands.guard.expiries import ExpiryWatch
+from lockdoctor.commands.guard.junit_file import INTERRUPTED, JunitFile
 from lockdoctor.commands.guard.leftovers import (
     BaselineEntry,
     GuardReport,
@@ -37,27 +38,18 @@ from lockdoctor.commands.guard.render import (
     table_lines,
     write_guard_json,
     write_junit,
-    write_junit_error,
 )
 from lockdoctor.config.clusters import select_cluster
 from lockdoctor.config.file import Config
 from lockdoctor.core.interfaces import Cluster
 from lockdoctor.core.locks.policy import Limits
-from lockdoctor.errors import (
-    NO_RESPONSE_ERRORS,
-    ClusterError,
-    ConfigError,
-    InputError,
-    InputMissingError,
-    LockdoctorError,
-    WrongClusterError,
-)
+from lockdoctor.errors import NO_RESPONSE_ERRORS, ConfigError, InputError, InputMissingError
 from lockdoctor.etcd.client import connect
 from lockdoctor.etcd.connection.cluster_guard import ClusterGuard
 from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.etcd.local_server import temporary_etcd
 from lockdoctor.files.inputs import GUARD_BASELINE, read_text
-from lockdoctor.files.safe_writes import BASELINE, JUNIT, check_output_path, write_file
+from lockdoctor.files.safe_writes import BASELINE, check_output_path, write_file
 from lockdoctor.lint.linter import require_extra
 from lockdoctor.options.cluster import EVERY_KEY, select_prefixes
 from lockdoctor.options.formats import OutputFormat
@@ -83,27 +75,19 @@ _Result = TypeVar("_Result")
 
 
 def run_guard(flags: GuardFlags) -> int:
-    require_command(flags.command)
-    baseline = _load_baseline(flags)
-    with require_extra():
-        source = (map_sessions(flags.source) or SessionMap()) if flags.source else None
-    if flags.junit:
-        check_output_path(flags.junit, JUNIT)
-    try:
-        return _guard_command(flags, source, baseline)
-    except (ClusterError, WrongClusterError) as error:
-        _write_junit_error(flags, error)
-        raise
-
-
-def _write_junit_error(flags: GuardFlags, error: LockdoctorError) -> None:
-    """Replace the JUnit file, which CI would otherwise read as an earlier run has left it."""
-    if flags.junit:
-        write_file(flags.junit, JUNIT, partial(write_junit_error, str(error)))
+    with JunitFile(flags.junit) as junit:
+        require_command(flags.command)
+        baseline = _load_baseline(flags)
+        with require_extra():
+            source = (map_sessions(flags.source) or SessionMap()) if flags.source else None
+        return _guard_command(flags, source, baseline, junit)
 
 
 def _guard_command(
-    flags: GuardFlags, source: SessionMap | None, baseline: tuple[BaselineEntry, ...]
+    flags: GuardFlags,
+    source: SessionMap | None,
+    baseline: tuple[BaselineEntry, ...],
+    junit: JunitFile,
 ) -> int:
     """Run the command, and report what it has left in etcd."""
     with DeferredSignals() as interruptions, _prepare_etcd(flags) as (settings, request, environ):
@@ -122,7 +106,7 @@ def _guard_command(
             keeps_stdout=flags.format != OutputFormat.JSON,
         )
         if interrupted:
-            print_message("Interrupted before checking for leftovers.")
+            print_message(INTERRUPTED)
             return status or ExitStatus.INTERRUPTED
         try:
             report = _collect_leftovers(flags, settings, request, before, watch)
@@ -130,7 +114,7 @@ def _guard_command(
             if not status:
                 raise
             print_message(str(error))  # the command's own failure takes precedence
-            _write_junit_error(flags, error)
+            junit.write_error(str(error))
             return status
         finally:
             interruptions.install()
@@ -143,7 +127,7 @@ def _guard_command(
         if source and flags.source and flags.format != OutputFormat.JSON:
             limit = RunLimit(is_interrupted=lambda: interruptions.received)
             report = _add_lists(report, CodeSearch(flags.source, source, limit))
-        return _report_result(flags, report, status)
+        return _report_result(flags, report, status, junit)
 
 
 def _collect_leftovers(
@@ -304,17 +288,16 @@ def _apply_baseline(
     )
 
 
-def _report_result(flags: GuardFlags, report: GuardReport, command_status: int) -> int:
+def _report_result(
+    flags: GuardFlags, report: GuardReport, command_status: int, junit: JunitFile
+) -> int:
     """
     Write all requested outputs, and return the exit status.
 
     If the command itself failed, its status is returned.
     """
     status = _decide_status(flags, report)
-    if flags.junit:
-        is_inconclusive = status is ExitStatus.NOT_EXAMINED
-        write = partial(write_junit, report, is_inconclusive=is_inconclusive)
-        write_file(flags.junit, JUNIT, write)
+    junit.write(partial(write_junit, report, is_inconclusive=status is ExitStatus.NOT_EXAMINED))
     if flags.format == OutputFormat.JSON:
         write_output("the report", partial(write_guard_json, report, command_status))
     else:

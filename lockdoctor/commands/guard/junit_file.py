@@ -1,0 +1,50 @@
+"""The file of --junit, which every run replaces, or CI would read an earlier run's pass."""
+
+from __future__ import annotations
+
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+from typing import TextIO, final
+
+from lockdoctor.commands.guard.render import write_junit_error
+from lockdoctor.errors import OutputError
+from lockdoctor.files.safe_writes import JUNIT, check_output_path, write_file
+from lockdoctor.runtime.exit_status import error_message
+from lockdoctor.runtime.signals import DeferredSignals
+from lockdoctor.runtime.terminal import print_message
+
+INTERRUPTED = "Interrupted before checking for leftovers."
+
+
+@final
+class JunitFile:
+    """A context manager that writes an error to the file, unless its block has written a result."""
+
+    def __init__(self, path: Path | None) -> None:
+        self._path = path
+        """None without --junit, and once the result has been written."""
+
+    def __enter__(self) -> JunitFile:
+        if self._path:
+            check_output_path(self._path, JUNIT)
+        return self
+
+    def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
+        message = error_message(error) if isinstance(error, Exception) else INTERRUPTED
+        # `timeout` sends its signal twice, and the second must not cut this write short.
+        with DeferredSignals():
+            try:
+                self.write_error(message)
+            except OutputError as unwritten:  # the reason why the run ended keeps its exit status
+                print_message(str(unwritten))
+
+    def write(self, render: Callable[[TextIO], object]) -> None:
+        """Write the run's result. Only the first counts, since the file may be a pipe."""
+        path, self._path = self._path, None
+        if path:
+            write_file(path, JUNIT, render)
+
+    def write_error(self, message: str) -> None:
+        """Write why the run has no result."""
+        self.write(partial(write_junit_error, message))
