@@ -76,7 +76,12 @@ def _merge_segments(first: list[bytes], second: list[bytes]) -> bytes:
 
 
 def split_by_name(family: Family) -> Iterator[Family]:
-    """Yield each lock that a question about the family is about. Other names may never recur."""
+    """
+    Yield a family of one name for each lock that is in doubt, deadlocked or was force-released.
+
+    The family's other locks are left out. Their names often contain an ID, such as /orders/4711,
+    so a table for that name might never apply again.
+    """
     names = {hold.lock.name for hold in family.long_holds}
     names.update(lock.lock.name for lock in family.held if lock.leak or lock.is_undetermined)
     names.update(lock.lock.name for lock in family.deadlocked)
