@@ -30,6 +30,11 @@ from lockdoctor.remediation.cautions import format_names
 
 MAX_CHOICES = 4
 
+KIND_NEEDS_ANSWER = (
+    "Enter does not answer this. A yes widens what scripts can delete, and without it the next leak"
+    " gets no mail."
+)
+
 
 class Answer(enum.Enum):
     """What a person says that a lock is. The value is the key to press."""
@@ -227,7 +232,8 @@ class Interview(Struct):
             "Checks skip a key of unknown kind. Once it counts as a lock, `revoke --yes` can delete"
             " it if it is over a limit."
         )
-        return self.dialog.confirm(f'Set kind = "lock" for {format_names(declared)}?')
+        question = f'Set kind = "lock" for {format_names(declared)}?'
+        return self.dialog.confirm(question, default=None, why=KIND_NEEDS_ANSWER)
 
     def _review(self, wider: Family, asked: Sequence[Family]) -> bool:
         """List what else a pattern affects. Ask if it declares locks, or may limit a long job."""
@@ -264,8 +270,10 @@ class Interview(Struct):
             self.dialog.explain(
                 "To exempt a key afterward, run `init KEY --kind registration --write`."
             )
-        needs_yes = declares_locks or may_limit_job
-        return not needs_yes or self.dialog.confirm(f"Apply this to {pattern}?")
+        question = f"Apply this to {pattern}?"
+        if declares_locks:
+            return self.dialog.confirm(question, default=None, why=KIND_NEEDS_ANSWER)
+        return not may_limit_job or self.dialog.confirm(question)
 
 
 def _ask_kind(dialog: Dialog, family: Family) -> Answer:

@@ -119,6 +119,25 @@ def test_enter_does_not_save_a_warning_with_a_kind(incident):
     assert (default_of(screen), saved()) == (NO_DEFAULT, "")
 
 
+@pytest.mark.parametrize(
+    ("answers", "question", "table"),
+    [
+        ("", "Apply this to lots/*?", 'pattern = "lots/*"'),
+        ("n\n", 'Set kind = "lock" for lots/L56?', 'name = "lots/L56"'),
+    ],
+    ids=["pattern", "name"],
+)
+def test_enter_does_not_decline_the_kind_that_a_warning_needs(incident, answers, question, table):
+    put(incident, "lots/L56", value="")
+    incident.run("revoke lots/L56 --kind lock --force --yes")
+
+    screen = incident.run("init lots/L56", f"\n\n{answers}{ENTERS}y\ny\n")
+
+    assert f"{question} [{NO_DEFAULT}]" in screen
+    assert unwrapped(screen).count("next leak gets no mail") == 1
+    assert table in saved()
+
+
 @pytest.mark.parametrize(("answer", "default"), [("y", NO_DEFAULT), ("", YES)])
 def test_enter_saves_the_warning_only_without_an_added_prefix(freed, answer, default):
     FILE.write_text('[[prefix]]\nprefix = "/docks/"\n')

@@ -186,7 +186,7 @@ def test_enter_alone_never_makes_a_key_a_lock(incident):
 
     incident.run("init yard:gate:north --write", "\n" * 9)
 
-    assert tables() == {}
+    assert not FILE.exists()
 
 
 def test_key_that_checks_find_by_its_name_gets_no_kind(incident):
