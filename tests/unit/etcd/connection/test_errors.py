@@ -185,7 +185,8 @@ def test_stream_broken_during_a_write_is_transient() -> None:
             True,
             (
                 "etcd user 'ops' may not read all keys."
-                " Run: `etcdctl role grant-permission ROLE read --prefix -- ''`"
+                " Name a prefix that it may read, as in `--prefix /my-lock/`."
+                " Or run: `etcdctl role grant-permission ROLE read --prefix -- ''`"
             ),
         ),
         (
