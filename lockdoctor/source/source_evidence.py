@@ -20,7 +20,7 @@ from lockdoctor.core.evidence.coverage import CoverageGap, SourcePart
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.leads import CodeCallers, CodeLead, CodeMentions, Fit
 from lockdoctor.core.locks.locks import Lock, LockId, Recipe
-from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, first_evidence
+from lockdoctor.core.model.verdict import SESSION_LEAKS, Verdict, VerdictKind, first_evidence
 from lockdoctor.core.report.code_list import CodeList
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
@@ -95,14 +95,16 @@ class Source:
         Search the files, and return the report with the places for its locks and leases.
 
         Args:
-            for_every_lock: Whether the user has named the locks. Otherwise only suspects and
-                unrecognized keys get a list.
+            for_every_lock: Whether the user has named the locks. Otherwise only suspects, lost
+                locks and unrecognized keys get a list.
         """
         verdicts = _select_verdicts(report)
+        selected = [lock for lock in report.all_locks if for_every_lock or lock.lock.id in verdicts]
+        listed_ids = {lock.lock.id for lock in (*selected, *filter(_is_lost, report.all_locks))}
         wanted = [
             self._describe_lock(lock, verdicts.get(lock.lock.id), report)
             for lock in report.all_locks
-            if for_every_lock or lock.lock.id in verdicts
+            if lock.lock.id in listed_ids
         ]
         languages = _list_leaking_languages(report)
         search = CodeSearch(self._path, self._sessions or SessionMap(), limit)
@@ -118,7 +120,8 @@ class Source:
         )
         lists = {key: listed for key, listed in found.lists.items() if listed != CodeList()}
         if self._owners and report.processes:
-            lists = add_stacks(report.all_locks, lists, self._owners)
+            # After a lost lock, a stack would be the next holder's.
+            lists = add_stacks(selected, lists, self._owners)
         sessions = report.session_code
         return replace(
             report,
@@ -166,6 +169,10 @@ def _select_verdicts(report: Report) -> dict[LockId, Verdict]:
         for lock in report.all_locks
     )
     return {key: verdict for key, verdict in verdicts if verdict}
+
+
+def _is_lost(lock: LockReport) -> bool:
+    return any(verdict.kind is VerdictKind.LOST_LOCK for verdict in lock.verdicts)
 
 
 def _add_mentions(

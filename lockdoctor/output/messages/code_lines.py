@@ -62,7 +62,8 @@ _CODE_ANSWER_TYPES = frozenset(get_args(_CodeAnswer))
 def may_have_code(report: Report) -> bool:
     """Return False if no lock can have a Code line, as in a run without --source or a process."""
     types = {*_CODE_ANSWER_TYPES, OpenerParked, OpenerEnded}
-    return bool(report.local_processes) or not types.isdisjoint(report.evidence_types)
+    has_input = bool(report.local_processes or report.lock_code)
+    return has_input or not types.isdisjoint(report.evidence_types)
 
 
 def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> list[HolderLine]:
@@ -76,6 +77,8 @@ def code_lines(finding: Finding, report: Report, *, is_brief: bool = False) -> l
         listed = replace(listed, remark=answer.describe())
     elif listed.places and (doubt := _doubt(finding, listed, is_brief=is_brief)):
         listed = replace(listed, remark=doubt)
+    if finding.verdict.kind is VerdictKind.LOST_LOCK:  # "a hang keeps the lock" would be false
+        listed = listed.with_places(replace(place, is_deferred=False) for place in listed.places)
     restart = _describe_restart(finding, report) if listed.fix and not is_brief else ""
     return list_lines(listed, root, restart) or list(_creator_lines(finding))
 

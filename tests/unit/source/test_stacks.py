@@ -10,6 +10,7 @@ from hypothesis import strategies as st
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.locks import Kind
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.output.json.evidence import evidence_json
 from lockdoctor.processes.correlate import add_process_evidence
 from lockdoctor.processes.source_types import ProcessData
@@ -132,6 +133,13 @@ def stack_text(report):
 )
 def test_goroutine_is_shown_only_past_the_lock_call_of_a_fitting_function(running, expected):
     assert stacks(scan(running)) == expected
+
+
+def test_lost_lock_gets_its_places_but_not_the_stack_of_its_next_holder():
+    lock = a_lock()
+    lost = replace(lock, verdicts=(replace(lock.verdict, kind=VerdictKind.LOST_LOCK),))
+
+    assert [line.label for line in code_lines(scan(goroutine(9, *COUNTING), lock=lost))] == ["Code"]
 
 
 def test_lock_without_a_goroutine_gets_no_word_about_that():

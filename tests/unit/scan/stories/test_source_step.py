@@ -1,5 +1,8 @@
 """In a project's directory, the printed steps include `--source .`, whatever its language."""
 
+import re
+import uuid
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -30,3 +33,30 @@ def test_screen_says_once_that_the_other_names_have_no_mention(incident):
     screen = incident.run("scan /shop/ --source .")
 
     assert (screen.count("a.js:1"), screen.count("no mention")) == (1, 1)
+
+
+JOBS = """import etcd3
+client = etcd3.client()
+def export():
+    with client.lock("exports", ttl=15):
+        work()
+def bill():
+    with client.lock("bills", ttl=15):
+        work()
+"""
+
+
+@pytest.mark.parametrize("jobs", [{"exports": "export"}, {"exports": "export", "bills": "bill"}])
+def test_lost_python_lock_gets_its_code(incident, jobs):
+    cluster = incident.cluster
+    for name in jobs:
+        lease = cluster.session(15)
+        cluster.put(f"/locks/{name}".encode(), uuid.uuid1(node=1).bytes, lease)
+        cluster.at(cluster.clock.now() + 6, partial(cluster.stop_renewing, lease))
+    Path("jobs.py").write_text(JOBS)
+
+    screen = incident.run("scan /locks/ --source . --window 40s")
+
+    assert "lost" in screen
+    assert sorted(re.findall(r"Code: +jobs.py:\d+ +(\w+)", screen)) == sorted(jobs.values())
+    assert "keeps the lock" not in screen
