@@ -12,7 +12,7 @@ from lockdoctor.core.evidence.coverage import CoverageGap, SourcePart
 from lockdoctor.core.evidence.leads import CodeMentions
 from lockdoctor.core.formatting import count
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Lock, LockId, Recipe
-from lockdoctor.core.report.code_list import CodeList, ListedPlace, TrailPlaces
+from lockdoctor.core.report.code_list import CodeList, IdentifierPlaces, ListedPlace
 from lockdoctor.lint.source_files import may_belong_to
 from lockdoctor.source.by_identifier.isolation import OUT_OF_TIME
 from lockdoctor.source.by_identifier.parsing import ParsedSource, parse_source
@@ -102,14 +102,14 @@ class CodeSearch(NamedTuple):
     def _build_list(
         self, wanted: WantedLock, name: WantedName, text: CodeMentions | None, parsed: ParsedSource
     ) -> CodeList:
-        trail = parsed.find_trail(name)
+        followed = parsed.find_places(name)
         # A helper that can lock any name says nothing beside lint's calls, or about a plain key.
         is_lock = wanted.lock.kind in CONTENDED_KINDS
-        if not trail.reached_bytes and (wanted.listed.places or not is_lock):
-            trail = TrailPlaces()
-        mentions = select_mentions(text.places, name, trail) if text else []
+        if not followed.reached_bytes and (wanted.listed.places or not is_lock):
+            followed = IdentifierPlaces()
+        mentions = select_mentions(text.places, name, followed) if text else []
         matches = map(parsed.name_function, list_mentions(mentions))
-        listed = merge_places(self._ask_lint(wanted), trail, matches)
+        listed = merge_places(self._ask_lint(wanted), followed, matches)
         if not any(place.function for place in listed.places):
             listed = listed.with_places([*listed.places, *list_constants(mentions)])
         # If the search was cut short, a gap says so once for all locks.
@@ -129,7 +129,7 @@ class CodeSearch(NamedTuple):
 
 def _list_gaps(tree: SourceTree, parsed: ParsedSource, limit: RunLimit) -> list[CoverageGap]:
     """Return one gap if the text search of a tree, or the parsing, has left something out."""
-    skipped = max((trail.skipped_files for trail in parsed.trails.values()), default=0)
+    skipped = max((found.skipped_files for found in parsed.places.values()), default=0)
     failure = parsed.failure or (OUT_OF_TIME if tree.is_cut_short else "")
     if not failure and skipped:
         failure = f"skipped {count(skipped, 'large file')} to save memory"

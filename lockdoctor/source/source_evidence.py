@@ -1,4 +1,4 @@
-"""Add what --source shows to a report: lint's results, the trail of each name, and text matches."""
+"""Add what --source shows to a report: lint's results, the identifier search, and text matches."""
 
 from __future__ import annotations
 
@@ -70,7 +70,7 @@ class Source:
         try:
             self._sessions = map_sessions(path, warn, limit.ends_at)
         except ImportError:
-            pass  # the trail needs the `lint` extra too, so one warning covers both
+            pass  # the identifier search needs the `lint` extra too, so one warning covers both
         except TimeoutError:
             self._gaps = (_LINT_OUT_OF_TIME,)
         self._owners: Owners | None = None

@@ -21,7 +21,7 @@ from lockdoctor.lint.source_files import SKIPPED_DIRECTORIES, language_of_file
 
 MAX_SEARCH_S = 15
 """
-How long the text search may take, and then the trail.
+How long the text search may take, and then the identifier search.
 
 They hold up the report, and a wrong directory can be a whole disk.
 """

@@ -13,7 +13,7 @@ def add_evidence(report, sessions):
 
 
 def add_source(path, report, warn=print, **options):
-    """Run the trail in this process, which is faster, and raises its errors."""
+    """Run the identifier search in this process, which is faster, and raises its errors."""
     source = Source(path, warn)
     with mock.patch(
         "lockdoctor.source.by_identifier.parsing.run_isolated",

@@ -80,7 +80,7 @@ class ListedPlace(Struct, frozen=True):
         return frame.file == self.file and frame.line in self.function_lines
 
 
-class TrailPlaces(Struct, frozen=True):
+class IdentifierPlaces(Struct, frozen=True):
     """Where following a lock's name through the source has led."""
 
     holders: Sequence[ListedPlace] = ()

@@ -1,5 +1,5 @@
 """
-Follows a lock's name through source code, to the functions that acquire and release the lock.
+The identifier search: follows a lock's name to the functions that acquire and release the lock.
 
 It does what a person with grep would: find a string that spells a part of the name (`spelling`),
 search for the identifier that gets it (`project`), and repeat that until a call looks like locking

@@ -117,7 +117,7 @@ class _Walk(NamedTuple):
     """The statements on the way."""
 
 
-class Trail:
+class AcquirerFinder:
     """Finds the acquirers of locks in one project."""
 
     def __init__(self, project: Project) -> None:

@@ -1,9 +1,9 @@
 """
-The node types that the trail reads in each tree-sitter grammar, with what else differs by language.
+The node types that the identifier search reads in each grammar, and what else differs by language.
 
-A grammar's `src/node-types.json` lists its types and their fields. All of ours call a declaration's
-parts `name`, `parameters` and `body`, and a call's `arguments`, and the type of every identifier
-ends in `identifier`.
+A tree-sitter grammar's `src/node-types.json` lists its types and their fields. All of ours call a
+declaration's parts `name`, `parameters` and `body`, and a call's `arguments`, and the type of every
+identifier ends in `identifier`.
 
 The tables load without the `lint` extra. A grammar is imported when its first file is parsed.
 """
@@ -27,7 +27,7 @@ UNPARSED_SUFFIXES = (
     *(".kt", ".scala", ".groovy", ".clj"),
     *(".c", ".cc", ".cpp", ".cxx", ".h", ".hh", ".hpp", ".cs", ".rb", ".php", ".lua", ".sh"),
 )
-"""Programs that can have an etcd client, and that the trail cannot read."""
+"""Programs that can have an etcd client, and that the identifier search cannot read."""
 
 _METHOD = rb"(?:<[^()]{0,80}>)?\s*\([^;]{0,400}?\)[^;()\n]{0,80}\s*\{"
 """Matches parameters and the start of a body."""

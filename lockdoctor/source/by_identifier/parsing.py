@@ -9,24 +9,24 @@ from pathlib import Path
 from msgspec import Struct
 from msgspec.structs import replace
 
-from lockdoctor.core.report.code_list import ListedPlace, TrailPlaces
+from lockdoctor.core.report.code_list import IdentifierPlaces, ListedPlace
 from lockdoctor.source.by_identifier.isolation import run_isolated
 from lockdoctor.source.by_identifier.languages import find_grammar, has_parsers
 from lockdoctor.source.tree import Line, RunLimit, SourceTree, WantedName
 
-_NO_TRAIL = TrailPlaces()
+_NO_PLACES = IdentifierPlaces()
 
 
 class ParsedSource(Struct, frozen=True):
     """What the child has found. A name or a line is missing if it failed before that."""
 
-    trails: Mapping[WantedName, TrailPlaces] = {}
+    places: Mapping[WantedName, IdentifierPlaces] = {}
     functions: Mapping[Line, str] = {}
     failure: str = ""
     """Why it did not finish, as the rest of a sentence."""
 
-    def find_trail(self, name: WantedName) -> TrailPlaces:
-        return self.trails.get(name, _NO_TRAIL)
+    def find_places(self, name: WantedName) -> IdentifierPlaces:
+        return self.places.get(name, _NO_PLACES)
 
     def name_function(self, match: ListedPlace) -> ListedPlace:
         """Return a text match with the function that it is in."""
@@ -48,12 +48,12 @@ def parse_source(
     # A new tree has a new time limit, so a slow text search still leaves time for this one.
     has_time = SourceTree(root, limit).has_time
     output = run_isolated(partial(follow_names, root, names, list(lines)), has_time)
-    trails: dict[WantedName, TrailPlaces] = {}
+    places: dict[WantedName, IdentifierPlaces] = {}
     functions: dict[Line, str] = {}
     for result in output.results:
         match result:
-            case WantedName() as name, TrailPlaces() as trail:
-                trails[name] = trail
+            case WantedName() as name, IdentifierPlaces() as found:
+                places[name] = found
             case Line() as line, str(function):
                 functions[line] = function
-    return ParsedSource(trails, functions, output.failure)
+    return ParsedSource(places, functions, output.failure)

@@ -9,9 +9,9 @@ from msgspec.structs import replace
 from lockdoctor.core.report.code_list import (
     MAX_DETAILED_PLACES,
     MAX_SCAN_PLACES,
+    IdentifierPlaces,
     ListedPlace,
     Role,
-    TrailPlaces,
 )
 from lockdoctor.source.by_identifier.acquirers import Acquirer
 from lockdoctor.source.by_identifier.lock_calls import Chain, Step
@@ -26,7 +26,7 @@ from lockdoctor.source.by_identifier.roles import (
 from lockdoctor.source.by_identifier.spelling import Name, has_placeholder, list_lookup_keys
 
 
-def list_places(acquirers: Sequence[Acquirer], name: Name) -> TrailPlaces:
+def list_places(acquirers: Sequence[Acquirer], name: Name) -> IdentifierPlaces:
     """Return the holders of a lock and their helpers, from its ranked acquirers."""
     own, holders = list(acquirers), list[ListedPlace]()
     if acquirers[0].is_on_etcd:
@@ -39,10 +39,10 @@ def list_places(acquirers: Sequence[Acquirer], name: Name) -> TrailPlaces:
     holders = [*_list_holders(own, name), *holders]
     listed = {place.function_id for place in holders}
     helpers = [place for place in _list_helpers(own) if place.function_id not in listed]
-    return TrailPlaces(holders, helpers, acquirers[0].reached_bytes)
+    return IdentifierPlaces(holders, helpers, acquirers[0].reached_bytes)
 
 
-def list_users(users: Sequence[Acquirer], helper: Chain, reached_bytes: int) -> TrailPlaces:
+def list_users(users: Sequence[Acquirer], helper: Chain, reached_bytes: int) -> IdentifierPlaces:
     """List the callers of a helper that can acquire any lock, the helper, and its releaser."""
     holders = [
         _list_holder(it.chain, f"may acquire it through {it.call.name}", reached_bytes)
@@ -50,7 +50,7 @@ def list_users(users: Sequence[Acquirer], helper: Chain, reached_bytes: int) -> 
     ]
     helpers = [_list(helper[0], "may acquire it")]
     helpers += map(_list, filter(None, [find_releaser(helper[-1].function)]))
-    return TrailPlaces(holders, helpers, reached_bytes)
+    return IdentifierPlaces(holders, helpers, reached_bytes)
 
 
 def may_be_helper(acquirer: Acquirer) -> bool:

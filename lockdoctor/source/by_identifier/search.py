@@ -1,4 +1,4 @@
-"""The trail's entry point: loads each language's files once, and follows any number of names."""
+"""The identifier search's entry point: loads each language's files once, and follows many names."""
 
 from __future__ import annotations
 
@@ -11,8 +11,8 @@ from pathlib import Path
 
 from msgspec.structs import replace
 
-from lockdoctor.core.report.code_list import TrailPlaces
-from lockdoctor.source.by_identifier.acquirers import Acquirer, Trail
+from lockdoctor.core.report.code_list import IdentifierPlaces
+from lockdoctor.source.by_identifier.acquirers import Acquirer, AcquirerFinder
 from lockdoctor.source.by_identifier.functions import find_function
 from lockdoctor.source.by_identifier.languages import find_grammar
 from lockdoctor.source.by_identifier.lock_calls import Chain, choose_chain
@@ -47,14 +47,14 @@ _MIN_LINES = 10
 
 def follow_names(
     root: Path, names: Sequence[WantedName], mentions: Collection[Line]
-) -> Iterator[tuple[WantedName, TrailPlaces] | tuple[Line, str]]:
+) -> Iterator[tuple[WantedName, IdentifierPlaces] | tuple[Line, str]]:
     """Yield the places for each name, and then the function of each line that mentions one."""
-    search = TrailSearch(root, [name.text for name in names], {line.file for line in mentions})
+    search = IdentifierSearch(root, [name.text for name in names], {line.file for line in mentions})
     yield from ((name, search.list_places(name)) for name in names)
     yield from ((line, search.find_function_name(*line)) for line in mentions)
 
 
-class TrailSearch:
+class IdentifierSearch:
     """Follows the names of locks through one source tree. Run it with `run_isolated`."""
 
     def __init__(self, root: Path, names: Collection[bytes], mentioning: Collection[str]) -> None:
@@ -69,25 +69,25 @@ class TrailSearch:
         self._words = {word for name in names for word in Name(name, 0).words}
         self._mentioning = mentioning
         self._skipped_files = 0
-        self._results: dict[Hashable, TrailPlaces] = {}
+        self._results: dict[Hashable, IdentifierPlaces] = {}
         self._read = cache(_read_file)
         self._load = cache(self._load_language)
         self._find_helper = cache(self._find_general_helper)
 
-    def list_places(self, wanted: WantedName) -> TrailPlaces:
+    def list_places(self, wanted: WantedName) -> IdentifierPlaces:
         """Return the places for a lock's name, in the language of its holder if that is known."""
         name, holder = Name(wanted.text, wanted.shared_bytes), wanted.holder
-        trails = self._list_trails(holder)
+        finders = self._list_finders(holder)
         # The locks of a family differ only in an ID that no string spells, so they share a result.
-        parts = tuple(trail.list_parts(name) for trail in trails)
+        parts = tuple(finder.list_parts(name) for finder in finders)
         key = parts, holder, name.shared_bytes, name.last_separator
         if key not in self._results:
             found: list[Acquirer] = []
             spelling = [
-                (max(it[0][0]), trail) for it, trail in zip(parts, trails, strict=True) if it
+                (max(it[0][0]), finder) for it, finder in zip(parts, finders, strict=True) if it
             ]
-            for _, trail in sorted(spelling, key=lambda pair: -pair[0]):
-                found += trail.find_acquirers(name, found)
+            for _, finder in sorted(spelling, key=lambda pair: -pair[0]):
+                found += finder.find_acquirers(name, found)
             scripts = list(filter(holder.runs, self._tree.program_paths))
             places = self._list_ranked(rank_acquirers(found, name, scripts), name, holder)
             self._results[key] = replace(places, skipped_files=self._skipped_files)
@@ -95,20 +95,20 @@ class TrailSearch:
 
     def _list_ranked(
         self, acquirers: Sequence[Acquirer], name: Name, holder: Holder
-    ) -> TrailPlaces:
-        """List the acquirers. If the trail has stopped at a helper, list its callers instead."""
+    ) -> IdentifierPlaces:
+        """List the acquirers. If the search has stopped at a helper, list its callers instead."""
         if not all(map(may_be_helper, acquirers)):
             return list_places(acquirers, name)
         helper = acquirers[0].chain if acquirers else self._find_helper(holder)
         if not helper:
-            return TrailPlaces()
+            return IdentifierPlaces()
         reached_bytes = acquirers[0].reached_bytes if acquirers else 0
-        trail = self._load(helper[0].function.file.grammar.language)
-        users = trail.find_users(helper, name)
+        finder = self._load(helper[0].function.file.grammar.language)
+        users = finder.find_users(helper, name)
         start = max(reached_bytes, name.namespace_bytes)
         files = {user.function.file for user in users}
         # If AccountService names this lock, ContractService's calls are for another one.
-        if mentioning := trail.find_mentioning(files, name, start):
+        if mentioning := finder.find_mentioning(files, name, start):
             users = [user for user in users if user.function.file in mentioning]
             users.sort(key=lambda user: -mentioning[user.function.file])
             reached_bytes = max(mentioning.values())
@@ -118,8 +118,8 @@ class TrailSearch:
 
     def _find_general_helper(self, holder: Holder) -> Chain:
         """Return the function that most likely acquires all locks, for a name without a string."""
-        trails = self._list_trails(holder)
-        return choose_chain(chain for trail in trails for chain in trail.find_general_helpers())
+        finders = self._list_finders(holder)
+        return choose_chain(chain for finder in finders for chain in finder.find_general_helpers())
 
     def find_function_name(self, path: str, line: int) -> str:
         """Return the name of the function that contains a line; "" if that is not known."""
@@ -130,7 +130,7 @@ class TrailSearch:
         end = len(b"\n".join(lines).rstrip())
         return find_function(file.find_node(max(0, end - 1), end)).label
 
-    def _list_trails(self, holder: Holder) -> list[Trail]:
+    def _list_finders(self, holder: Holder) -> list[AcquirerFinder]:
         return [
             self._load(language) for language in self._paths if holder.language in {"", language}
         ]
@@ -144,11 +144,11 @@ class TrailSearch:
                 by_language[grammar.language].append(path)
         return by_language
 
-    def _load_language(self, language: str) -> Trail:
+    def _load_language(self, language: str) -> AcquirerFinder:
         paths = self._paths[language]
         kept = self._select_within_memory({path: measure_file(path) for path in paths})
         self._skipped_files += len(paths) - len(kept)
-        return Trail(Project(filter(None, map(self._read, sorted(kept))), self._words))
+        return AcquirerFinder(Project(filter(None, map(self._read, sorted(kept))), self._words))
 
     def _select_within_memory(self, sizes: Mapping[str, int]) -> list[str]:
         """Return all files if they fit. Otherwise keep those with a text match, and small ones."""

@@ -1,4 +1,4 @@
-"""The one walk of the trail: from a value up to the end of its statement, to see what gets it."""
+"""The search's one walk: from a value up to the end of its statement, to see what gets it."""
 
 from __future__ import annotations
 

@@ -129,7 +129,7 @@ class SessionMap(Struct, frozen=True, kw_only=True):
     """By path: the Go and Python functions in which lint can list a place."""
 
     def identify(self, place: ListedPlace) -> ListedPlace:
-        """Return one of lint's places with the lines of its function, as the trail's have them."""
+        """Return one of lint's places with its function's lines, as in the identifier search."""
         spans = (span for span in self.functions.get(place.file, ()) if place.line in span.lines)
         lines = next((span.lines for span in spans if span.name == place.function), range(0))
         return replace(place, function_lines=lines)

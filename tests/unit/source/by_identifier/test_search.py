@@ -1,4 +1,4 @@
-"""The trail from a lock's name to its functions: each kind of hop, in each language."""
+"""The identifier search from a lock's name to its functions: each kind of hop, in each language."""
 
 import random
 import re
@@ -18,7 +18,7 @@ from lockdoctor.source.by_identifier.languages import (
     TSX,
     TYPESCRIPT,
 )
-from lockdoctor.source.by_identifier.search import TrailSearch
+from lockdoctor.source.by_identifier.search import IdentifierSearch
 from lockdoctor.source.tree import Holder, WantedName
 from tests.support.effort import ALL_EXAMPLES, examples
 
@@ -32,7 +32,7 @@ def in_checkout(tmp_path, monkeypatch):
 
 
 def search(root, name):
-    return TrailSearch(root, [name.text], ()).list_places(name)
+    return IdentifierSearch(root, [name.text], ()).list_places(name)
 
 
 def follow(files, name=NAME, holder=UNKNOWN, shared_bytes=0):
@@ -354,7 +354,7 @@ SERVICES = {
         (Holder("Java"), []),
     ],
 )
-def test_trail_stays_in_the_holders_program(holder, expected):
+def test_identifier_search_stays_in_the_holders_program(holder, expected):
     assert holders(SERVICES, holder=holder) == expected
 
 
@@ -517,7 +517,7 @@ HALF_TYPED = {
 
 
 @pytest.mark.parametrize("path", HALF_TYPED)
-def test_call_without_a_name_ends_the_trail(path):
+def test_call_without_a_name_ends_the_search(path):
     files = {path: HALF_TYPED[path], "b.py": "def count(): c.lock('stock/7')"}
 
     assert holders(files)[0] == "count"
@@ -556,7 +556,7 @@ def test_bare_go_name_is_not_a_constant_of_another_package():
 
 def test_each_holder_of_one_family_gets_its_own_ranking():
     follow(SERVICES)
-    search = TrailSearch(Path(), [NAME], ())
+    search = IdentifierSearch(Path(), [NAME], ())
 
     found = [
         search.list_places(WantedName(NAME, Holder("Python", script))).holders[0].function

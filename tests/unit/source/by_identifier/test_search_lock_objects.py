@@ -4,7 +4,7 @@ from pathlib import Path
 
 import pytest
 
-from lockdoctor.source.by_identifier.search import TrailSearch
+from lockdoctor.source.by_identifier.search import IdentifierSearch
 from lockdoctor.source.tree import WantedName
 
 NAME = b"/locks/pens/7"
@@ -121,7 +121,7 @@ def in_checkout(tmp_path, monkeypatch):
 def list_holders(files):
     for path, text in files.items():
         Path(path).write_text(text)
-    places = TrailSearch(Path(), [NAME], ()).list_places(WantedName(NAME))
+    places = IdentifierSearch(Path(), [NAME], ()).list_places(WantedName(NAME))
     return [place.function for place in places.holders]
 
 

@@ -120,9 +120,9 @@ def test_lint_that_never_ends_costs_only_its_own_results(shop, monkeypatch):
 
     late = flatten(shop.run("scan /shop/ --source . --timeout 60.5s"))
 
-    trails_place, gap = "sweep passes the name to NewMutex", "Not read: --source: lint ran out"
-    assert (trails_place in in_time, in_time.count(gap)) == (False, 0)
-    assert (trails_place in late, late.count(gap)) == (True, 1)
+    found_place, gap = "sweep passes the name to NewMutex", "Not read: --source: lint ran out"
+    assert (found_place in in_time, in_time.count(gap)) == (False, 0)
+    assert (found_place in late, late.count(gap)) == (True, 1)
     assert shop.status == status
 
 

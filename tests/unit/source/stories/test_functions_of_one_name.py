@@ -1,4 +1,4 @@
-"""Methods of one name in one file are different functions, to lint and to the trail alike."""
+"""Methods of one name in one file are different functions, to lint and the identifier search."""
 
 from itertools import permutations
 from pathlib import Path

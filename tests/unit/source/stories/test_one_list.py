@@ -365,7 +365,7 @@ func claimTicket(ctx context.Context, s *concurrency.Session, id string) {
             'class A { void claimTicket() { client.lock("/locks/tickets/" + id, lease); } }',
         ),
     ],
-    ids=["lint", "trail"],
+    ids=["lint", "identifier"],
 )
 def test_pile_up_gets_the_list_of_its_own_locks(incident, path, code):
     Path(path).write_text(code)

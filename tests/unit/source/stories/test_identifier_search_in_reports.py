@@ -1,4 +1,4 @@
-"""How the trail's places join those of lint and of the text search."""
+"""How the identifier search's places join those of lint and of the text search."""
 
 import sys
 from pathlib import Path
@@ -141,16 +141,18 @@ def test_subclass_that_has_the_names_end_is_listed_beside_the_base_class():
     assert [place.file for place in listed] == ["job.js", "count.js"]
 
 
-def test_trail_changes_no_verdict_and_without_the_extra_constants_are_followed(monkeypatch):
+def test_identifier_search_changes_no_verdict_and_without_the_extra_constants_are_followed(
+    monkeypatch,
+):
     files = {"a.js": "const STOCK = 'shop/locks/stock/';\nfunction count() { lock(STOCK + n); }"}
-    with_trail, warnings = scan(files), []
+    with_extra, warnings = scan(files), []
     monkeypatch.setitem(sys.modules, "tree_sitter_java", None)
 
     without = scan(files, warn=warnings.append)
 
-    assert without.all_locks == with_trail.all_locks
+    assert without.all_locks == with_extra.all_locks
     assert [place.line for place in without.lock_code[LOCK.lock.id].places] == [2, 1]
-    assert (places(with_trail), ["[lint]" in it for it in warnings]) == (["count"], [True])
+    assert (places(with_extra), ["[lint]" in it for it in warnings]) == (["count"], [True])
 
 
 def test_name_that_is_not_in_the_source_gets_the_helpers_and_says_so():
