@@ -169,8 +169,8 @@ def test_family_gets_one_question(incident):
     ("answer", "subjects"),
     [
         ("1\ny", ["jobs/17", "jobs/18"]),
-        ("\n\n\ny", ["jobs/17", "jobs/18"]),
-        ("\n\n\n", []),
+        ("\nn\n\ny", ["jobs/17", "jobs/18"]),
+        ("\nn\n\nn", []),
         ("\ny", ["jobs/*"]),
     ],
 )
@@ -201,11 +201,11 @@ LIMITED = '[[prefix]]\nprefix = "rx/"\nmax_hold = "1h"\n'
     ("config", "typed", "written"),
     [
         ("", "5m\n1\ny\ny\n", {"rx/manifest": DECLARED}),
-        ("", "5m\n1\n\ny\n", {}),
+        ("", "5m\n1\nn\ny\n", {}),
         ("", "s\ny\n", {}),
         ("", "5m\n1\ny\nn\n", {}),
         (LIMITED, "1\ny\ny\n", {"rx/manifest": {"kind": Kind.LOCK}}),
-        (LIMITED, "1\n\n", {}),
+        (LIMITED, "1\nn\n", {}),
     ],
 )
 def test_unrecognized_key_is_declared_or_said_to_be_unchecked(incident, config, typed, written):

@@ -158,7 +158,7 @@ def test_running_job_keeps_its_own_limit_under_the_pattern_of_a_leak(incident, j
 
 @pytest.mark.parametrize(
     ("answer", "written", "reported"),
-    [("y", "/mail/send/*", {DAILY, REGISTRATION}), ("\n\ny", WEEKLY, set())],
+    [("y", "/mail/send/*", {DAILY, REGISTRATION}), ("n\n\ny", WEEKLY, set())],
 )
 def test_unrecognized_keys_become_locks_only_after_a_yes_to_their_list(
     incident, answer, written, reported
@@ -194,10 +194,10 @@ def test_leaked_key_beside_only_a_registration_is_offered_only_its_directory(inc
     put(incident, REGISTRATION, value="")
     free_plain_key(incident, busy=())
 
-    screen = incident.run(f"init {WEEKLY}", "5m\n2\n\n\ny\ny\n")
+    screen = incident.run(f"init {WEEKLY}", "5m\n2\nn\n\ny\ny\n")
 
     assert (set(offers(screen)), listed(screen)) == ({"/mail/send/*"}, [REGISTRATION])
-    assert subjects() == [WEEKLY]  # Enter has declined the pattern
+    assert subjects() == [WEEKLY]  # the pattern was declined
 
 
 @pytest.mark.parametrize(("answer", "offered"), [("k", ["yard:gate:*"]), ("j", [])])
