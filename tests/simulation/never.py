@@ -73,7 +73,6 @@ NEVER: dict[Sentence, str] = {
     UndeterminedReason.NO_TTL: _ANSWERED,
     UndeterminedReason.RUN_ENDED: _ANSWERED,
     queue.NoSingleBreak: "no cycle of a world needs two ends; test_wait_graph.py has some",
-    Advice.END_SESSIONS_ONE_BY_ONE: "as NoSingleBreak",
 }
 """Statements that no world produces, with the reason. The simulation fails if one occurs."""
 
@@ -143,7 +142,7 @@ ASKS_ONLY: frozenset[Sentence] = frozenset(
         Advice.RELEASE_EACH_LOCK,
         Advice.REGISTER_ONCE,
         Advice.NEVER_LOCK_ABOVE,
-        Advice.END_NAMED_SESSION,
+        Advice.CHECK_EACH_HOLDER,
     }
 )
 """Advice that only recommends an action, and claims nothing beyond its verdict."""

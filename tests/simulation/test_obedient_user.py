@@ -6,6 +6,7 @@ from collections import Counter
 
 import pytest
 
+from tests.simulation.obedient.cycle_story import VARIANTS, CycleStory
 from tests.simulation.obedient.session_story import SessionStory
 from tests.simulation.obedient.setup_story import SetupStory
 from tests.simulation.obedient.story import Story
@@ -76,3 +77,13 @@ def test_each_printed_step_frees_a_leak_without_the_job_on_its_session(seed: int
 
     assert story.shift.violations == [], REPLAY.format("session", seed)
     assert story.shift.exercised["steps for a leak beside a job"] == 4  # mail, check, scan and show
+
+
+@pytest.mark.parametrize("seed", range(len(VARIANTS)), ids=lambda seed: repr(VARIANTS[seed])[7:])
+def test_printed_steps_free_each_leak_of_replicas_that_wait_for_each_other(seed: int) -> None:
+    story = CycleStory(seed)
+
+    story.play()
+
+    assert story.shift.violations == [], REPLAY.format("cycle", seed)
+    assert story.shift.exercised["steps for a leak in a cycle"] == VARIANTS[seed].leak_count

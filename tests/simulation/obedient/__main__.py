@@ -7,11 +7,12 @@ import sys
 from collections import Counter
 from itertools import product
 
+from tests.simulation.obedient.cycle_story import CycleStory
 from tests.simulation.obedient.session_story import SessionStory
 from tests.simulation.obedient.setup_story import SetupStory
 from tests.simulation.obedient.story import Story
 
-STORIES = {"crashes": Story, "setup": SetupStory, "session": SessionStory}
+STORIES = {"crashes": Story, "setup": SetupStory, "session": SessionStory, "cycle": CycleStory}
 
 
 def main() -> int:

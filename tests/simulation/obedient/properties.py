@@ -39,6 +39,10 @@ class Violation(enum.Enum):
     UNNAMED = "an all-clear does not name what it skipped"
     SPREAD = "a printed step applies --kind to more than the named keys"
     BUNDLED = "a printed step does not free a leak without the job on its session"
+    NO_STEP = "the printed steps do not free a leak"
+    JOB_OFFERED = "a printed step names a lease, or a job that is within its limit"
+    REPEATED_STEP = "a step is printed twice"
+    SESSION_ENDED = "a shared session was ended"
     FAILURE = "a command crashed, or was refused as bad usage"
 
 

@@ -1,0 +1,167 @@
+"""One seeded shift with three replicas whose requests wait for each other's leaks and jobs."""
+
+from __future__ import annotations
+
+import itertools
+import re
+import shlex
+from functools import partial
+from typing import NamedTuple
+
+from tests.simulation.clients.layouts import Layout, acquire, release
+from tests.simulation.obedient.cluster import LiveCluster
+from tests.simulation.obedient.crontab import CONFIG, CronLine
+from tests.simulation.obedient.properties import CRON_S, Referee, Violation
+from tests.simulation.obedient.services import PREFIX, Service, open_session
+from tests.simulation.obedient.shift import Shift, Site
+from tests.simulation.obedient.terminal import Output, find_named
+from tests.simulation.truth import START, KeyLife, LeaseLife, Purpose, Truth
+
+ADDRESS = "127.0.0.1:2379"
+LEAKS, JOBS = ("wallet", "invoice", "render"), ("export", "payroll")
+"""A job's name sorts first, so that it is the lock under which a deadlock is listed."""
+WARNING_S, JOB_LIMIT_S = 120, 5400
+REQUEST_S = 0.2
+JOBS_AT_S = 60.0
+LEAKS_AT_S = 2 * CRON_S + 20.0
+"""By then, a cycle of two jobs has been mailed."""
+
+
+class Requests(NamedTuple):
+    """How long a request waits for a lock, and how long it is until the next one."""
+
+    patience_s: float | None
+    pause_s: float
+
+
+REQUESTS = {
+    "block": Requests(None, 7.3),
+    "time out": Requests(9.0, 1.3),
+    "are rare": Requests(4.0, 19.3),
+}
+
+
+class Variant(NamedTuple):
+    """One way in which the leaking replicas can be deployed, and in which the user arrives."""
+
+    leak_count: int
+    requests: str
+    has_election: bool
+    has_limits: bool
+    """Whether each lock has its own `max_hold`. Otherwise there is only an early warning."""
+    source: str
+    """Where the user finds the steps."""
+
+
+VARIANTS = [
+    Variant(*values)
+    for values in itertools.product(
+        (1, 2, 3), REQUESTS, (True, False), (True, False), ("mail", "scan")
+    )
+]
+
+
+class CycleStory:
+    """Each replica has one session, and holds one lock for long: a job or a leak."""
+
+    def __init__(self, seed: int) -> None:
+        self.shift = Shift()
+        self._variant = variant = VARIANTS[seed % len(VARIANTS)]
+        self._truth = truth = Truth(START)
+        self._sessions = [open_session(truth) for _ in range(3)]
+        words = (*JOBS[: 3 - variant.leak_count], *LEAKS[: variant.leak_count])
+        services = [Service(truth, f"{PREFIX}locks/{word}", REQUEST_S) for word in words]
+        self._leaks = [service for service in services if service.word in LEAKS]
+        self._jobs = [service for service in services if service.word in JOBS]
+        cluster = LiveCluster(self.shift.clock, truth, services)
+        self._site = Site(cluster, (ADDRESS,), Referee(cluster, self.shift.exercised))
+        self.shift.sites.append(self._site)
+
+    def play(self) -> None:
+        """Play the shift on a host of its own."""
+        with self.shift.open_host():
+            check = ["check", PREFIX, "--config", self._write_config(), "--changes"]
+            self._site.crontab.append(CronLine(check))
+            self._start_replicas()
+            outputs = self._collect_mails()
+            if self._variant.source == "scan":
+                outputs = [self.shift.enter(self._site, ["scan", PREFIX])]
+            for output in outputs:
+                self._follow_steps(output)
+            stuck = (leak.lock for leak in self._leaks if leak.is_stuck)
+            self.shift.report((Violation.NO_STEP, lock) for lock in stuck)
+            ended = (f"{session.id:x}" for session in self._sessions if session.end)
+            self.shift.report((Violation.SESSION_ENDED, lease) for lease in ended)
+
+    def _write_config(self) -> str:
+        tables = []
+        for service in self._site.cluster.services:
+            setting = f'suspect_after = "{WARNING_S}s"'
+            if self._variant.has_limits:
+                setting = f'max_hold = "{WARNING_S if service in self._leaks else JOB_LIMIT_S}s"'
+            tables.append(f'[[lock]]\nname = "{service.lock}"\n{setting}\n')
+        CONFIG.write_text("".join(tables), encoding="utf-8")
+        return str(CONFIG.absolute())
+
+    def _start_replicas(self) -> None:
+        """Send requests for every lock to every replica. One for each lock never ends."""
+        services = self._site.cluster.services
+        for number, (session, own) in enumerate(zip(self._sessions, services, strict=True)):
+            if self._variant.has_election:
+                key, name = b"/election/%x" % session.id, b"replica-%d" % number
+                self._truth.put(key, name, session, Purpose.ELECTION)
+            for service in services:
+                keeps_at = JOBS_AT_S if service in self._jobs else LEAKS_AT_S
+                request = partial(self._request, session, service, keeps_at, service is own)
+                self._truth.after(1.1 * number, request)
+
+    def _request(
+        self,
+        session: LeaseLife,
+        service: Service,
+        keeps_at_s: float,
+        may_keep: bool,  # noqa: FBT001
+    ) -> None:
+        truth, (patience_s, pause_s) = self._truth, REQUESTS[self._variant.requests]
+
+        def send_next() -> None:
+            truth.after(pause_s, partial(self._request, session, service, keeps_at_s, may_keep))
+
+        def hold(life: KeyLife) -> None:
+            if not (may_keep and truth.now >= START + keeps_at_s):
+                truth.after(REQUEST_S, partial(release, truth, life))
+                truth.after(2 * REQUEST_S, send_next)
+            elif service in self._leaks:
+                life.forgotten_at = truth.now
+
+        name = service.lock.encode()
+        acquire(truth, Layout.GO, name, session, hold, patience_s=patience_s, on_give_up=send_next)
+
+    def _collect_mails(self) -> list[Output]:
+        """Return the mails until each leak is past its warning. Each must have its own entry."""
+        mails = []
+        while self.shift.clock.now() < START + LEAKS_AT_S + WARNING_S + CRON_S:
+            self._site.mail = None
+            self.shift.wait(CRON_S)
+            mails += filter(None, [self._site.mail])
+        text = "".join(mail.text for mail in mails)
+        for leak in self._leaks:
+            if not re.search(rf"{leak.lock} (is )?(likely )?(blocking|leaked|suspect)", text):
+                self.shift.report([(Violation.SILENCE, leak.lock)])
+        return mails
+
+    def _follow_steps(self, output: Output) -> None:
+        """Paste each `revoke`, and each `show` of a stuck lock, which may lead to one."""
+        revokes = [shlex.join(step) for step in output.steps if step[0] == "revoke"]
+        if len(set(revokes)) < len(revokes):
+            self.shift.report([(Violation.REPEATED_STEP, revokes[0])])
+        for step in output.steps:
+            named = find_named(step[1], self._site.cluster.services)
+            is_stuck = any(service.is_stuck for service in named)
+            if step[0] == "show" and is_stuck and not revokes and output.words[0] != "show":
+                self._follow_steps(self.shift.enter(self._site, step))
+            elif step[0] == "revoke":
+                if not named or (self._variant.has_limits and named[0] in self._jobs):
+                    self.shift.report([(Violation.JOB_OFFERED, shlex.join(step))])
+                self.shift.enter(self._site, step)
+                self.shift.exercised["steps for a leak in a cycle"] += is_stuck
