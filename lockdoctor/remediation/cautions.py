@@ -76,15 +76,22 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
     if target.is_session_shared and target.action is Action.RELEASE:
         yield f"is on a shared {name_session([target])}, so only its key is deleted"
     elif target.replaces_revoke:
-        yield "could not be checked for a shared session in time, so only its key is deleted"
+        yield "could not be checked for a shared session, so only its key is deleted"
     if Doubt.NAME_ONLY in hold.doubts:
         by_name = "is a lock only by its name, and may be a registration"
         yield by_name if hold.hold.has_lease else "has no lease, and may be data"
     yield from (text for doubt, text in _RISK_TEXTS.items() if doubt in hold.doubts)
     if hold.queued_for:
         yield f"may only be waiting: its holder has queued for {display_name(hold.queued_for.lock)}"
-    if hold.status == LEAKED and hold.max_hold_s is not None:
-        yield _describe_limit(hold.max_hold_s, hold.limit_source)
+    if (hold.status == LEAKED or hold.is_in_cycle) and hold.max_hold_s is not None:
+        is_over = hold.status == LEAKED or (hold.held_at_least_s or 0.0) >= hold.max_hold_s
+        limit = _describe_limit(hold.max_hold_s, hold.limit_source)
+        yield f"is {'' if is_over else 'not proven '}over {limit}"
+    if hold.is_in_cycle and target.action is not Action.REVOKE:
+        yield (
+            "is in a cycle of waits. If that is a deadlock, skip this and restart its holder"
+            " instead, or the holder will go on without the lock"
+        )
     if Doubt.FOREIGN_LIMIT in hold.doubts:
         yield "may be healthy: the config file may be for another cluster"
     if Doubt.LEAKS_AGAIN in hold.doubts:
@@ -92,7 +99,7 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
 
 
 def _describe_limit(limit_s: float, source: LimitSource | None) -> str:
-    text = f"is over its limit of {duration(limit_s)}"
+    text = f"its limit of {duration(limit_s)}"
     if source is None:
         return text
     text += f" from {source.setting}"

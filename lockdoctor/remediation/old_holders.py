@@ -16,7 +16,7 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, LockKey
 from lockdoctor.core.locks.recipes.registry import RecipeRegistry
-from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS
+from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, VerdictKind
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import merge_clients
 from lockdoctor.output.messages.holder import name_seen_holder
@@ -81,7 +81,7 @@ def describe_restart(results: Sequence[ActionResult[Target]]) -> Iterator[str]:
     if not by_holder:
         return
     holders = list(by_holder.values())
-    is_urgent = all(map(_was_deadlocked, holders))
+    is_urgent = all(targets[0].verdict is VerdictKind.SELF_DEADLOCK for targets in holders)
     deleted = {key.key for target in done for key in target.affected_keys}
     remarks = (
         (targets, _describe_work(targets, deleted, is_urgent=is_urgent)) for targets in holders
@@ -108,11 +108,6 @@ def _advise(holders: Sequence[Sequence[Target]], *, is_urgent: bool) -> str:
     return f"The old {noun} {risk}. A restart fixes that, but {cost}"
 
 
-def _was_deadlocked(targets: Sequence[Target]) -> bool:
-    """Return whether a holder was in a deadlock, after which it needs a restart."""
-    return any(target.verdict in DEADLOCK_VERDICTS for target in targets)
-
-
 def _name_holder(target: Target) -> str:
     if target.work and target.work.process:
         return target.work.process
@@ -135,6 +130,6 @@ def _describe_work(
     if unread := name_locks(work.unread for work in works):
         clauses.append(f"still holds or waits for {unread}")
     text = f", which {', and '.join(clauses)}" if clauses else ""
-    if not is_urgent and _was_deadlocked(targets):
-        text += " (needs the restart: it was deadlocked)"
+    if not is_urgent and any(target.verdict in DEADLOCK_VERDICTS for target in targets):
+        text += " (needs the restart if it was deadlocked)"
     return text

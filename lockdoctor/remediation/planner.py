@@ -22,7 +22,6 @@ from lockdoctor.core.locks.leases import (
     hex_id,
 )
 from lockdoctor.core.locks.locks import LockKey
-from lockdoctor.core.locks.recipes.companions import name_companion_key
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.write_policy.reasons import KeysUnseen
 from lockdoctor.errors import AccessDeniedError
@@ -131,11 +130,9 @@ async def _search_session(
     if not held or candidate.is_session_shared or selection.asks_to_end_session(candidate.lease_id):
         return candidate
     await search.run(held, report.cluster.revision)
-    companions = {name_companion_key(key) for _, key in held}
-    others = {hold.key for lease_id, hold in search.uses if lease_id == candidate.lease_id}
     return replace(
         candidate,
-        had_other_keys=bool(others - companions),
+        had_other_keys=any(lease_id == candidate.lease_id for lease_id, _ in search.uses),
         is_unsearched=not search.searched.issuperset(key.hold for _, key in held),
     )
 

@@ -4,10 +4,18 @@ from __future__ import annotations
 
 from collections.abc import Iterator, Sequence
 
+from lockdoctor.commands.check.summary import finding_summary
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import Held, LimitSource
 from lockdoctor.core.evidence.keys import SessionsGrew
-from lockdoctor.core.evidence.queue import GaveUp, GaveUpEarlier, NoHandOver, WaitCycle, Waiters
+from lockdoctor.core.evidence.queue import (
+    CheapestBreak,
+    GaveUp,
+    GaveUpEarlier,
+    NoHandOver,
+    WaitCycle,
+    Waiters,
+)
 from lockdoctor.core.evidence.sessions import SessionLeak
 from lockdoctor.core.formatting import safe
 from lockdoctor.core.locks.leases import hex_id
@@ -16,11 +24,22 @@ from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.findings import HOW_TO_TELL, finding_context
+from lockdoctor.output.messages.several_findings import explain_cycle
 from lockdoctor.output.messages.steps import Step, line_steps
+from lockdoctor.output.rows import MAX_ROWS
 
 _KINDS_WITH_OWN_DESCRIPTION = LOCK_LEAKS | {VerdictKind.DEADLOCK, VerdictKind.BLOCKED_QUEUE}
 """Verdicts with a custom description. Other verdicts are described by quoting their evidence."""
-_SUMMARIZED_EVIDENCE = (Held, LimitSource, NoHandOver, Waiters, GaveUp, GaveUpEarlier, WaitCycle)
+_SUMMARIZED_EVIDENCE = (
+    Held,
+    LimitSource,
+    NoHandOver,
+    Waiters,
+    GaveUp,
+    GaveUpEarlier,
+    WaitCycle,
+    CheapestBreak,
+)
 """Evidence types that the description of a leak, deadlock or blocked queue already covers."""
 
 
@@ -28,6 +47,9 @@ def finding_lines(finding: Finding, report: Report) -> Iterator[str]:
     """Yield a finding with its severity, followed by its evidence and next steps, indented."""
     block = Block(finding, report)
     headline, *evidence = describe_in_full(block)
+    # The locks of a cycle have no entries of their own, which would repeat their steps.
+    own = (member.finding for member in block.members[:MAX_ROWS])
+    evidence += (finding_summary(it, report) for it in own if it.verdict.is_finding)
     yield f"{finding.verdict.severity.name}: {headline}"
     yield from (f"  {line}" for line in (*evidence, *block_lines(block), *login_lines(block)))
 
@@ -73,7 +95,9 @@ def block_lines(block: Block, steps: Sequence[Step] | None = None) -> list[str]:
     If `steps` is given, it replaces the block's own steps.
     """
     steps = block.steps if steps is None else steps
-    known = line_steps((*block.holder, *block.code))
+    # A hold in a cycle that is a finding has a summary of its own.
+    unflagged = (member for member in block.members if not member.finding.verdict.is_finding)
+    known = line_steps((*explain_cycle(unflagged), *block.holder, *block.code))
     # Once the holder is known, no step says to look first, and the hold may be a healthy job.
     caution = [HOW_TO_TELL] if steps and block.is_log_next else []
     return [*map(format_step, known), *caution, *map(format_step, steps)]

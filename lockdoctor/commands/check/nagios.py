@@ -127,9 +127,10 @@ def _report_lines(report: Report) -> Iterator[str]:
 def _findings_lines(report: Report) -> Iterator[str]:
     """Yield the current findings in full, then those resolved since the last run."""
     from lockdoctor.commands.check.finding_details import finding_lines  # noqa: PLC0415  # most checks have no finding
+    from lockdoctor.output.messages.block import list_separate_findings  # noqa: PLC0415
     from lockdoctor.output.messages.resolved import RESOLVED, list_resolved_lines  # noqa: PLC0415
 
-    findings = report.located_findings
+    findings = list_separate_findings(report)
     for finding in findings[:MAX_LISTED]:
         yield from finding_lines(finding, report)
     if findings[MAX_LISTED:]:

@@ -177,9 +177,8 @@ class Family(Struct, frozen=True, kw_only=True):
 
     @property
     def deadlocked(self) -> list[LockReport]:
-        """Its locks whose holds are put down to a deadlock, and not to a leak of their own."""
-        in_cycle = (lock for lock in self.held if lock.verdict.kind is VerdictKind.DEADLOCK)
-        return [lock for lock in in_cycle if not lock.leak]
+        """Its locks that are in a cycle of waits."""
+        return [lock for lock in self.held if lock.verdict.kind is VerdictKind.DEADLOCK]
 
     @property
     def may_be_leader(self) -> bool:

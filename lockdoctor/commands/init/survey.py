@@ -75,6 +75,10 @@ class _History(NamedTuple):
 def build_survey(run: Run[InitFlags], report: Report, setup: Setup, *, is_other: bool) -> Survey:
     """Join a scan with the history, and propose what each family of locks should get."""
     records, runs, sightings, lineage, flagged = _read_history(run, report.cluster.cluster_id)
+    # About a hold in a cycle, the question is whether it is deadlocked, not whether it has leaked.
+    flagged -= {lock.lock.keys[0].hold for lock in report.lock_groups if lock.cycle}
+    locks = tuple(lock.without_leak_in_cycle() for lock in report.lock_groups)
+    report = replace(report, lock_groups=locks)
     records = _mark_reported(records, flagged, report.ended_at)
     seen = find_seen_locks(report, records.values(), sightings)
     wider = find_wider_prefixes(report.prefixes, setup.configured, seen, runs)

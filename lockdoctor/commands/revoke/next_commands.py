@@ -112,7 +112,7 @@ class RevokeSuggestions(Struct, frozen=True):
 
     def include_left_alone(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
         """Yield commands that select the locks that this run left alone, by status or by key."""
-        suggested = [lock for lock in left_alone if lock.may_be_suggested]
+        suggested = [lock for lock in left_alone if lock.may_be_suggested and not lock.is_in_cycle]
         # Suggest --verdict only if every lock that it would select is safe to suggest. Otherwise
         # the command might select a leader too.
         is_status_safe = all(lock.may_be_suggested for lock in left_alone if lock.has_selector)
@@ -127,6 +127,13 @@ class RevokeSuggestions(Struct, frozen=True):
             keys = [key for key, name in names.items() if name is None]
             flags = {"--lock-key": keys, **reasons.PROMPT_FLAGS, **self._keep_if_shared(named)}
             yield self._build_revoke(flags, list(filter(None, names.values())), count=len(named))
+
+    def ask_about_cycle(self, left_alone: Sequence[LeftAlone]) -> Iterator[str]:
+        """Yield a command for each lock in a cycle. Any may be a job, so none keeps --force."""
+        for lock in left_alone[:MAX_NAMED_KEYS]:
+            if lock.may_be_suggested and lock.is_in_cycle and (name := _find_name(lock)):
+                flags = {"--force": None, **reasons.PROMPT_FLAGS, **self._keep_if_shared([lock])}
+                yield self._build_revoke(flags, [name])
 
     def inspect_as_lock(self, refusal: Refusal) -> str | None:
         """Return the `show` command that gives a verdict on a named key of unknown kind."""

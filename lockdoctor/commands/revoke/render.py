@@ -25,7 +25,11 @@ from lockdoctor.core.locks.actions import Action, Result
 from lockdoctor.core.locks.leases import NO_LEASE, hex_id
 from lockdoctor.core.model.history_rows import StoredScan
 from lockdoctor.core.model.verdict import VerdictKind
-from lockdoctor.core.write_policy.reasons import REVOKES_WHEN_FULL, InGracePeriod, NotFlagged
+from lockdoctor.core.write_policy.reasons import (
+    REVOKES_WHEN_FULL,
+    InGracePeriod,
+    NotFlagged,
+)
 from lockdoctor.output.lock_facts import format_waiters
 from lockdoctor.output.messages.findings import join_names
 from lockdoctor.output.messages.remedies import alarm_remedy, alarm_text
@@ -182,7 +186,7 @@ def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
         return f"Nothing to revoke: {empty_prefix_text(plan.prefixes[0])}."
     if commands.flags.verdict:
         return "Nothing to revoke: --verdict selects no lock."
-    if any(lock.status == LEAKED for lock in plan.left_alone):
+    if any(lock.status == LEAKED or lock.is_in_cycle for lock in plan.left_alone):
         return "Nothing to revoke: a prefix alone selects none of these locks."
     if plan.left_alone:
         return "Nothing to revoke: no lock is a confirmed leak."
@@ -361,8 +365,11 @@ def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
         yield indented(and_more(len(locks) - MAX_NAMED_KEYS, "more lock"))
     if lines := list(commands.include_left_alone(locks)):
         which = "them" if locks[1:] else "it"
-        is_all = all(lock.may_be_suggested for lock in locks)
+        is_all = all(lock.may_be_suggested and not lock.is_in_cycle for lock in locks)
         yield Text(f"To revoke {which if is_all else 'some of them'}:")
+        yield from (NoWrapText(f"  {line}") for line in lines)
+    if lines := list(commands.ask_about_cycle(locks)):
+        yield Text("If a lock in the cycle has leaked:")
         yield from (NoWrapText(f"  {line}") for line in lines)
 
 

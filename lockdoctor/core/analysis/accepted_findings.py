@@ -12,6 +12,7 @@ from lockdoctor.core.evidence.holds import WithinLimit
 from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.locks.policy import is_under_prefix
 from lockdoctor.core.model.verdict import (
+    FLAGGING_VERDICTS,
     GROUP_VERDICTS,
     SESSION_VERDICTS,
     Accepted,
@@ -122,9 +123,16 @@ def apply_acceptances(report: Report, acceptances: Sequence[Acceptance], today: 
 
 
 def _accept_lock_findings(lock: LockReport, valid: Sequence[Acceptance]) -> LockReport:
-    return replace(
-        lock, verdicts=tuple(_accept_verdict(verdict, valid) for verdict in lock.verdicts)
-    )
+    verdicts = [_accept_verdict(verdict, valid) for verdict in lock.verdicts]
+    # The cycle's verdict is the first. Its acceptance also covers the long holds in the cycle.
+    if lock.cycle and (accepted := verdicts[0].accepted):
+        verdicts = [
+            replace(verdict, accepted=accepted)
+            if verdict.is_finding and verdict.kind in FLAGGING_VERDICTS
+            else verdict
+            for verdict in verdicts
+        ]
+    return replace(lock, verdicts=tuple(verdicts))
 
 
 def _accept_verdict(verdict: Verdict, valid: Sequence[Acceptance]) -> Verdict:

@@ -14,9 +14,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from msgspec.structs import replace
 
 from lockdoctor.core.analysis.scan_data import ScanData
+from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.keys import OtherKeys
 from lockdoctor.core.evidence.leads import SharedSession
-from lockdoctor.core.evidence.queue import CheapestBreak, WaitCycle
+from lockdoctor.core.evidence.queue import WaitCycle
 from lockdoctor.core.evidence.shared_sessions import LeaseReused, Sharing
 from lockdoctor.core.inference.ttl_resets import find_last_keys
 from lockdoctor.core.inference.watch_events import KeyPut
@@ -24,16 +25,12 @@ from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
 from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.locks.recipes.companions import name_companion_key
-from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, first_evidence
+from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from lockdoctor.core.report.findings import LockReport
 
 _SHARING = frozenset({OtherKeys, LeaseReused, SharedSession})
 
 _NAMED_AFTER_LEASE = frozenset({Recipe.GO_MUTEX, Recipe.GO_ELECTION})
-
-
-KEYS_PER_SESSION_IN_CYCLE = 2
-"""A session in a deadlock needs two keys: one holds a lock, and one waits for the next lock."""
 
 
 def is_session_shared(lock: LockReport, key: LockKey | None = None) -> bool:
@@ -45,32 +42,35 @@ def is_session_shared(lock: LockReport, key: LockKey | None = None) -> bool:
     holder = lock.lock.holder
     if holder is None or (key or holder) != holder or _must_end_session(lock):
         return False
-    # A companion key is part of the same hold, so it does not show that the session is shared.
-    companion = OtherKeys(1, (name_companion_key(holder),))
-    facts = (fact for verdict in lock.verdicts for fact in verdict.evidence)
-    return any(type(fact) in _SHARING and fact != companion for fact in facts)
+    for fact in (fact for verdict in lock.verdicts for fact in verdict.evidence):
+        if type(fact) in _SHARING and not _is_hold_itself(fact, lock):
+            return True
+    return False
+
+
+def _is_hold_itself(fact: Evidence, lock: LockReport) -> bool:
+    """Return whether a fact only lists other keys on the lease that are part of the same hold."""
+    if not isinstance(fact, OtherKeys) or fact.count > len(fact.keys):
+        return False
+    return all(is_part_of_hold(lock, key) for key in fact.keys)
+
+
+def is_part_of_hold(lock: LockReport, key: bytes, create_revision: int | None = None) -> bool:
+    """
+    Return whether another key on a holder's lease says nothing about a shared session.
+
+    That is true of a companion key. It is also true of the session's one wait in a cycle, because a
+    deadlocked worker with a session of its own has that key too.
+    """
+    if key == name_companion_key(lock.lock.keys[0]):
+        return True
+    return lock.cycle is not None and lock.cycle.is_only_wait(key, create_revision)
 
 
 def has_companion_key(lock: LockReport) -> bool:
     """Return whether a hold has a second key on its lease, which a release would leave behind."""
     holder, trace = lock.lock.holder, lock.holder_trace
     return bool(holder and trace and name_companion_key(holder) in trace.attached_keys)
-
-
-def is_breaker_shared(cycle: WaitCycle, breaker: CheapestBreak) -> bool:
-    """
-    Return whether to break a deadlock by deleting one key, instead of revoking a session.
-
-    Deleting a key is preferred in two cases, in both of which `revoke` would refuse to end the
-    session:
-
-    - The deadlock is a simple cycle, and the cheapest session to revoke has other keys too.
-      Revoking it would end healthy holds or registrations.
-    - A session in the cycle waits by retrying, so its keys change before the plan is confirmed.
-    """
-    # False if a session waits for itself, or if several cycles overlap.
-    is_one_ring = 1 < len(cycle.ring) == cycle.sessions
-    return cycle.has_retries or (is_one_ring and breaker.keys > KEYS_PER_SESSION_IN_CYCLE)
 
 
 def _may_be_freed(lock: LockReport, policy: Policy) -> bool:
@@ -101,13 +101,13 @@ def find_holder_to_trace(lock: LockReport, policy: Policy) -> LockKey | None:
 
 
 def _must_end_session(lock: LockReport) -> bool:
-    # To break a deadlock, a whole session must end. If we deleted only the key of the lock that the
-    # session holds, its pending Lock call would succeed, and the client would continue as if it
-    # held both locks. The exception is a session that retries: its keys change while the user reads
-    # the plan, so `revoke` would refuse to end it.
+    # To break a self-deadlock, the session must end. If we deleted only the key of the lock that it
+    # holds, its pending Lock call would succeed, and the client would continue as if it held both
+    # locks. The exception is a session that retries: its keys change while the user reads the plan,
+    # so `revoke` would refuse to end it.
     cycle = lock.verdict.reason
     has_retries = isinstance(cycle, WaitCycle) and cycle.has_retries
-    return lock.verdict.kind in DEADLOCK_VERDICTS and not has_retries
+    return lock.verdict.kind is VerdictKind.SELF_DEADLOCK and not has_retries
 
 
 def list_shown_sharing(
@@ -138,9 +138,13 @@ def recall_sharing(locks: list[LockReport], data: ScanData) -> list[LockReport]:
             return lock
         if isinstance(fact, LeaseReused):
             holder = find_holder_to_trace(lock, data.policy)
+            # An earlier run may have seen the session's wait before the cycle had lasted.
+            if holder is None or is_part_of_hold(lock, fact.key, fact.create_revision):
+                return lock
             # If the lease has a second key now, that key decides. It may be a companion, which a
             # release would leave behind.
-            if holder is None or len(find_last_keys(data.samples.get(holder.lease_id, ()))) > 1:
+            keys, cycle = find_last_keys(data.samples.get(holder.lease_id, ())), lock.cycle
+            if sum(not (cycle and cycle.is_only_wait(key)) for key in keys) > 1:
                 return lock
         return replace(lock, verdicts=(lock.verdict.with_evidence(fact), *lock.verdicts[1:]))
 
@@ -168,13 +172,12 @@ def mark_reused_leases(
     def mark(lock: LockReport, holder: LockKey | None) -> LockReport:
         if holder is None or holds[holder.lease_id] == [holder.hold]:
             return lock
-        own, companion = holder.hold, name_companion_key(holder)
-        others = (hold for hold in holds[holder.lease_id] if hold != own and hold.key != companion)
-        other = next(others, None)
+        others = (hold for hold in holds[holder.lease_id] if hold != holder.hold)
+        other = next((hold for hold in others if not is_part_of_hold(lock, *hold)), None)
         if other is None or find_holder_to_trace(lock, policy) is None:
             return lock
         worst, *rest = lock.verdicts
-        reused = LeaseReused(other.key, is_same_key=other.key == holder.key)
+        reused = LeaseReused(other.key, other.key == holder.key, other.create_revision)
         return replace(lock, verdicts=(worst.with_evidence(reused), *rest))
 
     return list(map(mark, locks, holders))

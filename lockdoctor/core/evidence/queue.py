@@ -284,7 +284,7 @@ class CycleEdge(Struct, frozen=True):
 
 
 class WaitCycle(Evidence, frozen=True, tag="wait-circle"):
-    """Sessions that wait for each other, so that none of them can continue."""
+    """Sessions that wait for each other. Unless they are shared, none of them can continue."""
 
     ring: tuple[CycleEdge, ...]
     """One short path around the cycle."""
@@ -323,7 +323,11 @@ class SameCandidate(Evidence, frozen=True, tag="same-candidate"):
 
 
 class CheapestBreak(Evidence, frozen=True, tag="least-harm"):
-    """The session whose revocation breaks the deadlock with the least damage."""
+    """
+    Of the sessions without which a cycle would end, the one with the fewest keys and waiters.
+
+    It may be running a healthy job, so no sentence recommends it.
+    """
 
     lease: LeaseId
     keys: int
@@ -333,16 +337,16 @@ class CheapestBreak(Evidence, frozen=True, tag="least-harm"):
 
     def sentence(self) -> str:
         return (
-            f"Revoking lease {hex_id(self.lease)} breaks the deadlock with the least damage: it"
-            f" deletes {count(self.keys, 'key')}; its locks have {count(self.waiters, 'waiter')}."
+            f"The cycle depends on lease {hex_id(self.lease)}, which has {count(self.keys, 'key')}."
+            f" Its locks have {count(self.waiters, 'waiter')}."
         )
 
 
 class NoSingleBreak(Evidence, frozen=True, tag="no-single-way-out"):
-    """No single revoke breaks the deadlock: several sessions have to be closed."""
+    """Several cycles overlap, and one of them would remain without any one session."""
 
     def sentence(self) -> str:
-        return "No single revoke breaks this deadlock: several sessions have to be closed."
+        return "Several cycles overlap, so they do not all end with any one session."
 
 
 class HolderWaits(Evidence, frozen=True, tag="holder-waits"):

@@ -12,6 +12,8 @@ class LeaseReused(Evidence, frozen=True, tag="lease-reused"):
 
     key: bytes
     is_same_key: bool
+    create_revision: int | None = None
+    """That key's; None if only its name was seen."""
 
     def sentence(self) -> str:
         if self.is_same_key:

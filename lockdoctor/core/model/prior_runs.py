@@ -113,7 +113,7 @@ class PriorFinding(Struct, frozen=True, kw_only=True):
     hold: Hold | None = None
     """For a finding on a lock, the hold that it was about; None if that was not stored."""
     leases: tuple[LeaseId, ...] = ()
-    """For a finding that is not about one lock, the leases that it named."""
+    """The leases of a finding that is not about one lock, or of a leak while it was in a cycle."""
     since_at: float
     runs: int
     """The number of consecutive runs that reported the finding, including the last run."""

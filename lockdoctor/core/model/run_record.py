@@ -48,7 +48,7 @@ class FindingSeen(NamedTuple):
     hold: Hold | None = None
     """For a finding on a lock, the hold that it is about."""
     leases: tuple[LeaseId, ...] = ()
-    """For a finding that is not about one lock, the leases that it names."""
+    """The leases of a finding that is not about one lock, or of a leak while it is in a cycle."""
     is_accepted: bool = False
     """Whether the finding is accepted in lockdoctor.toml."""
     at: float | None = None

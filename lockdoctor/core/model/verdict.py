@@ -30,10 +30,6 @@ _FIND_FAILING_REVOKES = (
     " or token that may not revoke (etcd issues 13172 and 14616), and clock jumps on etcd 3.4"
     " (issue 12291)."
 )
-_FIX_LOCK_ORDER = (
-    "Then fix the code: acquire locks in the same order everywhere, or give every Lock a timeout"
-    " and release the held locks when it expires."
-)
 
 
 @enum.unique
@@ -174,12 +170,10 @@ class Advice(enum.Enum):
         f"Restart the process, {RESTART_COST}. Then fix the code: Go's Mutex waits for every older"
         " key under its name, so never lock a parent of a name that you hold."
     )
-    END_NAMED_SESSION = (
-        "Revoke the session with the fewest keys and waiters. That releases its locks, and the"
-        f" others continue. {_FIX_LOCK_ORDER}"
-    )
-    END_SESSIONS_ONE_BY_ONE = (
-        f"Revoke the sessions one at a time, and scan again after each. {_FIX_LOCK_ORDER}"
+    CHECK_EACH_HOLDER = (
+        "Check what each holder is doing, and free the locks that have leaked. If it is a deadlock,"
+        " end one holder's session, and scan again. Then fix the code: acquire locks in the same"
+        " order everywhere, or give each Lock a timeout and release the held locks when it expires."
     )
     RELEASE_EACH_LOCK = (
         "Fix the code that acquires a lock with a new name and never releases it. If these locks"

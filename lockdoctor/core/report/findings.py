@@ -22,6 +22,7 @@ from lockdoctor.core.locks.locks import Basis, Kind, LockKey, Renewal, Seniority
 from lockdoctor.core.model.hold_lengths import MIN_HEALTHY_HOLDS, MIN_HOLDS
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
+    FLAGGING_VERDICTS,
     LOCK_LEAKS,
     AlertStage,
     Confidence,
@@ -44,6 +45,40 @@ How many releases in one run show that a family's locks guard jobs, not leadersh
 
 Leaders also release their locks during a deploy, but only a few times.
 """
+
+
+class CyclePart(Struct, frozen=True, kw_only=True):
+    """
+    A lock's part in a cycle of waits between several sessions.
+
+    The cycle may be a deadlock. But if each session serves a whole process, it may also be a leak
+    and a long job, each with a request waiting for it. So the lock has the cycle's verdict first,
+    followed by its own.
+    """
+
+    locks: Mapping[bytes, bytes]
+    """The names of all locks in the cycle, sorted, each with the prefix that was scanned for it."""
+    has_retries: bool = False
+    """Whether any of the sessions waits by retrying, with a new key for each attempt."""
+    is_within_own_limit: bool = False
+    """Whether the hold has a limit from a [[lock]] table, and is not proven to exceed it."""
+    only_awaited: bytes | None = None
+    """The lock of the cycle that the holder's session waits for; None if it waits for several."""
+    wait_revision: int = 0
+    """The revision at which that wait began. With retries, that at which the hold began."""
+    is_leak_selectable: bool = False
+    """Whether `revoke` may select the lock by its own verdict, and not only by the cycle's."""
+
+    @property
+    def first_lock(self) -> bytes:
+        """The name that identifies the cycle in a report."""
+        return next(iter(self.locks))
+
+    def is_only_wait(self, key: bytes, create_revision: int | None = None) -> bool:
+        """Return whether a key on the holder's lease is its one wait, and not an earlier use."""
+        if self.only_awaited is None or not key.startswith(self.only_awaited + b"/"):
+            return False
+        return create_revision is None or create_revision >= self.wait_revision
 
 
 class LockReport(Struct, frozen=True, kw_only=True):
@@ -79,8 +114,17 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """A lower bound on the number of waiters that gave up behind this holder before the run."""
     waits_for: HolderWaits | None = None
     """The lock or reader for which the holder's own session is waiting, whatever the verdict."""
-    is_in_grace_period: bool = False
-    """Whether the holder was stuck behind another lock until less than one limit ago."""
+    cycle: CyclePart | None = None
+    """Set if the lock has the verdict DEADLOCK. `waits_for` then names no lock of the cycle."""
+    has_mutual_wait: bool = False
+    """
+    Whether the holder's session and others have queued for each other's stuck holds.
+
+    That need not be a `cycle`: the requests may be rare, or all holds within their own limits. But
+    none of these locks is more likely than another to be the cause.
+    """
+    grace_ends_at: float | None = None
+    """Set if the holder was stuck behind another lock until less than one limit ago."""
     max_hold_s: float | None = None
     """The configured hold limit; None if there is none."""
     is_released: bool = False
@@ -92,7 +136,7 @@ class LockReport(Struct, frozen=True, kw_only=True):
     Whether the lock's waiters repeatedly give up and leave new sessions open. Set for leaks only.
     """
     is_declared_job: bool = False
-    """Whether a [[lock]] table sets its `max_hold`, which marks it as a job. Set for leaks only."""
+    """Whether a [[lock]] sets its `max_hold`, which marks it as a job. Set for leaks and cycles."""
     has_shared_limit: bool = False
     """Whether its limit is that of a pattern or a [[prefix]]. Set for leaks only."""
     has_kind_in_config: bool = False
@@ -107,6 +151,10 @@ class LockReport(Struct, frozen=True, kw_only=True):
         """Bounds on the lengths of the family's released holds; None if too few were seen."""
         bounds = self.record.measure(Ending.RELEASED) if self.record else None
         return bounds if bounds and bounds.holds >= MIN_HOLDS else None
+
+    @property
+    def is_in_grace_period(self) -> bool:
+        return self.grace_ends_at is not None
 
     @property
     def lock_count(self) -> int:
@@ -157,6 +205,13 @@ class LockReport(Struct, frozen=True, kw_only=True):
                 return verdict
         return None
 
+    def without_leak_in_cycle(self) -> LockReport:
+        """Return the report with only the cycle's verdict on the hold, if it is in a cycle."""
+        if self.cycle is None:
+            return self
+        others = (verdict for verdict in self.verdicts if verdict.kind not in FLAGGING_VERDICTS)
+        return replace(self, verdicts=tuple(others))
+
     @property
     def may_be_leader(self) -> bool:
         """
@@ -183,13 +238,14 @@ class LockReport(Struct, frozen=True, kw_only=True):
 
     @property
     def is_presumed_leader(self) -> bool:
-        """Whether the lock is only suspect, is named like a leader, and is undeclared."""
+        """Whether the lock is only suspect or in a cycle, named like a leader, and undeclared."""
         has_short_holds = self.short_holds is not None and self.short_holds.is_own
         if not has_leader_word(self.lock.name, has_short_holds=has_short_holds):
             return False
         leak = self.leak
         is_declared = self.is_declared_job or self.lock.basis in {Basis.POLICY, Basis.OWN_RECIPE}
-        return leak is not None and leak.kind is VerdictKind.SUSPECTED_LEAK and not is_declared
+        is_suspect = leak is not None and leak.kind is VerdictKind.SUSPECTED_LEAK
+        return (is_suspect or self.cycle is not None) and not is_declared
 
     @property
     def has_own_proof(self) -> bool:
@@ -281,6 +337,24 @@ class Finding(NamedTuple):
     verdict: Verdict
     lock: LockReport | None
     """None if the verdict is about keyless leases or a group of keys."""
+
+    @property
+    def cycle(self) -> CyclePart | None:
+        """The cycle of waits that the finding reports, or whose hold it flags."""
+        kind = self.verdict.kind
+        is_about_hold = kind is VerdictKind.DEADLOCK or kind in FLAGGING_VERDICTS
+        return self.lock.cycle if self.lock and is_about_hold else None
+
+    @property
+    def has_mutual_wait(self) -> bool:
+        """Whether the finding is about a hold whose session and others wait for each other."""
+        is_flagged = self.verdict.kind in FLAGGING_VERDICTS
+        return bool(self.cycle or (is_flagged and self.lock and self.lock.has_mutual_wait))
+
+    @property
+    def is_cycle(self) -> bool:
+        """Whether this is the finding on a whole cycle of waits, rather than on one lock of it."""
+        return self.verdict.kind is VerdictKind.DEADLOCK and self.cycle is not None
 
     @property
     def blocked_waiters(self) -> int:

@@ -212,6 +212,15 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
         return tuple(lock for lock in self.lock_groups if lock.has_finding)
 
     @cached_property
+    def cycles(self) -> Mapping[bytes, list[LockReport]]:
+        """The locks of each cycle of waits, by `CyclePart.first_lock`. `show` may have only one."""
+        cycles = defaultdict(list)
+        for lock in self.lock_groups:
+            if lock.cycle:
+                cycles[lock.cycle.first_lock].append(lock)
+        return cycles
+
+    @cached_property
     def evidence_types(self) -> frozenset[type]:
         """The types of all evidence on locks. Output need not search each lock for any other."""
         verdicts = (verdict for lock in self.lock_groups for verdict in lock.verdicts)

@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Collection, Iterable, Iterator, Mapping, Sequence
 from functools import cached_property
 from typing import NamedTuple, TypeAlias
@@ -25,6 +25,7 @@ from lockdoctor.core.locks.policy import Policy
 from lockdoctor.core.model.hold_lengths import family_of
 from lockdoctor.core.model.verdict import (
     DEADLOCK_VERDICTS,
+    FLAGGING_VERDICTS,
     LOCK_LEAKS,
     Advice,
     Confidence,
@@ -35,7 +36,7 @@ from lockdoctor.core.model.verdict import (
 )
 from lockdoctor.core.report.blocking_tree import BlockedLock, BlockingTree
 from lockdoctor.core.report.duplicate_candidates import mark_repeated_value
-from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.findings import CyclePart, LockReport
 from lockdoctor.core.report.notes import CycleNote
 from lockdoctor.core.rules.holder_waits import Blockers, TimedQueue, Waits
 from lockdoctor.core.rules.wait_graph import (
@@ -48,11 +49,6 @@ from lockdoctor.core.rules.wait_graph import (
 
 MAX_CYCLE_NOTES = 3
 """The maximum number of notes on cycles in which every hold is still within its limit."""
-
-EXPLAINED_BY_DEADLOCK = frozenset(
-    {VerdictKind.LEAKED_LOCK, VerdictKind.SUSPECTED_LEAK, VerdictKind.BLOCKED_QUEUE}
-)
-"""The verdicts that a deadlock explains, and so replaces."""
 
 QueuedSessions: TypeAlias = Mapping[LockId, Mapping[LeaseId, float]]
 """
@@ -90,7 +86,7 @@ def analyze_waits(
     """
     Find deadlocks, and locks that are stuck because their holders wait for other locks.
 
-    All locks in a deadlock share one verdict, which replaces the verdicts on their long holds.
+    All locks in a deadlock share one verdict, and each also keeps its own: see `CyclePart`.
     Outside a deadlock, the reports are adjusted as follows:
 
     - A holder that is itself waiting for another lock is less likely to have leaked its own.
@@ -145,6 +141,7 @@ def analyze_waits(
 
     tried = recent.waits.map_tried_locks()
     adjusted = [_add_attempts(adjust(report), tried, retried, policy) for report in reports]
+    adjusted = _mark_mutual_waits(adjusted, recent.waits.find_mutual_waits())
     # Not `recent`: to a follow-up run of a tenth of a second, every busy lock looks stuck.
     return WaitAnalysis(adjusted, rows, notes, analyzer.waits.find_blockers())
 
@@ -167,11 +164,18 @@ def _add_attempts(
     deadlock = retried.get(report.lock.id)
     if deadlock is None:
         return _note_wait(report, tried[holder.lease_id])
-    # A deadlock of retrying clients is only likely, not proven. Keep the lock's own verdict too, so
-    # that a script that names the lock can still act on a confirmed leak.
+    # A deadlock of retrying clients is only likely, so it lets no script free a lock. But a script
+    # that names the lock can still act on a confirmed leak, unless the holder's own wait blocks.
     if policy.details_named_locks and policy.named_keys and not report.waits_for:
-        return replace(report, verdicts=(deadlock.verdict, *report.verdicts))
+        part = deadlock.part and replace(deadlock.part, is_leak_selectable=True)
+        return replace(report, verdicts=(deadlock.verdict, *report.verdicts), cycle=part)
     return _add_deadlock(report, deadlock)
+
+
+def _mark_mutual_waits(reports: list[LockReport], mutual: Collection[LockId]) -> list[LockReport]:
+    if not mutual:
+        return reports
+    return [replace(it, has_mutual_wait=True) if it.lock.id in mutual else it for it in reports]
 
 
 def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:
@@ -186,10 +190,11 @@ def _describe_blocked(tree: BlockingTree, locks: Collection[LockId]) -> list[Evi
 
 
 class _Deadlock(NamedTuple):
-    """A deadlock's verdict, and the keys that its sessions have in its locks."""
+    """A deadlock's verdict, and one lock's part in it."""
 
     verdict: Verdict
-    keys: frozenset[bytes]
+    part: CyclePart | None
+    """None if a session waits for itself."""
 
 
 _Cycles: TypeAlias = tuple[dict[LockId, _Deadlock], list[CycleNote]]
@@ -250,12 +255,39 @@ class _WaitAnalyzer:
             if len(cycle.edges) > 1 and all(map(self._is_within_own_limit, locks)):
                 excused.append(CycleNote(_name_locks(cycle), is_excused=True))
                 continue
-            keys = (key for lock in locks for key in self.reports[lock].lock.keys)
-            cycle_keys = frozenset(key.key for key in keys if key.lease_id in cycle.sessions)
             blocked = _describe_blocked(self.tree, locks)
             verdict = self._build_verdict(cycle, blocked, has_retries=bool(retrying))
-            deadlocks.update(dict.fromkeys(locks, _Deadlock(verdict, cycle_keys)))
+            parts = self._describe_parts(locks, retrying) if len(cycle.edges) > 1 else {}
+            deadlocks.update({lock: _Deadlock(verdict, parts.get(lock)) for lock in locks})
         return deadlocks, excused[:MAX_CYCLE_NOTES]
+
+    def _describe_parts(
+        self, lock_ids: Collection[LockId], retrying: Mapping[LockId, list[LeaseId]]
+    ) -> dict[LockId, CyclePart]:
+        """Return each lock's part in a cycle of several sessions."""
+        reports = [self.reports[lock] for lock in sorted(lock_ids, key=lambda lock: lock.name)]
+        # For each session, the locks that it waits for, with the revision of its waiting key.
+        waits: dict[LeaseId, dict[bytes, int]] = defaultdict(dict)
+        for lock in (report.lock for report in reports):
+            for session in retrying.get(lock.id, ()):
+                waits[session][lock.name] = 0
+            for key in lock.waiters:
+                if self.waits.has_lasted(lock, key):
+                    waits[key.lease_id][lock.name] = key.create_revision
+        prefixes = {report.lock.name: report.prefix for report in reports}
+        parts = {}
+        for report in reports:
+            holder = report.lock.keys[0]
+            own_waits = waits[holder.lease_id]
+            awaited, revision = next(iter(own_waits.items()))
+            parts[report.lock.id] = CyclePart(
+                locks=prefixes,
+                has_retries=bool(retrying),
+                is_within_own_limit=self._is_within_own_limit(report.lock.id),
+                only_awaited=awaited if len(own_waits) == 1 else None,
+                wait_revision=holder.create_revision if retrying else revision,
+            )
+        return parts
 
     def find_unconfirmed_cycle(self, released_families: Collection[LockId]) -> list[CycleNote]:
         """
@@ -314,7 +346,7 @@ class _WaitAnalyzer:
             stood_s=self._measure_cycle_age_s(cycle, has_retries=has_retries),
             has_retries=has_retries,
         )
-        kind, remedy = VerdictKind.DEADLOCK, Advice.END_NAMED_SESSION
+        kind, remedy = VerdictKind.DEADLOCK, Advice.CHECK_EACH_HOLDER
         if len(edges) == 1:
             # The session waits for itself. Go's Mutex waits for every older key under its name, so
             # this happens when a session holds /a/b and then locks /a.
@@ -322,8 +354,6 @@ class _WaitAnalyzer:
             # A client that does the same with two sessions is not recognized. Even if their
             # keepalives are in step, that does not prove that they belong to one client.
             kind, remedy = VerdictKind.SELF_DEADLOCK, Advice.NEVER_LOCK_ABOVE
-        elif cycle.breaker is None:  # revoking one session is not enough to break every cycle
-            remedy = Advice.END_SESSIONS_ONE_BY_ONE
         return Verdict(
             kind=kind,
             severity=Severity.CRITICAL,
@@ -376,18 +406,11 @@ def _name_locks(cycle: Cycle) -> tuple[bytes, ...]:
 
 
 def _add_deadlock(report: LockReport, deadlock: _Deadlock) -> LockReport:
-    """
-    Put the deadlock's verdict first in a report, and drop the verdicts that it explains.
-
-    A shared-lease verdict is dropped only if all keys on the lease are part of the deadlock.
-    """
-    explained = EXPLAINED_BY_DEADLOCK
-    if report.holder_trace and deadlock.keys.issuperset(report.holder_trace.attached_keys):
-        explained |= {VerdictKind.SHARED_LEASE}
-    others = [verdict for verdict in report.verdicts if verdict.kind not in explained]
+    """Put the deadlock's verdict first. Only a self-deadlock explains why the lock is held."""
+    own = [it for it in report.verdicts if deadlock.part or it.kind not in FLAGGING_VERDICTS]
     # Clear `waits_for`, which normally prevents a waiting holder from being freed. Every holder in
-    # a deadlock is waiting, so with that protection the deadlock could never be broken.
-    return replace(report, verdicts=(deadlock.verdict, *others), waits_for=None)
+    # a cycle is waiting, so with that protection none of them could ever be freed.
+    return replace(report, verdicts=(deadlock.verdict, *own), waits_for=None, cycle=deadlock.part)
 
 
 def _adjust_root(report: LockReport, blocked_evidence: Sequence[Evidence]) -> LockReport:

@@ -31,7 +31,7 @@ def add_program_facts(
         if report.activity.releases and report.verdict.kind is VerdictKind.HEALTHY:
             releases[report.prefix, family_of(report.lock.id)] += report.activity.releases
     for report in reports:
-        if report.leak is None:
+        if report.leak is None and report.cycle is None:
             yield report
         else:
             family = family_of(report.lock.id) if releases else None

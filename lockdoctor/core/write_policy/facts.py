@@ -30,7 +30,7 @@ class OtherKey(NamedTuple):
     Naming a lease scans all of the lease's keys.
     """
     is_companion: bool = False
-    """Whether it is part of a selected hold, such as a go-etcd-lock writer's intent key."""
+    """Whether it is part of a selected hold, as an intent key or its one wait in a cycle is."""
 
 
 class LeaseFacts(Struct, frozen=True, kw_only=True):
@@ -108,7 +108,9 @@ class Facts(Struct, frozen=True, kw_only=True):
     is_new_holder: bool = False
     """The key acquired the lock after the command first read that lock."""
     waits_for: HolderWaits | None = None
-    """The lock or reader for which the holder's session waits. Never set within a deadlock."""
+    """The lock or reader for which the holder's session waits. Never one of its own cycle."""
+    is_in_cycle: bool = False
+    """The holder's session and others wait for each other."""
     is_in_grace_period: bool = False
     """The holder was stuck behind another lock until less than one limit ago."""
     held_s: float = 0.0
@@ -118,8 +120,8 @@ class Facts(Struct, frozen=True, kw_only=True):
     verdict: VerdictKind | None = None
     """
     A hold over its limit is leaked. Without a limit, or until the limit is known to have passed, a
-    kept-alive hold is a suspected leak: `blocking` if others wait, and otherwise `suspect`. A
-    deadlock replaces these, except that a named lock keeps them in a deadlock of retries.
+    kept-alive hold is a suspected leak: `blocking` if others wait, and otherwise `suspect`. In a
+    cycle of waits it is the deadlock, except for a named lock in a deadlock of retries.
     """
     status: str | None = None
     """The word in the STATUS column."""
@@ -133,7 +135,11 @@ class Facts(Struct, frozen=True, kw_only=True):
     is_strong_suspect: bool = False
     """The suspect is not a probable leader, and has waiters, is likely leaked or is 5m old."""
     pending_limit_s: float | None = None
-    """The configured limit of a suspected leak, if the hold is not yet known to exceed it."""
+    """
+    The configured limit of a suspected leak, if the hold is not yet known to exceed it.
+
+    In a cycle, only the limit of a [[lock]] counts. A wider one would keep a deadlock going.
+    """
     has_stopped: bool = False
     """The holder's keepalive is overdue."""
     may_never_renew: bool = False

@@ -52,6 +52,9 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
         is_first_holder = key == lock.holder
         may_be_waiter = lock.seniority is Seniority.LATER
         is_suspect = verdict is not None and verdict.kind is VerdictKind.SUSPECTED_LEAK
+        cycle = report.cycle if is_first_holder else None
+        is_deadlock = verdict is not None and verdict.kind is VerdictKind.DEADLOCK
+        is_job_in_cycle = is_deadlock and cycle is not None and cycle.is_within_own_limit
         return Facts(
             key=key.key,
             lock=lock.name,
@@ -69,14 +72,15 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
             waits_for=report.waits_for
             if is_first_holder and not report.has_holder_exited
             else None,
+            is_in_cycle=cycle is not None,
             is_in_grace_period=is_first_holder and report.is_in_grace_period,
             held_s=report.observed_held_s if is_first_holder else 0.0,
             verdict=verdict.kind if verdict else None,
             status=status,
-            is_proven=verdict is not None and verdict.confidence is Confidence.PROVEN,
+            is_proven=verdict is not None and self._is_proven(verdict),
             has_few_keepalives=verdict is not None and verdict.has_few_keepalives,
             is_strong_suspect=is_suspect and self._is_strong_suspect(verdict),
-            pending_limit_s=report.max_hold_s if is_suspect else None,
+            pending_limit_s=report.max_hold_s if is_suspect or is_job_in_cycle else None,
             has_stopped=is_first_holder and report.is_not_kept_alive,
             may_never_renew=is_first_holder and self._may_never_renew(),
             accepted=verdict.accepted if verdict else None,
@@ -111,16 +115,19 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
 
     @property
     def verdicts(self) -> list[Verdict]:
-        """Return the verdicts on this key, most severe first. A waiter rarely has any."""
+        """Return the verdicts that can select this key, most severe first. A waiter has few."""
+        report, cycle = self.report, self.report.cycle
+        if cycle and not cycle.is_leak_selectable:
+            report = report.without_leak_in_cycle()
         return [
             verdict
-            for verdict in self.report.verdicts
+            for verdict in report.verdicts
             if verdict.key == self.key.key
             # A deadlock names one key, but it is about every holder in the cycle.
             or (
                 verdict.kind in DEADLOCK_VERDICTS
                 and self.is_holder
-                and self.key.lease_id in verdict.leases
+                and (cycle or self.key.lease_id in verdict.leases)
             )
         ]
 
@@ -139,7 +146,14 @@ class QueuedKey(Struct, frozen=True, kw_only=True):
     def proven_stuck_verdict(self) -> Verdict | None:
         """Return the key's proven deadlock or stall, which it may have beside a suspected leak."""
         stuck = (verdict for verdict in self.verdicts if verdict.kind in NAMED_VERDICTS)
-        return next((found for found in stuck if found.confidence is Confidence.PROVEN), None)
+        return next(filter(self._is_proven, stuck), None)
+
+    def _is_proven(self, verdict: Verdict) -> bool:
+        """Return whether a verdict is proven. Of overlapping cycles, only the listed ring is."""
+        is_off_ring = (
+            verdict.kind is VerdictKind.DEADLOCK and self.key.lease_id not in verdict.leases
+        )
+        return verdict.confidence is Confidence.PROVEN and not is_off_ring
 
     def _may_never_renew(self) -> bool:
         """

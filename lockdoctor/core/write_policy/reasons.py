@@ -31,6 +31,8 @@ USE_RELEASE = WayOut("Use --how release to delete only the lock's key.", {"--how
 USE_FORCE = WayOut("Use --force to revoke it anyway.", {"--force": True})
 REVOKES_WHEN_FULL = "--how revoke still works."
 
+MAX_NAMED_LOCKS = 10
+
 
 class RefusalReason(Fact, frozen=True):
     """Base class of the reasons why lockdoctor refuses to act on a target."""
@@ -42,6 +44,8 @@ class RefusalReason(Fact, frozen=True):
     If a key may be data, the advice of the other reasons would guide the user to delete it anyway,
     one override at a time.
     """
+    hides_other_advice: ClassVar[bool] = False
+    """Whether its way out replaces those of the other reasons."""
     way_out: ClassVar[WayOut] = WayOut()
 
     def find_way_out(self) -> WayOut:
@@ -111,11 +115,32 @@ class FewKeepalives(Unconfirmed, frozen=True, tag="not-judged"):
 
 
 class NotALeak(Unconfirmed, frozen=True, tag="not-judged"):
-    """The lock is deadlocked or stalled, which selects it only by name and only if proven."""
+    """The lock is self-deadlocked or stalled, which selects it only by name and only if proven."""
 
     def sentence(self) -> str:
         what = "stall" if self.verdict is VerdictKind.STALLED_HOLDER else "deadlock"
         return f"A script frees it only by name, and only if the {what} is proven."
+
+
+class InCycle(Unconfirmed, frozen=True, tag="not-judged"):
+    """The lock is in a cycle of waits, in which a leak, a job and a deadlock look the same."""
+
+    def sentence(self) -> str:
+        return "It is in a cycle of waits, so a person must choose what to free."
+
+
+class LeaseNotForced(RefusalReason, frozen=True, tag="not-judged"):
+    """A refused lease has several holds or a leadership, which one --force would all end."""
+
+    way_out = WayOut("To free one lock, name it.")
+    hides_other_advice = True
+
+    locks: tuple[bytes, ...]
+
+    def sentence(self) -> str:
+        more = len(self.locks[MAX_NAMED_LOCKS:])
+        names = ", ".join(map(display_name, self.locks[:MAX_NAMED_LOCKS]))
+        return f"The lease holds {names}{f' and {more:,} more' if more else ''}."
 
 
 class IsWaiter(RefusalReason, frozen=True, tag="is-waiter"):
@@ -441,6 +466,7 @@ class TreatSkip(enum.Enum):
     """Why `check --treat` skips a leaked lock that a script could free. The value is a clause."""
 
     RUN_CUT_SHORT = "the check ended early"
+    IN_CYCLE = "it is in a cycle of waits, so a person must choose what to free"
     NOT_PROVEN = "the leak is not confirmed"
     NO_CONTENDER = "the blocking key does not belong to this lock"
     NEARLY_DECLARED = "a [[lock]] in lockdoctor.toml nearly matches it"

@@ -6,6 +6,7 @@ follows if the target was named, was found under a prefix, or was taken by --who
 
     row says    at a prompt     in a script, or with --verdict
     OK          no objection    no objection
+    CONFIRM     ask             no objection
     ASK         ask             refuse
     OFFER       ask             skip
     SKIP        skip            skip
@@ -216,6 +217,11 @@ def within_limit(facts: Facts, _: Request) -> Risk:
     return reasons.NotOverLimit(facts.pending_limit_s)
 
 
+def in_cycle(facts: Facts, _: Request) -> Risk:
+    """The holder's session and others wait for each other. A healthy job can be among them."""
+    return reasons.InCycle(facts.verdict, facts.status) if facts.is_in_cycle else None
+
+
 def no_finding(facts: Facts, _: Request) -> Risk:
     """The key is healthy, a leader, a registration or a waiter, or it could not be classified."""
     if has_finding(facts) or facts.pending_limit_s or facts.has_stopped or facts.may_never_renew:
@@ -273,7 +279,7 @@ def unselected_finding(facts: Facts, request: Request) -> Risk:
     if not has_finding(facts) or facts.verdict in LOCK_LEAKS or is_selected(facts, request):
         return None
     if facts.verdict in NAMED_VERDICTS:
-        return reasons.NotALeak(facts.verdict, facts.status)
+        return in_cycle(facts, request) or reasons.NotALeak(facts.verdict, facts.status)
     return reasons.NotFlagged(facts.verdict, facts.status)
 
 
@@ -431,6 +437,7 @@ class Response(NamedTuple):
 
 
 OK = Response(Outcome.ALLOW, Outcome.ALLOW)
+CONFIRM = Response(Outcome.ASK, Outcome.ALLOW)
 ASK = Response(Outcome.ASK, Outcome.REFUSE)
 OFFER = Response(Outcome.ASK, Outcome.SKIP)
 SKIP = Response(Outcome.SKIP, Outcome.SKIP)
@@ -475,6 +482,7 @@ KEY_RULES = (
     Rule(waiter,                    OK,      SKIP,      SKIP),
     Rule(possible_waiter,           OK,      SKIP,      OK),
     Rule(within_limit,              REFUSE,  SKIP,      OK,      FORCEABLE),
+    Rule(in_cycle,                  CONFIRM, SKIP,      OK,      FORCEABLE),
     Rule(no_finding,                REFUSE,  SKIP,      OK,      FORCEABLE),
     Rule(not_kept_alive,            ASK,     SKIP,      OK,      FORCEABLE),
     Rule(nearly_declared,           REFUSE,  REFUSE,    OK,      FORCEABLE),
@@ -522,6 +530,7 @@ def _find_treat_skip(facts: Facts, treat: TreatFacts) -> TreatSkip | None:
     is_kind_uncertain = facts.may_be_data or facts.is_kind_likely
     skips = {
         TreatSkip.RUN_CUT_SHORT: not treat.is_run_complete,
+        TreatSkip.IN_CYCLE: facts.is_in_cycle,
         TreatSkip.NOT_PROVEN: not facts.is_confirmed_leak
         or (is_kind_uncertain and not treat.is_foreign_key),
         TreatSkip.NO_CONTENDER: treat.is_foreign_key,

@@ -62,6 +62,7 @@ from lockdoctor.output.messages.findings import HOW_TO_TELL, finding_headline
 from lockdoctor.output.messages.process_details import process_lines
 from lockdoctor.output.messages.reasons import explain_session, explain_verdict
 from lockdoctor.output.messages.run_notes import describe_run
+from lockdoctor.output.messages.several_findings import explain_cycle
 from lockdoctor.output.messages.summary import (
     Message,
     alarm_messages,
@@ -264,7 +265,8 @@ def _finding_sections(report: Report, title: LockTitleRenderer) -> Iterator[Mark
 
 def _finding_card(block: Block, title: LockTitleRenderer, anchor: str | None = None) -> Markup:
     (verdict, lock), report = block.finding, block.report
-    fields = _line_fields([*block.holder, *block.code, *block.also], report)
+    lines = [*explain_cycle(block.members), *block.holder, *block.code, *block.also]
+    fields = _line_fields(lines, report)
     tone = verdict_tone(verdict)
     heading = tag("h3", title(lock.lock)) if lock else None
     return tag(

@@ -26,9 +26,11 @@ from lockdoctor.output.messages.code_lines import (
     find_code_answer,
     list_lines,
 )
+from lockdoctor.output.messages.cycle_steps import list_cycle_steps, sort_cycle_locks
 from lockdoctor.output.messages.findings import (
     brief_title,
     cycle_lines,
+    find_own_finding,
     finding_headline,
     finding_text,
     join_names,
@@ -69,25 +71,50 @@ class Block(Struct, frozen=True, dict=True):
     report: Report
     is_brief: bool = False
     """Whether to omit the remarks that each of several blocks would repeat."""
+    is_one_lock: bool = False
+    """Whether to leave out the other locks of a cycle."""
 
     @classmethod
-    def of_lock(cls, lock: LockReport, report: Report) -> Block:
+    def of_lock(cls, lock: LockReport, report: Report, *, is_brief: bool = False) -> Block:
         """Return the block of any lock, with or without a finding."""
-        return cls(Finding(main_verdict(lock), lock), report)
+        return cls(Finding(main_verdict(lock), lock), report, is_brief, is_one_lock=True)
+
+    @cached_property
+    def cycle_locks(self) -> list[LockReport]:
+        """The locks to give a step each, if the finding's holder and others wait for each other."""
+        lock = self.finding.lock
+        if lock is None or not self.finding.has_mutual_wait:
+            return []
+        if lock.cycle and self.finding.is_cycle and not self.is_one_lock:
+            return sort_cycle_locks(self.report.cycles[lock.cycle.first_lock])
+        return [lock]
+
+    @cached_property
+    def members(self) -> list[Block]:
+        """The blocks that a cycle's locks would have without it; empty for any other finding."""
+        locks = self.cycle_locks if self.finding.is_cycle else []
+        is_brief = self.is_brief or len(locks) > 1
+        return [Block(find_own_finding(lock), self.report, is_brief) for lock in locks]
 
     @cached_property
     def holder(self) -> list[HolderLine]:
         """The Holder lines; empty if the process is unknown and no search was made."""
+        if self.members:
+            return merge_lines(((it, it.holder) for it in self.members), len(self.members))
         return holder_lines(self.finding, self.report, is_brief=self.is_brief)
 
     @cached_property
     def code(self) -> list[HolderLine]:
         """The Code, Stack and Fix lines."""
+        if self.members:
+            return merge_lines(((it, it.code) for it in self.members), len(self.members))
         return code_lines(underlying_leak(self.finding), self.report, is_brief=self.is_brief)
 
     @cached_property
     def steps(self) -> list[Step]:
-        """Up to four next steps."""
+        """Up to four next steps. A cycle has more, because each of its locks gets one."""
+        if self.cycle_locks:
+            return list_cycle_steps(self.cycle_locks, self.report)
         return finding_steps(self.finding, self.report)
 
     @cached_property
@@ -133,7 +160,7 @@ class Block(Struct, frozen=True, dict=True):
 
         That is unnecessary if the Code line names the leak.
         """
-        return not isinstance(find_code_answer(self.finding), Fixable)
+        return self.finding.is_cycle or not isinstance(find_code_answer(self.finding), Fixable)
 
     @property
     def _lesser_findings(self) -> list[Finding]:
@@ -143,6 +170,7 @@ class Block(Struct, frozen=True, dict=True):
             for other in (lock.verdicts if lock else ())
             if other.is_finding and other not in (verdict, underlying_leak(self.finding).verdict)
             if underlying_leak(Finding(other, lock)).verdict is not verdict
+            if not Finding(other, lock).cycle  # the cycle's block explains those
             # Skip the long-TTL finding of a stuck hold, whose main sentence already says when the
             # lease expires.
             if not (other.kind is VerdictKind.LONG_TTL and lock and lock.slow_expiry)
@@ -163,11 +191,18 @@ class Block(Struct, frozen=True, dict=True):
 
 
 def list_blocks(report: Report) -> list[Block]:
-    """Return a block for each lock with findings and each finding without a lock, worst first."""
+    """Return a block for each cycle, each other lock and each finding without one, worst first."""
     worst: dict[int, Finding] = {}
-    for finding in report.located_findings:
+    for finding in list_separate_findings(report):
         worst.setdefault(id(finding.lock or finding), finding)
     return [Block(finding, report) for finding in worst.values()]
+
+
+def list_separate_findings(report: Report) -> Sequence[Finding]:
+    """Return the findings, except those on the holds in a cycle, which its block explains."""
+    if not report.cycles:
+        return report.located_findings
+    return [it for it in report.located_findings if it.is_cycle or not it.cycle]
 
 
 def name_locks(blocks: Sequence[Block]) -> str:

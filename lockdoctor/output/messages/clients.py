@@ -13,6 +13,7 @@ from lockdoctor.core.formatting import (
     shorten_middle,
 )
 from lockdoctor.core.locks.leases import LeaseId
+from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.code_list import ListedPlace
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
@@ -121,7 +122,9 @@ def list_evidence(finding: Finding) -> Sequence[Evidence]:
     verdicts = finding.lock.verdicts if finding.lock else [finding.verdict]
     if len(verdicts) == 1:  # a copy costs 0.5% of `python -m tests.benchmarks.jobs renewed`
         return verdicts[0].evidence
-    return [fact for verdict in verdicts for fact in verdict.evidence]
+    # A deadlock's evidence is also about the other holders in its cycle.
+    own = (verdict for verdict in verdicts if verdict.kind is not VerdictKind.DEADLOCK)
+    return [fact for verdict in own for fact in verdict.evidence]
 
 
 def collect_evidence(finding: Finding, kind: type[T]) -> list[T]:

@@ -6,11 +6,9 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from lockdoctor.core.analysis.shared_sessions import is_breaker_shared
 from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
-from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.model.verdict import Verdict, VerdictKind, first_evidence
+from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.notes import Note
 from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
@@ -157,29 +155,19 @@ def _suggest_release(
 
 
 def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
-    """Suggest revoking the session that breaks the deadlock with the least damage."""
+    """Suggest revoking the session that waits behind its own key. A cycle's locks get their own."""
     verdict, label = finding.verdict, "Break the deadlock (asks first)"
     cycle, breaker = verdict.reason, first_evidence([verdict], CheapestBreak)
-    if not isinstance(cycle, WaitCycle) or breaker is None or _may_depose_leader(verdict):
+    if not isinstance(cycle, WaitCycle) or breaker is None or finding.is_cycle:
         return SuggestedCommand(label, (), is_revoke=True)
-    user_flags = user_flags.for_several_locks()
-    name = next(edge.waits_for for edge in cycle.ring if edge.behind == breaker.lease)
-    if is_breaker_shared(cycle, breaker) and is_nameable(name):
-        # Between two attempts, a retrying session has no key in the other queues, so `revoke` could
-        # not find them by itself. Pass them as prefixes.
-        queues = sorted(edge.waits_for + b"/" for edge in cycle.ring) if cycle.has_retries else []
-        user_flags = user_flags if queues else user_flags.for_lock(name)
-        line = revoke_command(user_flags, [name], {"--how": "release"}, prefixes=queues)
+    user_flags, name = user_flags.for_several_locks(), cycle.ring[0].waits_for
+    if cycle.has_retries and is_nameable(name):
+        # Its keys change while the user reads the plan, so `revoke` would refuse to end it.
+        line = revoke_command(user_flags, [name], {"--how": "release"}, prefixes=[name + b"/"])
     else:
         prefixes = _prefix_if_keys_are_hidden(finding.lock, breaker.lease)
         line = revoke_command(user_flags, [breaker.lease], prefixes=prefixes)
     return SuggestedCommand(label, (line,), is_revoke=True)
-
-
-def _may_depose_leader(verdict: Verdict) -> bool:
-    """Return whether a deadlock of several sessions involves a lock that is named like a leader."""
-    ring = verdict.reason.ring if isinstance(verdict.reason, WaitCycle) else ()
-    return len(ring) > 1 and any(has_leader_word(edge.waits_for) for edge in ring)
 
 
 def _prefix_if_keys_are_hidden(report: LockReport | None, lease: LeaseId) -> list[bytes]:

@@ -3,7 +3,8 @@
 from __future__ import annotations
 
 from collections import Counter
-from collections.abc import Iterator, Sequence
+from collections.abc import Collection, Iterator, Sequence
+from itertools import islice
 from typing import NamedTuple
 
 from lockdoctor.core.evidence.fact import Evidence
@@ -64,6 +65,7 @@ from lockdoctor.output.messages.reasons import (
     explain_verdict,
 )
 from lockdoctor.output.messages.run_notes import describe_keepalive
+from lockdoctor.output.rows import MAX_ROWS
 
 MAX_LISTED = 2
 """How many names, reasons or gaps a message lists. The rest are only counted."""
@@ -87,7 +89,11 @@ FOR_PROGRESS = "for progress, though a job can be quiet."
 HOW_TO_TELL = f"Check the holder's log {FOR_PROGRESS}"
 WORKER_OR_STANDBY = "It may be a blocked worker, or a standby that has leaked this lock."
 
-MAY_BE_NO_DEADLOCK = "Leaders or long jobs on shared sessions look the same."
+MAY_BE_NO_DEADLOCK = (
+    "If a service shares its session, each may be a leak or a long job instead, so check each"
+    " holder's log for progress."
+)
+IN_CYCLE = "It is in a cycle of waits, which may be a deadlock."
 
 _CAVEAT_EVIDENCE = (
     FreedBefore,
@@ -114,6 +120,12 @@ def underlying_leak(finding: Finding) -> Finding:
         return finding
     suspected = (other for other in lock.verdicts if other.kind is VerdictKind.SUSPECTED_LEAK)
     return Finding(next(suspected, verdict), lock)
+
+
+def find_own_finding(lock: LockReport) -> Finding:
+    """Return the verdict on a lock's hold apart from any cycle. It may not be a finding yet."""
+    own = [verdict for verdict in lock.verdicts if verdict.kind is not VerdictKind.DEADLOCK]
+    return Finding(next((it for it in own if it.kind in FLAGGING_VERDICTS), own[0]), lock)
 
 
 def find_leaking_lease(finding: Finding) -> LeaseId | None:
@@ -172,17 +184,24 @@ class Headline(NamedTuple):
 def build_headline(finding: Finding, report: Report) -> Headline:
     """Say what is wrong and why, naming the lock if the finding has one."""
     verdict, lock = finding
-    if isinstance(cycle := verdict.reason, WaitCycle):  # a deadlock, which can span several locks
-        # `ring` has an edge per session in the cycle, and `waits_for` is the name of a lock.
-        names = sorted(map(brief_name, {edge.waits_for for edge in cycle.ring}))
-        predicate = "are deadlocked" if names[1:] else "is deadlocked"
-        return Headline(join_names(names), predicate, explain_reason(cycle))
+    if isinstance(cycle := verdict.reason, WaitCycle):
+        if part := finding.cycle:
+            return Headline(_name_cycle(part.locks), "may be deadlocked", explain_reason(cycle))
+        return Headline(brief_name(cycle.ring[0].waits_for), "is deadlocked", explain_reason(cycle))
     if lock is None:
         return _group_headline(verdict)
     if countdown := _find_leading_countdown(verdict, lock):
         return Headline(brief_title(lock), "is not kept alive", explain_countdown(countdown, lock))
     predicate = verdict.kind.headline.format(status=status.headline_status(verdict))
     return Headline(brief_title(lock), predicate, explain_verdict(verdict, lock, report))
+
+
+def _name_cycle(locks: Collection[bytes]) -> str:
+    """Name a cycle's locks: "/a, /b and /c", or "/a, /b and 40 more"."""
+    *leading, last = names = [brief_name(name) for name in islice(locks, MAX_ROWS)]
+    if len(locks) > MAX_ROWS or not leading:
+        return join_names(names, len(locks))
+    return f"{', '.join(leading)} and {last}"
 
 
 def finding_headline(finding: Finding, report: Report, *, is_hedged: bool = False) -> str:
@@ -242,6 +261,8 @@ def list_caveats(verdict: Verdict, lock: LockReport) -> Iterator[str]:
     """Yield the facts that change what the reader should do, such as a foreign holder."""
     if verdict.kind in FLAGGING_VERDICTS:
         yield from _describe_behavior(verdict, lock)
+    if lock.cycle and verdict.kind in FLAGGING_VERDICTS:
+        yield IN_CYCLE
     if lock.is_in_grace_period:
         yield JUST_UNBLOCKED
     if lock.is_presumed_leader:

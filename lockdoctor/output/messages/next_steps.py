@@ -20,6 +20,7 @@ from lockdoctor.core.report.unknown_keys import pick_key_to_declare
 from lockdoctor.output.messages import suggested_commands as commands
 from lockdoctor.output.messages.block import Block, list_blocks
 from lockdoctor.output.messages.code_lines import find_code_answer
+from lockdoctor.output.messages.cycle_steps import list_cycle_steps
 from lockdoctor.output.messages.findings import brief_title, underlying_leak
 from lockdoctor.output.messages.holder import has_searched, is_holder_known, keepalive_process_lines
 from lockdoctor.output.messages.keyless_leases import are_keyless_leases_growing
@@ -35,6 +36,7 @@ from lockdoctor.output.messages.steps import (
     find_holder,
     find_limit_time,
     find_process,
+    inspect_after_grace,
     inspect_cause,
     inspect_step,
     inspect_waiting_holder,
@@ -42,7 +44,6 @@ from lockdoctor.output.messages.steps import (
     is_short,
     release_session,
     release_several,
-    release_step,
     release_unproven,
     rescan_command,
     scan_at_limit,
@@ -94,7 +95,17 @@ def next_steps(report: Report, blocks: Sequence[Block] | None = None) -> list[St
     # Without the step that follows it, an unproven `revoke` would look like the only choice.
     healthy = (step for step in steps[MAX_STEPS : MAX_STEPS + 1] if step.purpose is Purpose.DECLARE)
     steps = [*steps[:MAX_STEPS], *healthy]
+    if has_several and (in_cycles := [lock for block in blocks for lock in block.cycle_locks]):
+        own = list_cycle_steps(in_cycles, report)
+        steps = _merge_steps(own, steps) if blocks[0].cycle_locks else _merge_steps(steps, own)
     return add_tracing_steps(steps, report, blocks, partial(rescan_command, report))
+
+
+def _merge_steps(first: Sequence[Step], second: Sequence[Step]) -> list[Step]:
+    """Join two lists of steps, with each command once, and `init` still at the end."""
+    known = {step.command for step in first}
+    steps = [*first, *(step for step in second if not step.command or step.command not in known)]
+    return sorted(steps, key=lambda step: step.purpose is Purpose.DECLARE)
 
 
 def add_tracing_steps(
@@ -121,6 +132,7 @@ def _needs_source_hint(report: Report, blocks: Sequence[Block], steps: Sequence[
     """Return whether this run looked for a leak's process, and nothing points to --source yet."""
     if not has_searched(report) or any(step.purpose is Purpose.FIND_CODE for step in steps):
         return False
+    blocks = [it for block in blocks for it in block.members or [block]]
     leaks = [it for it in blocks if it.is_long_hold or it.situation is Situation.SESSION_LEAK]
     has_code = report.source_root or any(find_code_answer(block.finding) for block in leaks)
     return bool(leaks) and not has_code
@@ -137,8 +149,10 @@ def _select(blocks: Sequence[Block], situation: Situation) -> list[Block]:
 
 
 def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
-    """Return the steps for several findings. The last ones are the least important."""
+    """Return the steps for several findings outside cycles. The last are the least important."""
     causes = _drop_bystanders(blocks, report) or blocks
+    worst = causes[0]
+    blocks, causes = ([it for it in group if not it.cycle_locks] for group in (blocks, causes))
     holds = [block.finding for block in causes if block.situation in RELEASABLE]
     releases = list(filter(None, _release_proven(causes, report)))
     unproven = release_unproven([block.finding for block in causes if block.is_unproven], report)
@@ -148,23 +162,25 @@ def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     if queued := next(filter(has_queued, proven), None):
         inspect_awaited = inspect_cause(queued, report, "Inspect the awaited lock")
         release_queued = release_session(queued, report, is_named=True)
-    worst, has_revoke = causes[0], bool(releases or unproven or release_queued)
+    has_revoke = bool(releases or unproven or release_queued)
     steps: list[Step | None]
-    if worst.situation in RELEASABLE or (has_revoke and worst.situation in _COVERED_BY_RELEASES):
+    if worst.cycle_locks:
+        steps = []
+    elif worst.situation in RELEASABLE or (has_revoke and worst.situation in _COVERED_BY_RELEASES):
         # If an earlier run identified one holder, still suggest how to find the others.
         unknown = (hold for hold in holds if not is_holder_known(hold, report))
         first = islice(chain(unknown, holds), 1)
         steps = [find_holder(underlying_leak(hold), report, for_all=True) for hold in first]
         if not has_revoke:
             steps.append(
-                stop_rewriter(worst.finding, report) or inspect_step(worst.finding, report)
+                stop_rewriter(worst.finding, report)
+                or inspect_after_grace(worst.finding, report)
+                or inspect_step(worst.finding, report)
             )
-    else:  # such as a deadlock, which has steps of its own
+    else:  # such as a missing lease, which has steps of its own
         steps = list(worst.steps)
     steps += releases
-    if deadlocks := _select(blocks, Situation.DEADLOCK):  # the likeliest reason why a holder waits
-        steps.append(release_step(deadlocks[0].finding, report))
-    elif waiting := _select(blocks, Situation.HOLDER_WAITS):
+    if waiting := _select(blocks, Situation.HOLDER_WAITS):
         steps.append(inspect_waiting_holder(waiting[0].finding, report))
     steps += (inspect_awaited, unproven or release_queued)
     if has_init := bool(_select(blocks, Situation.POSSIBLE_LEAK)):
@@ -191,7 +207,8 @@ def _drop_bystanders(blocks: Sequence[Block], report: Report) -> list[Block]:
         lock = block.finding.lock
         blocker = lock.waits_for.lock if lock and lock.waits_for else None
         is_stuck = block.situation is Situation.HOLDER_WAITS and blocker in reported
-        if not (is_stuck or block.is_finishing or block.situation is Situation.PRESUMED_LEADER):
+        is_excused = is_stuck or block.is_finishing or block.situation is Situation.PRESUMED_LEADER
+        if block.cycle_locks or not is_excused:
             kept.append(block)
     return kept
 

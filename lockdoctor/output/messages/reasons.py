@@ -107,7 +107,7 @@ def explain_reason(reason: Evidence | UndeterminedReason) -> str:
         case WaitCycle(ring=(_,)):
             return "a session waits behind its own key"
         case WaitCycle():
-            return f"{count(reason.sessions, 'session')} wait for each other"
+            return "their holders' sessions wait for each other"
         case LeaseEnded():
             return "its lease has ended"
         case NotRenewed():

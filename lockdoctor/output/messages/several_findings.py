@@ -8,7 +8,7 @@ the same explanation share one. What --local or --source found is listed before 
 from __future__ import annotations
 
 from collections import defaultdict
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 
 from lockdoctor.core.evidence.holds import UsualLength
 from lockdoctor.core.evidence.queue import HolderWaits
@@ -57,6 +57,8 @@ from lockdoctor.output.rows import MAX_ROWS
 MAX_PARAGRAPHS = 2
 """If more locks have the same verdict, such as a long TTL, only the first is described."""
 
+_NAMED_LIKE_LEADER, _NOT_OVER_LIMIT = "Named like a leader", "Not proven over the limit"
+
 _SIGN_TEXTS = {
     LeakSign.RETURNED: "A leak in the code",
     LeakSign.CODE: "The code can leak",
@@ -83,11 +85,9 @@ def _has_process(finding: Finding, report: Report) -> bool:
 
 
 def _list_lock_blocks(report: Report) -> list[Block]:
-    """Return a block for each row. Unlike `list_blocks`, this includes every lock of a deadlock."""
+    """Return a block for each row. Unlike `list_blocks`, this includes every lock of a cycle."""
     locks = *report.flagged_locks, *report.unknown_rows
-    return [
-        Block(Finding(status.main_verdict(lock), lock), report, is_brief=True) for lock in locks
-    ]
+    return [Block.of_lock(lock, report, is_brief=True) for lock in locks]
 
 
 def explain_findings(
@@ -130,7 +130,8 @@ def explain_findings(
         elif shows_all or len(group) <= MAX_PARAGRAPHS:
             for block in group:
                 text = block.describe(with_hedge=block is first)
-                yield _build_message(block, text, list_details([block]))
+                message = _build_message(block, text, list_details([block]))
+                yield message._replace(groups=explain_cycle(block.members))
         else:
             others = HolderLine(ALSO, f"{name_locks(group[1:])}.")
             yield _build_message(first, first.describe(), [*list_details(group), others])
@@ -186,6 +187,27 @@ def _list_by_explanation(blocks: Sequence[Block]) -> list[tuple[str, list[Block]
     return list(by_explanation.items())
 
 
+def explain_cycle(members: Iterable[Block]) -> list[HolderLine]:
+    """List the locks of a cycle by what else is known of each hold."""
+    by_explanation: dict[str, list[Block]] = defaultdict(list)
+    for member in members:
+        if text := _explain_member(member):
+            by_explanation[text].append(member)
+    return [HolderLine(text, name_locks(own)) for text, own in by_explanation.items()][:MAX_ROWS]
+
+
+def _explain_member(block: Block) -> str:
+    """Return what sets a hold in a cycle apart; "" if it may just be a leak or a long job."""
+    verdict, lock = underlying_leak(block.finding)
+    if lock is None or verdict.kind is VerdictKind.LEAKED_LOCK:
+        return _explain_hold(block)
+    if lock.is_presumed_leader:
+        return _NAMED_LIKE_LEADER
+    if lock.max_hold_s is not None:
+        return f"{_NOT_OVER_LIMIT}{describe_limit(verdict, lock)}"
+    return _explain_hold(block) if block.leak_sign else ""
+
+
 def _list_by_session(blocks: Sequence[Block]) -> list[tuple[str, list[Block]]]:
     """Group the long holds that share a session."""
     by_lease: dict[object, list[Block]] = defaultdict(list)
@@ -229,13 +251,13 @@ def _explain_hold(block: Block) -> str:
     wait = first_evidence([verdict], HolderWaits)
     match block.situation:
         case Situation.PRESUMED_LEADER:
-            return "Named like a leader"
+            return _NAMED_LIKE_LEADER
         case Situation.HOLDER_WAITS if wait:
             return f"May be stuck behind {brief_name(wait.lock)}"
         case Situation.MAY_BE_WAITING:
             return "May be waiting behind an older key"
         case Situation.BEFORE_LIMIT:
-            return f"Not proven over the limit{describe_limit(verdict, lock)}"
+            return f"{_NOT_OVER_LIMIT}{describe_limit(verdict, lock)}"
         case situation if verdict.kind is VerdictKind.LEAKED_LOCK:
             may_lead = situation is Situation.POSSIBLE_LEAK and lock.may_be_leader
             doubt = ", or a leader" if may_lead else ""
@@ -248,13 +270,18 @@ def _explain_hold(block: Block) -> str:
 def _list_remarks(block: Block) -> list[HolderLine]:
     """Return a lock's lesser findings, and the caveats that its row and explanation leave out."""
     verdict, lock = underlying_leak(block.finding)
+    if block.members:
+        notes = (
+            (it, [line for line in _list_remarks(it) if line.label != ALSO]) for it in block.members
+        )
+        return [*merge_lines(notes, len(block.members)), *block.also]
     if lock is None or not block.is_long_hold:
         return block.also  # its own paragraph has the caveats
     caveats = list(wording.list_caveats(verdict, lock))
     if not caveats:
         return block.also
     # Why a key counts as a lock matters only before a write, and `show` and `revoke` print it.
-    omitted = {wording.NAME_ONLY, wording.SHORT_HOLDS_ONLY}
+    omitted = {wording.NAME_ONLY, wording.SHORT_HOLDS_ONLY, wording.IN_CYCLE}
     omitted |= {wording.LEADER_NAME, wording.MAY_BE_WAITING, wording.JUST_UNBLOCKED}
     explained: tuple[type, ...] = (ShortHolds, UsualLength, SlowExpiry)
     if block.situation is Situation.HOLDER_WAITS:

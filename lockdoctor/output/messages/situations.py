@@ -6,7 +6,7 @@ import enum
 
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import FarBeyondPast, MovesByExpiry
-from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits
+from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.locks.locks import Seniority
 from lockdoctor.core.model.verdict import (
     LOCK_LEAKS,
@@ -42,7 +42,8 @@ class Situation(enum.Enum):
     POSSIBLE_LEAK = enum.auto()
     """The holder may be a leader, or a long job."""
     SLOW_HOLDER = enum.auto()
-    DEADLOCK = enum.auto()
+    CYCLE = enum.auto()
+    """The finding is on a whole cycle of waits. `cycle_steps` has the steps for its locks."""
     SESSION_LEAK = enum.auto()
     OTHER = enum.auto()
 
@@ -58,6 +59,8 @@ def classify_finding(finding: Finding) -> Situation:
     verdict, lock = underlying_leak(finding)
     if lock is None:
         return Situation.SESSION_LEAK if verdict.kind in SESSION_LEAKS else Situation.OTHER
+    if finding.is_cycle:
+        return Situation.CYCLE
     if lock.has_holder_exited:
         return Situation.HOLDER_EXITED
     if verdict.kind in LOCK_LEAKS:
@@ -68,8 +71,7 @@ def classify_finding(finding: Finding) -> Situation:
             return Situation.NOT_KEPT_ALIVE
         if is_slow:
             return Situation.SLOW_HOLDER
-    can_break = verdict.kind is VerdictKind.DEADLOCK and first_evidence([verdict], CheapestBreak)
-    return Situation.DEADLOCK if can_break else Situation.OTHER
+    return Situation.OTHER
 
 
 def _classify_leak(verdict: Verdict, lock: LockReport) -> Situation:

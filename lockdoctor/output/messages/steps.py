@@ -18,12 +18,11 @@ from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.processes import KeptAliveBy
-from lockdoctor.core.evidence.queue import HolderWaits, WaitCycle
+from lockdoctor.core.evidence.queue import HolderWaits
 from lockdoctor.core.formatting import format_time
 from lockdoctor.core.locks.hand_made import has_leader_word
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Kind, Lock
 from lockdoctor.core.model.verdict import (
-    DEADLOCK_VERDICTS,
     RESTART_COST,
     Confidence,
     VerdictKind,
@@ -36,7 +35,12 @@ from lockdoctor.output.messages.candidates import has_only_old_replies
 from lockdoctor.output.messages.clients import HolderLine, collect_evidence
 from lockdoctor.output.messages.code_lines import find_code_answer, find_code_list
 from lockdoctor.output.messages.finding_commands import suggest_commands
-from lockdoctor.output.messages.findings import brief_title, find_leaking_lease, underlying_leak
+from lockdoctor.output.messages.findings import (
+    brief_title,
+    find_leaking_lease,
+    find_own_finding,
+    underlying_leak,
+)
 from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
 from lockdoctor.output.messages.release_steps import (
     GroupRelease,
@@ -78,6 +82,8 @@ class Purpose(enum.Enum):
     """Run `show` on the finding's own lock."""
     INSPECT_CAUSE = enum.auto()
     """Run `show` on the lock that the holder waits for."""
+    INSPECT_LATER = enum.auto()
+    """Run `show` once the lock's grace period has ended."""
     FIND_CODE = enum.auto()
     """Run a command with --source."""
     FIX = enum.auto()
@@ -196,15 +202,29 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     For a proven leak, the step also frees the session's other proven leaks. Otherwise a waiter
     would get this lock, only to block on the next.
     """
+    if finding.lock and finding.has_mutual_wait:
+        return release_from_cycle(finding.lock, report)
     if finding.lock and finding.lock.is_not_kept_alive and not finding.lock.leak:
         return _free_now(finding, report)
     suggestions = suggest_commands(finding, report.user_flags, report.notes)
     command = next((other.lines[0] for other in suggestions if other.is_revoke), None)
     if command is None:
         return None
-    if finding.verdict.kind in DEADLOCK_VERDICTS:
+    if finding.verdict.kind is VerdictKind.SELF_DEADLOCK:
         return Step("Break it", command, "asks first", purpose=Purpose.REVOKE)
     return release_session(finding, report)
+
+
+def release_from_cycle(lock: LockReport, report: Report) -> Step | None:
+    """Return the step that frees only this lock, whose holder is one of several that wait."""
+    user_flags = report.user_flags
+    release = commands.prepare_release(lock, user_flags, notes=report.notes, may_wait=True)
+    command = commands.release_command([release], user_flags) if release else None
+    if release is None or command is None:
+        return None
+    group = GroupRelease(command, lock_count=1, keeps_session=release.keeps_session)
+    label = f"If {brief_title(lock)} has leaked"
+    return _build_release_step(label, group, [find_own_finding(lock)])
 
 
 def _list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
@@ -229,7 +249,7 @@ def _list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
 
 def _may_be_healthy(finding: Finding) -> bool:
     """Return whether a hold is unproven, or may be late only because it waited for a lock."""
-    return is_unproven(finding) or has_queued(finding)
+    return is_unproven(finding) or has_queued(finding) or finding.has_mutual_wait
 
 
 def is_only_suspect(finding: Finding) -> bool:
@@ -406,6 +426,16 @@ def scan_at_limit(finding: Finding, report: Report) -> Step | None:
     )
 
 
+def inspect_after_grace(finding: Finding, report: Report) -> Step | None:
+    """Say when to look again at a lock in its grace period, which gets no `revoke` until then."""
+    lock = finding.lock
+    if lock is None or lock.grace_ends_at is None:
+        return None
+    label = f"Look again after {format_time(math.ceil(lock.grace_ends_at))}"
+    command = commands.show_command(lock.lock, report.user_flags)
+    return Step(label, command, "its grace period then ends", purpose=Purpose.INSPECT_LATER)
+
+
 def inspect_step(finding: Finding, report: Report) -> Step:
     """Return the step that shows more about a finding."""
     if finding.lock is None or finding.lock.lock.holder is None:
@@ -447,6 +477,8 @@ def release_waiting_holder(finding: Finding, report: Report) -> Step | None:
     (verdict, lock), user_flags = underlying_leak(finding), report.user_flags
     if lock is None or classify_finding(finding) is not Situation.HOLDER_WAITS:
         return None
+    if finding.has_mutual_wait:  # it has such a step already
+        return None
     release = commands.prepare_release(lock, user_flags, verdict, report.notes, may_wait=True)
     command = commands.release_command([release], user_flags) if release else None
     if command is None:
@@ -459,25 +491,6 @@ def advice_step(finding: Finding, _: Report) -> Step:
     return Step("What to do", text=remedy_text(finding.verdict.remedy, finding.verdict.lock))
 
 
-def _declare_cycle(finding: Finding, report: Report) -> Step | None:
-    """Return the `init` step for an apparent deadlock between healthy leaders or jobs."""
-    cycle = finding.verdict.reason
-    if not isinstance(cycle, WaitCycle):
-        return None
-    # Only a scan of all these locks sees the cycle. Their queues are under `name/`.
-    prefixes = sorted({edge.waits_for + b"/" for edge in cycle.ring})
-    command = commands.init_command(prefixes, report.user_flags.for_several_locks())
-    return Step("If they are healthy", command, ASKS_EACH, purpose=Purpose.DECLARE)
-
-
-def _fix_lock_order(finding: Finding, _: Report) -> Step:
-    cycle = finding.verdict.reason
-    text = "acquire locks in the same order everywhere, or use a timeout."
-    if isinstance(cycle, WaitCycle) and cycle.has_retries:
-        text = "acquire locks in one order, or unlock before a retry."
-    return Step("Fix", text=text, purpose=Purpose.FIX)
-
-
 def _close_sessions(finding: Finding, report: Report) -> Step | None:
     """Say how to fix a session leak, unless --source already provides a Fix line."""
     if find_code_list(finding, report).fix:
@@ -488,7 +501,7 @@ def _close_sessions(finding: Finding, report: Report) -> Step | None:
     return Step("Fix", text=text, purpose=Purpose.FIX)
 
 
-_LEAK_STEPS = (inspect_cause, find_holder, stop_rewriter, release_step)
+_LEAK_STEPS = (inspect_cause, find_holder, stop_rewriter, release_step, inspect_after_grace)
 
 _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] = {
     Situation.HOLDER_EXITED: (_free_now,),
@@ -500,7 +513,6 @@ _STEPS: Mapping[Situation, Sequence[Callable[[Finding, Report], Step | None]]] =
     Situation.KNOWN_LEAK: (*_LEAK_STEPS, _give_own_limit),
     Situation.POSSIBLE_LEAK: (*_LEAK_STEPS, healthy_step),
     Situation.SLOW_HOLDER: (find_holder, advice_step),
-    Situation.DEADLOCK: (release_step, _declare_cycle, _fix_lock_order),
     Situation.SESSION_LEAK: (find_process, _close_sessions),
     Situation.OTHER: (advice_step, release_step, inspect_step),
 }

@@ -217,9 +217,11 @@ class StepList(Struct, frozen=True):
             label_width = max(column, _measure_label(step))
             text_width = options.max_width - label_width
             if step.text:
+                paragraph = LabeledText(label.ljust(label_width), step.text)
                 # On a narrow terminal, give up the alignment to leave more room for the text.
-                padded = label.ljust(label_width) if text_width >= MIN_TEXT_WIDTH else f"{label} "
-                yield from LabeledText(padded, step.text).__rich_console__(console, options)
+                if text_width < MIN_TEXT_WIDTH:
+                    paragraph = LabeledText(INDENT, f"{step.label}: {step.text}")
+                yield from paragraph.__rich_console__(console, options)
             elif _measure(step) <= text_width:
                 yield Segment(f"{set_cell_size(label, label_width)}{_join_note(step)}\n")
             elif (

@@ -65,6 +65,12 @@ class Candidate(Struct, frozen=True, kw_only=True):
             return True
         return any(key.queued.is_session_shared for key in self.contenders)
 
+    @property
+    def is_retrying(self) -> bool:
+        """Return whether it is in a cycle of retries, whose keys change too often for a revoke."""
+        cycles = (key.queued.report.cycle for key in self.contenders if key.facts.is_in_cycle)
+        return any(cycle and cycle.has_retries for cycle in cycles)
+
     def build_refusal(self, *reasons: RefusalReason) -> Refusal:
         if not self.contenders:
             return Refusal(lease_id=self.lease_id, lock=None, key=None, reasons=reasons)

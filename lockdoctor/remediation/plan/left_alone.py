@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 from lockdoctor.core.evidence.queue import CheapestBreak
-from lockdoctor.core.model.verdict import DEADLOCK_VERDICTS, first_evidence
+from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from lockdoctor.core.write_policy.reasons import RefusalReason
 from lockdoctor.core.write_policy.request import Caller, Request
 from lockdoctor.core.write_policy.rules import Outcome, decide, has_finding
@@ -45,8 +45,8 @@ def _may_be_suggested(contender: Contender) -> bool:
         return False
     if facts.is_in_grace_period:
         return False
-    # Revoking the cheapest session in a cycle ends the deadlock.
-    if verdict and verdict.kind in DEADLOCK_VERDICTS:
+    # Revoking the cheapest session ends a self-deadlock.
+    if verdict and verdict.kind is VerdictKind.SELF_DEADLOCK:
         cheapest = first_evidence([verdict], CheapestBreak)
         if cheapest is None or cheapest.lease != facts.lease_id:
             return False

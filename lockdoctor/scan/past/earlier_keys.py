@@ -13,7 +13,11 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from lockdoctor.core.analysis.shared_sessions import find_holder_to_trace, mark_reused_leases
+from lockdoctor.core.analysis.shared_sessions import (
+    find_holder_to_trace,
+    is_part_of_hold,
+    mark_reused_leases,
+)
 from lockdoctor.core.evidence.coverage import CoverageGap, CoverageGapReason, Part
 from lockdoctor.core.interfaces import Clock, Cluster, StopRequest
 from lockdoctor.core.locks.leases import LeaseId
@@ -135,15 +139,15 @@ class SessionSearch:
             except AccessDeniedError:
                 continue
             if not is_slow:
-                return await self._read_revisions(directory, holder, revisions)
+                return await self._read_revisions(directory, lock, revisions)
             self.cut_short_by = CoverageGapReason.TOO_SLOW
         return not is_slow
 
     async def _read_revisions(
-        self, directory: bytes, holder: LockKey, revisions: list[int]
+        self, directory: bytes, lock: LockReport, revisions: list[int]
     ) -> bool:
         """Read old revisions until a key is found on the holder's lease. False if time ran out."""
-        compacted = 0
+        holder, compacted = lock.lock.keys[0], 0
         for revision in revisions:
             if revision <= compacted:
                 continue
@@ -153,9 +157,10 @@ class SessionSearch:
             if snapshot is None:
                 compacted = revision
                 continue
-            own = (key for key in snapshot.keys if key.lease_id == holder.lease_id)
-            if others := [(key.lease_id, key.hold) for key in own if key.hold != holder.hold]:
-                self.uses += others
+            own = (key.hold for key in snapshot.keys if key.lease_id == holder.lease_id)
+            others = (hold for hold in own if hold != holder.hold)
+            if uses := [(holder.lease_id, it) for it in others if not is_part_of_hold(lock, *it)]:
+                self.uses += uses
                 break
         return True
 

@@ -455,11 +455,12 @@ def cycle_named_leak(clients):
 def cycle_on_used_sessions(clients):
     """A and B wait for each other, within the prefix's limit. Both held /l/sync before."""
     first, second = clients.session(), clients.session()
-    for session in (first, second):
+    for name, session in (("/l/job", first), ("/l/mail", second)):
         clients.lock("/l/sync", session)
         clients.cluster.delete(b"/l/sync/%x" % session)
-    for name, session in zip(THREE_LOCKS[:2] * 2, (first, second, second, first), strict=True):
         clients.lock(name, session)
+    clients.lock("/l/mail", first)
+    clients.lock("/l/job", second)
 
 
 @scene(OVER, name="/l/sync", key="/l/sync/C")

@@ -20,6 +20,7 @@ REFERENCE = ROOT / "docs/reference/revoke.md"
 EXAMPLE = "lockdoctor revoke --prefix /locks/ --max-hold 30s --how release --yes"
 CELLS = {
     rules.OK: "",
+    rules.CONFIRM: "ask (script: no objection)",
     rules.ASK: "ask (script: refuse)",
     rules.OFFER: "ask (script: skip)",
     rules.SKIP: "skip",

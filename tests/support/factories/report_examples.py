@@ -12,6 +12,7 @@ from lockdoctor.core.evidence.keys import (
     AbandonedSessions,
     ByDesign,
     NoLease,
+    OtherKeys,
     SessionsAlike,
     SessionsGrew,
 )
@@ -30,7 +31,7 @@ from lockdoctor.core.evidence.renewals import LeaseEnded, NotRenewed, Renewed, U
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity
 from lockdoctor.core.locks.leases import LeaseId, LeaseNotFound, Sample
-from lockdoctor.core.locks.locks import Kind, LockId, Recipe
+from lockdoctor.core.locks.locks import Kind, Lock, LockId, Recipe
 from lockdoctor.core.model.prior_runs import ResolvedFinding
 from lockdoctor.core.model.verdict import (
     Accepted,
@@ -43,7 +44,7 @@ from lockdoctor.core.model.verdict import (
     WatchLonger,
 )
 from lockdoctor.core.report.blocking_tree import BlockedLock
-from lockdoctor.core.report.findings import LockReport
+from lockdoctor.core.report.findings import CyclePart, LockReport
 from lockdoctor.core.report.report import Report
 from tests.support.factories.reports import (
     NOON,
@@ -245,7 +246,7 @@ def a_deadlock(
             CheapestBreak(LeaseId(0xB1), breaker_keys, 1),
             Blocks(3, 1),
         ),
-        remedy=Advice.END_NAMED_SESSION,
+        remedy=Advice.CHECK_EACH_HOLDER,
     )
     stuck = a_verdict(
         VerdictKind.SUSPECTED_LEAK,
@@ -255,11 +256,25 @@ def a_deadlock(
         remedy=Advice.FREE_OTHER_LOCK_FIRST,
     )
     rows = [(0, None, 3), (1, locks[0].id, None), (2, locks[1].id, None)]
+
+    def in_cycle(lock: Lock, awaited: bytes) -> LockReport:
+        own = a_verdict(
+            VerdictKind.SUSPECTED_LEAK,
+            lock=lock,
+            confidence=Confidence.POSSIBLE,
+            evidence=(Renewed(2, 42.0, 20.8), Waiters(1, 45.2)),
+            remedy=Advice.STATE_LIMIT,
+        )
+        if more := breaker_keys - 2:
+            own = own.with_evidence(OtherKeys(more, (b"/services/web-1",)))
+        names = dict.fromkeys(sorted((first, second)), b"/my-lock/")
+        cycle = CyclePart(locks=names, only_awaited=awaited)
+        return replace(a_lock_report(lock, deadlock, replace(own, has_blocked=True)), cycle=cycle)
+
     return a_report(
-        *(
-            a_lock_report(lock, verdict)
-            for lock, verdict in zip(locks, (deadlock, deadlock, stuck), strict=True)
-        ),
+        in_cycle(locks[0], second),
+        in_cycle(locks[1], first),
+        a_lock_report(locks[2], stuck),
         blocking=tuple(
             BlockedLock(
                 lock=lock.id,

@@ -14,6 +14,7 @@ from lockdoctor.core.locks.locks import Recipe
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.write_policy.reasons import (
     KeysUnseen,
+    LeaseNotForced,
     NotFlagged,
     OutsideKeys,
     TooManyKeys,
@@ -292,7 +293,10 @@ def test_named_lease_or_key_that_is_not_leaked_is_refused() -> None:
         assert plan.targets == ()
         reasons = {refusal.lease_id: refusal.reasons for refusal in plan.refused}
         assert reasons[waiter] == (NotFlagged(None, "waiting"),)
-        assert reasons[leader] == (NotFlagged(VerdictKind.HEALTHY, "leader"),)
+        assert reasons[leader] == (
+            NotFlagged(VerdictKind.HEALTHY, "leader"),
+            LeaseNotForced((b"/l/election",)),
+        )
         assert reasons[stranger] == (NotFound(1),)
         assert reasons[NO_LEASE] == (NotFound(None),)
 

@@ -76,10 +76,8 @@ def test_remembered_process_is_told_from_the_same_pid_on_another_host(incident):
 
 
 @pytest.mark.parametrize("has_other", [False, True])
-def test_restart_is_the_main_advice_only_for_a_deadlocked_holder(incident, has_other):
-    first, second = incident.lock("/l/a"), incident.lock("/l/b")
-    incident.lock("/l/b", first)
-    incident.lock("/l/a", second)
+def test_restart_is_the_main_advice_only_for_a_self_deadlocked_holder(incident, has_other):
+    incident.lock("/l/a", incident.lock("/l/a/part"))
     incident.lock("/l/c")
 
     advice = advise(incident, f"revoke /l/a {'/l/c' if has_other else ''} --max-hold 40s --yes")

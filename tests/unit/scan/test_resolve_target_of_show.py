@@ -110,7 +110,10 @@ def test_deadlock_is_detected_when_showing_one_of_its_locks() -> None:
     _, report = shown(lambda _: (b"/l/orders", None), change=waits_in_turn)
 
     assert names(report) == [b"/l/orders"]
-    assert [finding.kind for finding in report.findings] == [VerdictKind.DEADLOCK]
+    assert [finding.kind for finding in report.findings] == [
+        VerdictKind.DEADLOCK,
+        VerdictKind.SUSPECTED_LEAK,
+    ]
 
 
 def test_name_without_prefix_is_suggested_but_not_resolved() -> None:

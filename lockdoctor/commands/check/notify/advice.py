@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+from collections import defaultdict
 from collections.abc import Iterator, Sequence
 from itertools import islice
 
@@ -13,8 +14,10 @@ from lockdoctor.commands.check.notify.model import (
     SESSIONS_SUBJECT,
     UNKNOWN_KEYS_SUBJECT,
     Change,
+    Event,
     Message,
 )
+from lockdoctor.commands.check.notify.state_machine import MAX_NAMED_LOCKS
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.formatting import brief_name
 from lockdoctor.core.locks.durations import format_duration
@@ -56,6 +59,31 @@ def find_block(change: Change, message: Message) -> Block | None:
     return Block(finding, message.check.report) if finding and message.check else None
 
 
+def assign_cycles(message: Message) -> dict[str, Change | None]:
+    """
+    Say whose advice to print under each finding of a cycle that the message describes, by subject.
+
+    The cycle's advice has a step for each of its locks. It goes under the first of those findings,
+    and the others get none, so that the message gives each step once.
+    """
+    leads = [alert.lead for alert in message.alerts]
+    news = (it for alert in message.alerts for it in alert.changes[1:MAX_NAMED_LOCKS])
+    by_cycle: dict[bytes, list[Change]] = defaultdict(list)
+    for change in (*leads, *(it for it in news if it.event is not Event.STILL_OPEN)):
+        if (finding := change.notification.finding) and finding.cycle:
+            by_cycle[finding.cycle.first_lock].append(change)
+    assigned: dict[str, Change | None] = {}
+    for changes in by_cycle.values():
+        if whole := next((it for it in changes if _is_cycle(it)), None):
+            assigned |= dict.fromkeys(change.notification.subject for change in changes)
+            assigned[changes[0].notification.subject] = whole
+    return assigned
+
+
+def _is_cycle(change: Change) -> bool:
+    return change.notification.finding is not None and change.notification.finding.is_cycle
+
+
 def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> list[str]:
     """
     Return the lines to print under a finding: its holder, code, fix and next steps.
@@ -82,6 +110,8 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
         return [format_step(step) for step in steps]
     if treated := _describe_treatment(block, check):
         return [*block_lines(block, ()), *treated]
+    if is_brief and block.members:  # some of its steps would look like a choice among the locks
+        return [format_step(Step("Get a step for each lock", rescan_command(block.report)))]
     steps = list(_list_steps(block, check))
     if is_brief:
         return block_lines(block, _select_brief_steps(steps))
@@ -100,12 +130,14 @@ def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> 
 
 
 def _select_brief_steps(steps: Sequence[Step]) -> Sequence[Step]:
-    """Return the steps up to the revoke, or else the one that leads to the lock at fault."""
+    """Return the steps up to the revoke, or else one that says what to look at, or when."""
     # Never offer a revoke without the steps before it: the lock may be a healthy job.
     for index, step in enumerate(steps):
         if step.is_revoke:
             return steps[: index + 1]
-    return [step for step in steps if step.purpose is Purpose.INSPECT_CAUSE]
+    return [
+        step for step in steps if step.purpose in {Purpose.INSPECT_CAUSE, Purpose.INSPECT_LATER}
+    ]
 
 
 def _describe_write_access(steps: Sequence[Step], report: Report) -> Iterator[str]:

@@ -8,7 +8,7 @@ from typing import NamedTuple
 
 from msgspec.structs import replace
 
-from lockdoctor.commands.check.notify.advice import list_advice
+from lockdoctor.commands.check.notify.advice import assign_cycles, list_advice
 from lockdoctor.commands.check.notify.chat_text import code_block, defuse, is_harmless
 from lockdoctor.commands.check.notify.model import Alert, Change, Event, Message
 from lockdoctor.commands.check.notify.paragraphs import (
@@ -200,8 +200,11 @@ def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[lis
     if message.check is None or alert.event.is_end:
         return [], []
 
+    cycles = assign_cycles(message) if message.check.report.cycles else {}
+
     def advise(change: Change, *, is_brief: bool = True) -> list[str]:
-        lines = list_advice(change, message, is_brief=is_brief)
+        subject = cycles.get(change.notification.subject, change)
+        lines = list_advice(subject, message, is_brief=is_brief) if subject else []
         return list(filter(is_harmless, lines)) if is_chat else lines
 
     details = [f"  {line}" for line in advise(alert.lead, is_brief=False)]

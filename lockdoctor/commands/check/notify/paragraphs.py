@@ -115,8 +115,15 @@ def _summarize(change: Change) -> str:
 
 def _summarize_open(alert: Alert) -> str:
     text = _summarize(alert.lead)
-    more = len(alert.changes) - 1
+    more = len(alert.changes) - 1 if _has_other_locks(alert) else 0
     return f"{text} (and {more:,} more of {_family(alert)})" if more else text
+
+
+def _has_other_locks(alert: Alert) -> bool:
+    """Return False if all findings are on one lock, such as its leak and the cycle it is in."""
+    return any(
+        it.notification.lock_name != alert.lead.notification.lock_name for it in alert.changes
+    )
 
 
 def _write_open(alert: Alert, message: Message) -> Paragraph:
@@ -208,7 +215,7 @@ def describe_family(alert: Alert, advise: Callable[[Change], Sequence[str]]) -> 
     if alert.changes[1:]:
         statuses = Counter(change.notification.status for change in alert.changes)
         counts = ", ".join(f"{number:,} {status}" for status, number in statuses.items())
-        yield f"{_family(alert)} has {counts}. The others:"
+        yield f"{_family(alert)} has {counts}. The others:" if _has_other_locks(alert) else "Also:"
         for change in alert.changes[1:MAX_NAMED_LOCKS]:
             tag = " (unusually long)" if change.notification.is_outlier else ""
             yield f"  {_summarize(change)}{tag}"
@@ -258,7 +265,11 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
     if notification.lock_name is None:
         return Paragraph("RESOLVED", notification.text.rstrip("."), [f"First reported at {since}."])
     name, incident = brief_name(notification.lock_name), alert.incident
-    total = len(alert.changes) + (incident.ended_count if incident else 0)
+    # A hold in a cycle ends two findings: the cycle's and its own.
+    ends = list(
+        {it.notification.hold or it.notification.subject: it for it in alert.changes}.values()
+    )
+    total = len(ends) + (incident.ended_count if incident else 0)
     # If no hold has ended, the lock may still be held and have other findings. So name the status
     # that was resolved.
     has_hold_ended = lead.outcome is not None and lead.outcome.hold_end
@@ -274,13 +285,13 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
     lines = [f"{count(total, 'finding')} since {since} have ended."]
     # List only the locks that an earlier message named. The others were only counted there, so the
     # reader has never seen their names.
-    for change in alert.changes[:MAX_NAMED_LOCKS]:
+    for change in ends[:MAX_NAMED_LOCKS]:
         is_named = incident is None or change.notification.lock_name in incident.named
         if is_named and (line := describe_outcome(change)):
             lines.append(f"  {_name(change.notification)}: {line}")
     lines += (f"  {ended}: The finding ended earlier." for ended in _name_ended(alert))
     # If the alert closes no incident, other locks of the family may still be stuck.
-    names = [_name(change.notification) for change in alert.changes]
+    names = [_name(change.notification) for change in ends]
     return Paragraph(
         "RESOLVED", f"{_family(alert) if incident else join_names(names)}{what}", lines
     )

@@ -18,6 +18,7 @@ from lockdoctor.output.json.values import SCHEMA_VERSION, Json, text_and_base64,
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.clients import HOLDER
 from lockdoctor.output.messages.code_lines import CODE, FIX
+from lockdoctor.output.messages.cycle_steps import release_cheapest
 from lockdoctor.output.messages.steps import Purpose
 
 EVENT_ALERT_DURATION_S = 300.0
@@ -96,6 +97,10 @@ def _block_json(block: Block | None) -> Json:
     }
     texts["fix"] += (step.text for step in steps if step.purpose is Purpose.FIX)
     fields: Json = {name: defuse("\n".join(parts)) or None for name, parts in texts.items()}
+    if block and block.finding.is_cycle:  # its steps are a choice, which one field cannot hold
+        steps = list(
+            filter(None, [release_cheapest(block.finding, block.cycle_locks, block.report)])
+        )
     commands = (step.command for step in steps if step.is_revoke)
     return fields | {"revoke_command": next(filter(is_harmless, commands), None)}
 

@@ -42,7 +42,12 @@ def identify_finding(verdict: Verdict, report: LockReport | None) -> FindingSeen
     ):
         subject = holder.key  # waiters come and go, but the finding stays the same
     holds = (key.hold for key in keys if key.key == subject)
-    return FindingSeen(verdict.kind, verdict.lock, hold=next(holds, None))
+    # `check --treat` skips a lock in a cycle. Those checks must not count toward treat_min_runs
+    # either, or a worker that has just got out of a deadlock would be freed sooner.
+    in_cycle = report.cycle and verdict.kind is VerdictKind.LEAKED_LOCK
+    return FindingSeen(
+        verdict.kind, verdict.lock, next(holds, None), verdict.leases if in_cycle else ()
+    )
 
 
 def add_family_history(report: LockReport, now: float) -> LockReport:
@@ -159,7 +164,7 @@ class RecurringFindings(Struct, frozen=True, dict=True):
         """Return the previous run's finding on the same hold, or on any of the same leases."""
         candidates = self._prior_by_identity.get((finding.kind, finding.lock, finding.hold), ())
         if finding.lock is not None:
-            return next(iter(candidates), None)
+            return next((prior for prior in candidates if prior.leases == finding.leases), None)
         leases = set(finding.leases)
         return next((prior for prior in candidates if not leases.isdisjoint(prior.leases)), None)
 

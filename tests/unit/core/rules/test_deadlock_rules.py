@@ -9,6 +9,7 @@ from msgspec.structs import replace
 
 from lockdoctor.core.analysis.analyze import analyze
 from lockdoctor.core.analysis.scan_data import PrefixData, ScanData, SessionData
+from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.queue import (
     Blocks,
     CheapestBreak,
@@ -131,12 +132,13 @@ def _lock(report: Report, name: bytes) -> LockReport:
 def test_deadlock_is_reported_once_for_both_locks() -> None:
     report = a_run(a_queue(b"/l/a", 1, 2, 3), a_queue(b"/l/b", 2, 1))
 
-    (finding,) = report.located_findings
+    finding, *own = report.located_findings
     verdict = finding.verdict
+    assert [other.verdict.kind for other in own] == [VerdictKind.SUSPECTED_LEAK] * 2
     assert (verdict.kind, verdict.severity) == (VerdictKind.DEADLOCK, Severity.CRITICAL)
     assert verdict.confidence is Confidence.PROVEN
     assert verdict.leases == (1, 2)
-    assert (verdict.key, verdict.remedy) == (b"/l/a/1", Advice.END_NAMED_SESSION)
+    assert (verdict.key, verdict.remedy) == (b"/l/a/1", Advice.CHECK_EACH_HOLDER)
     assert verdict.evidence == (
         WaitCycle(
             ring=(
@@ -218,11 +220,16 @@ def test_cycle_with_an_expiring_session_is_not_a_deadlock() -> None:
     assert VerdictKind.DEADLOCK not in {finding.kind for finding in report.findings}
 
 
-def test_deadlock_replaces_the_leaked_lock_verdict() -> None:
+def test_each_lock_of_a_deadlock_keeps_its_leaked_lock_verdict() -> None:
     policy = Policy(overrides=Limits(max_hold_s=10.0))
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), policy=policy)
 
-    assert [finding.kind for finding in report.findings] == [VerdictKind.DEADLOCK]
+    assert [(finding.kind, finding.lock.name) for finding in report.findings] == [
+        (VerdictKind.DEADLOCK, b"/l/a"),
+        (VerdictKind.LEAKED_LOCK, b"/l/a"),
+        (VerdictKind.LEAKED_LOCK, b"/l/b"),
+    ]
+    assert not any(lock.waits_for for lock in report.all_locks)
 
 
 def test_leaks_with_waiters_in_opposite_orders_are_no_deadlock() -> None:
@@ -277,14 +284,10 @@ def test_cheapest_break_avoids_a_session_with_keys_elsewhere() -> None:
 def test_only_keys_outside_the_cycle_make_a_lease_shared() -> None:
     attached = {1: (b"/l/a/1", b"/l/b/1"), 2: (b"/l/a/2", b"/l/b/2", b"/x")}
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/l/b", 2, 1), attached=attached)
-    kinds = {
-        lock.lock.name: [verdict.kind for verdict in lock.verdicts] for lock in report.all_locks
-    }
 
-    assert kinds == {
-        b"/l/a": [VerdictKind.DEADLOCK],
-        b"/l/b": [VerdictKind.DEADLOCK, VerdictKind.SHARED_LEASE],
-    }
+    shared = {lock.lock.name: is_session_shared(lock) for lock in report.all_locks}
+
+    assert shared == {b"/l/a": False, b"/l/b": True}
 
 
 def test_deadlock_that_no_single_revoke_breaks_names_no_session() -> None:
@@ -292,14 +295,14 @@ def test_deadlock_that_no_single_revoke_breaks_names_no_session() -> None:
     report = a_run(*(a_queue(b"/l/%d%d" % pair, *pair) for pair in names))
 
     assert report.findings[0].evidence[1] == NoSingleBreak()
-    assert report.findings[0].remedy is Advice.END_SESSIONS_ONE_BY_ONE
+    assert report.findings[0].remedy is Advice.CHECK_EACH_HOLDER
 
 
 def test_deadlock_is_found_across_prefixes() -> None:
     """The prefixes are read one after another, but every hold exists in both key reads."""
     report = a_run(a_queue(b"/l/a", 1, 2), a_queue(b"/m/b", 2, 1), prefixes=(b"/l/", b"/m/"))
 
-    (verdict,) = report.findings
+    verdict = report.findings[0]
     assert (verdict.kind, verdict.confidence) == (VerdictKind.DEADLOCK, Confidence.PROVEN)
 
 
@@ -313,7 +316,7 @@ def test_one_key_read_proves_a_deadlock_that_a_prior_run_saw() -> None:
     )
     report = a_run(*queues, last=[], past=prior_runs)
 
-    (verdict,) = report.findings
+    verdict = report.findings[0]
     assert (verdict.kind, verdict.confidence) == (VerdictKind.DEADLOCK, Confidence.PROVEN)
     cycle = verdict.evidence[0]
     assert isinstance(cycle, WaitCycle)
@@ -352,8 +355,9 @@ def test_steps_offer_init_for_the_whole_cycle_and_depose_no_leader(
 ) -> None:
     steps = next_steps(a_run(a_queue(b"/l/a", 1, 2), a_queue(name, 2, 1)))
 
-    assert any(step.is_revoke for step in steps) == may_revoke
-    assert f"lockdoctor init /l/a/ {name.decode()}/" in [step.command for step in steps]
+    freed = [step.command.split()[2] for step in steps if step.is_revoke]
+    assert freed == (["/l/a", "/l/b"] if may_revoke else ["/l/a"])
+    assert "lockdoctor init /l/" in [step.command for step in steps]
 
 
 @pytest.mark.parametrize("kept", [slice(1), slice(1, 2), slice(1, 3)])
@@ -363,7 +367,7 @@ def test_report_on_any_locks_of_a_deadlock_lists_it_once(kept: slice) -> None:
 
     reduced = replace(report, lock_groups=report.lock_groups[kept])
 
-    assert [finding.kind for finding in reduced.findings] == [VerdictKind.DEADLOCK]
+    assert [finding.kind for finding in reduced.findings].count(VerdictKind.DEADLOCK) == 1
 
 
 def test_doubt_about_deadlocks_is_stated_once() -> None:

@@ -89,6 +89,7 @@ KEY_CASES = {
     "waiter": ({"is_waiter": True}, {}, ONLY_BY_NAME, {}),
     "possible_waiter": ({"may_be_waiter": True}, {}, ONLY_BY_NAME, {}),
     "within_limit": (PENDING, BLOCKING, ONLY_BY_FORCE, SUSPECT),
+    "in_cycle": ({"is_in_cycle": True}, {}, "ask allow skip skip", {}),
     "no_finding": (UNKNOWN, {}, ONLY_BY_FORCE, {}),
     "not_kept_alive": ({**UNKNOWN, "has_stopped": True}, {}, ASKED_BY_NAME, {}),
     "nearly_declared": ({"nearly_declared_by": b"/l/Job"}, {}, REFUSED, {}),

@@ -294,7 +294,8 @@ def test_each_lock_is_written_on_its_own_line() -> None:
 def test_deadlock_is_reported_once_with_its_cycle_and_blocking_tree() -> None:
     document = render(a_deadlock())
 
-    deadlock, _ = document["findings"]
+    deadlock, *others = document["findings"]
+    assert [finding["verdict"] for finding in others] == ["suspected-leak"] * 3
     assert [lock["verdict"] for lock in document["locks"]] == [
         "deadlock",
         "deadlock",

@@ -235,8 +235,7 @@ def test_limit_for_one_lock_is_not_carried_to_the_others_of_its_deadlock(named, 
     steps = next_steps(replace(a_deadlock(), user_flags=flags))
 
     commands = {step.label: step.command for step in steps}
-    assert commands["If they are healthy"] == f"lockdoctor init /my-lock/a/ /my-lock/b/{limits}"
-    assert commands["Break it"] == f"lockdoctor revoke {0xB1:016x}{limits}"
+    assert commands["If one is healthy"] == f"lockdoctor init /my-lock/{limits}"
 
 
 def test_flag_that_lost_to_a_table_is_left_out_when_a_deadlock_is_broken_by_name():
@@ -247,4 +246,4 @@ def test_flag_that_lost_to_a_table_is_left_out_when_a_deadlock_is_broken_by_name
     steps = next_steps(replace(a_deadlock(breaker_keys=3), user_flags=flags))
 
     commands = {step.label: step.command for step in steps}
-    assert commands["Break it"] == "lockdoctor revoke /my-lock/a --how release"
+    assert commands["If /my-lock/a has leaked"] == "lockdoctor revoke /my-lock/a --how release"

@@ -101,13 +101,13 @@ def test_possibly_active_holder_gets_no_revoke_command(kind: VerdictKind) -> Non
     assert _lines(a_finding(a_lock_report(lock, verdict))) == [INSPECT]
 
 
-def test_deadlock_suggests_revoking_only_the_least_harmful_session() -> None:
-    deadlock, stuck = a_deadlock().located_findings
+def test_deadlock_suggests_no_lease_to_revoke() -> None:
+    deadlock, *others = a_deadlock().located_findings
+    (stuck,) = (finding for finding in others if not finding.cycle)
 
     assert _lines(deadlock) == [
         "etcdctl lease timetolive --keys 00000000000000b1",
         "etcdctl lease timetolive --keys 00000000000000b2",
-        f"{REVOKE} 00000000000000b1",
     ]
     assert _lines(stuck) == ["etcdctl lease timetolive --keys 00000000000000b3"]
 

@@ -118,7 +118,7 @@ def test_refused_lock_is_left_out_and_hides_no_other(names):
 
 
 def test_family_whose_worst_lock_must_stay_has_no_command():
-    holds = [replace(FAMILY[0], is_in_grace_period=True), *FAMILY[1:]]
+    holds = [replace(FAMILY[0], grace_ends_at=1e10), *FAMILY[1:]]
 
     assert release_group(list(map(a_finding, holds)), a_report(*holds)) is None
 

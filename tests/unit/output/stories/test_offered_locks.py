@@ -76,8 +76,7 @@ def never_renewed(hold):
         (a_hold("a", SUSPECT, RETURNED), Situation.KNOWN_LEAK),
         (a_hold("a", max_hold_s=600.0), Situation.BEFORE_LIMIT),
         (a_hold("a", VerdictKind.STALLED_HOLDER), Situation.SLOW_HOLDER),
-        (a_hold("a", VerdictKind.DEADLOCK, BREAK), Situation.DEADLOCK),
-        (a_hold("a", VerdictKind.DEADLOCK), Situation.OTHER),
+        (a_deadlock().lock_groups[0], Situation.CYCLE),
         (a_hold("a", VerdictKind.SELF_DEADLOCK, BREAK), Situation.OTHER),
     ],
 )
@@ -146,7 +145,7 @@ def test_prefix_is_not_suggested_if_it_would_refuse_every_suspect():
         a_waiting_hold("a", HolderWaits(b"/l/b"), waiters=1),
         a_waiting_hold("a", HolderWaits(b"/elsewhere"), waiters=1),
         a_hold("a", BLOCKED, waiters=1, waits_for=HolderWaits(b"/l/b")),
-        a_leak("a", is_in_grace_period=True),
+        a_leak("a", grace_ends_at=1e10),
         a_hold("a", waiters=1, max_hold_s=600.0),
         a_hold("leader", waiters=1),
     ],
@@ -158,7 +157,7 @@ def test_only_suspect_without_an_excuse_is_named(excused):
 
 
 def test_holds_that_all_have_an_excuse_are_not_offered():
-    assert offered(a_leak("a", is_in_grace_period=True), a_hold("leader", waiters=1)) == []
+    assert offered(a_leak("a", grace_ends_at=1e10), a_hold("leader", waiters=1)) == []
 
 
 def test_finding_without_a_lock_hides_no_leak():
@@ -175,12 +174,12 @@ def test_exited_holder_is_offered_before_a_lock_that_only_blocks():
     assert step[:2] == ("Free what an exited process held", "lockdoctor revoke /l/a")
 
 
-def test_only_the_worst_deadlock_is_offered():
-    first, second = a_deadlock(breaker_keys=3), a_deadlock(b"/l/x", b"/l/y", breaker_keys=3)
+def test_each_lock_of_two_deadlocks_is_offered():
+    first, second = a_deadlock(), a_deadlock(b"/l/x", b"/l/y")
 
     commands = offered(*first.lock_groups[:2], *second.lock_groups[:2])
 
-    assert commands == ["/my-lock/a --how release"]
+    assert [line.split()[0] for line in commands] == ["/l/x", "/l/y", "/my-lock/a", "/my-lock/b"]
 
 
 def test_weakest_offer_is_cut_from_a_long_list_of_steps():
@@ -231,7 +230,7 @@ def test_offer_shows_the_most_important_caution(hold, note):
         (a_hold("a"), a_hold("b"), "If it has leaked", "/l/a"),
         (a_leak("a"), a_hold("b", max_hold_s=600.0), "Free the lock", "/l/a"),
         (a_leak("a"), a_leak("b", HolderWaits(b"/x")), "Free the lock", "/l/a"),
-        (a_hold("a"), a_hold("b", is_in_grace_period=True), "If it has leaked", "/l/a"),
+        (a_hold("a"), a_hold("b", grace_ends_at=1e10), "If it has leaked", "/l/a"),
         (a_leak("a"), a_hold("leader"), "Free the lock", "/l/a"),
         (a_leak("a"), with_lock(a_leak("b"), foreign_holder=True), "Free the lock", "/l/a"),
         (
@@ -255,7 +254,7 @@ def test_lock_is_freed_alone_unless_its_session_is_known_to_be_shared():
 
 
 def test_hold_in_its_grace_period_is_not_freed_by_the_prefix_of_its_session():
-    holds = [a_leak("job/1"), a_leak("job/2"), a_leak("job/3", is_in_grace_period=True)]
+    holds = [a_leak("job/1"), a_leak("job/2"), a_leak("job/3", grace_ends_at=1e10)]
 
     _, command = own_offer(*(on_one_session(hold, SHARED) for hold in holds))
 
@@ -292,7 +291,7 @@ UNRENEWED = never_renewed(a_stopped_hold("a", BLOCKED, waiters=1))
         (a_long_ttl_hold(VerdictKind.EXPIRING), None),
         (a_stopped_hold("a", VerdictKind.UNDETERMINED), None),
         (with_lock(a_stopped_hold("a"), kind=Kind.REGISTRATION), None),
-        (a_stopped_hold("a", is_in_grace_period=True), None),
+        (a_stopped_hold("a", grace_ends_at=1e10), None),
         (a_stopped_hold("a", BLOCKED, waiters=1), STOPPED),
         (with_verdict(a_stopped_hold("a", BLOCKED), reason=MovesByExpiry(3, 45.0)), STOPPED),
         (a_hold("a", BLOCKED, waiters=1), None),
@@ -300,7 +299,7 @@ UNRENEWED = never_renewed(a_stopped_hold("a", BLOCKED, waiters=1))
         (never_renewed(a_long_ttl_hold(BLOCKED)), GONE),
         (UNRENEWED, GONE),
         (replace(UNRENEWED, waits_for=HolderWaits(b"/x", is_attempt=True)), None),
-        (replace(UNRENEWED, is_in_grace_period=True), None),
+        (replace(UNRENEWED, grace_ends_at=1e10), None),
         (with_lock(UNRENEWED, seniority=Seniority.LATER), None),
     ],
 )

@@ -78,7 +78,8 @@ def test_commands_are_never_wrapped(name, width):
     report = replace(REPORTS[name], user_flags=USER_FLAGS)
     lines = render(report, width)
 
-    assert len(commands(report)) <= (4 if report.flagged_locks[1:] else 3)
+    in_cycles = sum(map(len, report.cycles.values()))  # each has a step of its own
+    assert len(commands(report)) - in_cycles <= (4 if report.flagged_locks[1:] else 3)
     for command in commands(report):
         assert any(command in line for line in lines)
 
@@ -96,7 +97,7 @@ def test_hostile_names_are_escaped_and_bounded_in_length(name):
         lines = render(report)
 
         assert all(line.isprintable() for line in lines)
-        assert len(lines) < 24
+        assert len(lines) < (32 if report.cycles else 24)  # a cycle has a step for each lock
 
 
 def test_ok_needs_evidence_for_every_lock():
@@ -230,16 +231,11 @@ def test_counts_after_a_gap_in_the_watch_are_lower_bounds():
 @pytest.mark.parametrize("names", [(b"/l/a", b"/l/b"), (b"/l/revoke-cert-1", b"/l/revoke-cert-2")])
 def test_steps_do_not_depend_on_the_lock_name(names):
     report = a_deadlock(*names)
-    (lock, *_) = report.lock_groups
-    no_way_out = replace(
-        lock, verdicts=(replace(lock.verdict, evidence=lock.verdict.evidence[:1]),)
-    )
 
-    for step in [*next_steps(report), *next_steps(a_report(no_way_out))]:
+    for step in next_steps(report):
         assert step.is_revoke == step.command.startswith("lockdoctor revoke ")
-        assert step.is_revoke == (step.label == "Break it")
-    assert any(step.is_revoke for step in next_steps(report))
-    assert not any(step.is_revoke for step in next_steps(a_report(no_way_out)))
+        assert step.is_revoke == step.label.endswith("has leaked")
+    assert sum(step.is_revoke for step in next_steps(report)) == len(names)
 
 
 def test_find_the_holder_is_omitted_when_the_holder_is_known():

@@ -48,7 +48,7 @@ CASES = {
     "in its grace period": (SUSPECT, {"is_in_grace_period": True}, False),
     "would be refused": (SUSPECT, {"may_be_data": True}, False),
     "cheapest in a deadlock": (in_deadlock(HOLDER), {}, True),
-    "other in a deadlock": (in_deadlock(7), {}, False),
+    "other in a deadlock": (in_deadlock(7), {}, True),
 }
 
 

@@ -211,7 +211,7 @@ def test_plan_says_if_it_has_more_locks_than_were_searched(incident, locks, flag
 
 
 @pytest.mark.parametrize("has_other_key", [False, True])
-def test_plan_for_a_deadlock_does_not_suggest_a_release(incident, has_other_key):
+def test_plan_for_a_deadlock_suggests_a_release_only_for_a_shared_session(incident, has_other_key):
     first, second = incident.lock("/shop/a"), incident.lock("/shop/b")
     incident.lock("/shop/b", first)
     incident.lock("/shop/a", second)
@@ -221,8 +221,8 @@ def test_plan_for_a_deadlock_does_not_suggest_a_release(incident, has_other_key)
 
     plan = unwrapped(incident.run("revoke /shop/a --force --include-outside-keys --dry-run"))
 
-    assert "This also ends" in plan
-    assert "--how release" not in plan
+    assert ("This also ends" in plan) is not has_other_key
+    assert ("--how release" in plan) is has_other_key
 
 
 def test_saved_plan_still_knows_that_the_session_is_shared(incident):
@@ -478,7 +478,7 @@ def test_script_deletes_only_the_key_of_a_target_that_it_had_no_time_to_search(
 
     assert len(incident.cluster.key_names) == key_count - 10
     assert (incident.cluster.lease_ids == leases) is is_kept
-    assert ("for a shared session in time" in screen, UNFINISHED in screen) == (is_kept, True)
+    assert ("checked for a shared session" in screen, UNFINISHED in screen) == (is_kept, True)
 
 
 @pytest.mark.parametrize(("extra_s", "is_kept"), [(0.0, False), (0.5, True)])

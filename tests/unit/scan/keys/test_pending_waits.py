@@ -84,7 +84,11 @@ def test_deadlock_is_critical_in_one_scan_and_a_later_one_does_not_wait_again(re
         replicas.get_busy()
     report, again = replicas.run(), replicas.run()
 
-    assert finding_kinds(report) == finding_kinds(again) == [DEADLOCK]
+    assert (
+        finding_kinds(report)
+        == finding_kinds(again)
+        == [DEADLOCK, *[VerdictKind.SUSPECTED_LEAK] * 2]
+    )
     assert report.severity is Severity.CRITICAL
     assert {edge.waits_for for edge in report.findings[0].reason.ring} == {b"/l/x", b"/l/y"}
     assert first_evidence(report.findings, CheapestBreak).lease in replicas.sessions[:2]
@@ -128,7 +132,7 @@ def test_short_window_decides_a_report_but_never_a_write(
     policy = Policy(min_deadlock_s=30 if is_revoke else 5, overrides=Limits(max_hold_s=1.0))
     report = replicas.run(replace(SCAN, window_s=window_s, policy=policy))
 
-    assert (finding_kinds(report) == [DEADLOCK]) == is_deadlock
+    assert (DEADLOCK in finding_kinds(report)) == is_deadlock
     assert (UNCONFIRMED in report.notes) != is_deadlock
     if not is_deadlock:  # no step and no script frees a lock whose holder may be stuck
         assert [bool(first_evidence([leak], HolderWaits)) for leak in report.findings] == [True] * 2

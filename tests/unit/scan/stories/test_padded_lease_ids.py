@@ -180,17 +180,15 @@ def test_script_does_not_count_a_keys_wait_as_its_hold(incident, target, holder)
     assert (incident.status, keys_of(incident)) == (0, set())
 
 
-def test_step_after_a_refused_lease_frees_all_its_locks(incident):
+def test_refusal_of_a_lease_with_a_job_suggests_no_force(incident):
     limits = 'max_hold = "5s"\n[[lock]]\nname = "/l/job"\nmax_hold = "1h"\n'
     Path("job.toml").write_text(LOCKS + limits)
     queue(incident, key=f"/l/mail/{LEASE:016x}")
     incident.cluster.put(KEY.encode(), b"", LEASE)
 
-    (step,) = revoke_steps(incident.run(f"revoke {LEASE:016x} --config job.toml --yes"))
-    assert (incident.status, len(keys_of(incident))) == (1, 2)
+    screen = incident.run(f"revoke {LEASE:016x} --config job.toml --yes")
 
-    incident.run(f"{step} --yes")
-    assert (incident.status, keys_of(incident)) == (0, set())
+    assert (incident.status, len(keys_of(incident)), "--force" in screen) == (1, 2, False)
 
 
 def test_leaked_key_takes_no_waiter_of_the_same_lease_along(incident):

@@ -142,10 +142,10 @@ def test_crossed_retries_are_a_deadlock_that_the_step_breaks_at_one_place(incide
     holders = cross(incident, pause_s=pause_s)
 
     screen = incident.run(f"scan /l/ {flags}")
-    (step,) = revoke_steps(screen)
+    _, step = revoke_steps(screen)
     incident.run(step, step.split()[2] + "\n")
 
-    assert "/l/a and /l/b are deadlocked" in screen
+    assert "/l/a and /l/b may be deadlocked" in screen
     assert len(holders & keys_of(incident)) == 1
 
 
@@ -159,11 +159,13 @@ def test_script_revokes_no_lease_of_crossed_retries(incident):
 
 
 def test_prompt_for_crossed_retries_deletes_only_the_key_that_does_not_change(incident):
-    cross(incident)
+    holders = cross(incident)
+    leases = incident.cluster.lease_ids
 
-    (step,) = revoke_steps(incident.run("revoke --prefix /l/"))
+    step, _ = revoke_steps(incident.run("revoke --prefix /l/"))
+    incident.run(step, "/l/a\n")
 
-    assert step.endswith("--how release")
+    assert (len(holders & keys_of(incident)), incident.cluster.lease_ids) == (1, leases)
 
 
 def test_crossed_retries_within_their_own_limits_are_only_a_note(incident):
@@ -183,7 +185,7 @@ def test_cycle_of_one_wait_and_one_retry_is_broken_by_its_step(incident):
     incident.lock("/l/b", first)
     retry(incident, "/l/a", second)
 
-    (step,) = revoke_steps(incident.run("scan /l/"))
+    step, _ = revoke_steps(incident.run("scan /l/"))
     incident.run(step, "/l/a\n")
 
     assert keys_of(incident) & {f"/l/a/{first:x}", f"/l/b/{second:x}"} == {f"/l/b/{second:x}"}
@@ -269,13 +271,13 @@ def test_sessions_that_do_not_keep_waiting_are_no_deadlock(incident, timing):
     assert verdicts(incident, "scan /l/ --window 35s") == ["suspected-leak"] * 2
 
 
-@pytest.mark.parametrize(("times", "expected"), [(100, ["deadlock"]), (2, ["suspected-leak"] * 2)])
+@pytest.mark.parametrize(("times", "expected"), [(100, ["deadlock"]), (2, [])])
 def test_repeated_scan_outlasts_the_pause_between_attempts(incident, times, expected):
     cross(incident, timeout_s=10, pause_s=5, times=times)
     incident.run("scan /l/")
 
     for _ in range(3):
-        assert verdicts(incident, "scan /l/") == expected
+        assert verdicts(incident, "scan /l/") == [*expected, *["suspected-leak"] * 2]
         assert incident.took_s < 31
 
 
@@ -289,12 +291,13 @@ def test_reported_deadlock_lasts_through_pauses_until_the_retries_stop(incident)
     assert (found[1:7], found[-1]) == ([["deadlock"]] * 6, [])
 
 
-def test_deadlock_of_retries_with_waiters_gets_only_the_step_that_breaks_it(incident):
+def test_deadlock_of_retries_with_waiters_gets_one_step_for_each_lock(incident):
     cross(incident)
     incident.lock("/l/a")
     incident.lock("/l/b")
 
     screen = incident.run("scan /l/")
 
-    assert "Break it" in screen
-    assert len(revoke_steps(screen)) == 1
+    assert revoke_steps(screen) == [
+        f"lockdoctor revoke {name} --prefix /l/ --how release" for name in ("/l/a", "/l/b")
+    ]

@@ -135,7 +135,8 @@ def test_offers_do_not_crowd_out_a_confirmed_leak():
         for number in range(3):
             fixture.leak(b"/l/%d" % number)
         older = [f"/l/{number}" for number in range(3)]
-        deadlock(fixture)
+        lease = fixture.leak(b"/l/a/part")  # a self-deadlock, which needs no limit
+        fixture.cluster.put(b"/l/a/%x" % lease, lease_id=lease)
         plan, _ = await fixture.command(*older, "/l/a", "--max", "2")
 
         assert (names(plan.targets), names(plan.offered), plan.beyond_most) == ("a", "0", 2)
@@ -175,14 +176,14 @@ def test_deadlocked_lease_with_other_keys_is_refused():
     run_remediation_scenario(scenario)
 
 
-def test_prefix_suggests_one_side_of_a_deadlock_but_plans_nothing():
+def test_prefix_suggests_each_side_of_a_deadlock_but_plans_nothing():
     async def scenario(fixture):
         deadlock(fixture)
         plan, _ = await fixture.command("-p", "/l/")
 
         assert (plan.targets, plan.offered) == ((), ())
         assert [lock.status for lock in plan.left_alone] == ["deadlock"] * 2
-        assert sorted(lock.may_be_suggested for lock in plan.left_alone) == [False, True]
+        assert [lock.may_be_suggested for lock in plan.left_alone] == [True, True]
 
     run_remediation_scenario(scenario)
 

@@ -248,8 +248,9 @@ def test_command_suggested_by_refusal_plans_exactly_the_refused_keys(world, mode
 
 def test_commands_for_a_huge_name_are_short_and_still_select_the_lock():
     async def scenario(fixture):
-        lease_id = lock(fixture, b"/l/" + b"n" * 100_000, b"leader")
-        plan, commands = await fixture.command(hex_id(lease_id), "--dry-run")
+        name = "/l/" + "n" * 100_000
+        lease_id = lock(fixture, name.encode(), b"leader")
+        plan, commands = await fixture.command(name, "--dry-run")
         (line,) = printed_commands(plan, commands)
         forced = await paste(fixture, line)
 

@@ -187,7 +187,11 @@ def test_deadlock_keeps_its_step_beside_a_worse_leak():
 
     revokes = [step.label for step in next_steps(report) if step.is_revoke]
 
-    assert revokes == ["Free the lock over the limit", "Break it"]
+    assert revokes == [
+        "Free the lock over the limit",
+        "If /mix/acct-a has leaked",
+        "If /mix/acct-b has leaked",
+    ]
 
 
 def test_only_a_lease_that_is_kept_alive_is_said_not_to_expire():
