@@ -94,6 +94,8 @@ class CoverageGap(Struct, frozen=True, kw_only=True):
     """The reason. If it is a string, it is an error message, which may quote a server."""
     is_failure: bool = False
     """Whether a failure caused the gap. If so, `check` cannot rule out findings in this part."""
+    needs_root: bool = False
+    """Whether this user may not inspect some local processes, which root could."""
     locks: tuple[bytes, ...] = ()
     """For HOLDER_WAITS, the locks whose holders could not be checked."""
 

@@ -49,6 +49,16 @@ def has_only_old_replies(report: Report, leases: Collection[LeaseId]) -> bool:
     return bool(candidates) and all(found.int_leases.isdisjoint(leases) for found in candidates)
 
 
+def needs_root(report: Report) -> bool:
+    """Return whether the search could not read some processes on this host, but root could."""
+    return any(gap.needs_root for gap in report.coverage_gaps)
+
+
+def _name_unsearched(report: Report) -> str:
+    """Say where the search has not looked. Other hosts come after the rest of this one."""
+    return "in a process that was not read" if needs_root(report) else "on another host"
+
+
 def lacks_keepalives(lock: LockReport | None) -> bool:
     """Return whether a holder's lease is expiring or gone, so that no keepalive can lead to it."""
     if lock is None:
@@ -95,7 +105,7 @@ def _describe_elsewhere(
     others.sort(key=lambda process: (process.title not in titles, not process.is_cpython))
     room = MAX_LISTED - len(candidates)
     if others and room > 0:
-        return f"on another host, or in {_join_alternatives(others, room)}"
+        return f"{_name_unsearched(report)}, or in {_join_alternatives(others, room)}"
     return "on another host or in another process"
 
 
@@ -147,7 +157,8 @@ def _describe_search(report: Report, lock: LockReport | None) -> Iterator[Holder
         for client in merge_clients(report)
         if not (client.local and (client.local.is_server or client.local.name in unread))
     ]
-    elsewhere = f"It may {'have exited, or ' if lacks_keepalives(lock) else ''}be on another host"
+    exited = "have exited, or " if lacks_keepalives(lock) else ""
+    elsewhere = f"It may {exited}be {_name_unsearched(report)}"
     if possible := [it for it in _list_possible(report, lock) if it.name not in unread]:
         hints = _UNCONNECTED_HINT if report.user_flags.has_local else ""
         hints += "" if report.window_s else _NO_WAIT_HINT

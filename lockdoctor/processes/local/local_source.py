@@ -177,14 +177,14 @@ class _HostSearch:
         if self._hidden_count and (unowned_count or not has_found):
             hidden = count(self._hidden_count, "process", "processes")
             why = f"no permission to inspect {hidden}. {_advise_on_permission()}"
-            yield _coverage_gap(self._part, why)
+            yield _permission_gap(self._part, why)
         elif unowned_count and not has_found:
             as_root = "as root, " if os.geteuid() else ""
             why = (
                 f"cannot see the process behind {count(unowned_count, 'connection')} to"
                 f" etcd. Run lockdoctor {as_root}in the host's PID namespace"
             )
-            yield _coverage_gap(self._part, why)
+            yield _permission_gap(self._part, why)
 
     def _search_ints(self, found: ProcessData, leases: Sequence[LeaseId]) -> list[_Result]:
         """Return the results of the search, with the lease IDs in each Python process. Blocks."""
@@ -340,7 +340,7 @@ def _explain_error(part: ProcessPart, error: OSError) -> CoverageGap:
     """Say why a process could not be read, and what to do."""
     match error:
         case PermissionError():
-            why = f"permission denied. {_advise_on_permission()}"
+            return _permission_gap(part, f"permission denied. {_advise_on_permission()}")
         case FileNotFoundError() | ProcessLookupError():
             why = "it exited during the search. Scan again"
         case TimeoutError():
@@ -410,3 +410,7 @@ def _is_supported() -> bool:
 
 def _coverage_gap(part: ProcessPart | SourcePart, why: str) -> CoverageGap:
     return CoverageGap(what=part, count=None, why=why)
+
+
+def _permission_gap(part: ProcessPart | SourcePart, why: str) -> CoverageGap:
+    return replace(_coverage_gap(part, why), needs_root=os.geteuid() != 0)
