@@ -92,6 +92,7 @@ async def plan_revocation(
                 (offered if candidate.needs_answer else targets).append(planned)
             if isinstance(planned, Target) or len(refused) > MAX_UNCOUNTED_REFUSALS:
                 room -= 1
+    selects_any_kind = selection.is_named or selection.whole_prefix
     return RevokePlan(
         made_at=context.clock.now(),
         cluster_id=report.cluster.cluster_id,
@@ -108,7 +109,7 @@ async def plan_revocation(
         idle_sessions=selected.idle_sessions,
         has_session_leak=selected.has_session_leak,
         undetermined=report.undetermined_count,
-        unclassified=report.unclassified.total(),
+        unclassified=0 if selects_any_kind else report.unclassified.total(),
         reuse_note=describe_reuse(report.reused) if report.reused else None,
         process_notes=tuple(describe_source_gaps(report)),
         coverage_gaps=tuple(_list_gaps(report, search, (*targets, *offered))),

@@ -194,10 +194,7 @@ def _explain_empty_plan(plan: RevokePlan, commands: RevokeSuggestions) -> str:
     scope = (
         f" under {join_names(list(map(display_name, plan.prefixes)))}" if any(plan.prefixes) else ""
     )
-    text = f"Nothing to revoke: no lock{scope} is leaked, blocking or suspect{unknown}."
-    if plan.unclassified:
-        text += f" Not judged: {count(plan.unclassified, 'leased key')} of unknown kind."
-    return text
+    return f"Nothing to revoke: no lock{scope} is leaked, blocking or suspect{unknown}."
 
 
 class _Row(NamedTuple):
@@ -374,8 +371,11 @@ def _render_left_alone(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
 
 
 def _render_left_out(plan: RevokePlan, commands: RevokeSuggestions) -> Parts:
-    """Render how many targets --min-held, --max and --sessions left out, and how to add them."""
+    """Render how many keys and targets the selection left out, and how to add them."""
     selected = len(plan.targets) + len(plan.offered) + len(plan.refused) + plan.beyond_most
+    if plan.unclassified:
+        keys = count(plan.unclassified, "leased key")
+        yield Text(f"Skipped {keys} of unknown kind. For a lock, run `revoke KEY --kind lock`.")
     if plan.too_young:
         yield Text(f"Skipped {count(plan.too_young, 'lock')} held for less than --min-held.")
     if plan.beyond_most:
