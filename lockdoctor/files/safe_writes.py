@@ -285,7 +285,7 @@ def check_output_path(path: Path, kind: FileKind) -> None:
         FileRefusedError: The file is not lockdoctor's, or its directory is missing.
         OutputError: The directory is not writable.
     """
-    if _find_direct_target(path) is not None:
+    if is_stream(path):
         return
     try:
         directory = require_writable(path, kind).parent
@@ -323,6 +323,11 @@ def write_file(
         raise OutputError(str(refused)) from refused
     except OSError as error:
         raise _write_error(path, error) from error
+
+
+def is_stream(path: Path) -> bool:
+    """Return whether `write_file` adds to this path's output, instead of replacing a file."""
+    return _find_direct_target(path) is not None
 
 
 def _find_direct_target(path: Path) -> int | str | None:

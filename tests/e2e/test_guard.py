@@ -378,6 +378,24 @@ def test_signal_replaces_an_earlier_junit_file_with_an_error(etcd: EtcdServer, j
     assert read_error(junit).startswith("Interrupted")
 
 
+def test_junit_file_has_an_error_while_the_command_runs_in_case_of_sigkill(
+    etcd: EtcdServer, junit: Path
+) -> None:
+    args = ["guard", "--endpoints", etcd.endpoint, "--prefix=/g/", "--junit", str(junit)]
+
+    assert main([*args, "--", "grep", "-q", "<error ", str(junit)]) == 0
+    assert "<error " not in junit.read_text()
+
+
+def test_junit_stream_gets_one_document(
+    etcd: EtcdServer, capfd: pytest.CaptureFixture[str]
+) -> None:
+    args = ["guard", "--endpoints", etcd.endpoint, "--prefix=/g/", "--junit", "/dev/stdout"]
+
+    assert main([*args, "--", "true"]) == 0
+    assert capfd.readouterr().out.count("<testsuites ") == 1
+
+
 def test_junit_file_has_etcds_error_if_the_command_fails_too(
     etcd_binary: Path, tmp_path: Path, junit: Path
 ) -> None:

@@ -9,7 +9,7 @@ from typing import TextIO, final
 
 from lockdoctor.commands.guard.render import write_junit_error
 from lockdoctor.errors import OutputError
-from lockdoctor.files.safe_writes import JUNIT, check_output_path, write_file
+from lockdoctor.files.safe_writes import JUNIT, check_output_path, is_stream, write_file
 from lockdoctor.runtime.exit_status import error_message
 from lockdoctor.runtime.signals import DeferredSignals
 from lockdoctor.runtime.terminal import print_message
@@ -28,6 +28,8 @@ class JunitFile:
     def __enter__(self) -> JunitFile:
         if self._path:
             check_output_path(self._path, JUNIT)
+            if not is_stream(self._path):  # after SIGKILL, nothing more can be written
+                write_file(self._path, JUNIT, partial(write_junit_error, INTERRUPTED))
         return self
 
     def __exit__(self, _kind: object, error: BaseException | None, _traceback: object) -> None:
