@@ -2,7 +2,7 @@
 
 from __future__ import annotations
 
-import subprocess
+import sys
 from collections.abc import Iterator, Sequence
 from contextlib import ExitStack, contextmanager
 from pathlib import Path
@@ -10,6 +10,8 @@ from typing import Any
 
 import pytest
 
+from tests.e2e.real_clients.account import Account
+from tests.e2e.verdict_table.printed import list_commands
 from tests.support.commands.revoke import Operator
 from tests.support.commands.scan import scan
 from tests.support.etcd.servers import EtcdServer
@@ -48,17 +50,19 @@ def evidence_of_kind(finding: dict[str, Any], kind: str) -> dict[str, Any]:
     return dict(match)
 
 
-def test_wait_cycles_are_proven_deadlocks_and_suggested_revoke_breaks_them(
-    go: GoClient, etcd: EtcdServer, etcdctl: Path, prefix: bytes
+def test_wait_cycles_are_proven_deadlocks_and_one_printed_step_ends_each(
+    go: GoClient, etcd: EtcdServer, prefix: bytes, tmp_path: Path
 ) -> None:
     rings = {parties: lock_names(prefix + b"%d/" % parties, parties) for parties in (2, 3)}
     with nested(go, rings[2]) as two, nested(go, rings[3]) as three:
         eventually(lambda: waiters(etcd, prefix) == 5, within_s=20)
         result = scan(etcd.endpoint, prefix)
+        user = Account(tmp_path, Path(sys.executable).parent, {}, as_user=())
+        screen = user.paste(f"lockdoctor scan {prefix.decode()} --endpoints {etcd.endpoint}").stdout
 
-        assert (result.status, result.findings) == (1, ["deadlock"] * 2)
+        assert (result.status, result.findings) == (1, ["deadlock"] * 2 + ["suspected-leak"] * 5)
         assert result.verdicts == dict.fromkeys(rings[2] + rings[3], "deadlock")
-        for finding in result.document["findings"]:
+        for finding in result.document["findings"][:2]:
             cycle = evidence_of_kind(finding, "wait-circle")
             parties = len(cycle["ring"])
             lockers = {2: two, 3: three}[parties]
@@ -70,9 +74,15 @@ def test_wait_cycles_are_proven_deadlocks_and_suggested_revoke_breaks_them(
                 name = rings[parties][held.index(wait["behind"])].decode()
                 assert (wait["waits_for"], wait["is_holder"]) == (name, True)
 
-            suggested_lease = evidence_of_kind(finding, "least-harm")["lease"]
-            revoke_lease(etcd, etcdctl, suggested_lease)
-            assert len(lockers[held.index(suggested_lease) - 1].wait_for("locked", 2)) == 2
+            chosen = rings[parties][0].decode()
+            (step,) = (line for line in list_commands(screen) if f"revoke {chosen} " in line)
+            user.paste(step, lambda _, chosen=chosen: chosen)
+            loser, *_, winner = lockers
+            assert len(winner.wait_for("locked", 2)) == 2
+            # Its wait ends once the lock that it waited for is free.
+            for locker in lockers[1:]:
+                locker.kill()
+            assert "session is expired" in loser.wait_for("failed")[0]["error"]
         assert "deadlock" not in scan(etcd.endpoint, prefix, "--window=0").findings
 
 
@@ -105,7 +115,8 @@ def test_wait_chain_behind_leaked_lock_is_a_critical_leak_and_no_deadlock(
 @pytest.mark.slow
 @pytest.mark.usefixtures("go")
 @pytest.mark.parametrize(
-    ("call", "findings"), [("timeout", ["deadlock"]), ("try", ["leaked-lock"] * 2)]
+    ("call", "findings"),
+    [("timeout", ["deadlock", *["leaked-lock"] * 2]), ("try", ["leaked-lock"] * 2)],
 )
 def test_retries_deadlock_but_polls_do_not_and_a_prefix_frees_neither(
     etcd: EtcdServer, prefix: bytes, tmp_path: Path, call: str, findings: list[str]
@@ -128,9 +139,3 @@ def waiters(etcd: EtcdServer, prefix: bytes) -> int:
     """Count the waiters under a prefix."""
     locks = scan(etcd.endpoint, prefix, "--window=0").document["locks"]
     return sum(len(lock["waiters"]) for lock in locks)
-
-
-def revoke_lease(etcd: EtcdServer, etcdctl: Path, lease: str) -> None:
-    """Revoke a lease, as the report advises."""
-    command = [str(etcdctl), "--endpoints", etcd.endpoint, "lease", "revoke", lease]
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)

@@ -95,6 +95,8 @@ func nest(ctx context.Context, opts options) {
 	second := concurrency.NewMutex(inner, opts.then)
 	if err := second.Lock(ctx); err == nil {
 		say("locked", second.Key(), inner.Lease())
+	} else if ctx.Err() == nil {
+		complain("failed", inner.Lease(), err)
 	}
 	<-ctx.Done()
 }
