@@ -1,0 +1,275 @@
+"""A cycle of waits hides no lock's finding, and leaves the choice of what to free to the user."""
+
+from __future__ import annotations
+
+import itertools
+import re
+from pathlib import Path
+
+import pytest
+
+from lockdoctor.etcd.writer import EtcdWriter
+from lockdoctor.output.rows import MAX_ROWS
+from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
+from tests.support.http_sink import http_sink
+
+JOB, LEAK, OTHER_LEAK = "/shop/export", "/shop/wallet", "/shop/invoice"
+SCOPE = '[[prefix]]\nprefix = "/shop/"\n'
+LIMITS = f'{SCOPE}max_hold = "2m"\n[[lock]]\nname = "{JOB}"\nmax_hold = "90m"\n'
+CRON_S = 300
+
+
+@pytest.fixture
+def configure(monkeypatch):
+    def write(text):
+        Path("c.toml").write_text(text)
+        monkeypatch.setenv("LOCKDOCTOR_CONFIG", "c.toml")
+
+    return write
+
+
+def hold(incident, *names, elects=False):
+    """Let one session hold each lock, and return the sessions by lock."""
+    sessions = {name: incident.lock(name) for name in names}
+    for session in sessions.values() if elects else ():
+        incident.cluster.put(b"/election/%x" % session, b"replica", session)
+    return sessions
+
+
+def queue_for_each_other(incident, sessions):
+    for name, other in itertools.permutations(sessions, 2):
+        incident.lock(name, sessions[other])
+    return sessions
+
+
+def start_cycle(incident, *names, elects=False):
+    """Start a cycle, and let it stand for one run of cron."""
+    sessions = queue_for_each_other(incident, hold(incident, *names, elects=elects))
+    incident.run("check /shop/")
+    incident.cluster.clock.advance(CRON_S)
+    return sessions
+
+
+def mail_later(incident):
+    incident.cluster.clock.advance(CRON_S)
+    return incident.run("check /shop/ --changes")
+
+
+def test_leak_beside_a_job_gets_a_step_and_the_job_gets_a_time(incident, configure):
+    configure(LIMITS)
+    start_cycle(incident, JOB, LEAK, elects=True)
+
+    screen = incident.run("scan")
+
+    assert revoke_steps(screen) == [f"lockdoctor revoke {LEAK} --how release"]
+    assert re.search(rf"Not proven over the limit \(max 1h30m[^:]*: {JOB}", unwrapped(screen))
+    assert re.search(rf"Look again after [^/]*lockdoctor show {JOB}", unwrapped(screen))
+    assert "If it is a deadlock: restart one holder" in unwrapped(screen)
+
+
+@pytest.mark.parametrize("lock", [JOB, LEAK])
+def test_show_offers_only_its_own_lock(incident, configure, lock):
+    configure(LIMITS)
+    start_cycle(incident, JOB, LEAK, elects=True)
+
+    steps = revoke_steps(incident.run(f"show {lock}"))
+
+    assert steps == ([f"lockdoctor revoke {LEAK} --how release"] if lock == LEAK else [])
+
+
+def test_lock_that_is_named_like_a_leader_gets_no_step(incident):
+    start_cycle(incident, "/shop/leader", LEAK)
+
+    screen = incident.run("scan /shop/")
+
+    assert revoke_steps(screen) == [f"lockdoctor revoke {LEAK}"]
+    assert "Named like a leader: /shop/leader" in unwrapped(screen)
+
+
+def test_lock_within_a_wider_limit_has_a_step_whose_prompt_asks(incident):
+    start_cycle(incident, JOB, LEAK)
+
+    step, _ = revoke_steps(incident.run("scan /shop/ --max-hold 90m"))
+    prompt = unwrapped(incident.run(step, typed=""))
+
+    assert "is not proven over its limit of 1h30m" in prompt
+    assert "type the lock name to confirm" in prompt
+
+
+def test_steps_list_the_locks_over_their_limit_first_and_stop_at_twelve(incident, configure):
+    configure(f'{SCOPE}[[lock]]\nname = "/shop/zone"\nmax_hold = "2m"\n')
+    names = [f"/shop/{letter * 3}" for letter in "abcdefghijklmn"]
+    start_cycle(incident, *names, "/shop/zone")
+
+    screen = incident.run("scan")
+
+    offered = [step.split()[2] for step in revoke_steps(screen)]
+    assert offered == ["/shop/zone", *names[: MAX_ROWS - 1]]
+
+
+@pytest.mark.parametrize("jobs", ["", '[[lock]]\npattern = "/shop/job/*"\nmax_hold = "90m"\n'])
+def test_leak_that_joins_an_open_cycle_of_jobs_gets_its_own_mail(incident, configure, jobs):
+    configure(f'{SCOPE}suspect_after = "2m"\n{jobs}')
+    sessions = start_cycle(incident, "/shop/job/1", "/shop/job/2", elects=True)
+    mail_later(incident)
+    for session in sessions.values():
+        incident.lock(LEAK, session)
+
+    mails = mail_later(incident) + mail_later(incident)
+
+    assert f"{LEAK} is blocking" in mails
+    assert f"revoke {LEAK} --how release" in mails
+
+
+@pytest.mark.parametrize("names", [(LEAK, OTHER_LEAK), ("/shop/cart/1", "/shop/cart/2")])
+def test_mails_give_each_step_once_and_resolve_each_hold_once(incident, configure, names):
+    configure(LIMITS)
+    sessions = start_cycle(incident, *names)
+
+    mail = mail_later(incident)
+    for session in sessions.values():
+        incident.cluster.revoke(session)
+    resolved = "".join(mail_later(incident) for _ in range(4))
+
+    assert [step.split()[2] for step in revoke_steps(mail)] == sorted(names)
+    assert resolved.count("RESOLVED") <= len(names)
+    assert not re.search(r"[34] findings", resolved)
+    assert all(name in resolved for name in names)
+
+
+@pytest.mark.parametrize("elects", [False, True])
+def test_webhook_has_a_command_for_the_cycle_only_if_no_session_is_shared(incident, elects):
+    start_cycle(incident, LEAK, OTHER_LEAK, elects=elects)
+
+    with http_sink() as sink:
+        incident.run(f"check /shop/ --notify webhook+{sink.url}")
+        (document,) = sink.take()
+
+    (cycle,) = (change for change in document["changes"] if "deadlock" in change["text"])
+    assert (cycle["revoke_command"] is None) is elects
+    assert "--how" not in (cycle["revoke_command"] or "")
+
+
+def test_acceptance_of_the_deadlock_covers_its_locks_only_while_it_lasts(incident, configure):
+    accept = f'lock = "{OTHER_LEAK}"\nverdict = "deadlock"\nreason = "jobs"\nuntil = 2099-01-01\n'
+    configure(f'{SCOPE}max_hold = "2m"\n[[accept]]\n{accept}')
+    sessions = start_cycle(incident, LEAK, OTHER_LEAK)
+
+    incident.run("check")
+    during = incident.status
+    incident.unlock(LEAK, sessions[OTHER_LEAK])
+    incident.run("check")
+
+    assert (during, bool(incident.status)) == (0, True)
+
+
+def test_each_of_three_leaks_is_freed_by_its_step_but_the_third_not_by_a_script(
+    incident, configure
+):
+    configure(LIMITS)
+    names = (OTHER_LEAK, "/shop/render", LEAK)
+    sessions = start_cycle(incident, *names, elects=True)
+    steps = revoke_steps(incident.run("scan"))
+
+    incident.run(f"{steps[2]} --yes")
+    assert incident.status == 1
+    for name, step in zip(names, steps, strict=True):
+        incident.run(step, typed=name)
+        assert f"{name}/{sessions[name]:x}" not in keys_of(incident)
+
+    assert incident.cluster.lease_ids == set(sessions.values())
+
+
+def test_refusal_of_a_lease_suggests_no_force_for_all_its_keys(incident, configure):
+    configure(LIMITS)
+    sessions = start_cycle(incident, JOB, LEAK, elects=True)
+
+    screen = incident.run(f"revoke {sessions[JOB]:016x}", typed="")
+
+    assert incident.status == 1
+    assert "--force" not in screen
+    assert "To free one lock, name it." in unwrapped(screen)
+
+
+@pytest.mark.parametrize("command", ["check --treat", "revoke --yes", "revoke --yes --force"])
+def test_scripts_leave_leaks_in_a_cycle_and_say_why(incident, configure, command):
+    configure(f'{SCOPE}max_hold = "2m"\ntreat = "release"\ntreat_min_held = "2m"\n')
+    start_cycle(incident, LEAK, OTHER_LEAK)
+    before = keys_of(incident)
+
+    for _ in range(4):
+        screen = unwrapped(incident.run(f"{command} --prefix /shop/"))
+        incident.cluster.clock.advance(CRON_S)
+
+    assert keys_of(incident) == before
+    assert screen.count("is in a cycle of waits, so a person must choose") == 2
+    assert "no lock is a confirmed leak" not in screen
+
+
+def test_two_named_locks_get_a_question_each(incident):
+    sessions = start_cycle(incident, JOB, LEAK, elects=True)
+    before = keys_of(incident)
+
+    incident.run(f"revoke {JOB} {LEAK} --how release", typed=f"\n{LEAK}")
+
+    assert before - keys_of(incident) == {f"{LEAK}/{sessions[LEAK]:x}"}
+
+
+@pytest.mark.parametrize(("flag", "status"), [("", 1), ("--force", 0)])
+def test_script_needs_force_for_a_job_within_its_own_limit(incident, configure, flag, status):
+    configure(LIMITS)
+    sessions = start_cycle(incident, JOB, LEAK, elects=True)
+
+    incident.run(f"revoke {JOB} --how release --yes {flag}")
+
+    assert incident.status == status
+    assert (f"{JOB}/{sessions[JOB]:x}" in keys_of(incident)) is bool(status)
+
+
+def test_sharing_that_was_known_before_the_cycle_still_keeps_the_sessions(incident, configure):
+    configure(LIMITS)
+    sessions = {name: incident.cluster.session(15) for name in (OTHER_LEAK, LEAK)}
+    for name, session in sessions.items():
+        incident.job(name, session)
+        incident.lock(name, session)
+    mail_later(incident)
+    assert "deletes only the key" in mail_later(incident)
+    incident.cluster.compact()
+    queue_for_each_other(incident, sessions)
+
+    screen = incident.run("scan")
+
+    assert "may be deadlocked" in unwrapped(screen)
+    assert revoke_steps(screen) == [f"lockdoctor revoke {name} --how release" for name in sessions]
+
+
+def test_mail_in_a_grace_period_says_when_to_look_again(incident, configure):
+    configure(f'{SCOPE}max_hold = "20m"\n')
+    sessions = hold(incident, OTHER_LEAK, LEAK)
+    incident.lock(OTHER_LEAK, sessions[LEAK])
+    for _ in range(4):
+        mail_later(incident)
+    incident.cluster.revoke(sessions[OTHER_LEAK])
+    incident.unlock(OTHER_LEAK, sessions[LEAK])
+
+    mail = mail_later(incident) + mail_later(incident)
+
+    assert re.search(rf"Look again after .*grace period then ends.*lockdoctor show {LEAK}", mail)
+    assert not revoke_steps(mail)
+
+
+def test_deadlocked_session_loses_its_wait_together_with_its_hold(incident, monkeypatch):
+    """Otherwise a fast winner could release the awaited lock before the session has ended."""
+    sessions = start_cycle(incident, OTHER_LEAK, LEAK)
+    step, _ = revoke_steps(incident.run("scan /shop/"))
+    revoke, left = EtcdWriter.revoke, []
+
+    def note_keys(_, lease_id):
+        left.extend(keys_of(incident))
+        return revoke(lease_id)
+
+    monkeypatch.setattr(EtcdWriter, "revoke", note_keys)
+    incident.run(step, typed=OTHER_LEAK)
+
+    assert set(left) == {f"{name}/{sessions[LEAK]:x}" for name in sessions}
+    assert incident.cluster.lease_ids == {sessions[LEAK]}
