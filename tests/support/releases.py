@@ -21,6 +21,7 @@ COMMITS = {
     "1.0.0": "975295ab",
     "1.1.0": "f8039b82",
     "1.2.0": "9f1b815d",
+    "1.3.0": "a50f85f4",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]

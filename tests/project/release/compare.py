@@ -38,6 +38,7 @@ PARTS = ("lint", "files", "scenes", "table")
 JSON = ("-o", "json")
 MAX_PLAYS_AT_ONCE = 6
 """Half of what the verdict table runs: each has its own etcd, and no command is warmed up."""
+MAX_SCRIPTS_AT_ONCE = 10
 
 LEAKED, FREED = "/my-lock/orders", "/my-lock/stock"
 LIMIT = ("--prefix", "/my-lock/", "--max-hold", "2s")
@@ -57,6 +58,14 @@ SCRIPTS = (
     ("--sessions", "--force"),
 )
 """The flags of `revoke --yes` for a whole prefix."""
+CYCLE_SCRIPTS = (
+    ("--force",),
+    ("--how", "release"),
+    (*SCENE_LIMIT, "--force"),
+    (*SCENE_LIMIT, *ANY_VERDICT),
+    ("--max-hold", "1h"),
+    (),
+)
 TREAT = """
 [[prefix]]
 prefix = "/"
@@ -224,7 +233,9 @@ def _play_scripts(bench: Bench, scene: Scene) -> dict[str, Result]:
             results[f"check at {minutes}m"] = cron.run("check", "--all-keys", *JSON)
         scripts = [("--prefix", "/", *flags) for flags in SCRIPTS]
         scripts += [scene.named, (*scene.named, *SCENE_LIMIT)]
-        with ThreadPoolExecutor(len(scripts)) as pool:
+        for target in [("--prefix", "/l/"), *zip(scene.named)] if scene.is_cycle else ():
+            scripts += [(*target, *flags) for flags in CYCLE_SCRIPTS]
+        with ThreadPoolExecutor(MAX_SCRIPTS_AT_ONCE) as pool:
             for flags, result in zip(scripts, pool.map(plan, scripts), strict=True):
                 results[f"revoke --yes {' '.join(flags)}"] = result
         results["check --treat"] = _treat(first, TREAT)

@@ -15,6 +15,7 @@ UNRENEWED_TTL_S = 600
 RETRY_S = 5.0
 TURN_S = 0.3
 LEAKED_SESSIONS, POOLED_SESSIONS = 20, 5
+CYCLE = ("/l/export", "/l/invoice", "/l/wallet")
 NAMES = [
     line
     for line in Path(__file__).with_name("lock_names.txt").read_text().splitlines()
@@ -57,6 +58,25 @@ def retrying_deadlock(client: LockClient) -> None:
     first, second = _hold(client, "/l/debit"), _hold(client, "/l/credit")
     client.run(partial(_retry, first, "/l/credit", 0.0))
     client.run(partial(_retry, second, "/l/debit", 0.0))
+
+
+def deadlock(client: LockClient) -> None:
+    """Three workers have a session each, hold a lock, and wait for the next one's."""
+    sessions = [_hold(client, name) for name in CYCLE]
+    for name, session in zip(CYCLE, [*sessions[1:], sessions[0]], strict=True):
+        Mutex(session, name.encode()).enqueue()
+
+
+def replicas(client: LockClient, *, elects: bool = False, retries: bool = False) -> None:
+    """Three replicas have a session each, hold a lock, and get requests for the others' locks."""
+    sessions = {name: _hold(client, name) for name in CYCLE}
+    for session in sessions.values() if elects else ():
+        client.etcd.put(f"/election/{session.lease_id:x}", "replica", session.lease_id)
+    for name, other in itertools.permutations(CYCLE, 2):
+        if retries:
+            client.run(partial(_retry, sessions[other], name, 0.0))
+        else:
+            Mutex(sessions[other], name.encode()).enqueue()
 
 
 def unrenewed_holds(client: LockClient) -> None:
@@ -119,12 +139,18 @@ class Scene(NamedTuple):
     """The locks that a script revokes by name."""
     later_checks_min: tuple[int, ...] = ()
     """On a skipped clock. That would make any lease look kept alive, and one retry last an hour."""
+    is_cycle: bool = False
+    """Whether to also run CYCLE_SCRIPTS, under the prefix and for each named lock alone."""
 
 
 _DOUBTFUL = ("/mylock", "/locks/master-data-sync", "/master/locks/order-42", "/locks/master")
 SCENES = {
     "retrying-waiters": Scene(retrying_waiters, ("/l/stock", "/l/orders")),
-    "retrying-deadlock": Scene(retrying_deadlock, ("/l/debit",)),
+    "retrying-deadlock": Scene(retrying_deadlock, ("/l/debit",), is_cycle=True),
+    "deadlock": Scene(deadlock, CYCLE, is_cycle=True),
+    "replicas": Scene(replicas, CYCLE, is_cycle=True),
+    "replicas-in-election": Scene(partial(replicas, elects=True), CYCLE, is_cycle=True),
+    "retrying-replicas": Scene(partial(replicas, retries=True), CYCLE, is_cycle=True),
     "unrenewed-holds": Scene(
         unrenewed_holds,
         ("/locks/report-acme", "/locks/archive", "/l/import", "/campaign/winback"),
