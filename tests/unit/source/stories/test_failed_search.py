@@ -10,6 +10,7 @@ from unittest import mock
 
 import pytest
 
+from lockdoctor.scan import bootstrap
 from lockdoctor.source import source_evidence
 from lockdoctor.source.by_identifier import parsing
 from lockdoctor.source.by_identifier.isolation import ChildOutput
@@ -147,6 +148,25 @@ def test_lint_gets_half_of_what_the_window_leaves_or_else_a_minimum(
     shop.run(f"scan /shop/ --source . {flags}")
 
     assert shares == [share_s]
+
+
+@pytest.mark.parametrize(("flags", "spent_s"), [("", 0.0), ("--timeout 260s", 40.0)])
+def test_lints_time_is_deducted_only_from_a_timeout_that_the_user_set(
+    shop, monkeypatch, flags, spent_s
+):
+    clock = mock.Mock(monotonic=mock.Mock(return_value=0.0))
+    timed = mock.Mock(wraps=bootstrap.run_with_timeout)
+    monkeypatch.setattr(bootstrap, "time", clock)
+    monkeypatch.setattr(bootstrap, "run_with_timeout", timed)
+    monkeypatch.setattr(
+        source_evidence,
+        "map_sessions",
+        lambda *_: clock.monotonic.configure_mock(return_value=40.0),
+    )
+
+    shop.run(f"scan /shop/ --source . {flags}")
+
+    assert timed.call_args.args[-1] == spent_s
 
 
 def test_reading_the_files_counts_toward_lints_time(tmp_path):
