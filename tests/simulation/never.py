@@ -2,7 +2,16 @@
 
 from __future__ import annotations
 
-from lockdoctor.core.evidence import code, keys, leads, processes, queue, renewals, short_holds
+from lockdoctor.core.evidence import (
+    code,
+    keys,
+    leads,
+    processes,
+    queue,
+    renewals,
+    shared_sessions,
+    short_holds,
+)
 from lockdoctor.core.evidence import coverage as coverage_gaps
 from lockdoctor.core.evidence import holds as held
 from lockdoctor.core.evidence.coverage import Part
@@ -29,6 +38,7 @@ NEVER: dict[Sentence, str] = {
     leads.CodeCallers: _PROCESSES,
     leads.CodeMentions: _PROCESSES,
     leads.SharedSession: _PROCESSES,
+    shared_sessions.SharingUnchecked: _PROCESSES,
     processes.KeptAliveFrom: _ADDRESSES,
     processes.WrittenFrom: _ADDRESSES,
     processes.OpenerEnded: _PROCESSES,

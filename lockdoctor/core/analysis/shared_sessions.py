@@ -18,7 +18,7 @@ from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.keys import OtherKeys
 from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.queue import WaitCycle
-from lockdoctor.core.evidence.shared_sessions import LeaseReused, Sharing
+from lockdoctor.core.evidence.shared_sessions import LeaseReused, Sharing, SharingUnchecked
 from lockdoctor.core.inference.ttl_resets import find_last_keys
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
@@ -126,6 +126,8 @@ def list_shown_sharing(
             yield holder.hold, reused
         elif (others := first_evidence(lock.verdicts, OtherKeys)) and is_session_shared(lock):
             yield holder.hold, LeaseReused(others.keys[0], is_same_key=False)
+        elif unchecked := first_evidence(lock.verdicts, SharingUnchecked):
+            yield holder.hold, unchecked
 
 
 def recall_sharing(locks: list[LockReport], data: ScanData) -> list[LockReport]:

@@ -21,5 +21,12 @@ class LeaseReused(Evidence, frozen=True, tag="lease-reused"):
         return f"The session is shared: its lease also had {brief_name(self.key)}."
 
 
-Sharing = SharedSession | LeaseReused
-"""The evidence of a shared session that the history keeps for a hold."""
+class SharingUnchecked(Evidence, frozen=True, tag="sharing-unchecked"):
+    """The user gave --source, which might have shown a shared session, but lint did not finish."""
+
+    def sentence(self) -> str:
+        return "The session may be shared: a scan ran out of time to check that in the source."
+
+
+Sharing = SharedSession | LeaseReused | SharingUnchecked
+"""The evidence about a shared session that the history keeps for a hold."""

@@ -7,8 +7,9 @@ from collections.abc import Container
 from msgspec import Struct
 from msgspec.structs import replace
 
+from lockdoctor.core.evidence.shared_sessions import SharingUnchecked
 from lockdoctor.core.locks.leases import LeaseId
-from lockdoctor.core.model.verdict import Verdict
+from lockdoctor.core.model.verdict import Verdict, first_evidence
 from lockdoctor.core.write_policy.facts import Facts
 from lockdoctor.core.write_policy.queued_key import QueuedKey
 from lockdoctor.core.write_policy.reasons import RefusalReason
@@ -64,6 +65,13 @@ class Candidate(Struct, frozen=True, kw_only=True):
         if self.has_siblings or self.had_other_keys:
             return True
         return any(key.queued.is_session_shared for key in self.contenders)
+
+    @property
+    def may_be_shared(self) -> bool:
+        """Return whether the session is shared, or a search for that ran out of time."""
+        verdicts = [verdict for key in self.contenders for verdict in key.queued.report.verdicts]
+        is_unchecked = first_evidence(verdicts, SharingUnchecked) is not None
+        return self.is_session_shared or self.is_unsearched or is_unchecked
 
     @property
     def is_retrying(self) -> bool:

@@ -32,6 +32,7 @@ EVIDENCE = {
     "code-callers",
     "code-mentions",
     "shared-session",
+    "sharing-unchecked",
     "waiters-expired",
     "reported-before",
     "expired",

@@ -519,3 +519,21 @@ def test_shared_session_does_not_make_a_step_leave_another_locks_counter(inciden
 
     assert not any(key.startswith(b"_locks/a") for key in incident.cluster.key_names)
     assert shared in incident.cluster.lease_ids
+
+
+def test_session_is_kept_if_lint_had_no_time_to_tell_whether_it_is_shared(incident, monkeypatch):
+    def run_out_of_time(*_):
+        raise TimeoutError
+
+    monkeypatch.setattr("lockdoctor.source.source_evidence.map_sessions", run_out_of_time)
+    session = incident.lock(LOCK)
+    incident.run("scan /shop/ --source . --timeout 5m")
+    incident.cluster.clock.advance(600)
+
+    screen = unwrapped(incident.run(f"{REVOKE} --max-hold 10s --yes"))
+    unrelated = incident.lock(LOCK)
+    incident.run(f"{REVOKE} --max-hold 10s --yes")
+
+    assert "could not be checked for a shared session, so only its key is deleted" in screen
+    assert not incident.cluster.key_names
+    assert incident.cluster.lease_ids & {session, unrelated} == {session}
