@@ -107,7 +107,8 @@ class Program:
         if place.file in self.files:
             # The closure of an inlined function has its callers first: `main.serve.func1`.
             start = f".{name}.".rfind(f".{place.function}.")
-            return CodePlace(place.file, frame.line, name[max(0, start) :])
+            name = _number_closure(name[max(0, start) :], frame.line, self.files[place.file])
+            return CodePlace(place.file, frame.line, name)
         # A package that has nothing to do with locks was not parsed, so only its path can tell.
         if _DEPENDENCY.search(frame.directory):
             return None
@@ -249,6 +250,20 @@ def _shorten_name(function: str) -> str:
     """Shorten `example.com/api.(*Server).handle.func1` to `handle.func1`."""
     # An inlined closure is also named after its callers, as in `main.gowrap1.(*Server).handle.1`.
     return _simplify_name(function).rpartition(").")[2]
+
+
+def _number_closure(name: str, line: int, file: FileOutline) -> str:
+    """
+    Return a closure's name with its number in its own function, such as `handle.func1`.
+
+    Until Go 1.27, an inlined closure is counted among those of the function that inlines it.
+    """
+    literals = next((span.literals for span in file.functions if line in span.lines), ())
+    fitting = [f"func{number}" for number, lines in enumerate(literals, 1) if line in lines]
+    parts = name.split(".")
+    if fitting and parts[1:] and parts[1].startswith("func") and parts[1] not in fitting:
+        parts[1] = fitting[0]
+    return ".".join(parts)
 
 
 def _select_nearest(directories: set[str], frame: Frame) -> set[str]:

@@ -95,6 +95,8 @@ class FunctionSpan(NamedTuple):
 
     name: str
     lines: range
+    literals: tuple[range, ...] = ()
+    """In Go: the lines of each function literal in it, without those inside another."""
 
 
 class FileOutline(Struct, frozen=True, kw_only=True):

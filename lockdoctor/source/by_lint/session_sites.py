@@ -136,13 +136,24 @@ def outline_files(
         return
     for file in files:
         functions = tuple(
-            FunctionSpan(node_text(get_field(node, "name")), _line_range(node))
+            _outline_function(file, node)
             for node in file.root.named_children
             if node.type in FUNCTION_NODES
         )
         lines = tuple(file.source.decode(errors="replace").replace("\r\n", "\n").split("\n"))
         is_main = _MAIN_PACKAGE.search(file.source) is not None
         yield file.path, FileOutline(is_main=is_main, functions=functions, lines=lines)
+
+
+def _outline_function(file: GoFile, node: Node) -> FunctionSpan:
+    keywords = file.find_nodes(rb"\b(func) ?\(", node.start_byte, node.end_byte)
+    literals = tuple(
+        _line_range(literal)
+        for literal in (keyword.parent for keyword in keywords)
+        if literal is not None and literal.type == "func_literal"
+        if all(outer.type != "func_literal" for outer in walk_ancestors(literal))
+    )
+    return FunctionSpan(node_text(get_field(node, "name")), _line_range(node), literals)
 
 
 def _line_range(node: Node) -> range:

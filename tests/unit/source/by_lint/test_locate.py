@@ -74,6 +74,31 @@ def test_closure_that_was_inlined_into_main_is_compared_with_its_own_package(fun
     assert match_stacks(SOURCE, [IN_MAIN, in_vats(function, IN_INIT)]) is CodeDoubt.OTHER_SOURCE
 
 
+@pytest.mark.parametrize(
+    ("function", "line", "shown"),
+    [
+        ("main.main.route.func9", 7, "route.func1"),
+        ("main.main.route.func9.1", 8, "route.func1.func1"),
+        ("main.main.func4.route.1", 10, "route.func2"),
+        ("main.route.func1", 9, "route.func1"),
+        ("main.route.func2", 9, "route.func2"),
+    ],
+)
+def test_closure_has_its_number_in_the_source_however_it_was_inlined(function, line, shown):
+    route = """func route() { both(func() {
+	var f func(int)
+	go func() { work() }()
+}, func() {
+	work()
+}) }
+"""
+    source = map_source_sessions([Source("main.go", (MAIN + route).encode())])
+
+    place = match_stacks(source, [IN_MAIN]).find_own_frame(Frame(function, f"main.go:{line}"))
+
+    assert place.function == shown
+
+
 def test_numbered_init_is_no_closure():
     running = in_vats(f"{PACKAGE}.init.0", IN_INIT)
 
