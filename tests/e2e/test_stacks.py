@@ -11,7 +11,7 @@ import pytest
 
 from tests.support.commands.scan import run_in_process
 from tests.support.etcd.servers import EtcdServer
-from tests.support.go_programs import SOURCES, build
+from tests.support.go_programs import NEWEST_GO, SOURCES, build
 from tests.support.lock_clients import LockClientProcess
 
 pytestmark = [
@@ -37,9 +37,9 @@ def running(binary, etcd_binary, directory):
 
 def list_stacks(screen):
     """Return the functions of each lock's stacks."""
-    blocks = re.findall(r"(?m)^/app/(\w+)/1\n((?: .*\n)+)", screen)
+    blocks = re.findall(r"(?m)^/\w+/(\w+)/1\n((?: .*\n)+)", screen)
     return {
-        name: [re.findall(r"([\w.]+) \(main.go:", it) for it in re.findall(r"Stack: .*", block)]
+        name: [re.findall(r"([\w.]+) \(\w+.go:", it) for it in re.findall(r"Stack: .*", block)]
         for name, block in blocks
     }
 
@@ -78,3 +78,32 @@ def test_program_that_listens_but_lacks_pprof_gets_no_step(etcd_binary, tmp_path
 
     assert "Holder:  jobs" in screen
     assert "--pprof" not in screen
+
+
+@pytest.mark.parametrize("flags", [["pprof"], ["pprof", "pid"]], ids=["stacks", "executable"])
+def test_inlined_closures_and_generic_methods_get_their_code_and_stack(
+    flags, etcd_binary, tmp_path, monkeypatch
+):
+    monkeypatch.chdir(SOURCES / "plant")
+    monkeypatch.setenv("COLUMNS", "200")
+    binary = build("plant", toolchain=NEWEST_GO)
+    with (
+        EtcdServer(tmp_path / "etcd", binary=etcd_binary) as server,
+        LockClientProcess([str(binary), server.endpoint], read=json.loads) as process,
+    ):
+        (info,) = process.wait_for("started")
+        process.wait_for("locked", 3)
+        scan = ["scan", "/plant/", "--endpoints", server.endpoint, "--source=."]
+        screen = run_in_process([*scan, *(f"--{it}={info[it]}" for it in flags)])["stdout"]
+
+    assert dict(re.findall(r"/plant/(\w+)/1\n.*\n +Code: +\S+ +(\w+)", screen)) == {
+        "blend": "Blend",
+        "age": "Age",
+        "update": "Update",
+    }
+    assert "Update  has returned without closing its session" in screen
+    assert list_stacks(screen) == {
+        "blend": [["work", "Blend.func1", "withVat", "Blend"]],
+        "age": [["work", "Age.func1", "withVat", "Age"]],
+        "update": [],
+    }

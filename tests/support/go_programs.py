@@ -22,6 +22,9 @@ CACHE = Path(
 
 STRIPPED = ("-ldflags=-s -w",)
 
+NEWEST_GO = "go1.27.3"
+"""The toolchain of the stage `newest_go`. Only tests that are marked `slow` may ask for it."""
+
 
 class NoGoError(Exception):
     """No suitable Go toolchain is available. The message says what is missing."""
