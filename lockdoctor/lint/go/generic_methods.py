@@ -4,7 +4,8 @@ from __future__ import annotations
 
 import re
 
-_BEFORE_PARAMETERS = re.compile(rb"func ?\([^()]*\) ?[\w\x80-\xff]+(?=\[)")
+_BEFORE_PARAMETERS = re.compile(rb"\nfunc ?\([^()]*\) ?[\w\x80-\xff]+(?=\[)")
+"""Only a method starts a line. The literal `func(id string) Set[T]` looks the same."""
 _BRACKET = re.compile(rb"[][]")
 _MAX_PARAMETERS_BYTES = 2_000
 """Limits the search for the closing bracket, which half-typed code can lack."""
@@ -16,9 +17,7 @@ def blank_type_parameters(source: bytes) -> bytes:
     for method in _BEFORE_PARAMETERS.finditer(source):
         start = method.end()
         end = _skip_brackets(source, start)
-        # In `func(id string) Set[T] {`, the brackets belong to the result of a literal.
-        if source.startswith(b"(", end):
-            blanked[start:end] = re.sub(rb"[^\n]", b" ", source[start:end])
+        blanked[start:end] = re.sub(rb"[^\n]", b" ", source[start:end])
     return bytes(blanked)
 
 

@@ -59,7 +59,7 @@ Go 1.26 writes `[select labels:{"job": "a"}]:`, and 1.27 `[select] {job: a}:`. A
 _SCHEDULER_STATE = "idle"
 """The state of "goroutine 0" after SIGQUIT, which is a thread's own stack, and can repeat."""
 _ON_THREAD = ("running", "syscall", _SCHEDULER_STATE)
-"""How the state of the goroutine begins that a panic or a signal prints first."""
+"""The states of the goroutine that a panic or a signal prints first."""
 _CALLBACK_END = ["runtime.cgocallback", "runtime.goexit"]
 """The last calls of a callback from a thread of C. It has no `created by`."""
 _MAIN = 1
