@@ -101,8 +101,8 @@ class Advice(enum.Enum):
     )
     STOP_OLD_HOLDER = (
         "Find the previous holder, which may still act as if it held the lock. Stop it, and check"
-        " what it wrote after its lease expired. Then fix the code: stop working when"
-        " Session.Done() closes, and guard the data with a fencing token."
+        " what it wrote after its lease expired. Then fix the code: stop working when the"
+        " lease is lost, and guard the data with a fencing token."
     )
     KEEP_WAITERS_ALIVE = (
         "Unless the waiters were just stopped, start the keepalive before Lock or Campaign, not"

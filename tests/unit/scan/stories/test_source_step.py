@@ -59,4 +59,5 @@ def test_lost_python_lock_gets_its_code(incident, jobs):
 
     assert "lost" in screen
     assert sorted(re.findall(r"Code: +jobs.py:\d+ +(\w+)", screen)) == sorted(jobs.values())
+    assert "Session" not in screen
     assert "keeps the lock" not in screen
