@@ -129,7 +129,7 @@ jobs:
           cache: false
       - run: sudo .ci/install
       - run: sudo sysctl kernel.yama.ptrace_scope=0
-      - run: .ci/run prepare all_macos compare coverage long_simulation answers # coverage includes `slow`
+      - run: .ci/run prepare all_macos newest_go compare coverage long_simulation answers # coverage includes `slow`
 
   newest:
     name: Each Python, and the oldest and newest libraries
