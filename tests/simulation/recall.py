@@ -24,9 +24,6 @@ class Recall(NamedTuple):
     is_reported: bool
 
 
-EXPLAINED_BY = frozenset({VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK})
-
-
 def recalled(played: Played) -> Iterator[Recall]:
     """Yield the verdicts that the last run could derive from two samples in the quiet period."""
     if len(played.runs) < 3:  # the others ended with an error
@@ -45,12 +42,12 @@ def recalled(played: Played) -> Iterator[Recall]:
         if old_keys and old_keys[0] is members[0] and members[0].proves_itself:
             for kind in _detectable_verdicts(played, last, before, members[0]):
                 reported = verdicts_by_lock.get(name, cached)
-                yield Recall(kind.value, name, bool(reported & {kind, *EXPLAINED_BY}))
+                yield Recall(kind.value, name, bool(reported & {kind, VerdictKind.SELF_DEADLOCK}))
 
 
 def list_leaks(played: Played) -> Iterator[bool]:
     """Yield whether any run has suspected each lock that is leaked at the end. None is excused."""
-    stuck = {*EXPLAINED_BY, VerdictKind.BLOCKED_QUEUE}
+    stuck = {VerdictKind.DEADLOCK, VerdictKind.SELF_DEADLOCK, VerdictKind.BLOCKED_QUEUE}
     suspected = {
         lock.lock.holder.key
         for run in played.runs
