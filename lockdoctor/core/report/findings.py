@@ -341,9 +341,11 @@ class Finding(NamedTuple):
     @property
     def cycle(self) -> CyclePart | None:
         """The cycle of waits that the finding reports, or whose hold it flags."""
+        if self.lock is None or self.lock.cycle is None:
+            return None
         kind = self.verdict.kind
         is_about_hold = kind is VerdictKind.DEADLOCK or kind in FLAGGING_VERDICTS
-        return self.lock.cycle if self.lock and is_about_hold else None
+        return self.lock.cycle if is_about_hold else None
 
     @property
     def has_mutual_wait(self) -> bool:
@@ -354,7 +356,7 @@ class Finding(NamedTuple):
     @property
     def is_cycle(self) -> bool:
         """Whether this is the finding on a whole cycle of waits, rather than on one lock of it."""
-        return self.verdict.kind is VerdictKind.DEADLOCK and self.cycle is not None
+        return self.cycle is not None and self.verdict.kind is VerdictKind.DEADLOCK
 
     @property
     def blocked_waiters(self) -> int:

@@ -79,7 +79,7 @@ class Block(Struct, frozen=True, dict=True):
         """Return the block of any lock, with or without a finding."""
         return cls(Finding(main_verdict(lock), lock), report, is_brief, is_one_lock=True)
 
-    @cached_property
+    @property
     def cycle_locks(self) -> list[LockReport]:
         """The locks to give a step each, if the finding's holder and others wait for each other."""
         lock = self.finding.lock
@@ -99,14 +99,14 @@ class Block(Struct, frozen=True, dict=True):
     @cached_property
     def holder(self) -> list[HolderLine]:
         """The Holder lines; empty if the process is unknown and no search was made."""
-        if self.members:
+        if self.finding.is_cycle:
             return merge_lines(((it, it.holder) for it in self.members), len(self.members))
         return holder_lines(self.finding, self.report, is_brief=self.is_brief)
 
     @cached_property
     def code(self) -> list[HolderLine]:
         """The Code, Stack and Fix lines."""
-        if self.members:
+        if self.finding.is_cycle:
             return merge_lines(((it, it.code) for it in self.members), len(self.members))
         return code_lines(underlying_leak(self.finding), self.report, is_brief=self.is_brief)
 

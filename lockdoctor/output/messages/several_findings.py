@@ -270,7 +270,7 @@ def _explain_hold(block: Block) -> str:
 def _list_remarks(block: Block) -> list[HolderLine]:
     """Return a lock's lesser findings, and the caveats that its row and explanation leave out."""
     verdict, lock = underlying_leak(block.finding)
-    if block.members:
+    if block.finding.is_cycle:
         notes = (
             (it, [line for line in _list_remarks(it) if line.label != ALSO]) for it in block.members
         )
