@@ -9,6 +9,7 @@ from itertools import chain, islice, takewhile
 from lockdoctor.core.formatting import duration, format_time
 from lockdoctor.core.locks.locks import WHOLE_CLUSTER_PREFIXES, Kind
 from lockdoctor.core.model.verdict import (
+    LOCK_LEAKS,
     MAX_WINDOW_S,
     UndeterminedReason,
     WatchLonger,
@@ -150,9 +151,9 @@ def _select(blocks: Sequence[Block], situation: Situation) -> list[Block]:
 
 def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps for several findings outside cycles. The last are the least important."""
-    causes = _drop_bystanders(blocks, report) or blocks
-    worst = causes[0]
-    blocks, causes = ([it for it in group if not it.cycle_locks] for group in (blocks, causes))
+    worst = next(_drop_bystanders(blocks, report), blocks[0])
+    blocks = [block for block in blocks if _may_add_steps(block)]
+    causes = list(_drop_bystanders(blocks, report)) or blocks
     holds = [block.finding for block in causes if block.situation in RELEASABLE]
     releases = list(filter(None, _release_proven(causes, report)))
     unproven = release_unproven([block.finding for block in causes if block.is_unproven], report)
@@ -194,7 +195,14 @@ def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     return [step for step in dict.fromkeys(steps) if step and is_short(step)]
 
 
-def _drop_bystanders(blocks: Sequence[Block], report: Report) -> list[Block]:
+def _may_add_steps(block: Block) -> bool:
+    """Return whether a finding can get steps even if it is not the worst, unlike a long TTL."""
+    verdict, lock = underlying_leak(block.finding)
+    may_be_freed = lock is not None and (verdict.kind in LOCK_LEAKS or lock.has_holder_exited)
+    return may_be_freed and not block.cycle_locks
+
+
+def _drop_bystanders(blocks: Sequence[Block], report: Report) -> Iterator[Block]:
     """
     Drop the holds that must not hide the steps for a real leak, although they can rank above it.
 
@@ -202,15 +210,13 @@ def _drop_bystanders(blocks: Sequence[Block], report: Report) -> list[Block]:
     or did until a moment ago, can finish by itself.
     """
     reported = {lock.lock.name for lock in report.flagged_locks}
-    kept = []
     for block in blocks:
         lock = block.finding.lock
         blocker = lock.waits_for.lock if lock and lock.waits_for else None
         is_stuck = block.situation is Situation.HOLDER_WAITS and blocker in reported
         is_excused = is_stuck or block.is_finishing or block.situation is Situation.PRESUMED_LEADER
-        if block.cycle_locks or not is_excused:
-            kept.append(block)
-    return kept
+        if not is_excused or block.cycle_locks:
+            yield block
 
 
 def _release_proven(blocks: Sequence[Block], report: Report) -> Iterator[Step | None]:

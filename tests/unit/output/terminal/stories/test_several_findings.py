@@ -20,6 +20,7 @@ from lockdoctor.core.report.code_list import CodeList, ListedPlace
 from lockdoctor.core.report.findings import rank_lock
 from lockdoctor.core.report.notes import KeysOutside
 from lockdoctor.core.report.user_flags import UserFlags
+from lockdoctor.output.messages.block import list_blocks
 from lockdoctor.output.messages.code_lines import list_lines
 from lockdoctor.output.messages.next_steps import next_steps
 from lockdoctor.output.rows import MAX_ROWS
@@ -452,3 +453,13 @@ def test_long_path_stays_on_one_line_with_its_number():
     lines = render_lines(map(render_line, list_lines(listed, ".")), width=80, color=False)
 
     assert [line.split() for line in lines] == [["Code:", f"{path}:26"], ["mentions", "it"]]
+
+
+def test_steps_for_many_long_ttls_classify_only_the_first():
+    """A report can have thousands, and only the first gets steps."""
+    long_ttl, waiters, is_in_family = (VerdictKind.LONG_TTL, Severity.WARNING), 0, True
+    report = crowded_report([(long_ttl, waiters, is_in_family)] * 3)
+    blocks = list_blocks(report)
+
+    assert next_steps(report, blocks) == blocks[0].steps
+    assert ["situation" in block.__dict__ for block in blocks] == [True, False, False]
