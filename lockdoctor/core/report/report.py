@@ -270,17 +270,17 @@ class Report(Struct, frozen=True, kw_only=True, dict=True):
     def _ranked_findings(self) -> list[Finding]:
         """The verdicts that may be findings, accepted or not, most urgent first."""
         # This skips the many OK locks before their verdicts are wrapped and sorted.
-        flagged = [lock for lock in self.lock_groups if lock.verdict.severity]
+        flagged = [(lock.lock.id, lock) for lock in self.lock_groups if lock.verdict.severity]
         # Every lock in a deadlock carries the same verdict, which names only the first lock. List
         # the verdict once, under that lock. If the report does not include the first lock, as can
         # happen with `show`, list the verdict under another lock of the deadlock.
-        listed_on = {lock.lock.id: lock.lock.id for lock in flagged}
+        listed_on = {lock_id: lock_id for lock_id, _ in flagged}
         candidates = [
             Finding(verdict, lock)
-            for lock in flagged
+            for lock_id, lock in flagged
             for verdict in lock.verdicts
             if verdict.severity
-            if not verdict.lock or listed_on.setdefault(verdict.lock, lock.lock.id) == lock.lock.id
+            if not verdict.lock or listed_on.setdefault(verdict.lock, lock_id) == lock_id
         ]
         candidates += [
             Finding(verdict, None) for verdict in self.session_verdicts + self.group_verdicts

@@ -168,7 +168,8 @@ class Block(Struct, frozen=True, dict=True):
         return [
             Finding(other, lock)
             for other in (lock.verdicts if lock else ())
-            if other.is_finding and other not in (verdict, underlying_leak(self.finding).verdict)
+            if other is not verdict and other.is_finding
+            if other not in (verdict, underlying_leak(self.finding).verdict)
             if underlying_leak(Finding(other, lock)).verdict is not verdict
             if not Finding(other, lock).cycle  # the cycle's block explains those
             # Skip the long-TTL finding of a stuck hold, whose main sentence already says when the

@@ -98,22 +98,23 @@ def holder_lines(finding: Finding, report: Report, *, is_brief: bool = False) ->
         seen = report.seen_holders.get(key.lease_id)
         process = safe(seen.process) if seen else "its process"
         return [HolderLine(HOLDER, f"{process} has exited. {_describe_expiry(lock, report)}")]
-    return _list_leads(lock, key.lease_id, report, list(_address_lines(finding)))
+    addresses = list(_address_lines(finding)) if may_have_found_holders(report) else []
+    return _list_leads(lock, key.lease_id, report, addresses)
 
 
 def _list_leads(
     lock: LockReport, lease_id: LeaseId, report: Report, addresses: Sequence[HolderLine]
 ) -> list[HolderLine]:
     """Return what is known about a lock's holder if this run did not find its process."""
-    lines = list(addresses)
-    candidates = candidate_lines(report, [lease_id], lock)
+    lines, is_searched = list(addresses), has_searched(report)
+    candidates = candidate_lines(report, [lease_id], lock) if is_searched else []
     if recalled := recall_lease_holder(report, lease_id):
-        is_missed = has_searched(report) and not (candidates or lacks_keepalives(lock))
+        is_missed = is_searched and not (candidates or lacks_keepalives(lock))
         remark = ". This search did not find it." if is_missed else ""
         lines.append(HolderLine(HOLDER, recalled + remark))
     if not lines and (claimed := read_holder_name(lock.lock)):
         lines.append(HolderLine(HOLDER, f"{shorten_name(claimed)} (from the key's value)"))
-    if not has_searched(report) or lease_id == NO_LEASE:
+    if not is_searched or lease_id == NO_LEASE:
         return lines
     # Most keys of unknown kind are cache entries, which have no holder to find.
     is_beside_findings = is_unknown_kind(lock) and len(report.flagged_locks) > 1
