@@ -6,6 +6,7 @@ import math
 from collections import Counter, defaultdict
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from dataclasses import dataclass
+from functools import reduce
 from typing import TYPE_CHECKING, AnyStr, NamedTuple
 
 from msgspec import Struct
@@ -246,12 +247,14 @@ def lock_rows(
             for lock, report in expand_in_order(locks)
         ]
     # A fold is the group of locks behind one row. A fold of one gets an ordinary row.
-    return [
-        lock_row(fold.first_report.for_lock(fold.first), since, creators)
-        if fold.count == 1
-        else fold.row()
-        for fold in _fold_locks(locks, max_rows)
-    ]
+    rows = []
+    for fold in _fold_locks(locks, max_rows):
+        report, members = fold.parts[0]
+        if fold.count == 1:
+            rows.append(lock_row(report.for_lock(members[0]), since, creators))
+        else:
+            rows.append(fold.row())
+    return rows
 
 
 def common_start(names: Sequence[AnyStr]) -> AnyStr:
@@ -269,46 +272,38 @@ class _Fold:
     """The pattern of the locks' names; None if the row combines several families."""
     stem: bytes
     """The common prefix of the locks' names, or of their families' patterns."""
-    first: Lock
-    first_report: LockReport
-    count: int
-    held_s: float
-    facts: LockFacts
-    leases: list[LeaseId]
-    """The holders' leases. Only findings list them, since a finding has a report of its own."""
+    parts: list[tuple[LockReport, Sequence[Lock]]]
+    """Each report, with those of its locks that belong in this row."""
 
-    @classmethod
-    def of(cls, family: bytes | None, first: Lock, report: LockReport, count: int) -> _Fold:
-        """Start a fold of `count` locks that share `report`, beginning with `first`."""
-        stem = family or first.name
-        leases = [first.holder.lease_id] if first.holder and report.has_finding else []
-        return cls(family, stem, first, report, count, report.held_s, LockFacts.of(report), leases)
+    @property
+    def count(self) -> int:
+        return sum(len(locks) for _, locks in self.parts)
 
     def add(self, other: _Fold) -> None:
-        if self.family != other.family:
-            self.family, self.stem = None, common_start([self.stem, other.stem])
-        self.count += other.count
-        self.held_s = max(self.held_s, other.held_s)
-        self.facts = self.facts.add(other.facts)
-        self.leases += other.leases
+        """Add the locks of another family."""
+        self.family, self.stem = None, common_start([self.stem, other.stem])
+        self.parts += other.parts
 
     def row(self) -> LockRow:
         """Return the fold's row: /shard-* (168), or (12 others) for several families."""
-        report = self.first_report  # all locks in a fold have the same status and kind
-        name = f"({self.count:,} others)"
+        reports, count = [report for report, _ in self.parts], self.count
+        first = reports[0]  # all locks in a fold have the same status and kind
+        name = f"({count:,} others)"
         if self.family is not None:
-            name = f"{formatting.display_name(self.family)} ({self.count:,})"
+            name = f"{formatting.display_name(self.family)} ({count:,})"
+        # Only findings list their holders' leases, since a finding has a report of its own.
+        holders = (report.lock.holder for report in reports if report.has_finding)
         return LockRow(
             name=name,
             stem=formatting.display_name(self.stem) if self.family is None else None,
-            facts=self.facts,
-            tone=lock_tone(report),
-            kind=report.lock.kind,
-            count=self.count,
-            folded_leases=self.leases,
-            held_s=self.held_s or None,
+            facts=reduce(LockFacts.add, map(LockFacts.of, reports)),
+            tone=lock_tone(first),
+            kind=first.lock.kind,
+            count=count,
+            folded_leases=[holder.lease_id for holder in holders if holder],
+            held_s=max(report.held_s for report in reports) or None,
             # Accepted in the config file, with no other finding left on the lock.
-            is_accepted=report.verdict.accepted is not None and not report.has_finding,
+            is_accepted=first.verdict.accepted is not None and not first.has_finding,
         )
 
 
@@ -344,22 +339,20 @@ def _fold_group(locks: list[LockReport], max_rows: int, *, is_finding: bool) -> 
         notable = sorted(contended, key=lambda lock: (-lock.gave_up_count, -len(lock.lock.waiters)))
     if len(notable) < len(locks) or count_covered_locks(locks) > max_rows:
         notable = notable[: max_rows // 2]  # leave at least half of the rows for the families
-    singles = [_Fold.of(None, lock.lock, lock, 1) for lock in notable if not lock.equivalents]
+    singles = [lock for lock in notable if not lock.equivalents]
     # Compare by identity, which avoids comparing every field of the reports.
-    single_ids = {id(fold.first_report) for fold in singles}
-    by_family: dict[bytes | None, _Fold] = {}
+    single_ids = set(map(id, singles))
+    by_family: dict[bytes, list[tuple[LockReport, Sequence[Lock]]]] = defaultdict(list)
     for lock in locks:
         for family, members in () if id(lock) in single_ids else split_by_family(lock):
-            fold = _Fold.of(family, members[0], lock, len(members))
-            if by_family.setdefault(fold.family, fold) is not fold:
-                by_family[fold.family].add(fold)
-    folds = list(by_family.values())
+            by_family[family].append((lock, members))
+    folds = [_Fold(family, family, parts) for family, parts in by_family.items()]
     if not is_finding:  # findings stay sorted worst first
         folds.sort(key=lambda fold: (-fold.count, fold.family))
     free_rows = max(1, max_rows - len(singles))
     for fold in folds[free_rows:]:
         folds[free_rows - 1].add(fold)
-    return singles + folds[:free_rows]
+    return [_Fold(None, it.lock.name, [(it, [it.lock])]) for it in singles] + folds[:free_rows]
 
 
 def split_by_family(report: LockReport) -> Iterator[tuple[bytes, list[Lock]]]:
@@ -375,10 +368,7 @@ def split_by_family(report: LockReport) -> Iterator[tuple[bytes, list[Lock]]]:
 
 def family_row(family: bytes, parts: Sequence[tuple[LockReport, Sequence[Lock]]]) -> LockRow:
     """Return the folded row of a family. Each of `parts` is a report and the locks it covers."""
-    total, *others = (_Fold.of(family, locks[0], report, len(locks)) for report, locks in parts)
-    for other in others:
-        total.add(other)
-    return total.row()
+    return _Fold(family, family, list(parts)).row()
 
 
 def count_kinds(report: Report) -> Counter[Kind]:
