@@ -19,7 +19,7 @@ from lockdoctor.core.evidence.keys import OtherKeys
 from lockdoctor.core.evidence.leads import SharedSession
 from lockdoctor.core.evidence.queue import WaitCycle
 from lockdoctor.core.evidence.shared_sessions import LeaseReused, Sharing, SharingUnchecked
-from lockdoctor.core.inference.ttl_resets import find_last_keys
+from lockdoctor.core.inference.ttl_resets import find_last_keys, is_attached
 from lockdoctor.core.inference.watch_events import KeyPut
 from lockdoctor.core.locks.leases import LeaseId, try_parse_lease_id
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Hold, LockKey, Recipe
@@ -70,7 +70,7 @@ def is_part_of_hold(lock: LockReport, key: bytes, create_revision: int | None = 
 def has_companion_key(lock: LockReport) -> bool:
     """Return whether a hold has a second key on its lease, which a release would leave behind."""
     holder, trace = lock.lock.holder, lock.holder_trace
-    return bool(holder and trace and name_companion_key(holder) in trace.attached_keys)
+    return bool(holder and trace and is_attached(name_companion_key(holder), trace.attached_keys))
 
 
 def _may_be_freed(lock: LockReport, policy: Policy) -> bool:

@@ -21,6 +21,7 @@ Source: Renew and Promote in etcd's server/lease/lessor.go. Verified on 3.4.23 a
 from __future__ import annotations
 
 import math
+from bisect import bisect_left
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
 from functools import partial
 
@@ -241,6 +242,12 @@ def find_last_keys(samples: Sequence[Sample]) -> tuple[bytes, ...]:
         if isinstance(sample, LeaseSample) and sample.attached_keys is not None:
             return sample.attached_keys
     return ()
+
+
+def is_attached(key: bytes, sorted_keys: Sequence[bytes]) -> bool:
+    """Return whether a key is among a lease's keys, of which one session can leak thousands."""
+    index = bisect_left(sorted_keys, key)
+    return index < len(sorted_keys) and sorted_keys[index] == key
 
 
 class Traces(Mapping[LeaseId, RenewalTrace]):

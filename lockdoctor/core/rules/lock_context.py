@@ -32,7 +32,7 @@ from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.inference.holds import HoldAge
 from lockdoctor.core.inference.queue_activity import QueueActivity, WatchedEnd
 from lockdoctor.core.inference.sample_schedule import overdue_after_s
-from lockdoctor.core.inference.ttl_resets import RenewalTrace
+from lockdoctor.core.inference.ttl_resets import RenewalTrace, is_attached
 from lockdoctor.core.locks.leases import NoSampleReason
 from lockdoctor.core.locks.locks import (
     Basis,
@@ -433,8 +433,8 @@ class LockContext(NamedTuple):
         if self.lock.recipe is Recipe.RW_MUTEX:  # each attempt on this lock writes a separate key
             start, end = self.lock.name + b"/", self.lock.name + b"0"  # "0" follows "/"
             lock_keys.update(attached[bisect_left(attached, start) : bisect_left(attached, end)])
-        # Subtract the lock's own keys. `attached` is sorted, so _contains can use binary search.
-        count = len(attached) - sum(_contains(attached, key) for key in lock_keys)
+        # Subtract the lock's own keys. `attached` is sorted, so is_attached can use binary search.
+        count = len(attached) - sum(is_attached(key, attached) for key in lock_keys)
         if count:
             others = islice((key for key in attached if key not in lock_keys), MAX_OTHER_KEYS)
             yield OtherKeys(count=count, keys=tuple(others))
@@ -448,11 +448,6 @@ def _find_mismatched_lease(lock: Lock) -> str | None:
     # Go's clients name the key <lock name>/<lease ID in hex>. Others pad that ID with zeros.
     suffix = key.key.rpartition(b"/")[2]
     return None if suffix.lstrip(b"0") == b"%x" % key.lease_id else suffix.decode()
-
-
-def _contains(sorted_keys: Sequence[bytes], key: bytes) -> bool:
-    index = bisect_left(sorted_keys, key)
-    return index < len(sorted_keys) and sorted_keys[index] == key
 
 
 StateRule = Callable[[LockContext], "Verdict | None"]
