@@ -151,9 +151,10 @@ def _select(blocks: Sequence[Block], situation: Situation) -> list[Block]:
 
 def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     """Return the steps for several findings outside cycles. The last are the least important."""
-    worst = next(_drop_bystanders(blocks, report), blocks[0])
+    worst_cause = next(_drop_bystanders(blocks, report), None)
+    worst = worst_cause or blocks[0]
     blocks = [block for block in blocks if _may_add_steps(block)]
-    causes = list(_drop_bystanders(blocks, report)) or blocks
+    causes = list(_drop_bystanders(blocks, report)) if worst_cause else blocks
     holds = [block.finding for block in causes if block.situation in RELEASABLE]
     releases = list(filter(None, _release_proven(causes, report)))
     unproven = release_unproven([block.finding for block in causes if block.is_unproven], report)
