@@ -120,14 +120,33 @@ def list_shown_sharing(
             continue
         # A known fact is stored again, so that it is not pruned with the run that found it.
         known = data.prior_runs.shared.get(holder.hold)
-        if fact := first_evidence(lock.verdicts, SharedSession) or known:
+        fact: Sharing | None = first_evidence(lock.verdicts, SharedSession)
+        if fact is None and not isinstance(known, SharedSession):
+            fact = _sum_up_other_keys(lock, holder, known)
+        if fact := fact or known or first_evidence(lock.verdicts, SharingUnchecked):
             yield holder.hold, fact
-        elif reused := first_evidence(lock.verdicts, LeaseReused):
-            yield holder.hold, reused
-        elif (others := first_evidence(lock.verdicts, OtherKeys)) and is_session_shared(lock):
-            yield holder.hold, LeaseReused(others.keys[0], is_same_key=False)
-        elif unchecked := first_evidence(lock.verdicts, SharingUnchecked):
-            yield holder.hold, unchecked
+
+
+def _sum_up_other_keys(
+    lock: LockReport, holder: LockKey, known: Sharing | None
+) -> LeaseReused | None:
+    """
+    Combine what this run and earlier ones saw of other keys on a holder's lease.
+
+    A session's one wait in a cycle is included, because it counts again once the cycle has ended.
+    """
+    facts = [first_evidence(lock.verdicts, LeaseReused), known]
+    others = first_evidence(lock.verdicts, OtherKeys)
+    if others and is_session_shared(lock):
+        facts.append(LeaseReused(others.keys[0], is_same_key=False, count=others.count))
+    if lock.cycle and lock.cycle.only_awaited:
+        wait = b"%s/%x" % (lock.cycle.only_awaited, holder.lease_id)
+        facts.append(LeaseReused(wait, is_same_key=False))
+    reused = [fact for fact in facts if isinstance(fact, LeaseReused)]
+    if not reused:
+        return None
+    count = max(len({fact.key for fact in reused}), *(fact.count for fact in reused))
+    return replace(reused[0], count=count)
 
 
 def recall_sharing(locks: list[LockReport], data: ScanData) -> list[LockReport]:
@@ -141,7 +160,9 @@ def recall_sharing(locks: list[LockReport], data: ScanData) -> list[LockReport]:
         if isinstance(fact, LeaseReused):
             holder = find_holder_to_trace(lock, data.policy)
             # An earlier run may have seen the session's wait before the cycle had lasted.
-            if holder is None or is_part_of_hold(lock, fact.key, fact.create_revision):
+            if holder is None or (
+                fact.count == 1 and is_part_of_hold(lock, fact.key, fact.create_revision)
+            ):
                 return lock
             # If the lease has a second key now, that key decides. It may be a companion, which a
             # release would leave behind.

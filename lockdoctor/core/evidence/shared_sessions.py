@@ -14,6 +14,8 @@ class LeaseReused(Evidence, frozen=True, tag="lease-reused"):
     is_same_key: bool
     create_revision: int | None = None
     """That key's; None if only its name was seen."""
+    count: int = 1
+    """A lower bound on the number of other keys that the lease has had."""
 
     def sentence(self) -> str:
         if self.is_same_key:
