@@ -82,7 +82,9 @@ def _describe_doubts(hold: ApprovedHold, target: Target) -> Iterator[str]:
         yield by_name if hold.hold.has_lease else "has no lease, and may be data"
     yield from (text for doubt, text in _RISK_TEXTS.items() if doubt in hold.doubts)
     if hold.queued_for:
-        yield f"may only be waiting: its holder has queued for {display_name(hold.queued_for.lock)}"
+        awaited = display_name(hold.queued_for.lock)
+        risk = "" if target.action is Action.REVOKE else ", and would go on without this lock"
+        yield f"may only be waiting: its holder has queued for {awaited}{risk}"
     if (hold.status == LEAKED or hold.is_in_cycle) and hold.max_hold_s is not None:
         is_over = hold.status == LEAKED or (hold.held_at_least_s or 0.0) >= hold.max_hold_s
         limit = _describe_limit(hold.max_hold_s, hold.limit_source)

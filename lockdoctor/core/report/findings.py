@@ -116,12 +116,12 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """The lock or reader for which the holder's own session is waiting, whatever the verdict."""
     cycle: CyclePart | None = None
     """Set if the lock has the verdict DEADLOCK. `waits_for` then names no lock of the cycle."""
-    has_mutual_wait: bool = False
+    has_mutual_retries: bool = False
     """
-    Whether the holder's session and others have queued for each other's stuck holds.
+    Whether the holders of this and other scanned locks queue for each other, and give up.
 
-    That need not be a `cycle`: the requests may be rare, or all holds within their own limits. But
-    none of these locks is more likely than another to be the cause.
+    Their attempts may be too rare to count as a `cycle`. But none of these locks is more likely
+    than another to be the cause, so they get the steps of a cycle of retries.
     """
     grace_ends_at: float | None = None
     """Set if the holder was stuck behind another lock until less than one limit ago."""
@@ -351,12 +351,17 @@ class Finding(NamedTuple):
     def has_mutual_wait(self) -> bool:
         """Whether the finding is about a hold whose session and others wait for each other."""
         is_flagged = self.verdict.kind in FLAGGING_VERDICTS
-        return bool(self.cycle or (is_flagged and self.lock and self.lock.has_mutual_wait))
+        return bool(self.cycle or (is_flagged and self.lock and self.lock.has_mutual_retries))
 
     @property
     def is_cycle(self) -> bool:
         """Whether this is the finding on a whole cycle of waits, rather than on one lock of it."""
         return self.cycle is not None and self.verdict.kind is VerdictKind.DEADLOCK
+
+    @property
+    def is_part_of_cycle(self) -> bool:
+        """Whether this is the own finding of a hold in a cycle of waits."""
+        return self.cycle is not None and self.verdict.kind is not VerdictKind.DEADLOCK
 
     @property
     def blocked_waiters(self) -> int:
@@ -427,6 +432,8 @@ def rank_finding(finding: Finding) -> tuple[int, ...]:
     waiters = finding.total_blocked_waiters
     # A late renewal or a long TTL is not the reason why others wait or give up.
     is_cause = lock is not None and verdict.kind not in _DELAYING_VERDICTS
+    # A cycle's finding counts the waiters of its locks, and comes before their own findings.
+    is_cause = is_cause and not finding.is_part_of_cycle
     # Suspects that are not yet findings may be grouped into one report, so sort them by name
     # instead of by revision.
     holder = lock.lock.holder if lock and verdict.severity else None

@@ -141,7 +141,6 @@ def analyze_waits(
 
     tried = recent.waits.map_tried_locks()
     adjusted = [_add_attempts(adjust(report), tried, retried, policy) for report in reports]
-    adjusted = _mark_mutual_waits(adjusted, recent.waits.find_mutual_waits())
     # Not `recent`: to a follow-up run of a tenth of a second, every busy lock looks stuck.
     return WaitAnalysis(adjusted, rows, notes, analyzer.waits.find_blockers())
 
@@ -170,12 +169,6 @@ def _add_attempts(
         part = deadlock.part and replace(deadlock.part, is_leak_selectable=True)
         return replace(report, verdicts=(deadlock.verdict, *report.verdicts), cycle=part)
     return _add_deadlock(report, deadlock)
-
-
-def _mark_mutual_waits(reports: list[LockReport], mutual: Collection[LockId]) -> list[LockReport]:
-    if not mutual:
-        return reports
-    return [replace(it, has_mutual_wait=True) if it.lock.id in mutual else it for it in reports]
 
 
 def _list_released_families(reports: Iterable[LockReport]) -> set[LockId]:

@@ -15,7 +15,7 @@ from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.locks.locks import Lock, LockId, LockKey
 from lockdoctor.core.model.verdict import VerdictKind
 from lockdoctor.core.report.findings import LockReport
-from lockdoctor.core.rules.wait_graph import WaitEdge, list_waits_in_cycles, map_awaited_locks
+from lockdoctor.core.rules.wait_graph import map_awaited_locks
 
 
 class TimedQueue(NamedTuple):
@@ -88,17 +88,6 @@ class Waits:
                 if session not in tried or not tried[session].is_likely_cause:
                     tried[session] = attempt
         return tried
-
-    def find_mutual_waits(self) -> set[LockId]:
-        """Return the stuck locks whose holders have queued for each other, however briefly."""
-        stuck = list(self._list_stuck_locks())
-        holders = {lock.keys[0].lease_id for lock, _ in stuck}
-        waits = (
-            WaitEdge(session, lock, lock.keys[0].lease_id)
-            for lock, sessions in stuck
-            for session in sessions & holders
-        )
-        return {wait.lock.id for cycle in list_waits_in_cycles(waits) for wait in cycle}
 
     def find_blockers(self) -> Blockers:
         """Return the sessions that are behind a stuck hold, or have waited for long."""

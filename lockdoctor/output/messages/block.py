@@ -203,7 +203,7 @@ def list_separate_findings(report: Report) -> Sequence[Finding]:
     """Return the findings, except those on the holds in a cycle, which its block explains."""
     if not report.cycles:
         return report.located_findings
-    return [it for it in report.located_findings if it.is_cycle or not it.cycle]
+    return [it for it in report.located_findings if not it.is_part_of_cycle]
 
 
 def name_locks(blocks: Sequence[Block]) -> str:

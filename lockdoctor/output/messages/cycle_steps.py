@@ -55,22 +55,23 @@ def list_cycle_steps(locks: Iterable[LockReport], report: Report) -> list[Step]:
         *(step for _, step in releases),
         _end_deadlock(locks, [lock for lock, _ in releases]),
         *islice(_look_again(spared, report), MAX_ROWS - len(releases)),
-        _declare(report),
+        _declare(locks, report),
     )
     return [step for step in steps if step and is_short(step)]
 
 
-def _end_deadlock(locks: Sequence[LockReport], offered: Sequence[LockReport]) -> Step | None:
+def _end_deadlock(locks: Sequence[LockReport], offered: Sequence[LockReport]) -> Step:
     """Say how to end a real deadlock. Deleting only a key would let its holder run without it."""
-    cycles = [lock.cycle for lock in locks if lock.cycle]
-    if not cycles:
-        return None
     remedy = f"restart one holder, {RESTART_COST}"
     fix = "acquire locks in the same order everywhere"
-    if any(cycle.has_retries for cycle in cycles):
+    if any(lock.cycle is None or lock.cycle.has_retries for lock in locks):
         fix = "acquire locks in one order, or unlock before a retry"
-    if offered and not any(map(commands.keeps_session, offered)):
-        remedy = "revoke one of its locks as above"
+    ending = [lock for lock in offered if lock.cycle and not commands.keeps_session(lock)]
+    if ending:
+        is_any = len(ending) == len(offered)
+        remedy = (
+            "revoke one of its locks as above" if is_any else "run a step without --how release"
+        )
     text = f"{remedy}, and scan again. Then {fix}."
     return Step("If it is a deadlock", text=text, purpose=Purpose.FIX)
 
@@ -82,10 +83,14 @@ def _look_again(findings: Iterable[Finding], report: Report) -> Iterator[Step | 
             yield scan_at_limit(finding, report)
 
 
-def _declare(report: Report) -> Step:
+def _declare(locks: Sequence[LockReport], report: Report) -> Step:
     """Return the `init` step for the jobs and leaders in a cycle."""
-    # Only a scan of all its locks sees a cycle, so keep the prefixes of this one.
-    command = commands.init_command(report.prefixes, report.user_flags.for_several_locks())
+    # Only a scan of all its locks sees a cycle. `show` also scans the sessions' registrations,
+    # which `init` must not ask about.
+    scanned = {lock.prefix for lock in locks}
+    cycles = {lock.cycle.first_lock: lock.cycle for lock in locks if lock.cycle}
+    scanned.update(*(cycle.locks.values() for cycle in cycles.values()))
+    command = commands.init_command(sorted(scanned), report.user_flags.for_several_locks())
     return Step("If one is healthy", command, ASKS_EACH, purpose=Purpose.DECLARE)
 
 

@@ -11,7 +11,7 @@ from collections import defaultdict
 from collections.abc import Iterable, Iterator, Sequence
 
 from lockdoctor.core.evidence.holds import UsualLength
-from lockdoctor.core.evidence.queue import HolderWaits
+from lockdoctor.core.evidence.queue import Blocks, HolderWaits
 from lockdoctor.core.evidence.short_holds import ShortHolds, SlowExpiry
 from lockdoctor.core.formatting import (
     ALL_FLAG_HINT,
@@ -286,6 +286,8 @@ def _list_remarks(block: Block) -> list[HolderLine]:
     explained: tuple[type, ...] = (ShortHolds, UsualLength, SlowExpiry)
     if block.situation is Situation.HOLDER_WAITS:
         explained += (HolderWaits,)
+    if lock.cycle:
+        explained += (Blocks,)
     omitted |= {fact.sentence() for fact in verdict.evidence if isinstance(fact, explained)}
     return [*(HolderLine("Note", text) for text in caveats if text not in omitted), *block.also]
 

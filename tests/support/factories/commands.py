@@ -20,7 +20,7 @@ def findings() -> Iterator[tuple[str, Finding]]:
             yield kind.value, Finding(replace(leaked_sessions(40), kind=kind), None)
         elif kind is not VerdictKind.DEADLOCK:
             yield kind.value, a_finding(a_lock_report(None, a_verdict(kind)))
-    deadlock, *_in_cycle, stuck = a_deadlock().located_findings
+    deadlock, stuck = (it for it in a_deadlock().located_findings if not it.is_part_of_cycle)
     yield "deadlock", deadlock
     yield "stuck behind a deadlock", stuck
     limited = replace(a_lock_report(), max_hold_s=90.0)

@@ -301,3 +301,14 @@ def test_deadlock_of_retries_with_waiters_gets_one_step_for_each_lock(incident):
     assert revoke_steps(screen) == [
         f"lockdoctor revoke {name} --prefix /l/ --how release" for name in ("/l/a", "/l/b")
     ]
+
+
+def test_cycle_of_retries_in_many_directories_gets_steps_with_the_scanned_prefix(incident):
+    names = [f"/l/{tenant * 60}/lock" for tenant in "abcdefghijklmnop"]
+    sessions = list(map(incident.lock, names))
+    for name, session in zip(names, [*sessions[1:], sessions[0]], strict=True):
+        retry(incident, name, session)
+
+    steps = revoke_steps(incident.run("scan /l/"))
+
+    assert steps[0] == f"lockdoctor revoke {names[0]} --prefix /l/ --how release"
