@@ -72,16 +72,18 @@ def assign_cycles(message: Message) -> dict[str, Change | None]:
     for change in (*leads, *(it for it in news if it.event is not Event.STILL_OPEN)):
         if (finding := change.notification.finding) and finding.cycle:
             by_cycle[finding.cycle.first_lock].append(change)
+    everything = (it for alert in (*message.alerts, *message.still_open) for it in alert.changes)
+    wholes = {
+        finding.cycle.first_lock: change
+        for change in everything
+        if (finding := change.notification.finding) and finding.cycle and finding.is_cycle
+    }
     assigned: dict[str, Change | None] = {}
-    for changes in by_cycle.values():
-        if whole := next((it for it in changes if _is_cycle(it)), None):
+    for cycle, changes in by_cycle.items():
+        if changes[1:] and cycle in wholes:
             assigned |= dict.fromkeys(change.notification.subject for change in changes)
-            assigned[changes[0].notification.subject] = whole
+            assigned[changes[0].notification.subject] = wholes[cycle]
     return assigned
-
-
-def _is_cycle(change: Change) -> bool:
-    return change.notification.finding is not None and change.notification.finding.is_cycle
 
 
 def list_advice(change: Change, message: Message, *, is_brief: bool = False) -> list[str]:

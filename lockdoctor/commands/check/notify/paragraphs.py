@@ -298,10 +298,12 @@ def _write_end(alert: Alert, now: float) -> Paragraph:
 
 
 def _write_no_longer_reported(alert: Alert) -> Paragraph:
-    headline, *lines = map(describe_outcome, alert.changes[:MAX_NAMED_LOCKS])
-    if unnamed := alert.changes[MAX_NAMED_LOCKS:]:
+    # A lock in a cycle has two findings, which can have the same outcome.
+    outcomes = list(dict.fromkeys(map(describe_outcome, alert.changes)))
+    headline, *lines = outcomes[:MAX_NAMED_LOCKS]
+    if unnamed := outcomes[MAX_NAMED_LOCKS:]:
         lines.append(f"… and {len(unnamed):,} more of {_family(alert)}")
     lines += _count_ended(alert)
-    more = len(alert.changes) - 1
+    more = len(outcomes) - 1
     brief = f"{headline.rstrip('.')} (and {more:,} more of {_family(alert)})" if more else headline
     return Paragraph("No longer reported", headline, lines, brief)

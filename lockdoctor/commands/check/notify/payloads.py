@@ -97,10 +97,11 @@ def _block_json(block: Block | None) -> Json:
     }
     texts["fix"] += (step.text for step in steps if step.purpose is Purpose.FIX)
     fields: Json = {name: defuse("\n".join(parts)) or None for name, parts in texts.items()}
-    if block and block.finding.is_cycle:  # its steps are a choice, which one field cannot hold
-        steps = list(
-            filter(None, [release_cheapest(block.finding, block.cycle_locks, block.report)])
-        )
+    # A receiver may run this command, but a person must choose among locks that wait for each
+    # other. So their events have none, and the cycle's event has at most one.
+    if block and block.cycle_locks:
+        cheapest = release_cheapest(block.finding, block.cycle_locks, block.report)
+        steps = [cheapest] if cheapest else []
     commands = (step.command for step in steps if step.is_revoke)
     return fields | {"revoke_command": next(filter(is_harmless, commands), None)}
 

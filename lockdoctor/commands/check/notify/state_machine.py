@@ -82,7 +82,8 @@ After that, another message is sent only if the number of affected locks doubles
 or a reminder is due.
 
 Messages about suspect locks do not count against locks that are blocking or leaked. Otherwise three
-healthy long jobs would delay the next outage in their family.
+healthy long jobs would delay the next outage in their family. The same goes for the locks of a
+cycle, whose messages would delay the next deadlock's.
 """
 
 OVERDUE_AFTER_S = 10 * MINUTE_S
@@ -361,10 +362,22 @@ def _sort_changes(changes: Iterable[Change]) -> list[Change]:
         key=lambda change: (
             change.event not in {Event.STILL_OPEN, Event.OUTLASTED},
             change.event is Event.OUTLASTED,
+            change.notification.severity.value,
+            not _is_part_of_cycle(change),
             change.notification.rank,
         ),
         reverse=True,  # the sort is stable, so equal findings keep their order
     )
+
+
+def _is_part_of_cycle(change: Change) -> bool:
+    finding = change.notification.finding
+    return finding is not None and finding.is_part_of_cycle
+
+
+def _is_urgent(change: Change) -> bool:
+    """Return whether a change counts toward the cap of blocking and leaked locks."""
+    return change.notification.rank > LOWEST_RANK and not _is_part_of_cycle(change)
 
 
 def _is_new_suspect(change: Change) -> bool:
@@ -511,7 +524,7 @@ class _IncidentPlanner:
 
     def _is_capped(self, incident: Incident, change: Change) -> bool:
         """Return whether a change must wait, because the incident has used up its messages."""
-        if change.notification.rank > LOWEST_RANK:
+        if _is_urgent(change):
             sent = incident.further_messages
             has_doubled = self._count_urgent() >= 2 * incident.urgent_count
         else:
@@ -523,8 +536,7 @@ class _IncidentPlanner:
         return len({change.notification.lock_name for change in self.present})
 
     def _count_urgent(self) -> int:
-        urgent = (change for change in self.present if change.notification.rank > LOWEST_RANK)
-        return len({change.notification.lock_name for change in urgent})
+        return len({change.notification.lock_name for change in filter(_is_urgent, self.present)})
 
     def is_reminder_due(self, repeat_s: float) -> bool:
         """Return whether it is time to repeat this incident."""
@@ -559,7 +571,8 @@ class _IncidentPlanner:
 
     def _has_overdue_hold(self) -> bool:
         """Return whether a stuck hold outside a pile has waited for a message for long enough."""
-        reported = (change for change in self.present if change.event is Event.STILL_OPEN)
+        known = (change for change in self.present if change.event is Event.STILL_OPEN)
+        reported = (change for change in known if not _is_part_of_cycle(change))
         worst_ranks = nlargest(MIN_PILE, (change.notification.rank for change in reported))
         for change in self.present:
             finding, rank = change.notification.finding, change.notification.rank
@@ -597,7 +610,7 @@ class _IncidentPlanner:
         if before and self.is_open:
             outliers = before.outlier_messages + (event is Event.OUTLASTED)
             is_further = event in {Event.SPREAD, Event.CAME_BACK}
-            is_urgent = changes[0].notification.rank > LOWEST_RANK
+            is_urgent = _is_urgent(changes[0])
             # Only a reminder lowers the count. Otherwise a family that alternates between one
             # blocking lock and two suspects would escalate or double in every check.
             most_locks = max(before.lock_count, after.lock_count)
