@@ -197,6 +197,7 @@ def build_revoke_scan_request(
             addresses=run.history_addresses,
             mode=run.mode,
             may_follow_up=may_follow_up,
+            is_script=selection.caller is Caller.SCRIPT,
         )
     has_prefix = flags.selects_keys or list_configured_prefixes(config.tables)
     only_sessions = selection.sessions and not (selection.is_named or has_prefix)

@@ -17,13 +17,21 @@ MAX_LOCKS = 20
 
 
 async def follow_lock_chain(
-    cluster: Cluster, queues: Iterable[QueueId], registry: RecipeRegistry
+    cluster: Cluster,
+    queues: Iterable[QueueId],
+    registry: RecipeRegistry,
+    *,
+    is_script: bool = False,
 ) -> frozenset[QueueId]:
     """
     Return the given queues, plus all queues in which their holders have a key, transitively.
 
     A holder that waits for another lock may be part of a deadlock, so that lock is scanned too.
     Only queues with waiters are followed, and the search stops at about MAX_LOCKS queues.
+
+    Args:
+        is_script: Stop at a key that may not be read, such as a holder's registration. A script
+            spares a holder that waits, but frees one in a deadlock, so to see more would free more.
     """
     reached, pending = set(queues), list(queues)
     followed: set[LeaseId] = set()
@@ -35,7 +43,8 @@ async def follow_lock_chain(
             # The oldest key is the holder, and any further key is a waiter.
             if len(keys) > 1 and keys[0].has_lease and keys[0].lease_id not in followed:
                 followed.add(keys[0].lease_id)
-                new_queues = await _read_lease_queues(cluster, keys[0].lease_id, registry) - reached
+                own = await _read_lease_keys(cluster, keys[0].lease_id, skips_denied=not is_script)
+                new_queues = {queue_of_key(key, registry) for key in own} - reached
                 reached |= new_queues
                 pending += new_queues
     return frozenset(reached)
@@ -49,19 +58,19 @@ async def read_queue(cluster: Cluster, queue: QueueId, registry: RecipeRegistry)
     return sorted(members, key=lambda key: key.create_revision)
 
 
-async def _read_lease_queues(
-    cluster: Cluster, lease_id: LeaseId, registry: RecipeRegistry
-) -> set[QueueId]:
-    """Return the queues in which a lease has keys."""
-    queues: set[QueueId] = set()
+async def _read_lease_keys(
+    cluster: Cluster, lease_id: LeaseId, *, skips_denied: bool
+) -> list[LockKey]:
+    """Read up to MAX_LOCKS of a lease's keys."""
+    keys: list[LockKey] = []
+    skipped = [AccessDeniedError] if skips_denied else []
     async for sample in cluster.read_leases([lease_id], with_keys=True):
         if isinstance(sample, LeaseSample):
             # The attached keys are None if this etcd user may not list them.
             for name in (sample.attached_keys or ())[:MAX_LOCKS]:
-                queues |= {
-                    queue_of_key(key, registry) for key in await read_single_key(cluster, name)
-                }
-    return queues
+                with contextlib.suppress(*skipped):
+                    keys += await read_single_key(cluster, name)
+    return keys
 
 
 async def read_single_key(cluster: Cluster, name: bytes) -> list[LockKey]:
