@@ -181,8 +181,9 @@ def _render_next_steps(entry: Entry, user_flags: UserFlags) -> Iterator[Renderab
 
 
 def _is_lock_key(key: bytes, intent: Intent) -> bool:
-    """Return whether a key is one of the entry's locks, or is under one."""
-    return any(key == lock or key.startswith(lock + b"/") for lock in intent.locks)
+    """Return whether a key is one of the entry's locks or under one, or waited for another."""
+    is_in_queue = key.endswith(b"/%x" % intent.lease_id)  # as in Go's mutexes and elections
+    return is_in_queue or any(key == lock or key.startswith(lock + b"/") for lock in intent.locks)
 
 
 def _list_fields(entry: Entry, times: Times) -> Iterator[tuple[str, str]]:
