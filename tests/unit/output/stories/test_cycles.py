@@ -142,10 +142,11 @@ def test_webhook_has_a_command_for_the_cycle_only_if_no_session_is_shared(incide
     start_cycle(incident, LEAK, OTHER_LEAK, elects=elects)
 
     with http_sink() as sink:
-        incident.run(f"check /shop/ --notify webhook+{sink.url}")
+        incident.run(f"check /shop/ --max-hold 2m --notify webhook+{sink.url}")
         (document,) = sink.take()
 
-    (cycle,) = (change for change in document["changes"] if "deadlock" in change["text"])
+    cycle, *leaks = document["changes"]
+    assert [leak["revoke_command"] for leak in leaks] == [None, None]
     assert (cycle["revoke_command"] is None) is elects
     assert "--how" not in (cycle["revoke_command"] or "")
 
@@ -273,3 +274,133 @@ def test_deadlocked_session_loses_its_wait_together_with_its_hold(incident, monk
 
     assert set(left) == {f"{name}/{sessions[LEAK]:x}" for name in sessions}
     assert incident.cluster.lease_ids == {sessions[LEAK]}
+
+
+def test_young_cycle_gets_no_step_that_would_leave_a_deadlocks_loser_running(incident, configure):
+    configure(f'{SCOPE}suspect_after = "2m"\n')
+    sessions = hold(incident, OTHER_LEAK, LEAK)
+    mail_later(incident)
+    queue_for_each_other(incident, sessions)
+
+    young, confirmed = mail_later(incident), mail_later(incident)
+
+    assert f"{LEAK} is blocking" in young
+    assert not revoke_steps(young)
+    assert revoke_steps(confirmed)
+    assert "--how release" not in confirmed
+
+
+def test_wait_in_a_cycle_counts_as_sharing_once_the_cycle_has_ended(incident):
+    sessions = queue_for_each_other(incident, hold(incident, "/jobs/export", LEAK))
+    assert "may be deadlocked" in unwrapped(incident.run("scan /"))
+    incident.cluster.revoke(sessions["/jobs/export"])
+    incident.unlock("/jobs/export", sessions[LEAK])
+    incident.cluster.compact()
+
+    incident.run(f"revoke {LEAK} --max-hold 10s --yes")
+
+    assert not keys_of(incident)
+    assert sessions[LEAK] in incident.cluster.lease_ids
+
+
+@pytest.mark.parametrize("freed", ["/invoices/7", "/exports/daily"])
+def test_session_with_two_waits_stays_shared_when_one_is_left(incident, freed):
+    sessions = queue_for_each_other(incident, hold(incident, "/exports/daily", "/invoices/7", LEAK))
+    incident.run("scan /")
+    for session in sessions.values():
+        incident.unlock(freed, session)
+    incident.cluster.compact()
+
+    steps = revoke_steps(incident.run("scan /"))
+
+    assert f"lockdoctor revoke {LEAK} --how release" in steps
+
+
+def test_registration_that_may_not_be_read_hides_no_cycle_from_a_person(incident):
+    sessions = hold(incident, OTHER_LEAK, LEAK)
+    for session in sessions.values():
+        incident.cluster.put(b"/services/web/%x" % session, b"10.0.0.7:80", session)
+    queue_for_each_other(incident, sessions)
+    shown = incident.run(f"show {LEAK}")
+    incident.cluster.denied_prefixes |= {b"/services/web/%x" % it for it in sessions.values()}
+    before = keys_of(incident)
+
+    prompt = incident.run(f"revoke {LEAK} --how release --max-hold 30m", typed="")
+    incident.run(f"revoke {LEAK} --how release --yes")
+
+    assert f"lockdoctor init {OTHER_LEAK}/ {LEAK}/ (asks" in unwrapped(shown)
+    assert "If that is a deadlock, skip this" in unwrapped(prompt)
+    assert (incident.status, keys_of(incident)) == (1, before)
+
+
+def test_mail_says_once_that_a_lock_of_an_accepted_cycle_is_accepted(incident, configure):
+    configure(LIMITS)
+    start_cycle(incident, OTHER_LEAK, LEAK)
+    mail_later(incident)
+    accept = f'lock = "{OTHER_LEAK}"\nverdict = "deadlock"\nreason = "x"\nuntil = 2099-01-01\n'
+    configure(f"{LIMITS}[[accept]]\n{accept}")
+
+    assert mail_later(incident).count(f"{OTHER_LEAK} is accepted") == 1
+
+
+def test_deadlock_that_a_scan_sees_only_in_part_gets_no_key_only_step(incident):
+    queue_for_each_other(incident, hold(incident, LEAK, "/stock/9"))
+
+    screen = incident.run("scan /shop/")
+
+    assert not revoke_steps(screen)
+    assert "lockdoctor show /stock/9" in screen
+
+
+def test_prompt_says_that_a_waiting_holder_would_go_on_without_its_lock(incident):
+    incident.lock(OTHER_LEAK)
+    incident.lock(OTHER_LEAK, incident.lock(LEAK))
+    incident.lock(LEAK)
+
+    prompt = incident.run(f"revoke {LEAK} --how release", typed="")
+
+    assert "and would go on without this lock" in unwrapped(prompt)
+
+
+def test_locks_of_earlier_deadlocks_delay_no_mail_about_the_next(incident, configure):
+    configure(f'{SCOPE}suspect_after = "7m"\n')
+    mails = []
+    for number in (1, 3, 5, 7):
+        queue_for_each_other(incident, hold(incident, f"/shop/{number}", f"/shop/{number + 1}"))
+        _, about_cycle, _ = (mail_later(incident) for _ in range(3))
+        mails.append(about_cycle)
+
+    for number, mail in zip((1, 3, 5, 7), mails, strict=True):
+        assert f"/shop/{number} and /shop/{number + 1} may be deadlocked" in mail.splitlines()[0]
+
+
+def test_mail_leads_with_the_cycle_even_if_its_locks_are_leaked(incident, configure):
+    configure(LIMITS)
+    start_cycle(incident, "/shop/cart/1", "/shop/cart/2")
+
+    assert "may be deadlocked" in mail_later(incident).splitlines()[0]
+
+
+def test_later_mail_about_several_locks_of_a_cycle_gives_its_advice_once(incident, configure):
+    configure(f'{SCOPE}suspect_after = "7m"\n')
+    start_cycle(incident, OTHER_LEAK, LEAK)
+    incident.run("check /shop/ --changes")
+
+    mail = mail_later(incident)
+
+    assert f"{LEAK} is blocking" in mail
+    assert (len(revoke_steps(mail)), mail.count("If it is a deadlock")) == (2, 1)
+
+
+def test_advice_on_a_deadlock_prefers_the_step_that_ends_a_session(incident):
+    sessions = start_cycle(incident, OTHER_LEAK, LEAK)
+    incident.cluster.put(b"/services/web-1", b"10.0.0.7:80", sessions[LEAK])
+
+    assert "run a step without --how release" in unwrapped(incident.run("scan /shop/"))
+
+
+def test_journal_does_not_suggest_to_restore_the_wait_of_a_deadlocked_session(incident):
+    start_cycle(incident, OTHER_LEAK, LEAK)
+    entry = re.search(r"journal entry (\w+)", incident.run(f"revoke {LEAK} --yes"))[1]
+
+    assert "--only" not in incident.run(f"journal show {entry}")
