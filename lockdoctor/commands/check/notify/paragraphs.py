@@ -230,7 +230,9 @@ def describe_incident(alert: Alert) -> Iterator[str]:
     yield from _count_ended(alert)
     incident = alert.incident
     if incident and incident.further_messages + incident.suspect_messages >= MAX_FURTHER_MESSAGES:
-        locks = "locks" if incident.further_messages >= MAX_FURTHER_MESSAGES else "suspect locks"
+        finding = alert.lead.notification.finding
+        is_any = incident.further_messages >= MAX_FURTHER_MESSAGES or (finding and finding.cycle)
+        locks = "locks" if is_any else "suspect locks"
         yield (
             f"More {locks} of this family may be reported {format_duration(OVERDUE_INTERVAL_S)}"
             f" late, or only with the next reminder while {MIN_PILE} or more are open."

@@ -362,8 +362,7 @@ def _sort_changes(changes: Iterable[Change]) -> list[Change]:
         key=lambda change: (
             change.event not in {Event.STILL_OPEN, Event.OUTLASTED},
             change.event is Event.OUTLASTED,
-            change.notification.severity.value,
-            not _is_part_of_cycle(change),
+            not _is_part_of_cycle(change),  # those may be capped, and must hold back no other lock
             change.notification.rank,
         ),
         reverse=True,  # the sort is stable, so equal findings keep their order
