@@ -162,9 +162,7 @@ def _render_next_steps(entry: Entry, user_flags: UserFlags) -> Iterator[Renderab
     queue again.
     """
     intent, entry_id = entry.intent, _entry_argument(entry.intent)
-    data_keys = [
-        key.key for key in entry.possibly_deleted_keys if not _is_lock_key(key.key, intent)
-    ]
+    data_keys = [key.key for key in entry.possibly_deleted_keys if not _is_lock_key(key, intent)]
     if entry.possibly_deleted_keys and intent.action is Action.QUARANTINE:
         yield Text("\nTo undo the quarantine before it ends:")
         yield NoWrapText(f"  {build_command('revoke', user_flags, (), {'--undo': entry_id})}")
@@ -180,10 +178,11 @@ def _render_next_steps(entry: Entry, user_flags: UserFlags) -> Iterator[Renderab
         yield NoWrapText(f"  {build_command('journal restore', user_flags, [entry_id])}")
 
 
-def _is_lock_key(key: bytes, intent: Intent) -> bool:
+def _is_lock_key(key: LockKey, intent: Intent) -> bool:
     """Return whether a key is one of the entry's locks or under one, or waited for another."""
-    is_in_queue = key.endswith(b"/%x" % intent.lease_id)  # as in Go's mutexes and elections
-    return is_in_queue or any(key == lock or key.startswith(lock + b"/") for lock in intent.locks)
+    name = key.key
+    is_mutex = name.endswith(b"/%x" % intent.lease_id) and not key.value
+    return is_mutex or any(name == lock or name.startswith(lock + b"/") for lock in intent.locks)
 
 
 def _list_fields(entry: Entry, times: Times) -> Iterator[tuple[str, str]]:
