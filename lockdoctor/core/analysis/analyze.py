@@ -24,7 +24,7 @@ from lockdoctor.core.analysis.group_rules import (
 )
 from lockdoctor.core.analysis.leaders import add_missing_leaders, track_ownerships
 from lockdoctor.core.analysis.prefix import PrefixAnalyzer
-from lockdoctor.core.analysis.queued_sessions import find_queued_sessions, mark_mutual_retries
+from lockdoctor.core.analysis.queued_sessions import find_queued_sessions
 from lockdoctor.core.analysis.scan_data import ScanData
 from lockdoctor.core.analysis.session_analysis import SessionAnalysis, analyze_keyless_leases
 from lockdoctor.core.analysis.shared_sessions import (
@@ -108,8 +108,7 @@ def _analyze_locks(data: ScanData, analyzers: Mapping[bytes, PrefixAnalyzer]) ->
         compared_s=compared_s,
         outside=data.outside_queues,
     )
-    reports = mark_mutual_retries(waits.reports, queued, data)
-    reports = note_awaited_readers(reports, data.awaited_readers)
+    reports = note_awaited_readers(waits.reports, data.awaited_readers)
     reports = unify_foreign_holder_verdicts(reports)
     blocked_holds = track_blocked_holds(reports, waits.blockers, data)
     reports = list(mark_grace_periods(reports, blocked_holds, data))

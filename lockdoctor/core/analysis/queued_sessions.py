@@ -4,16 +4,12 @@ from __future__ import annotations
 
 from collections.abc import Iterable
 
-from msgspec.structs import replace
-
 from lockdoctor.core.analysis.scan_data import ScanData
-from lockdoctor.core.evidence.queue import MIN_WAIT_AGE_S
 from lockdoctor.core.inference.retries import Attempt, measure_retrying_s
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import Kind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.rules.deadlock_rules import QueuedSessions
-from lockdoctor.core.rules.wait_graph import WaitEdge, list_waits_in_cycles
 
 
 def find_queued_sessions(reports: Iterable[LockReport], data: ScanData) -> QueuedSessions:
@@ -28,41 +24,6 @@ def find_queued_sessions(reports: Iterable[LockReport], data: ScanData) -> Queue
         for report in reports
         if report.is_blocking and report.age is not None and report.lock.kind is Kind.LOCK
     }
-
-
-def mark_mutual_retries(
-    reports: list[LockReport], queued: QueuedSessions, data: ScanData
-) -> list[LockReport]:
-    """
-    Mark the stuck locks whose holders have queued for each other, if any of them has given up.
-
-    Waits that block are left out. Within 30s they count as a cycle, and only then can a step end a
-    deadlocked worker's session, rather than leave it running without its lock.
-    """
-    stuck = {
-        report.lock.id: report
-        for report in (reports if queued else ())
-        if queued.get(report.lock.id) and not report.is_not_kept_alive
-        if report.leak or report.held_s >= MIN_WAIT_AGE_S
-    }
-    holders = {report.lock.keys[0].lease_id for report in stuck.values()}
-    waits = (
-        WaitEdge(session, report.lock, report.lock.keys[0].lease_id)
-        for lock_id, report in stuck.items()
-        for session in queued[lock_id]
-        if session in holders
-    )
-
-    def has_given_up(wait: WaitEdge) -> bool:
-        earlier = data.earlier_waiters.get(wait.lock.keys[0].hold, ())
-        is_seen = wait.waiter in stuck[wait.lock.id].activity.attempts
-        return is_seen or any(key.lease_id == wait.waiter for key in earlier)
-
-    cycles = (cycle for cycle in list_waits_in_cycles(waits) if any(map(has_given_up, cycle)))
-    marked = {wait.lock.id for cycle in cycles for wait in cycle}
-    if not marked:
-        return reports
-    return [replace(it, has_mutual_retries=True) if it.lock.id in marked else it for it in reports]
 
 
 def _measure_retries(report: LockReport, data: ScanData, now: float) -> dict[LeaseId, float]:

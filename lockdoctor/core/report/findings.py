@@ -116,13 +116,6 @@ class LockReport(Struct, frozen=True, kw_only=True):
     """The lock or reader for which the holder's own session is waiting, whatever the verdict."""
     cycle: CyclePart | None = None
     """Set if the lock has the verdict DEADLOCK. `waits_for` then names no lock of the cycle."""
-    has_mutual_retries: bool = False
-    """
-    Whether the holders of this and other scanned locks queue for each other, and give up.
-
-    Their attempts may be too rare to count as a `cycle`. But none of these locks is more likely
-    than another to be the cause, so they get the steps of a cycle of retries.
-    """
     grace_ends_at: float | None = None
     """Set if the holder was stuck behind another lock until less than one limit ago."""
     max_hold_s: float | None = None
@@ -346,12 +339,6 @@ class Finding(NamedTuple):
         kind = self.verdict.kind
         is_about_hold = kind is VerdictKind.DEADLOCK or kind in FLAGGING_VERDICTS
         return self.lock.cycle if is_about_hold else None
-
-    @property
-    def has_mutual_wait(self) -> bool:
-        """Whether the finding is about a hold whose session and others wait for each other."""
-        is_flagged = self.verdict.kind in FLAGGING_VERDICTS
-        return bool(self.cycle or (is_flagged and self.lock and self.lock.has_mutual_retries))
 
     @property
     def is_cycle(self) -> bool:

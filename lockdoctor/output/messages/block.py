@@ -81,12 +81,12 @@ class Block(Struct, frozen=True, dict=True):
 
     @property
     def cycle_locks(self) -> list[LockReport]:
-        """The locks to give a step each, if the finding's holder and others wait for each other."""
-        lock = self.finding.lock
-        if lock is None or not self.finding.has_mutual_wait:
+        """The locks to give a step each, if the finding is about a cycle or one of its holds."""
+        lock, cycle = self.finding.lock, self.finding.cycle
+        if lock is None or cycle is None:
             return []
-        if lock.cycle and self.finding.is_cycle and not self.is_one_lock:
-            return sort_cycle_locks(self.report.cycles[lock.cycle.first_lock])
+        if self.finding.is_cycle and not self.is_one_lock:
+            return sort_cycle_locks(self.report.cycles[cycle.first_lock])
         return [lock]
 
     @cached_property

@@ -64,14 +64,13 @@ def _end_deadlock(locks: Sequence[LockReport], offered: Sequence[LockReport]) ->
     """Say how to end a real deadlock. Deleting only a key would let its holder run without it."""
     remedy = f"restart one holder, {RESTART_COST}"
     fix = "acquire locks in the same order everywhere"
-    if any(lock.cycle is None or lock.cycle.has_retries for lock in locks):
+    if any(lock.cycle and lock.cycle.has_retries for lock in locks):
         fix = "acquire locks in one order, or unlock before a retry"
-    ending = [lock for lock in offered if lock.cycle and not commands.keeps_session(lock)]
-    if ending:
-        is_any = len(ending) == len(offered)
-        remedy = (
-            "revoke one of its locks as above" if is_any else "run a step without --how release"
-        )
+    keeps_session = set(map(commands.keeps_session, offered))
+    if keeps_session == {False}:
+        remedy = "revoke one of its locks as above"
+    elif False in keeps_session:
+        remedy = f"run a step without --how release, or {remedy}"
     text = f"{remedy}, and scan again. Then {fix}."
     return Step("If it is a deadlock", text=text, purpose=Purpose.FIX)
 
@@ -87,9 +86,8 @@ def _declare(locks: Sequence[LockReport], report: Report) -> Step:
     """Return the `init` step for the jobs and leaders in a cycle."""
     # Only a scan of all its locks sees a cycle. `show` also scans the sessions' registrations,
     # which `init` must not ask about.
-    scanned = {lock.prefix for lock in locks}
     cycles = {lock.cycle.first_lock: lock.cycle for lock in locks if lock.cycle}
-    scanned.update(*(cycle.locks.values() for cycle in cycles.values()))
+    scanned = {prefix for cycle in cycles.values() for prefix in cycle.locks.values()}
     command = commands.init_command(sorted(scanned), report.user_flags.for_several_locks())
     return Step("If one is healthy", command, ASKS_EACH, purpose=Purpose.DECLARE)
 

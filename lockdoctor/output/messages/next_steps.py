@@ -165,9 +165,14 @@ def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
         inspect_awaited = inspect_cause(queued, report, "Inspect the awaited lock")
         release_queued = release_session(queued, report, is_named=True)
     has_revoke = bool(releases or unproven or release_queued)
+    waiting = _select(blocks, Situation.HOLDER_WAITS)
     steps: list[Step | None]
     if worst.cycle_locks:
         steps = []
+    elif worst_cause is None and len(waiting) == len(blocks) > 1:
+        # Each holder has queued for another's lock, too briefly for a cycle. Any may be the cause.
+        steps = [find_holder(worst.finding, report, for_all=True)]
+        steps += (inspect_waiting_holder(it.finding, report) for it in waiting[:MAX_STEPS])
     elif worst.situation in RELEASABLE or (has_revoke and worst.situation in _COVERED_BY_RELEASES):
         # If an earlier run identified one holder, still suggest how to find the others.
         unknown = (hold for hold in holds if not is_holder_known(hold, report))
@@ -182,8 +187,7 @@ def _steps_for_several(blocks: Sequence[Block], report: Report) -> list[Step]:
     else:  # such as a missing lease, which has steps of its own
         steps = list(worst.steps)
     steps += releases
-    if waiting := _select(blocks, Situation.HOLDER_WAITS):
-        steps.append(inspect_waiting_holder(waiting[0].finding, report))
+    steps += (inspect_waiting_holder(block.finding, report) for block in waiting[:1])
     steps += (inspect_awaited, unproven or release_queued)
     if has_init := bool(_select(blocks, Situation.POSSIBLE_LEAK)):
         command = commands.scan_command(report.prefixes, report.user_flags, name="init")

@@ -218,7 +218,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     For a proven leak, the step also frees the session's other proven leaks. Otherwise a waiter
     would get this lock, only to block on the next.
     """
-    if finding.lock and finding.has_mutual_wait:
+    if finding.lock and finding.cycle:
         return release_from_cycle(finding.lock, report)
     if finding.lock and finding.lock.is_not_kept_alive and not finding.lock.leak:
         return _free_now(finding, report)
@@ -265,7 +265,7 @@ def _list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
 
 def _may_be_healthy(finding: Finding) -> bool:
     """Return whether a hold is unproven, or may be late only because it waited for a lock."""
-    return is_unproven(finding) or has_queued(finding) or finding.has_mutual_wait
+    return is_unproven(finding) or has_queued(finding) or finding.cycle is not None
 
 
 def is_only_suspect(finding: Finding) -> bool:
@@ -493,7 +493,7 @@ def release_waiting_holder(finding: Finding, report: Report) -> Step | None:
     (verdict, lock), user_flags = underlying_leak(finding), report.user_flags
     if lock is None or classify_finding(finding) is not Situation.HOLDER_WAITS:
         return None
-    if finding.has_mutual_wait:  # it has such a step already
+    if finding.cycle:  # it has such a step already
         return None
     release = commands.prepare_release(lock, user_flags, verdict, report.notes, may_wait=True)
     command = commands.release_command([release], user_flags) if release else None

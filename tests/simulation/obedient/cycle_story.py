@@ -37,7 +37,6 @@ class Requests(NamedTuple):
 REQUESTS = {
     "block": Requests(None, 7.3),
     "time out": Requests(9.0, 1.3),
-    "are rare": Requests(4.0, 19.3),
 }
 
 
@@ -159,9 +158,17 @@ class CycleStory:
             named = find_named(step[1], self._site.cluster.services)
             is_stuck = any(service.is_stuck for service in named)
             if step[0] == "show" and is_stuck and not revokes and output.words[0] != "show":
-                self._follow_steps(self.shift.enter(self._site, step))
+                self._follow_steps(self._show(step))
             elif step[0] == "revoke":
                 if not named or (self._variant.has_limits and named[0] in self._jobs):
                     self.shift.report([(Violation.JOB_OFFERED, shlex.join(step))])
                 self.shift.enter(self._site, step)
                 self.shift.exercised["steps for a leak in a cycle"] += is_stuck
+
+    def _show(self, step: list[str]) -> Output:
+        """Run `show`, and run it again later if it says that the lock has a grace period."""
+        output = self.shift.enter(self._site, step)
+        if "its grace period then ends" in output.text:
+            self.shift.wait(2 * CRON_S)
+            output = self.shift.enter(self._site, step)
+        return output

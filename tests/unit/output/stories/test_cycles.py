@@ -400,7 +400,24 @@ def test_advice_on_a_deadlock_prefers_the_step_that_ends_a_session(incident):
 
 
 def test_journal_does_not_suggest_to_restore_the_wait_of_a_deadlocked_session(incident):
-    start_cycle(incident, OTHER_LEAK, LEAK)
-    entry = re.search(r"journal entry (\w+)", incident.run(f"revoke {LEAK} --yes"))[1]
+    session = start_cycle(incident, OTHER_LEAK, LEAK)[LEAK]
+    incident.cluster.put(b"/services/%x" % session, b"10.0.0.7:80", session)
+    screen = incident.run(f"revoke {LEAK} --yes --force --include-outside-keys")
+    entry = re.search(r"journal entry (\w+)", unwrapped(screen))[1]
 
-    assert "--only" not in incident.run(f"journal show {entry}")
+    restored = re.findall(r"--only (\S+)", incident.run(f"journal show {entry}"))
+    assert restored == [f"/services/{session:x}"]
+
+
+def test_capped_locks_of_cycles_hold_back_no_mail_about_another_leak(incident, configure):
+    configure(f'{SCOPE}max_hold = "7m"\n')
+    sessions = start_cycle(incident, "/shop/1", "/shop/2", elects=True)
+    for number in range(3, 9):
+        for session in sessions.values():
+            incident.lock(f"/shop/{number}", session)
+        mail_later(incident)
+    incident.lock("/shop/99")
+
+    mails = "".join(mail_later(incident) for _ in range(3))
+
+    assert "/shop/99 is leaked" in mails
