@@ -74,7 +74,8 @@ def test_pasted_steps_free_each_leak_and_spare_every_job_leader_and_session(
         mails = user.paste("lockdoctor check --changes | cat").stdout
         time.sleep(WARNING_S)
         mails += user.paste("lockdoctor check --changes | cat").stdout
-        scan = user.paste("lockdoctor scan /shop/ --window 30s").stdout  # retries count after 30s
+        # Retries count after 30s, and the scan may begin between two of them.
+        scan = user.paste("lockdoctor scan /shop/ --window 35s").stdout
         source = user.paste(f"lockdoctor scan /shop/ --source {SOURCES / 'replicas'} | cat").stdout
         steps = [step for step in list_commands(scan) if step.startswith("lockdoctor revoke")]
         for step in steps:
@@ -87,8 +88,10 @@ def test_pasted_steps_free_each_leak_and_spare_every_job_leader_and_session(
     print(transcript)  # noqa: T201  # pytest shows this after a failure
     assert "may be deadlocked" in " ".join(scan.split())
     assert [step.split()[2] for step in steps] == sorted(leaks if elects else leaks + jobs)
+    # The locks are in the table's order, and the first of one bug has its line.
+    (first,) = re.findall(r"(\S+)\n +Code: +main.go:\d+  charge  can", source)
     for leak in leaks:
-        assert re.search(rf"{leak}\n +Code: +(main.go:\d+  charge  can|as for {leaks[0]})", source)
+        assert leak == first or re.search(rf"{leak}\n +Code: +as for {first}\n", source)
         assert re.search(rf"{leak} (is )?(likely )?(blocking|leaked|suspect)", mails)
     assert [name for name in before if after.get(name) != before[name]] == leaks
     assert leases.startswith(b"found 3 leases")
