@@ -10,7 +10,7 @@ from pathlib import Path
 from lockdoctor.history.sqlite_store import open_history
 from tests.support.factories.history import a_clock
 
-TREAT = 'treat = "revoke"\ntreat_min_held = {}\ntreat_min_runs = 2\ntreat_max_per_run = 9\n'
+TREAT = 'treat = "{}"\ntreat_min_held = {}\ntreat_min_runs = 2\ntreat_max_per_run = 9\n'
 CHECKS = 4
 CHECK_INTERVAL_S = 20
 REPEAT_INTERVAL_S = 180
@@ -26,10 +26,10 @@ def read_empty_history():
         return Path(directory, "history").read_bytes()
 
 
-def build_config(scene, *, treats):
+def build_config(scene, *, treats, how="revoke"):
     """Return a scene's config file, with the settings for --treat if `treats` is true."""
     limit = re.match(r"max_hold = (.*)", scene.settings)
-    treat = TREAT.format(limit[1] if limit else '"3s"') if treats else ""
+    treat = TREAT.format(how, limit[1] if limit else '"3s"') if treats else ""
     return f'[[prefix]]\nprefix = "{scene.prefix}"\n{treat}{scene.settings}\n'
 
 

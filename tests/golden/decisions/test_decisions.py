@@ -14,6 +14,7 @@ from __future__ import annotations
 
 import re
 import tempfile
+from functools import partial
 from pathlib import Path
 
 import pytest
@@ -32,6 +33,7 @@ from tests.golden.decisions.commands import (
 )
 from tests.golden.decisions.scenes import SCENES, SESSION_SCENES, Clients
 from tests.golden.decisions.sequences import SEQUENCES
+from tests.golden.decisions.session_kinds import SESSION_KINDS
 from tests.support.approval import Approval
 from tests.support.commands.incident import open_incident
 from tests.support.fakes.key_writer import FakeKeyWriter
@@ -80,16 +82,35 @@ REPEATED_COMMANDS = (
 )
 """The action, for --how or `treat`, and the command of each sequence."""
 REPEATS = 8
+HOWS = ("", " --how revoke", " --how release")
+SCRIPTS = (
+    *(
+        (f"revoke {targets}{force}{how}", "--yes")
+        for targets in ("NAME", "LEASE", "-p PREFIX")
+        for force in ("", " --force")
+        for how in HOWS
+    ),
+    *((f"revoke -p PREFIX --whole-prefix{how}", "--yes") for how in HOWS),
+    *((f"revoke {targets}", "--plan") for targets in ("NAME", "NAME --how revoke", "-p PREFIX")),
+    *(("check", f"--treat {how}") for how in ("revoke", "release")),
+)
+"""The scripts that run in each kind of session, on a new etcd and on a compacted one."""
 
 
-def decide(directory, capfd, scene, command, who):
+def decide(directory, capfd, scene, command, who, *, is_compacted=False):
     """Run a command in a scene of its own, and describe the result."""
     plans, writes = [], []
+    who, _, treat = who.partition(" ")
     with open_incident(directory, capfd) as incident, pytest.MonkeyPatch.context() as patch:
         clients, cluster = Clients(incident.cluster), incident.cluster
-        Path("lockdoctor.toml").write_text(build_config(scene, treats=who == "--treat"))
+        Path("lockdoctor.toml").write_text(
+            build_config(scene, treats=who == "--treat", how=treat or "revoke")
+        )
         Path("history.sqlite3").write_bytes(read_empty_history())
         scene.start(clients)
+        if is_compacted:
+            clients.put("/other", "a later write")
+            cluster.compact()
         if scene.is_scanned_first:
             incident.run(f"scan {scene.prefix}")
         spy_on_plans(patch, plans)
@@ -181,6 +202,11 @@ def describe_scene(scene):
     ]
 
 
+def show_command(command, scene):
+    shown = command.replace("NAME", scene.name).replace("KEY", scene.key)
+    return shown.replace("PREFIX", scene.prefix).replace("LEASE", "A")
+
+
 def record_scene(directory, capfd, scene, commands):
     lines = describe_scene(scene)
     for command, callers in commands.items():
@@ -188,8 +214,7 @@ def record_scene(directory, capfd, scene, commands):
         for who in callers:
             result = decide(tempfile.mkdtemp(dir=directory), capfd, scene, command, who)
             results.setdefault(result, []).append(who)
-        shown = command.replace("NAME", scene.name).replace("KEY", scene.key)
-        lines.append(f"\n{shown.replace('PREFIX', scene.prefix).replace('LEASE', 'A')}")
+        lines.append(f"\n{show_command(command, scene)}")
         lines += [f"  {', '.join(who) + ':':<23}{result}" for result, who in results.items()]
     return "\n".join(lines) + "\n"
 
@@ -202,6 +227,23 @@ def test_decisions_match_the_record(name, tmp_path, capfd, pytestconfig):
     record = record_scene(tmp_path, capfd, scene, commands)
 
     Approval(Path(__file__).parent, pytestconfig).require({name: record})
+
+
+@pytest.mark.parametrize("name", SESSION_KINDS)
+def test_scripts_on_new_and_compacted_etcds_match_the_record(name, tmp_path, capfd, pytestconfig):
+    scene = SESSION_KINDS[name]
+    lines = describe_scene(scene)
+
+    for command, who in SCRIPTS:
+        run = partial(decide, capfd=capfd, scene=scene, command=command, who=who)
+        new = run(tempfile.mkdtemp(dir=tmp_path))
+        compacted = run(tempfile.mkdtemp(dir=tmp_path), is_compacted=True)
+        lines.append(f"\n{show_command(command, scene)} {who}")
+        results = {"both": new} if new == compacted else {"new": new, "compacted": compacted}
+        lines += [f"  {etcd + ':':<11}{result}" for etcd, result in results.items()]
+
+    record = "\n".join(lines) + "\n"
+    Approval(Path(__file__).parent, pytestconfig).require({f"scripts/{name}": record})
 
 
 def repeat_command(directory, capfd, scene, how, command):
@@ -240,5 +282,5 @@ def test_repeated_commands_match_the_record(name, tmp_path, capfd, pytestconfig)
 
 def test_every_record_has_a_scene(pytestconfig):
     Approval(Path(__file__).parent, pytestconfig).require_no_others(
-        {*SCENES, *SESSION_SCENES, *SEQUENCES}
+        {*SCENES, *SESSION_SCENES, *SEQUENCES, *(f"scripts/{name}" for name in SESSION_KINDS)}
     )

@@ -1,0 +1,67 @@
+"""One scene for each kind of session, in which a script may end the session or only free a lock."""
+
+from __future__ import annotations
+
+from functools import partial
+
+from tests.golden.decisions.scenes import (
+    ACCEPT,
+    OVER,
+    SCENES,
+    Scene,
+    deadlock,
+    mutex_named_leader,
+    python_value,
+    scene,
+)
+
+SESSION_KINDS: dict[str, Scene] = {
+    name: SCENES[name]
+    for name in (
+        *("leaked", "leaked_writer", "shared_earlier", "shared_with_job", "keys_not_listed"),
+        *("election", "holder_waits", "waiter", "self_deadlock"),
+        *("deadlock", "deadlock_of_retries_over_limit", "cycle_named_leak"),
+        "cycle_on_used_sessions",
+    )
+}
+session_kind = partial(scene, into=SESSION_KINDS)
+
+
+@session_kind(OVER, name="/locks/job", key="/locks/job", prefix="/locks/")
+def lease_per_hold(clients):
+    """A python-etcd3 lock is kept alive past its limit. That client grants a lease per hold."""
+    clients.put("/locks/job", python_value(), clients.session())
+
+
+@session_kind(OVER)
+def shared_in_another_directory(clients):
+    """A Go mutex is leaked. Its session is shared: it held /m/mail, but has no other key now."""
+    lease = clients.lock("/m/mail")
+    clients.cluster.delete(b"/m/mail/%x" % lease)
+    clients.lock("/l/job", lease)
+
+
+@session_kind(OVER, name="/l/leader", key="/l/leader/A")
+def leader_over_limit(clients):
+    """A Go mutex with a leader's name is past the prefix's limit, and blocks B."""
+    mutex_named_leader(clients)
+
+
+@session_kind(OVER, is_scanned_first=True)
+def holder_retries(clients):
+    """A holds /l/job past its limit, and keeps retrying B's leaked /l/mail."""
+    holder = clients.lock("/l/job")
+    clients.lock("/l/mail")
+    clients.repeat(5.01, partial(clients.try_lock, "/l/mail", holder, 5))
+
+
+@session_kind(OVER, flags="--window 8s")
+def young_deadlock(clients):
+    """A and B wait for each other. A command's window ends before that has lasted for 30s."""
+    deadlock(clients)
+
+
+@session_kind(OVER + ACCEPT.format("leaked-lock"))
+def accepted_leak_in_cycle(clients):
+    """The config accepts that A has leaked /l/job. A and B wait for each other."""
+    deadlock(clients)
