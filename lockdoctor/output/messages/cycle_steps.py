@@ -10,9 +10,7 @@ from __future__ import annotations
 from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 
-from lockdoctor.core.analysis.shared_sessions import is_session_shared
-from lockdoctor.core.evidence.queue import CheapestBreak
-from lockdoctor.core.model.verdict import RESTART_COST, VerdictKind, first_evidence
+from lockdoctor.core.model.verdict import RESTART_COST, VerdictKind
 from lockdoctor.core.report.findings import Finding, LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages import suggested_commands as commands
@@ -90,12 +88,3 @@ def _declare(locks: Sequence[LockReport], report: Report) -> Step:
     scanned = {prefix for cycle in cycles.values() for prefix in cycle.locks.values()}
     command = commands.init_command(sorted(scanned), report.user_flags.for_several_locks())
     return Step("If one is healthy", command, ASKS_EACH, purpose=Purpose.DECLARE)
-
-
-def release_cheapest(finding: Finding, locks: Sequence[LockReport], report: Report) -> Step | None:
-    """Return the one step for a webhook's `revoke_command`; None if any session is shared."""
-    cheapest = first_evidence([finding.verdict], CheapestBreak)
-    if cheapest is None or any(map(is_session_shared, locks)):
-        return None
-    held = (lock for lock in locks if lock.lock.keys[0].lease_id == cheapest.lease)
-    return next((release_from_cycle(lock, report) for lock in held), None)

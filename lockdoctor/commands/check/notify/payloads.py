@@ -13,12 +13,13 @@ from lockdoctor.commands.check.notify.model import Change, Event, Message
 from lockdoctor.commands.check.notify.paragraphs import describe_outcome
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.formatting import count, printable, safe
+from lockdoctor.core.model.verdict import VerdictKind
+from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.user_flags import UserFlags
 from lockdoctor.output.json.values import SCHEMA_VERSION, Json, text_and_base64, timestamp_json
 from lockdoctor.output.messages.block import Block
 from lockdoctor.output.messages.clients import HOLDER
 from lockdoctor.output.messages.code_lines import CODE, FIX
-from lockdoctor.output.messages.cycle_steps import release_cheapest
 from lockdoctor.output.messages.steps import Purpose
 
 EVENT_ALERT_DURATION_S = 300.0
@@ -97,13 +98,22 @@ def _block_json(block: Block | None) -> Json:
     }
     texts["fix"] += (step.text for step in steps if step.purpose is Purpose.FIX)
     fields: Json = {name: defuse("\n".join(parts)) or None for name, parts in texts.items()}
-    # A receiver may run this command, but a person must choose among locks that wait for each
-    # other. So their events have none, and the cycle's event has at most one.
-    if block and block.cycle_locks:
-        cheapest = release_cheapest(block.finding, block.cycle_locks, block.report)
-        steps = [cheapest] if cheapest else []
     commands = (step.command for step in steps if step.is_revoke)
-    return fields | {"revoke_command": next(filter(is_harmless, commands), None)}
+    command = next(filter(is_harmless, commands), None)
+    return fields | {"revoke_command": None if block and _needs_person(block.finding) else command}
+
+
+def _needs_person(finding: Finding) -> bool:
+    """
+    Return whether only a person may decide to free a lock. A webhook's receiver may be a program.
+
+    A holder that waits for another lock, or did until recently, may be a healthy job that is stuck
+    behind it. In a cycle, no program can tell which lock to free, or how.
+    """
+    verdict, lock = finding
+    if lock is None or verdict.kind is VerdictKind.SELF_DEADLOCK:
+        return False
+    return bool(lock.cycle or lock.waits_for or lock.is_in_grace_period)
 
 
 def _sort_worst_first(message: Message) -> list[Change]:

@@ -11,7 +11,6 @@ import pytest
 from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.output.rows import MAX_ROWS
 from tests.support.commands.incident import keys_of, revoke_steps, unwrapped
-from tests.support.http_sink import http_sink
 
 JOB, LEAK, OTHER_LEAK = "/shop/export", "/shop/wallet", "/shop/invoice"
 SCOPE = '[[prefix]]\nprefix = "/shop/"\n'
@@ -135,20 +134,6 @@ def test_mails_give_each_step_once_and_resolve_each_hold_once(incident, configur
     assert resolved.count("RESOLVED") <= len(names)
     assert not re.search(r"[34] findings", resolved)
     assert all(name in resolved for name in names)
-
-
-@pytest.mark.parametrize("elects", [False, True])
-def test_webhook_has_a_command_for_the_cycle_only_if_no_session_is_shared(incident, elects):
-    start_cycle(incident, LEAK, OTHER_LEAK, elects=elects)
-
-    with http_sink() as sink:
-        incident.run(f"check /shop/ --max-hold 2m --notify webhook+{sink.url}")
-        (document,) = sink.take()
-
-    cycle, *leaks = document["changes"]
-    assert [leak["revoke_command"] for leak in leaks] == [None, None]
-    assert (cycle["revoke_command"] is None) is elects
-    assert "--how" not in (cycle["revoke_command"] or "")
 
 
 def test_acceptance_of_the_deadlock_covers_its_locks_only_while_it_lasts(incident, configure):

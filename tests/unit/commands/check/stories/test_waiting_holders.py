@@ -1,0 +1,110 @@
+"""What cron, webhooks and Prometheus report about locks whose holders wait for other locks."""
+
+from __future__ import annotations
+
+import itertools
+from pathlib import Path
+
+import pytest
+
+from tests.support.http_sink import http_sink
+
+JOB, LEAK, OTHER_LEAK = "/shop/export", "/shop/wallet", "/shop/invoice"
+SCOPE = '[[prefix]]\nprefix = "/shop/"\n'
+LIMITS = f'{SCOPE}max_hold = "2m"\n[[lock]]\nname = "{JOB}"\nmax_hold = "90m"\n'
+CRON_S = 300
+
+
+@pytest.fixture
+def configure(monkeypatch):
+    def write(text):
+        Path("c.toml").write_text(text)
+        monkeypatch.setenv("LOCKDOCTOR_CONFIG", "c.toml")
+
+    return write
+
+
+def hold(incident, *names):
+    """Let one session hold each lock, and return the sessions by lock."""
+    return {name: incident.lock(name) for name in names}
+
+
+def start_cycle(incident, *names):
+    """Let one session hold each lock, and queue for all the others."""
+    sessions = hold(incident, *names)
+    for name, other in itertools.permutations(sessions, 2):
+        incident.lock(name, sessions[other])
+    return sessions
+
+
+def run_cron(incident, runs=1):
+    """Run the cron line several times, and return all that it has printed."""
+    mails = []
+    for _ in range(runs):
+        incident.cluster.clock.advance(CRON_S)
+        mails.append(incident.run("check --changes"))
+    return "".join(mails)
+
+
+def notify_webhook(incident):
+    """Return the lock and the `revoke_command` of each event that a new webhook gets."""
+    with http_sink() as sink:
+        incident.run(f"check --notify webhook+{sink.url}")
+        (document,) = sink.take()
+    return [(change["lock"], change["revoke_command"]) for change in document["changes"]]
+
+
+@pytest.mark.parametrize("other", [OTHER_LEAK, JOB, "/shop/leader"])
+def test_no_event_in_a_cycle_has_a_revoke_command(incident, configure, other):
+    configure(LIMITS)
+    start_cycle(incident, LEAK, other)
+    assert "may be deadlocked" in run_cron(incident, runs=2)
+
+    assert {command for _, command in notify_webhook(incident)} == {None}
+
+
+def test_only_the_leak_at_the_end_of_a_chain_has_a_revoke_command(incident, configure):
+    configure(LIMITS)
+    sessions = hold(incident, LEAK, OTHER_LEAK)
+    incident.lock(OTHER_LEAK, sessions[LEAK])
+    run_cron(incident, runs=2)
+
+    commands = dict(notify_webhook(incident))
+
+    assert commands[LEAK] is None
+    assert commands[OTHER_LEAK] == f"lockdoctor revoke {OTHER_LEAK}"
+
+
+def test_holder_that_has_queued_for_a_healthy_job_has_no_revoke_command(incident, configure):
+    configure(LIMITS)
+    sessions = hold(incident, LEAK, JOB)
+    run_cron(incident)
+    incident.lock(JOB, sessions[LEAK])
+    run_cron(incident)
+
+    assert notify_webhook(incident) == [(LEAK, None)]
+
+
+def test_revoke_command_returns_when_the_grace_period_ends(incident, configure):
+    configure(f'{SCOPE}max_hold = "7m"\n')
+    sessions = hold(incident, LEAK, OTHER_LEAK)
+    incident.lock(OTHER_LEAK, sessions[LEAK])
+    run_cron(incident, runs=3)
+    incident.cluster.revoke(sessions[OTHER_LEAK])
+    incident.unlock(OTHER_LEAK, sessions[LEAK])
+
+    run_cron(incident)
+    during = dict(notify_webhook(incident))[LEAK]
+    run_cron(incident, runs=2)
+    after = dict(notify_webhook(incident))[LEAK]
+
+    assert during is None
+    assert after.split()[:3] == ["lockdoctor", "revoke", LEAK]
+
+
+def test_self_deadlock_keeps_its_revoke_command(incident, configure):
+    configure(SCOPE)
+    incident.lock("/shop/cart", incident.lock("/shop/cart/7"))
+    run_cron(incident, runs=2)
+
+    assert dict(notify_webhook(incident))["/shop/cart"].startswith("lockdoctor revoke ")
