@@ -9,7 +9,6 @@ from contextlib import suppress
 from lockdoctor.config.connection import (
     ConnectionValues,
     merge_sources,
-    read_v2_variables,
     settings_from_environment,
     settings_from_flags,
 )
@@ -128,8 +127,7 @@ def merge_connection(
     config: Config, flags: ConnectionFlags, environ: Mapping[str, str], cluster: str | None = None
 ) -> ConnectionValues:
     """Return the connection of a run, as if `cluster` were the value of --cluster."""
-    sources = rank_sources(config, flags, environ, cluster)
-    return merge_sources([*sources, read_v2_variables(environ, sources)[0]])
+    return merge_sources(rank_sources(config, flags, environ, cluster))
 
 
 def rank_sources(

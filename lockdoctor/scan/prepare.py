@@ -24,7 +24,7 @@ from lockdoctor.config.connection import (
     ConnectionValues,
     build_connection_settings,
     find_unknown_variables,
-    read_v2_variables,
+    refuse_v2_variables,
 )
 from lockdoctor.config.file import Config, find_config, read_config
 from lockdoctor.config.user_flags import build_user_flags, with_config_flags, with_scan_flags
@@ -339,13 +339,12 @@ def list_connection_sources(
 ) -> list[ConnectionValues]:
     """Return the connection settings of each source, highest precedence first."""
     sources = rank_sources(config, flags, environ, flags.cluster)
-    # Of the variables for etcdctl's v2 API, only the endpoints are honored, as a last resort.
-    legacy_values, warnings = read_v2_variables(environ, sources)
-    for warning in warnings:
-        warn(warning)
+    refuse_v2_variables(environ, sources)
+    if (api := environ.get("ETCDCTL_API") or "3") != "3":
+        warn(f"ETCDCTL_API={api} has no effect: lockdoctor reads etcd's v3 API.")
     if unknown := find_unknown_variables(environ):
         warn(f"Ignored, because etcdctl has no such variable: {', '.join(unknown)}.")
-    return [*sources, legacy_values]
+    return sources
 
 
 def _format_addresses(settings: ConnectionSettings) -> str:

@@ -12,7 +12,6 @@ from lockdoctor.config.connection import (
     ConnectionValues,
     build_connection_settings,
     find_unknown_variables,
-    read_v2_variables,
     reread_settings,
     settings_from_environment,
     settings_from_flags,
@@ -315,27 +314,6 @@ def test_token_and_token_file_in_one_source_are_rejected() -> None:
         )
 
 
-def test_v2_variables_warn_and_only_endpoint_is_used_as_fallback() -> None:
-    environ = {"ETCDCTL_CA_FILE": "ca", "ETCDCTL_ENDPOINT": "a:1", "ETCDCTL_CERT_FILE": ""}
-    no_effect = "ETCDCTL_CA_FILE is for etcd's v2 API, and has no effect. Set ETCDCTL_CACERT"
-    old = "ETCDCTL_ENDPOINT is for etcd's v2 API. Set ETCDCTL_ENDPOINTS instead."
-
-    assert read_v2_variables(environ, []) == (
-        {"endpoints": ("a:1",)},
-        (f"{no_effect} instead.", old),
-    )
-    assert read_v2_variables(environ, [{"endpoints": ("b:1",)}, {"cacert": "x"}]) == ({}, ())
-    assert find_unknown_variables(environ) == ()
-
-
-def test_etcdctl_api_2_only_warns() -> None:
-    """Old shell profiles still set it."""
-    assert read_v2_variables({"ETCDCTL_API": "2"}, []) == (
-        {},
-        ("ETCDCTL_API=2 has no effect: lockdoctor reads etcd's v3 API.",),
-    )
-
-
 def test_irrelevant_etcdctl_variables_do_not_warn() -> None:
     names = ("DEBUG", "HEX", "WRITE_OUT", "MAX_REQUEST_BYTES", "MAX_RECV_BYTES", "WATCH_KEY")
     environ = dict.fromkeys((f"ETCDCTL_{name}" for name in names), "1")
@@ -347,7 +325,6 @@ def test_irrelevant_etcdctl_variables_do_not_warn() -> None:
     }
 
     assert find_unknown_variables(environ | other_variables) == ()
-    assert read_v2_variables(environ | other_variables, []) == ({}, ())
 
 
 @pytest.mark.parametrize(

@@ -35,6 +35,43 @@ def test_flag_overrides_environment_and_environment_overrides_file() -> None:
     assert settings.dial_timeout_s == 1
 
 
+V2_VARIABLES = [
+    ("ETCDCTL_CA_FILE", "ETCDCTL_CACERT"),
+    ("ETCDCTL_CERT_FILE", "ETCDCTL_CERT"),
+    ("ETCDCTL_ENDPOINT", "ETCDCTL_ENDPOINTS"),
+    ("ETCDCTL_KEY_FILE", "ETCDCTL_KEY"),
+    ("ETCDCTL_PEERS", "ETCDCTL_ENDPOINTS"),
+    ("ETCDCTL_USERNAME", "ETCDCTL_USER"),
+]
+
+
+@pytest.mark.parametrize(("old", "new"), V2_VARIABLES)
+def test_v2_variable_is_refused_with_its_replacement(old: str, new: str) -> None:
+    with pytest.raises(ConfigError, match=rf"^{old} .* Set {new} instead"):
+        resolve_connection_settings(ConnectionFlags(), Config(), {old: "old:1"})
+
+
+def test_v2_variables_that_are_overridden_or_empty_are_silently_ignored() -> None:
+    environ = {"ETCDCTL_ENDPOINT": "old:1", "ETCDCTL_CA_FILE": "old.pem", "ETCDCTL_USERNAME": ""}
+    warnings: list[str] = []
+
+    settings = resolve_connection_settings(
+        ConnectionFlags(), FILE, ENVIRON | environ, warnings.append
+    )
+
+    assert (settings.endpoints, settings.cacert, warnings) == (("env:1",), "file.pem", [])
+
+
+@pytest.mark.parametrize(("api", "warning_count"), [("2", 1), ("3", 0), ("", 0)])
+def test_etcdctl_api_other_than_3_only_warns(api: str, warning_count: int) -> None:
+    """Old shell profiles still set it."""
+    warnings: list[str] = []
+
+    resolve_connection_settings(ConnectionFlags(), Config(), {"ETCDCTL_API": api}, warnings.append)
+
+    assert len(warnings) == warning_count
+
+
 def test_named_cluster_overrides_endpoints_from_environment() -> None:
     settings = resolve_connection_settings(ConnectionFlags(cluster="prod"), FILE, ENVIRON)
 
