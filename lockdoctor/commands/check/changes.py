@@ -20,7 +20,6 @@ from msgspec.structs import replace
 from lockdoctor.commands.check.digest import digest
 from lockdoctor.commands.check.health import CheckOutcome, ClusterChecks, Health
 from lockdoctor.commands.check.job import Job
-from lockdoctor.commands.check.nagios import write_escaped
 from lockdoctor.commands.check.notify.deduplication import (
     Claim,
     RecordStore,
@@ -136,7 +135,7 @@ class ChangePrinter(Struct, frozen=True, kw_only=True):
                 texts = [format_mail(message, remark, self.program, access) for message in due]
                 if texts:
                     mail = "\n\n".join(f"{text.title}\n{text.body}".rstrip("\n") for text in texts)
-                    write_output("the result", lambda out: write_escaped(f"{mail}\n", out))
+                    write_output("the result", lambda out: out.write(f"{mail}\n"))
                 notified = [alert for text in texts for alert in text.included]
             finally:
                 for claim in claims:

@@ -46,13 +46,7 @@ def write_nagios(check: CheckOutcome, out: TextIO) -> None:
     """Write the status line and the details."""
     lines = [f"{status_line(check)} | {' '.join(_perfdata(check))}"]
     lines += map(escape_pipes, _detail_lines(check))
-    write_escaped("\n".join([*lines, ""]), out)
-
-
-def write_escaped(text: str, out: TextIO) -> None:
-    """Write text, escaping what the stream cannot encode. Cron's locale is often ASCII."""
-    encoding = getattr(out, "encoding", None) or "utf-8"
-    out.write(text.encode(encoding, "backslashreplace").decode(encoding))
+    out.write("\n".join([*lines, ""]))
 
 
 def _perfdata(check: CheckOutcome) -> Iterator[str]:

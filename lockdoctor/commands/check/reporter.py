@@ -182,7 +182,7 @@ class CheckReporter(Struct, frozen=True, kw_only=True):
                 if out is sys.stdout
                 else DEFAULT_WIDTH
             )
-            write_check(check, out, width=width, color=should_use_color(out, os.environ))
+            write_check(check, out, width=width, color=should_use_color(out))
 
     def _write_to_stdout(self, check: CheckOutcome) -> tuple[CheckOutcome, _Printing]:
         """

@@ -144,5 +144,5 @@ def _wait_until_stopped(server: EtcdServer, interruptions: DeferredSignals) -> N
 
 def _narrate(text: str, *, is_heading: bool = False) -> None:
     sys.stdout.flush()  # the report comes first if both streams go to one file
-    is_bold = is_heading and should_use_color(sys.stderr, os.environ)
+    is_bold = is_heading and should_use_color(sys.stderr)
     typer.echo(typer.style(text, bold=True) if is_bold else text, err=True)

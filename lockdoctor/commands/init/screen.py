@@ -2,7 +2,6 @@
 
 from __future__ import annotations
 
-import os
 import sys
 from collections.abc import Iterator, Sequence
 from typing import TextIO
@@ -37,7 +36,7 @@ def show(out: TextIO, *lines: str | PlainTable) -> None:
     if out is sys.stdout:
         terminal.write_rendered(parts, "the result")
     else:
-        color = terminal.should_use_color(out, os.environ)
+        color = terminal.should_use_color(out)
         write_renderables(parts, out, width=terminal.terminal_width(), color=color)
 
 

@@ -118,8 +118,8 @@ def _build_columns(shown: Sequence[Entry], times: Times) -> list[Column]:
 class _JournalTable(PlainTable, frozen=True):
     """The table of entries, which drops its last columns before it shortens a lock name."""
 
-    def _fit_columns(self, width: int, encoding: str) -> list[Column]:
-        lock, *others = super()._fit_columns(width, encoding)
+    def _fit_columns(self, width: int) -> list[Column]:
+        lock, *others = super()._fit_columns(width)
         available_width = width - lock.width
         while (
             others[-1].title != "ENTRY"

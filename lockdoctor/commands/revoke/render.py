@@ -212,8 +212,8 @@ class _PlanTable(NamedTable, frozen=True):
     def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
         return total_width(list(columns.values())) <= width
 
-    def _fit_columns(self, width: int, encoding: str) -> list[Column]:
-        lock, *others = self._compact(width, encoding)[1].values()
+    def _fit_columns(self, width: int) -> list[Column]:
+        lock, *others = self._compact(width)[1].values()
         # The user may have to type the name, so it matters more than the age of the hold.
         for title, name_width in (
             ("HELD", lock.width),

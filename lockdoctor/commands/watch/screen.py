@@ -55,10 +55,10 @@ _SHELL_WORD = re.compile(r"""(?:[^\s'"\\]|\\.|'[^']*'|"[^"]*")+""")
 """Matches one shell word, including any quoted parts and escapes in it."""
 
 
-def render_frame(ui: UiState, now: float, *, color: bool, encoding: str = "utf-8") -> list[str]:
+def render_frame(ui: UiState, now: float, *, color: bool) -> list[str]:
     """Render the screen, with at most one line per terminal row. `now` is a POSIX time."""
     columns, rows = ui.size
-    render = partial(render_lines, width=columns, color=color, encoding=encoding)
+    render = partial(render_lines, width=columns, color=color)
 
     def block(parts: Iterator[RenderableType], max_rows: int) -> list[str]:
         renderables = list(parts)
@@ -80,7 +80,7 @@ def render_frame(ui: UiState, now: float, *, color: bool, encoding: str = "utf-8
         lock_rows = body_rows - (len(command) or event_rows)
         notes = [] if ui.is_open else block(_note_parts(ui.report), lock_rows // 3)
         lock_rows -= len(notes)
-        body = block(_main_parts(ui, lock_rows, encoding), lock_rows) + notes
+        body = block(_main_parts(ui, lock_rows), lock_rows) + notes
         body += command or block(_event_lines(ui, body_rows - len(body)), body_rows - len(body))
     return [*top, *body, *[""] * (body_rows - len(body)), *render([_bottom_line(ui, now)])]
 
@@ -147,7 +147,7 @@ def _note_parts(report: Report | None) -> Iterator[RenderableType]:
     yield from message_parts(notes)
 
 
-def _main_parts(ui: UiState, max_rows: int, encoding: str) -> Iterator[RenderableType]:
+def _main_parts(ui: UiState, max_rows: int) -> Iterator[RenderableType]:
     """Yield the main area: the opened lock, the lock table, or why there is nothing to show."""
     report, selected = ui.report, ui.selected_lock
     if report is None:
@@ -159,15 +159,15 @@ def _main_parts(ui: UiState, max_rows: int, encoding: str) -> Iterator[Renderabl
     elif selected is None:
         yield Text("No lock matches the filter." if ui.filter else "No lock is held.")
     else:
-        yield from _table_lines(ui, report, max_rows - 1, encoding)
+        yield from _table_lines(ui, report, max_rows - 1)
 
 
-def _table_lines(ui: UiState, report: Report, max_rows: int, encoding: str) -> Iterator[Text]:
+def _table_lines(ui: UiState, report: Report, max_rows: int) -> Iterator[Text]:
     """Yield the table heading and the rows around the selection. Only those are laid out."""
     selected = ui.selected_index
     first = max(0, min(selected - max_rows // 2, len(ui.locks) - max_rows))
     rows = [lock_row(lock, report.started_at) for lock in ui.locks[first : first + max_rows]]
-    lines = lock_table(rows, may_have_caption=False).lines(ui.size.columns - 2, encoding)
+    lines = lock_table(rows, may_have_caption=False).lines(ui.size.columns - 2)
     # The first line is the heading, so start one below the first row's index.
     for index, line in enumerate(lines, start=first - 1):
         line.rstrip()

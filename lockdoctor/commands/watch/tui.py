@@ -63,7 +63,7 @@ class LiveScreen:
 
     def __init__(self, clock: Clock, stop: StopRequest) -> None:
         self._terminal = Terminal(sys.stdin, sys.stdout)
-        self._color = should_use_color(sys.stdout, os.environ)
+        self._color = should_use_color(sys.stdout)
         self._clock = clock
         self._stop = stop
         self._ui = UiState(size=self._terminal.size())
@@ -104,7 +104,7 @@ class LiveScreen:
         self._changed.clear()
         if not self._ui.is_paused:
             self._now = self._clock.now()
-        lines = render_frame(self._ui, self._now, color=self._color, encoding=sys.stdout.encoding)
+        lines = render_frame(self._ui, self._now, color=self._color)
         try:
             self._terminal.show(lines)
         except OSError:

@@ -41,8 +41,8 @@ A change that recent may explain the current state.
 class _MapTable(PlainTable, frozen=True):
     """A table that wraps a long KEYS cell itself, since a terminal would break it mid-word."""
 
-    def _fit_columns(self, width: int, encoding: str) -> list[Column]:
-        *others, keys = super()._fit_columns(width, encoding)
+    def _fit_columns(self, width: int) -> list[Column]:
+        *others, keys = super()._fit_columns(width)
         room = width - total_width(others) - GUTTER
         wrapped = [_wrap_counts(cell, room) for cell in keys.cells]
 

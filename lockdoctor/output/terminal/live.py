@@ -4,7 +4,6 @@ from __future__ import annotations
 
 from collections.abc import Iterator
 from itertools import islice
-from typing import TextIO
 
 from rich.console import RenderableType
 from rich.text import Text
@@ -33,15 +32,13 @@ def _name_holders(report: Report) -> Iterator[str]:
             yield text if report.lock_count == 1 else f"{brief_title(lock)}: {text}"
 
 
-def live_view(report: Report, terminal: TextIO, *, width: int, height: int, color: bool) -> str:
+def live_view(report: Report, *, width: int, height: int, color: bool) -> str:
     """Render the preview above the progress bar, cropped to one screen so it can be redrawn."""
     named = [
         LabeledText(f"{HOLDER}: ", text, "bold")
         for text in islice(_name_holders(report), MAX_UNFOLDED)
     ]
-    holders = render_lines(
-        [Text(""), *named] if named else [], width=width, color=color, encoding=terminal.encoding
-    )
+    holders = render_lines([Text(""), *named] if named else [], width=width, color=color)
     holders = holders[: max(0, height // 2 - RESERVED_LINES)]  # the table keeps most of the screen
     max_rows = max(1, height - RESERVED_LINES - len(holders))
     rows = report_rows(report, min(MAX_ROWS, max_rows))
@@ -52,5 +49,5 @@ def live_view(report: Report, terminal: TextIO, *, width: int, height: int, colo
         for note in report.notes
         if isinstance(note, SimilarPrefix | EmptyPrefix)
     ]
-    lines = render_lines(parts, width=width, color=color, encoding=terminal.encoding)
+    lines = render_lines(parts, width=width, color=color)
     return "\n".join([*lines[: max_rows + 1], *holders])

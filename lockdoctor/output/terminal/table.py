@@ -25,7 +25,6 @@ from lockdoctor.output.rows import (
     ttl_text,
 )
 from lockdoctor.output.status import Tone
-from lockdoctor.output.terminal.layout import make_encodable
 from lockdoctor.output.ttl_history import sparkline
 
 TONE_STYLES = {
@@ -105,26 +104,26 @@ class PlainTable(Struct, frozen=True):
     keeps_names: bool = False
     """Whether a first cell that does not fit gets a line of its own instead."""
 
-    def lines(self, width: int, encoding: str = "utf-8") -> list[Text]:
+    def lines(self, width: int) -> list[Text]:
         """Return the heading and the rows, for callers that place each line themselves."""
-        return [Text.assemble(*line) for line in self._layout_rows(width, encoding)]
+        return [Text.assemble(*line) for line in self._layout_rows(width)]
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
         # Yield raw segments to bypass rich's wrapping, which would take minutes for 100,000 rows.
-        for line in self._layout_rows(options.max_width, options.encoding):
+        for line in self._layout_rows(options.max_width):
             if console.color_system:
                 yield from (Segment(text, Style.parse(style or "none")) for text, style in line)
                 yield Segment.line()
             else:
                 yield Segment("".join(text for text, _ in line) + "\n")
 
-    def _fit_columns(self, width: int, encoding: str) -> list[Column]:  # noqa: ARG002 - LockTable uses it
+    def _fit_columns(self, width: int) -> list[Column]:  # noqa: ARG002 - LockTable uses it
         """Return the columns to render. Subclasses may drop or narrow some to fit `width`."""
-        return [_encode_column(column, encoding) for column in self.columns]
+        return list(self.columns)
 
-    def _layout_rows(self, width: int, encoding: str) -> Iterator[list[tuple[str, str]]]:
+    def _layout_rows(self, width: int) -> Iterator[list[tuple[str, str]]]:
         """Yield the header and then each row, as padded (text, style) pairs."""
-        columns = self._fit_columns(width, encoding)
+        columns = self._fit_columns(width)
         if self.keeps_names:
             return _pad_whole_names(columns, width)
         elastic = columns[self.elided_column]
@@ -178,7 +177,7 @@ class NamedTable(PlainTable, frozen=True):
     """The shared directories that may be moved to a caption above the table, shortest first."""
 
     def __rich_console__(self, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
-        directory, _ = self._compact(options.max_width, options.encoding)
+        directory, _ = self._compact(options.max_width)
         if directory:
             yield from console.render(Text(f"Under {directory}:", overflow="fold"), options)
         yield from super().__rich_console__(console, options)
@@ -187,16 +186,15 @@ class NamedTable(PlainTable, frozen=True):
     def _has_room(self, columns: Mapping[str, Column], width: int) -> bool:
         """Return whether the names fit unshortened, together with the required columns."""
 
-    def _compact(self, width: int, encoding: str) -> tuple[str, dict[str, Column]]:
+    def _compact(self, width: int) -> tuple[str, dict[str, Column]]:
         """Make room for the full names. Return the directory for the caption, and the columns."""
-        columns = {column.title: _encode_column(column, encoding) for column in self.columns}
+        columns = {column.title: column for column in self.columns}
         names, leases = columns["LOCK"], columns["LEASE"]
         directories = self.directories or [""]
         steps = [("", False), (directories[0], False), *((shared, True) for shared in directories)]
         for directory, is_lease_short in dict.fromkeys(steps):
             if directory:
-                dropped = make_encodable(directory, encoding)
-                cells = [cell.removeprefix(dropped) for cell in names.cells]
+                cells = [cell.removeprefix(directory) for cell in names.cells]
                 columns["LOCK"] = names._replace(cells=cells)
             if is_lease_short:
                 cells = [_shorten_lease(cell) for cell in leases.cells]
@@ -216,8 +214,8 @@ class LockTable(NamedTable, frozen=True):
 
     layouts: Sequence[tuple[str, ...]] = _LAYOUTS
 
-    def _fit_columns(self, width: int, encoding: str) -> list[Column]:
-        _, columns = self._compact(width, encoding)
+    def _fit_columns(self, width: int) -> list[Column]:
+        _, columns = self._compact(width)
         layout, shown = self._choose_layout(columns, width)
         # If the table is still too wide, the names will be shortened. Drop more columns only if
         # even that is not enough.
@@ -257,11 +255,11 @@ class FindingTable(LockTable, frozen=True):
 
     def drops_usual(self, options: ConsoleOptions) -> bool:
         """Return whether the USUAL column is left out for lack of room."""
-        shown = {column.title for column in self._fit_columns(options.max_width, options.encoding)}
+        shown = {column.title for column in self._fit_columns(options.max_width)}
         return "USUAL" not in shown and any(column.title == "USUAL" for column in self.columns)
 
-    def _fit_columns(self, width: int, encoding: str) -> list[Column]:
-        _, columns = self._compact(width, encoding)
+    def _fit_columns(self, width: int) -> list[Column]:
+        _, columns = self._compact(width)
         columns["LEASE"] = next(column for column in self.columns if column.title == "LEASE")
         for layout in self.layouts:
             shown = _select(columns, layout)
@@ -419,13 +417,6 @@ def _display_width(text: str) -> int:
 def total_width(columns: Collection[Column]) -> int:
     """Return the width of a table with these columns."""
     return sum(column.width + GUTTER for column in columns) - GUTTER
-
-
-def _encode_column(column: Column, encoding: str) -> Column:
-    """Escape what the stream cannot encode before measuring, so that the columns stay aligned."""
-    if encoding.startswith("utf"):
-        return column
-    return column._replace(cells=[make_encodable(cell, encoding) for cell in column.cells])
 
 
 def _count_column(title: str, counts: Sequence[int | None]) -> Column:

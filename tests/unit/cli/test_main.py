@@ -13,7 +13,6 @@ from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
-from rich.text import Text
 
 from lockdoctor import __version__
 from lockdoctor.cli.main import COMMANDS, load_command, main
@@ -24,7 +23,6 @@ from lockdoctor.etcd.connection.settings import ConnectionSettings
 from lockdoctor.options.cluster import ConnectionFlags
 from lockdoctor.options.parsers import CONNECTION_HEADING
 from lockdoctor.options.topics import TOPICS
-from lockdoctor.output.terminal.layout import write_renderables
 from lockdoctor.scan.prepare import resolve_connection_settings
 from tests.support.commands.process import run_process
 from tests.support.commands.scan import PROGRAM
@@ -503,13 +501,15 @@ def test_closed_stdin_and_stderr_are_tolerated() -> None:
     assert done.stdout.startswith("lockdoctor ")
 
 
-@pytest.mark.parametrize("encoding", ["iso-8859-1", "ascii"])
-def test_box_drawing_falls_back_to_ascii(encoding: str, tmp_path: Path) -> None:
-    page = tmp_path / "page"
-    with page.open("w", encoding=encoding) as out:
-        write_renderables([Text("─" * 10 + " │ █…")], out, width=40, color=False)
+def test_character_that_the_locale_lacks_is_escaped(tmp_path: Path) -> None:
+    stored(source := tmp_path / "history", a_run())
 
-    assert page.read_text(encoding) == "-" * 10 + " | #~\n"
+    done = run_process(
+        "history", "copy", str(source), f"{tmp_path}/schön", PYTHONIOENCODING="ascii"
+    )
+
+    assert done.returncode == 0
+    assert r"sch\xf6n" in done.stdout
 
 
 def test_force_color_enables_color_unless_no_color_is_set(monkeypatch: pytest.MonkeyPatch) -> None:

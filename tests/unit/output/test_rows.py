@@ -153,22 +153,19 @@ def test_equivalent_locks_are_folded_without_a_report_for_each(monkeypatch):
     ]
 
 
-def table(report, width, encoding="utf-8"):
-    return render_lines(
-        [lock_table(report_rows(report, None))], width=width, color=False, encoding=encoding
-    )
+def table(report, width):
+    return render_lines([lock_table(report_rows(report, None))], width=width, color=False)
 
 
-@pytest.mark.parametrize("encoding", ["utf-8", "ascii", "latin-1"])
 @pytest.mark.parametrize("width", [60, 80, 140])
-def test_hostile_and_wide_names_keep_the_columns_aligned(width, encoding):
+def test_hostile_and_wide_names_keep_the_columns_aligned(width):
     names = [*HOSTILE, "/锁/".encode() * 40, "🔒".encode() * 99]
-    heading, *lines = table(a_report(*map(a_leak, names)), width, encoding)
+    heading, *lines = table(a_report(*map(a_leak, names)), width)
 
     assert len(lines) == len(names)
     for line in lines:
         assert line.isprintable()
-        assert line.encode(encoding)
+        assert line.encode()
         assert cell_len(line) <= width
         assert cell_len(line[: line.rindex("blocking")]) == heading.index("STATUS")
 

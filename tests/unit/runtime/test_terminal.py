@@ -1,8 +1,13 @@
-"""Wrapping messages for a terminal."""
+"""Wrapping and encoding text for a terminal."""
 
 from __future__ import annotations
 
-from lockdoctor.runtime.terminal import drop_typed_input, wrap_message
+import io
+import sys
+
+import pytest
+
+from lockdoctor.runtime.terminal import drop_typed_input, escape_unencodable_output, wrap_message
 
 
 def test_trailing_command_gets_its_own_unquoted_line() -> None:
@@ -34,3 +39,22 @@ def test_input_that_is_no_terminal_is_kept(tmp_path) -> None:
         drop_typed_input(answers)
 
         assert answers.read() == "yes\n"
+
+
+@pytest.mark.parametrize(
+    ("encoding", "shown"),
+    [
+        ("ascii", r"-- | #~ \xf6\u9501 \udcff"),
+        ("latin-1", r"-- | #~ ö\u9501 \udcff"),
+        ("utf-8", r"── │ █… ö锁 \udcff"),
+    ],
+)
+def test_only_what_a_stream_cannot_encode_becomes_ascii(encoding, shown, monkeypatch) -> None:
+    for name in ("stdout", "stderr"):
+        monkeypatch.setattr(sys, name, io.TextIOWrapper(io.BytesIO(), encoding, write_through=True))
+
+    escape_unencodable_output()
+
+    for stream in (sys.stdout, sys.stderr):
+        stream.write("── │ █… ö锁 \udcff")
+        assert stream.buffer.getvalue().decode(encoding) == shown

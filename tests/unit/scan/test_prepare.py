@@ -132,5 +132,9 @@ def test_color_requires_capable_terminal_without_no_color(
     out: io.StringIO,
     environ: dict[str, str],
     color: bool,  # noqa: FBT001
+    monkeypatch: pytest.MonkeyPatch,
 ) -> None:
-    assert should_use_color(out, environ) is color
+    monkeypatch.setattr("os.environ", environ)
+    monkeypatch.setattr("rich.console.Console._environ", environ)
+
+    assert should_use_color(out) is color

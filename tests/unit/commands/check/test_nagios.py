@@ -132,18 +132,6 @@ def test_error_text_is_escaped_and_truncated_before_perfdata(hostile: str) -> No
     assert len(line) < 1500
 
 
-def test_unencodable_character_is_escaped() -> None:
-    """Cron jobs often run with an ASCII locale."""
-    lock = a_lock("/my-lock/schön".encode())
-    raw = io.BytesIO()
-    out = io.TextIOWrapper(raw, encoding="ascii")
-
-    write_nagios(a_check_result(a_lock_report(lock, a_verdict(lock=lock))), out)
-
-    out.flush()
-    assert rb"/my-lock/sch\xf6n" in raw.getvalue()
-
-
 def test_error_shared_by_clusters_appears_once_in_status_line() -> None:
     by_name = {f"c{number}": FAILED for number in range(12)}
 

@@ -14,7 +14,7 @@ from lockdoctor.commands.watch.screen import MIN_SIZE, render_frame, wrap_shell_
 from lockdoctor.commands.watch.state import Size, UiState, apply_event
 from lockdoctor.core.report.user_flags import UserFlags
 from tests.support.factories.live_states import a_live_state, an_event, every_event
-from tests.support.factories.report_examples import HOSTILE, a_leak, everything
+from tests.support.factories.report_examples import HOSTILE, a_leak
 from tests.support.factories.reports import NOON, a_report
 
 
@@ -67,13 +67,6 @@ def test_long_list_draws_only_rows_near_selection() -> None:
 
     assert "> /0999" in text
     assert "/0900" not in text
-
-
-def test_ascii_terminal_gets_only_ascii() -> None:
-    ui = apply_event(UiState(size=Size(80, 24)), a_live_state(everything()))
-    for pressed in (Key.DOWN, Key.OPEN):
-        ui = apply_event(ui, pressed)
-        assert "\n".join(render_frame(ui, NOON, color=False, encoding="ascii")).isascii()
 
 
 def test_command_too_long_for_screen_is_not_shown() -> None:

@@ -94,16 +94,6 @@ def test_large_report_details_the_worst_locks_and_counts_the_rest() -> None:
     assert "… and 182 more locks; --all lists them" in text
 
 
-def test_ascii_stream_gets_escapes_for_other_characters() -> None:
-    raw = io.BytesIO()
-    out = io.TextIOWrapper(raw, encoding="ascii")
-
-    write_renderables(scan_parts(a_report(a_leak("/schön".encode()))), out, width=80, color=False)
-    out.flush()
-
-    assert rb"/sch\xf6n" in raw.getvalue()
-
-
 def test_each_sample_is_listed_with_its_time() -> None:
     trace = a_trace((0.0, 41), (1.0, 40), (2.0, 59), (3.0, 58))
 

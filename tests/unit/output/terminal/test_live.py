@@ -19,20 +19,17 @@ def test_live_view_fits_the_terminal(height: int) -> None:
     """Lines that scroll off the screen cannot be redrawn."""
     quiet = [a_lock_report(a_lock(b"/my-lock/%02d" % n)) for n in range(40)]
     stuck = a_lock_report(a_lock(b"/my-lock/stuck", waiters=3))
-    terminal = io.TextIOWrapper(io.BytesIO(), encoding="ascii")
-    view = live_view(a_report(stuck, *quiet), terminal, width=140, height=height, color=False)
+    view = live_view(a_report(stuck, *quiet), width=140, height=height, color=False)
     lines = view.split("\n")
 
     assert len(lines) <= height - 3
     assert lines[1].startswith("/my-lock/stuck")
-    assert view.isascii()
 
 
 def test_columns_stay_put_while_a_family_grows() -> None:
     def heading(count: int) -> str:
         locks = (a_lock_report(a_lock(b"/t/%04d/billing" % number)) for number in range(count))
-        terminal = io.TextIOWrapper(io.BytesIO(), "utf-8")
-        view = live_view(a_report(*locks), terminal, width=80, height=24, color=False)
+        view = live_view(a_report(*locks), width=80, height=24, color=False)
         return view.split("\n")[0]
 
     assert heading(13) == heading(50) == heading(200)
@@ -40,9 +37,7 @@ def test_columns_stay_put_while_a_family_grows() -> None:
 
 def test_live_view_matches_the_final_table() -> None:
     report = a_report(a_lock_report())
-    view = live_view(
-        report, io.TextIOWrapper(io.BytesIO(), "utf-8"), width=80, height=24, color=False
-    )
+    view = live_view(report, width=80, height=24, color=False)
 
     assert page(scan_parts(report)).startswith(view)
 
