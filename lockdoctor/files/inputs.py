@@ -7,10 +7,10 @@ that). Lines may end in LF, CRLF or CR. The limits are documented in docs/refere
 
 from __future__ import annotations
 
-import codecs
 import contextlib
 import gzip
 import io
+import json
 import os
 import stat
 import threading
@@ -28,8 +28,8 @@ FileName: TypeAlias = "str | os.PathLike[str]"
 KIB, MIB = 1 << 10, 1 << 20
 STDIN = "-"
 
-_GZIP_MAGIC = b"\x1f\x8b"
-_UTF16_BOMS = (codecs.BOM_UTF16_LE, codecs.BOM_UTF16_BE)
+_GZIP_FIRST_BYTE = b"\x1f"
+"""No text or capture starts with it, and peeking at a pipe may return a single byte."""
 
 
 class InputKind(Struct, frozen=True):
@@ -45,16 +45,14 @@ class InputKind(Struct, frozen=True):
     """Whether the name `-` means standard input."""
     errors: str = "strict"
     """What to do with bytes that are not text, as in `bytes.decode`."""
-    is_reread: bool = False
-    """Whether a run reads it again, for a new connection or a reload. See `read_bytes`."""
 
 
 CONFIG = InputKind("config file", 4 * MIB)
-WEB_CONFIG = InputKind("web config", 1 * MIB, is_reread=True)
-PASSWORD = InputKind("password file", 64 * KIB, is_reread=True)
-TOKEN = InputKind("token file", 64 * KIB, is_reread=True)
-CERTIFICATE = InputKind("certificate", 16 * MIB, errors="replace", is_reread=True)
-PRIVATE_KEY = InputKind("private key", 1 * MIB, is_reread=True)
+WEB_CONFIG = InputKind("web config", 1 * MIB)
+PASSWORD = InputKind("password file", 64 * KIB)
+TOKEN = InputKind("token file", 64 * KIB)
+CERTIFICATE = InputKind("certificate", 16 * MIB, errors="replace")
+PRIVATE_KEY = InputKind("private key", 1 * MIB)
 PLAN = InputKind("plan", 256 * MIB)
 GUARD_BASELINE = InputKind("guard baseline", 64 * MIB)
 LINT_BASELINE = InputKind("lint baseline", 256 * MIB)
@@ -69,20 +67,15 @@ ETCD_LOG = InputKind(
 )
 CAPTURE = InputKind("packet capture", 16 * MIB, per="packet", allows_gzip=True, allows_stdin=True)
 
-MAX_REREAD_S = 5.0
-"""How long a pipe's second writer may take. A reread blocks the event loop, and so all signals."""
-
 _Result = TypeVar("_Result")
 
 
 @dataclass
 class _Pipe:
-    """A pipe of a kind that is reread."""
+    """A pipe that was given as an input file."""
 
     content: bytes | None = None
-    """What it gave last; None until it has been read."""
-    has_hung: bool = False
-    """Whether a later writer never finished, so that it is not read again."""
+    """None until it has been read."""
     lock: threading.Lock = field(default_factory=threading.Lock)
     """`check --all-clusters` prepares its clusters in threads, and they may share a pipe."""
 
@@ -121,33 +114,29 @@ def read_bytes(file: FileName, kind: InputKind) -> bytes:
 
     A regular file over the limit is refused unread. A pipe or device is read up to the limit.
 
-    A pipe, as in `--key <(sops -d client.key)`, gives its content only once. For a kind that is
-    reread, later calls return that content, unless a writer offers a newer one.
+    A pipe, as in `--key <(sops -d client.key)`, gives its content only once, but each new
+    connection needs it. So later calls return the same bytes.
 
     Raises:
         InputError: The file is missing, unreadable or too large, or its writer took too long.
     """
 
     def read() -> bytes:
-        return _read_whole(_open(file, kind), file, kind)
+        return _read_whole(file, kind)
 
-    identity = _identify_pipe(file) if kind.is_reread else None
+    identity = _identify_pipe(file)
     if identity is None:
         return _within_pipe_timeout(read, file, kind)
     pipe = _pipes.setdefault(identity, _Pipe())
     with pipe.lock:
         if pipe.content is None:
             pipe.content = _within_pipe_timeout(read, file, kind)
-        elif not pipe.has_hung:
-            timeout_s = min(MAX_REREAD_S, _pipe_timeout_s or MAX_REREAD_S)
-            newer = _wait_for(lambda: _reread_pipe(file, kind), timeout_s)
-            pipe.content, pipe.has_hung = newer or pipe.content, newer is None
         return pipe.content
 
 
 def preload_pipe(file: FileName | None, kind: InputKind) -> None:
     """
-    Read a file of a kind that is reread now, if it is a pipe.
+    Read a file now if it is a pipe, and keep its bytes for `read_bytes`.
 
     Call this before an event loop starts. A loop that waits for a pipe handles no signals.
     """
@@ -155,28 +144,10 @@ def preload_pipe(file: FileName | None, kind: InputKind) -> None:
         read_bytes(file, kind)
 
 
-def _reread_pipe(file: FileName, kind: InputKind) -> bytes:
-    """Return what a pipe's current writer writes; nothing if it has no writer."""
-    with _as_input_error(file, kind):
-        # A blocking open of a FIFO would wait for a writer that may never come again.
-        descriptor = os.open(file, os.O_RDONLY | os.O_NONBLOCK | os.O_CLOEXEC)
-    os.set_blocking(descriptor, True)
-    return _read_whole(os.fdopen(descriptor, "rb"), file, kind)
-
-
 def _within_pipe_timeout(work: Callable[[], _Result], file: FileName, kind: InputKind) -> _Result:
     """Open or read a file with `work`. Only a regular file is sure not to block."""
     if _pipe_timeout_s is None or os.path.isfile(file):  # noqa: PTH113  # never raises
         return work()
-    result = _wait_for(work, _pipe_timeout_s)
-    if result is None:
-        reason = "the pipe did not end within --timeout"
-        raise InputError(kind.name, file, reason, "Check the command that writes to it.")
-    return result
-
-
-def _wait_for(work: Callable[[], _Result], timeout_s: float) -> _Result | None:
-    """Run `work` in a thread and return its result; None if it is abandoned at the timeout."""
     results: list[_Result] = []
     errors: list[Exception] = []
 
@@ -186,12 +157,16 @@ def _wait_for(work: Callable[[], _Result], timeout_s: float) -> _Result | None:
         except Exception as error:  # noqa: BLE001  # raised again in the calling thread
             errors.append(error)
 
+    # A read cannot be canceled, so the thread is abandoned at the timeout.
     thread = threading.Thread(target=run, daemon=True)
     thread.start()
-    thread.join(min(timeout_s, threading.TIMEOUT_MAX))
+    thread.join(min(_pipe_timeout_s, threading.TIMEOUT_MAX))
     if errors:
         raise errors[0]
-    return results[0] if results else None
+    if not results:
+        reason = "the pipe did not end within --timeout"
+        raise InputError(kind.name, file, reason, "Check the command that writes to it.")
+    return results[0]
 
 
 @contextlib.contextmanager
@@ -225,9 +200,9 @@ def _identify_pipe(file: FileName) -> tuple[str, int] | None:
     return (os.fspath(file), status.st_ino) if stat.S_ISFIFO(status.st_mode) else None
 
 
-def _read_whole(opened: io.BufferedReader, file: FileName, kind: InputKind) -> bytes:
-    """Read an open file up to its kind's limit, and close it."""
-    with opened, _as_input_error(file, kind):
+def _read_whole(file: FileName, kind: InputKind) -> bytes:
+    """Read a file up to its kind's limit."""
+    with _open(file, kind) as opened, _as_input_error(file, kind):
         status = os.fstat(opened.fileno())
         if stat.S_ISREG(status.st_mode) and status.st_size > kind.max_bytes:
             raise _too_large_error(file, kind)
@@ -297,7 +272,7 @@ def read_lines(opened: io.BufferedReader, file: FileName, kind: InputKind) -> It
         InputError: A read failed.
     """
     with open_stream(opened, file, kind) as stream:
-        text = io.TextIOWrapper(stream, _detect_encoding(stream.peek(2)), kind.errors)
+        text = io.TextIOWrapper(stream, _detect_encoding(stream.peek(3)), kind.errors)
         try:
             while line := text.readline(kind.max_bytes):
                 yield line
@@ -315,18 +290,14 @@ def format_size(size: int) -> str:
     return f"{size // MIB} MiB" if size >= MIB else f"{size // KIB} KiB"
 
 
-def _begins_with(head: bytes, magic: bytes) -> bool:
-    """Return whether `head` starts with `magic`, or is a non-empty prefix of it."""
-    # Peeking at a pipe may return a single byte. No text or capture starts with these first bytes.
-    return bool(head) and magic.startswith(head[: len(magic)])
-
-
 def _detect_encoding(head: bytes) -> str:
-    return "utf-16" if any(_begins_with(head, bom) for bom in _UTF16_BOMS) else "utf-8-sig"
+    """Return the encoding that a byte order mark names, or UTF-8 if there is none."""
+    # From a fourth byte on, json would also guess from NULs, with which a rotated log can begin.
+    return json.detect_encoding(head[:3])
 
 
 def _gunzip_if_needed(opened: io.BufferedReader, kind: InputKind) -> io.BufferedReader:
-    if kind.allows_gzip and _begins_with(opened.peek(2), _GZIP_MAGIC):
+    if kind.allows_gzip and opened.peek(1).startswith(_GZIP_FIRST_BYTE):
         return cast("io.BufferedReader", gzip.GzipFile(fileobj=opened))
     return opened
 

@@ -113,6 +113,12 @@ def test_a_long_line_is_truncated_and_the_next_one_is_kept(file):
     assert lines_of(file, replace(ETCD_LOG, max_bytes=KIB)) == ["a\n", "x" * KIB, "b"]
 
 
+def test_log_that_begins_with_nuls_is_still_utf8(file):
+    """Rotation by copytruncate leaves them if the writer does not append."""
+    file.write_bytes(b"\0" * 8 + b"first\nsecond\n")
+    assert lines_of(file)[1:] == ["second\n"]
+
+
 def test_lines_of_a_pipe_arrive_before_it_closes():
     source, sink = os.pipe()
     with open(source, "rb") as opened, open(sink, "wb", buffering=0) as writer:  # noqa: PTH123

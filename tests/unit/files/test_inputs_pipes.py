@@ -9,6 +9,7 @@ from pathlib import Path
 import pytest
 
 from lockdoctor.commands.serve.web_config import read_web_config, tls_context
+from lockdoctor.config.file import read_config, read_history_setting
 from lockdoctor.errors import ConfigError, FileRefusedError, InputError
 from lockdoctor.etcd.connection.settings import SuppliedToken
 from lockdoctor.etcd.connection.tls import TlsSettings
@@ -88,7 +89,7 @@ def test_piped_token_and_password_are_remembered(pipe):
     assert [read_bytes(password, PASSWORD), read_bytes(password, PASSWORD)] == [b"secret"] * 2
 
 
-def test_fifo_with_a_new_writer_gives_the_new_content(tmp_path):
+def test_fifo_is_read_only_once(tmp_path):
     os.mkfifo(fifo := tmp_path / "token")
     threading.Thread(target=fifo.write_text, args=["old"], daemon=True).start()
     token = SuppliedToken(file=fifo)
@@ -98,7 +99,13 @@ def test_fifo_with_a_new_writer_gives_the_new_content(tmp_path):
     with os.fdopen(os.open(fifo, os.O_RDONLY | os.O_NONBLOCK)):
         fifo.write_text("new")
 
-        assert token.read_again(refused="old") == "new"
+        assert token.read() == "old"
+
+
+def test_piped_config_is_the_same_when_it_is_read_again(pipe):
+    file = pipe(b'history = "/var/locks.db"')
+
+    assert read_config(file).history == read_history_setting(file) == Path("/var/locks.db")
 
 
 def test_content_that_does_not_fit_a_pipe_needs_a_file(pipe):

@@ -6,14 +6,13 @@ import os
 import socket
 import subprocess
 import sys
-import threading
 from collections.abc import Iterator
 from pathlib import Path
 
 import pytest
 
 from lockdoctor.cli.main import main
-from lockdoctor.files.inputs import TOKEN, read_bytes, set_pipe_timeout
+from lockdoctor.files.inputs import set_pipe_timeout
 from tests.support.paths import ROOT
 
 pytestmark = pytest.mark.timeout(60)
@@ -83,15 +82,3 @@ def test_sigterm_ends_a_check_that_waits_for_its_key(check: list[str], fifo: Pat
         out, _ = process.communicate(timeout=30)
 
     assert out.startswith("LOCKDOCTOR UNKNOWN - Interrupted by a signal")
-
-
-def test_second_writer_that_hangs_leaves_the_first_content_and_is_awaited_once(fifo: Path) -> None:
-    threading.Thread(target=fifo.write_text, args=["old"], daemon=True).start()
-    assert read_bytes(fifo, TOKEN) == b"old"
-    set_pipe_timeout(0.1)
-
-    with os.fdopen(os.open(fifo, os.O_RDWR)):
-        assert read_bytes(fifo, TOKEN) == b"old"
-        waiting = set(threading.enumerate())
-        assert read_bytes(fifo, TOKEN) == b"old"
-        assert set(threading.enumerate()) <= waiting
