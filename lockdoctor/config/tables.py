@@ -31,7 +31,6 @@ from lockdoctor.core.locks.policy import (
     Syntax,
     TreatSettings,
     inherit_limits,
-    is_under_prefix,
 )
 from lockdoctor.options.parsers import did_you_mean
 
@@ -103,13 +102,6 @@ def _parse_prefix_tables(
         unused = _list_unused_limits(toml, table.limits)
         if unused and not any(name.startswith(table.prefix) for name in locks):
             warnings += unused
-        if not is_under_prefix(b"", table.prefix):  # keyless leases count as the empty name
-            warnings += (
-                f"{toml.location(key)}: {key} has no effect under a prefix, because keyless leases"
-                " belong to none. Move it to the top of the file."
-                for key, (name, _) in _SESSIONS.items()
-                if name in table.limits
-            )
         if table.prefix in tables:
             raise toml.error(None, "duplicate [[prefix]] for this prefix. Merge the two tables")
         tables[table.prefix] = table
@@ -238,10 +230,9 @@ def _build_schema(is_allowed: Callable[[Limit], bool], as_time: Converter = as_l
 _PREFIX: Schema = {
     "prefix": ("prefix", as_prefix),
     "prefix_hex": ("prefix_hex", as_prefix_hex),
-    **_build_schema(lambda _: True, as_duration_or_zero),
+    **_build_schema(lambda limit: limit.about != "sessions", as_duration_or_zero),
 }
-_SESSIONS = _build_schema(lambda limit: limit.about == "sessions")
-TOP: Schema = {**_build_schema(lambda limit: limit.has_top_default), **_SESSIONS}
+TOP = _build_schema(lambda limit: limit.has_top_default or limit.about == "sessions")
 """The limits at the top of the file."""
 _LOCK: Schema = {
     "cluster": ("cluster", lambda raw: raw if raw == UNNAMED_CLUSTER else as_text(raw)),
@@ -258,5 +249,5 @@ _TREAT: Schema = {
     "treat_max_per_run": ("max_per_run", as_count),
     "treat_max_per_day": ("max_per_day", as_count),
 }
-PREFIX_KEYS = tuple(key for key in (*_PREFIX, *_TREAT) if key not in _SESSIONS)
+PREFIX_KEYS = (*_PREFIX, *_TREAT)
 LOCK_KEYS = tuple(_LOCK)

@@ -42,7 +42,7 @@ class Limit(Struct, frozen=True):
     """
     What the limit applies to, which determines where it may be set.
 
-    - A [[prefix]] accepts every limit.
+    - A [[prefix]] accepts every limit but those of "sessions".
     - A [[lock]] accepts "lock" limits, and "hold" limits (which decide when a hold is reported).
     - "sessions" limits apply to keyless leases, and belong at the top of the file.
     """

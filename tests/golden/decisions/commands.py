@@ -30,7 +30,7 @@ def build_config(scene, *, treats, how="revoke"):
     """Return a scene's config file, with the settings for --treat if `treats` is true."""
     limit = re.match(r"max_hold = (.*)", scene.settings)
     treat = TREAT.format(how, limit[1] if limit else '"3s"') if treats else ""
-    return f'[[prefix]]\nprefix = "{scene.prefix}"\n{treat}{scene.settings}\n'
+    return f'{scene.top}[[prefix]]\nprefix = "{scene.prefix}"\n{treat}{scene.settings}\n'
 
 
 def fill_in(command, scene, clients):

@@ -83,6 +83,8 @@ class Scene(NamedTuple):
     flags: str = ""
     is_scanned_first: bool = False
     """Whether a scan of the prefix comes before each command."""
+    top: str = ""
+    """The top-level keys of the config file."""
 
 
 SCENES: dict[str, Scene] = {}
@@ -571,7 +573,7 @@ def idle_pool(clients):
         clients.session()
 
 
-@session_scene('[[prefix]]\nprefix = ""\nmax_idle_session = "3s"\n')
+@session_scene(top='max_idle_session = "3s"\n')
 def idle_past_limit(clients):
     """Three keyless sessions are kept alive for longer than max_idle_session (a session leak)."""
     idle_pool(clients)

@@ -196,9 +196,10 @@ def with_letters(text, clients):
 
 def describe_scene(scene):
     settings = "; ".join(scene.settings.splitlines())
+    top = scene.top.replace("\n", "; ")
     return [
         scene.start.__doc__,
-        f"[[prefix]] {scene.prefix}; {settings} {scene.flags}".strip("; "),
+        f"{top}[[prefix]] {scene.prefix}; {settings} {scene.flags}".strip("; "),
     ]
 
 

@@ -90,7 +90,7 @@ FIRSTS = {
 NEIGHBORS = [
     name
     for name, scene in FIRSTS.items()
-    if not scene.flags or (name in SESSION_SCENES and not scene.settings)
+    if not scene.flags or (name in SESSION_SCENES and not scene.settings and not scene.top)
 ]
 FREED_NEIGHBORS = ("leaked", "declared_key", "declared_padded_mutex", "shared_earlier")
 """Neighbors that most scripts free. What allows that write must not count for the first scene."""

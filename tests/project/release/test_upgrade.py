@@ -93,13 +93,17 @@ def test_plan_of_each_release_keeps_its_target_and_guards(release: str) -> None:
 
 
 @pytest.mark.parametrize("release", RELEASED)
-def test_example_config_of_each_release_keeps_its_acceptances(release: str) -> None:
-    path = FILES / release / "lockdoctor.toml"
+def test_example_config_of_each_release_keeps_its_acceptances(release: str, tmp_path: Path) -> None:
+    path = tmp_path / "lockdoctor.toml"
+    text = (FILES / release / path.name).read_text("utf-8")
+    # The upgrade step: up to 0.5.0, the example had the limits of sessions under a [[prefix]].
+    limit = re.compile(r"^(?:pile_up|max_idle_session) =.*\n", re.MULTILINE)
+    path.write_text("".join(limit.findall(text)) + limit.sub("", text), "utf-8")
 
     config = read_config(path)
 
     assert len(config.acceptances) == path.read_text("utf-8").count("\n[[accept]]") > 0
-    assert all("has no effect under a prefix" in warning for warning in config.warnings)
+    assert config.warnings == ()
 
 
 @pytest.mark.parametrize("release", WITH_BASELINES)

@@ -38,8 +38,6 @@ max_hold = "10m"
 critical_hold = "1h"
 max_wait = "2m"
 max_ttl = "90s"
-max_idle_session = "1d"
-pile_up = 200
 
 [[accept]]
 lock = "/jobs/import"
@@ -145,8 +143,6 @@ def test_full_config_is_parsed_with_paths_relative_to_file(tmp_path: Path) -> No
                 "critical_hold_s": 3600,
                 "max_wait_s": 120,
                 "max_ttl_s": 90,
-                "max_idle_session_s": 86400,
-                "pile_up": 200,
             },
         ),
         ConfigTable(b"\xff\x00", {"kind": Kind.IGNORE}),
@@ -159,27 +155,27 @@ def test_full_config_is_parsed_with_paths_relative_to_file(tmp_path: Path) -> No
             verdict=VerdictKind.LEAKED_LOCK,
             until=date(2026, 3, 31),
             reason="rewritten in March",
-            where=f"{config.file} line 24",
+            where=f"{config.file} line 22",
         ),
         Acceptance(
             prefix=b"/old/",
             verdict=VerdictKind.ETERNAL_LOCK,
             until=end_of_year,
             reason="goes with the old cluster",
-            where=f"{config.file} line 30",
+            where=f"{config.file} line 28",
         ),
         Acceptance(
             key=b"/jobs/x/694d71ddacfda227",
             verdict=VerdictKind.LONG_TTL,
             until=end_of_year,
             reason="a slow machine",
-            where=f"{config.file} line 36",
+            where=f"{config.file} line 34",
         ),
         Acceptance(
             verdict=VerdictKind.LEAKED_SESSION,
             until=end_of_year,
             reason="one a day",
-            where=f"{config.file} line 42",
+            where=f"{config.file} line 40",
         ),
     )
 
@@ -250,7 +246,7 @@ def test_full_config_is_parsed_with_paths_relative_to_file(tmp_path: Path) -> No
             (
                 'lockdoctor.toml line 3: unknown key "zzz". Valid keys: prefix, prefix_hex, kind,'
                 " max_hold, critical_hold, max_wait, max_ttl, progress, progress_url, max_stall,"
-                " max_idle_session, suspect_after, pile_up,"
+                " suspect_after,"
                 " treat, treat_min_held, treat_min_runs, treat_max_per_run, treat_max_per_day"
             ),
         ),
@@ -293,11 +289,11 @@ def test_full_config_is_parsed_with_paths_relative_to_file(tmp_path: Path) -> No
             "lockdoctor.toml line 3: kind: must be one of lock, election, registration, ignore",
         ),
         (
-            '[[prefix]]\nprefix = "/a/"\npile_up = 0\n',
+            "\n\npile_up = 0\n",
             "lockdoctor.toml line 3: pile_up: must be a positive integer",
         ),
         (
-            '[[prefix]]\nprefix = "/a/"\npile_up = true\n',
+            "\n\npile_up = true\n",
             "lockdoctor.toml line 3: pile_up: must be a positive integer",
         ),
         (
@@ -442,7 +438,7 @@ def test_bom_and_line_endings_do_not_affect_config_or_password_file(
     ("table", "given", "meant"),
     [
         ("[[prefix]]", 'prefix = "/a/"\nkind = "Lock"', 'prefix = "/a/"\nkind = "lock"'),
-        ("[[prefix]]", 'prefix = "/a/"\npile_up = "70"', 'prefix = "/a/"\npile_up = 70'),
+        ("", 'pile_up = "70"', "pile_up = 70"),
         ("[[prefix]]", 'prefix = "/a/"\nmax_hold = "5 min"', 'prefix = "/a/"\nmax_hold = "5m"'),
         ("[connection]", 'endpoints = "a:1, b:2"', 'endpoints = ["a:1", "b:2"]'),
         ("[connection]", 'insecure_transport = "false"', "insecure_transport = false"),

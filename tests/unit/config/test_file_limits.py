@@ -13,7 +13,7 @@ from lockdoctor.core.locks.policy import Policy, Thresholds
 from lockdoctor.errors import ConfigError
 from lockdoctor.etcd.local_server import reserve_port
 
-LIMITS = ("max_hold", "critical_hold", "max_ttl", "max_stall", "max_idle_session")
+LIMITS = ("max_hold", "critical_hold", "max_ttl", "max_stall")
 TABLES = {
     "accept": 'lock = "/a/{0}"\nverdict = "leaked-lock"\nuntil = 2030-01-01\nreason = "known"',
     "prefix": 'prefix = "/a/{0}/"\nmax_hold = "5m"',
@@ -189,14 +189,11 @@ def test_session_limits_at_the_top_apply_to_keyless_leases(read, tables):
     assert (thresholds.pile_up, thresholds.max_idle_session_s, config.warnings) == (7, 60, ())
 
 
-@pytest.mark.parametrize(
-    ("prefix", "pile_up", "warnings"), [("", 7, 0), ("/", 7, 0), ("/a/", 50, 1)]
-)
-def test_session_limit_under_a_prefix_warns_if_it_has_no_effect(read, prefix, pile_up, warnings):
-    config = read(f'[[prefix]]\nprefix = "{prefix}"\npile_up = 7\n')
-
-    assert config.build_policy({}).thresholds_for(b"").pile_up == pile_up
-    assert ["line 3: pile_up" in warning for warning in config.warnings] == [True] * warnings
+@pytest.mark.parametrize("prefix", ["", "/", "/a/"])
+@pytest.mark.parametrize("setting", ["pile_up = 7", 'max_idle_session = "1m"'])
+def test_session_limit_under_a_prefix_is_an_error_that_says_where_it_belongs(read, prefix, setting):
+    with pytest.raises(ConfigError, match=r"line 3: .* It belongs at the top of the file"):
+        read(f'[[prefix]]\nprefix = "{prefix}"\n{setting}\n')
 
 
 @pytest.mark.parametrize(
