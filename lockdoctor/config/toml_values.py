@@ -81,8 +81,6 @@ def as_duration_or_off(raw: Any) -> float:
 
 def as_bool(raw: Any) -> bool:
     """Return a boolean. A quoted value is parsed the way etcdctl parses its variables."""
-    if isinstance(raw, bool):
-        return raw
     try:
         return parse_bool(str(raw))
     except ValueError:

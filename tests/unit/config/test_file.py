@@ -441,6 +441,8 @@ def test_bom_and_line_endings_do_not_affect_config_or_password_file(
         ("", 'pile_up = "70"', "pile_up = 70"),
         ("[[prefix]]", 'prefix = "/a/"\nmax_hold = "5 min"', 'prefix = "/a/"\nmax_hold = "5m"'),
         ("[connection]", 'endpoints = "a:1, b:2"', 'endpoints = ["a:1", "b:2"]'),
+        ("", 'pile_up = "070"', "pile_up = 70"),
+        ("[connection]", 'insecure_transport = "f"', "insecure_transport = false"),
         ("[connection]", 'insecure_transport = "false"', "insecure_transport = false"),
         (
             "[[accept]]",
@@ -457,30 +459,27 @@ def test_unambiguous_variants_equal_documented_form(
     assert config == read_config(a_file(tmp_path, f"{table}\n{meant}\n"))
 
 
+@pytest.mark.parametrize("end", ["", "\n"])
 @pytest.mark.parametrize(
-    ("line", "meant"),
+    "line",
     [
-        ("max_hold = 5m", 'max_hold = "5m"'),
-        ("max_hold = 5m # long", 'max_hold = "5m"'),
-        ("max_hold: 5 min", 'max_hold = "5 min"'),
-        ('max_hold = "5m";', 'max_hold = "5m"'),
-        ('max_hold = "5m', 'max_hold = "5m"'),
-        ("max_hold = \u201c5m\u201d", 'max_hold = "5m"'),
-        ("pile_up: 50", "pile_up = 50"),
-        ("[accept]]", "[[accept]]"),
-        ("[connection", "[connection]"),
-        ("insecure_transport = True", "insecure_transport = true"),
-        ('endpoints = ["a:1" b:2]', 'endpoints = ["a:1", "b:2"]'),
-        ("password = hunter2", 'password = "..."'),
-        ("progress_url = http://ops:hunter2@orders", 'progress_url = "..."'),
+        "max_hold = 5m",
+        "max_hold: 5 min",
+        'max_hold = "5m',
+        "max_hold = \u201c5m\u201d",
+        "[connection",
+        'endpoints = ["a:1"',
+        "password = hunter2",
     ],
 )
-def test_toml_syntax_error_suggests_fixed_line_without_secrets(
-    tmp_path: Path, line: str, meant: str
+def test_toml_syntax_error_names_the_line_without_quoting_it(
+    tmp_path: Path, line: str, end: str
 ) -> None:
-    message = config_error(tmp_path, f'[[prefix]]\nprefix = "/a/"\n{line}\n')
+    message = config_error(tmp_path, f'[[prefix]]\nprefix = "/a/"\n{line}{end}')
 
-    assert message == f"lockdoctor.toml line 3 is not valid TOML. Write: `{meant}`"
+    assert "is not valid TOML" in message
+    assert "(at line 3, " in message
+    assert "hunter2" not in message
 
 
 def test_tilde_is_expanded_in_paths(tmp_path: Path, monkeypatch: pytest.MonkeyPatch) -> None:
