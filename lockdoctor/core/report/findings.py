@@ -62,6 +62,8 @@ class CyclePart(Struct, frozen=True, kw_only=True):
     """Whether any of the sessions waits by retrying, with a new key for each attempt."""
     is_within_own_limit: bool = False
     """Whether the hold has a limit from a [[lock]] table, and is not proven to exceed it."""
+    has_only_cycle_keys: bool = False
+    """Whether the lease is known to have no key but this hold and its waits in the cycle."""
     only_awaited: bytes | None = None
     """The lock of the cycle that the holder's session waits for; None if it waits for several."""
     wait_revision: int = 0

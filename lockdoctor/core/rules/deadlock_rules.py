@@ -261,10 +261,12 @@ class _WaitAnalyzer:
         reports = [self.reports[lock] for lock in sorted(lock_ids, key=lambda lock: lock.name)]
         # For each session, the locks that it waits for, with the revision of its waiting key.
         waits: dict[LeaseId, dict[bytes, int]] = defaultdict(dict)
+        waiting_keys: dict[LeaseId, set[bytes]] = defaultdict(set)
         for lock in (report.lock for report in reports):
             for session in retrying.get(lock.id, ()):
                 waits[session][lock.name] = 0
             for key in lock.waiters:
+                waiting_keys[key.lease_id].add(key.key)
                 if self.waits.has_lasted(lock, key):
                     waits[key.lease_id][lock.name] = key.create_revision
         prefixes = {report.lock.name: report.prefix for report in reports}
@@ -273,7 +275,10 @@ class _WaitAnalyzer:
             holder = report.lock.keys[0]
             own_waits = waits[holder.lease_id]
             awaited, revision = next(iter(own_waits.items()))
+            attached = set(report.holder_trace.attached_keys if report.holder_trace else ())
             parts[report.lock.id] = CyclePart(
+                has_only_cycle_keys=not retrying
+                and attached - waiting_keys[holder.lease_id] == {holder.key},
                 locks=prefixes,
                 has_retries=bool(retrying),
                 is_within_own_limit=self._is_within_own_limit(report.lock.id),

@@ -6,7 +6,8 @@ from collections.abc import Iterator, Sequence
 
 from msgspec import Struct
 
-from lockdoctor.core.evidence.queue import CheapestBreak, HolderWaits, WaitCycle
+from lockdoctor.core.evidence.queue import HolderWaits
+from lockdoctor.core.locks.actions import Action
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import VerdictKind, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport
@@ -15,7 +16,6 @@ from lockdoctor.core.report.user_flags import NO_USER_FLAGS, UserFlags
 from lockdoctor.output.messages.suggested_commands import (
     MAX_NAME_BYTES,
     add_connection_flags,
-    is_nameable,
     lease_argument,
     prepare_release,
     quote_for_shell,
@@ -157,16 +157,13 @@ def _suggest_release(
 def _suggest_break_deadlock(finding: Finding, user_flags: UserFlags) -> SuggestedCommand:
     """Suggest revoking the session that waits behind its own key. A cycle's locks get their own."""
     verdict, label = finding.verdict, "Break the deadlock (asks first)"
-    cycle, breaker = verdict.reason, first_evidence([verdict], CheapestBreak)
-    if not isinstance(cycle, WaitCycle) or breaker is None or finding.is_cycle:
+    if verdict.kind is not VerdictKind.SELF_DEADLOCK:
         return SuggestedCommand(label, (), is_revoke=True)
-    user_flags, name = user_flags.for_several_locks(), cycle.ring[0].waits_for
-    if cycle.has_retries and is_nameable(name):
-        # Its keys change while the user reads the plan, so `revoke` would refuse to end it.
-        line = revoke_command(user_flags, [name], {"--how": "release"}, prefixes=[name + b"/"])
-    else:
-        prefixes = _prefix_if_keys_are_hidden(finding.lock, breaker.lease)
-        line = revoke_command(user_flags, [breaker.lease], prefixes=prefixes)
+    # If only the held key were deleted, the pending Lock call would succeed, and the client would
+    # continue as if it held both locks.
+    lease, flags = verdict.leases[0], {"--how": Action.REVOKE.value}
+    prefixes = _prefix_if_keys_are_hidden(finding.lock, lease)
+    line = revoke_command(user_flags.for_several_locks(), [lease], flags, prefixes=prefixes)
     return SuggestedCommand(label, (line,), is_revoke=True)
 
 

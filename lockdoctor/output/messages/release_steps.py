@@ -6,7 +6,6 @@ from collections.abc import Iterator, Sequence
 from itertools import chain, islice
 from typing import NamedTuple
 
-from lockdoctor.core.analysis.shared_sessions import has_companion_key, is_session_shared
 from lockdoctor.core.analysis.unmatched_tables import find_missed_locks
 from lockdoctor.core.locks.locks import CONTENDED_KINDS
 from lockdoctor.core.model.hold_lengths import family_pattern
@@ -30,7 +29,6 @@ class GroupRelease(NamedTuple):
 
     command: str
     lock_count: int
-    keeps_session: bool
 
 
 def release_group(findings: Sequence[Finding], report: Report) -> GroupRelease | None:
@@ -50,19 +48,13 @@ def release_group(findings: Sequence[Finding], report: Report) -> GroupRelease |
     # - a lock whose name nearly matches a [[lock]] table
     is_protected = any(lock.waits_for for lock, _ in leaks) or find_missed_locks(notes)
     may_use_prefix = may_use_prefix and not is_protected
-    has_shared = any(is_session_shared(lock) for lock, _ in leaks)
-    if has_shared and any(has_companion_key(lock) for lock, _ in leaks):
-        may_use_prefix = False  # no one --how is right for both
     prefix = _find_family_prefix(findings, report) if may_use_prefix else None
     if prefix is None:
         return _release_by_name(releases, report)
-    first = next(releases)
-    if first is None:
+    if next(releases) is None:
         return None
-    keeps_session = first.keeps_session or has_shared
-    flags = {"--how": "release" if keeps_session else None}
-    command = revoke_command(report.user_flags, (), flags, prefixes=[prefix], count=len(leaks))
-    return GroupRelease(command, len(leaks), keeps_session)
+    command = revoke_command(report.user_flags, prefixes=[prefix], count=len(leaks))
+    return GroupRelease(command, len(leaks))
 
 
 def ask_about_each(findings: Sequence[Finding], report: Report) -> str | None:
@@ -73,22 +65,8 @@ def ask_about_each(findings: Sequence[Finding], report: Report) -> str | None:
     askable = (hold for hold in holds if not hold[0].waits_for)
     if not any(prepare_release(lock, user_flags, leak, report.notes) for lock, leak in askable):
         return None
-    # The prompt keeps a shared session by itself, if it can list the lease's keys and has the
-    # history of this scan.
-    keeps_sessions = any(
-        (lock.holder_trace is not None and not lock.holder_trace.attached_keys)
-        or (not lock.is_stored and is_session_shared(lock))
-        for lock, _ in holds
-    )
-    # With the flag, one lock's companion key would stay behind. Without it, another's shared
-    # session could end. `show` has the right command for each lock.
-    if keeps_sessions and any(map(has_companion_key, report.flagged_locks)):
-        return None
-    flags = {"--how": "release" if keeps_sessions else None}
     count = count_covered_locks(filter(_may_be_revoked, report.recognized_groups))
-    return revoke_command(
-        user_flags, (), flags, prefixes=list_repeated_prefixes(report), count=count
-    )
+    return revoke_command(user_flags, prefixes=list_repeated_prefixes(report), count=count)
 
 
 def list_repeated_prefixes(report: Report) -> Sequence[bytes]:
@@ -123,12 +101,8 @@ def _release_by_name(releases: Iterator[Release | None], report: Report) -> Grou
         return None
     alike = (other for other in releases if other and other.limits == first.limits)
     named = [first, *islice(alike, DEFAULT_MAX_TARGETS - 1)]
-    # One lock's --how release would leave another's companion key behind.
-    if any(release.has_companion and not release.keeps_session for release in named):
-        named = [release for release in named if release.keeps_session == first.keeps_session]
     command = release_command(named, report.user_flags)
-    keeps_session = any(release.keeps_session for release in named)
-    return GroupRelease(command, len(named), keeps_session) if command else None
+    return GroupRelease(command, len(named)) if command else None
 
 
 def _find_family_prefix(findings: Sequence[Finding], report: Report) -> bytes | None:

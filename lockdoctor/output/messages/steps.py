@@ -11,10 +11,9 @@ import enum
 import math
 import re
 from collections.abc import Callable, Iterable, Mapping, Sequence
-from itertools import dropwhile
+from itertools import dropwhile, groupby
 from typing import NamedTuple
 
-from lockdoctor.core.analysis.shared_sessions import is_session_shared
 from lockdoctor.core.evidence.code import LeakingCode, StillRunning
 from lockdoctor.core.evidence.holds import FreedBefore
 from lockdoctor.core.evidence.processes import KeptAliveBy
@@ -38,7 +37,6 @@ from lockdoctor.output.messages.finding_commands import suggest_commands
 from lockdoctor.output.messages.findings import (
     brief_title,
     find_leaking_lease,
-    find_own_finding,
     underlying_leak,
 )
 from lockdoctor.output.messages.holder import is_holder_known, name_lease_holder
@@ -105,6 +103,8 @@ class Step(NamedTuple):
     """A short remark on the command, without parentheses."""
     text: str = ""
     purpose: Purpose = Purpose.OTHER
+    is_choice: bool = False
+    """Whether the label is a heading, over one or more commands from which the user chooses."""
 
     @property
     def is_revoke(self) -> bool:
@@ -115,6 +115,12 @@ def finding_steps(finding: Finding, report: Report) -> list[Step]:
     """Return up to four steps for a finding."""
     steps = (build(underlying_leak(finding), report) for build in _STEPS[classify_finding(finding)])
     return [step for step in steps if step and is_short(step)]
+
+
+def group_alternatives(steps: Iterable[Step]) -> list[list[Step]]:
+    """Group the choices under one heading. Any other step is a group of its own."""
+    runs = groupby(steps, key=lambda step: step.label if step.is_choice else object())
+    return [list(run) for _, run in runs]
 
 
 def line_steps(lines: Iterable[HolderLine]) -> list[Step]:
@@ -219,7 +225,7 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     would get this lock, only to block on the next.
     """
     if finding.lock and finding.cycle:
-        return release_from_cycle(finding.lock, report)
+        return release_session(finding, report, is_named=True)
     if finding.lock and finding.lock.is_not_kept_alive and not finding.lock.leak:
         return _free_now(finding, report)
     suggestions = suggest_commands(finding, report.user_flags, report.notes)
@@ -231,22 +237,10 @@ def release_step(finding: Finding, report: Report) -> Step | None:
     return release_session(finding, report)
 
 
-def release_from_cycle(lock: LockReport, report: Report) -> Step | None:
-    """Return the step that frees only this lock, whose holder is one of several that wait."""
-    user_flags = report.user_flags
-    release = commands.prepare_release(lock, user_flags, notes=report.notes, may_wait=True)
-    command = commands.release_command([release], user_flags) if release else None
-    if release is None or command is None:
-        return None
-    group = GroupRelease(command, lock_count=1, keeps_session=release.keeps_session)
-    label = f"If {brief_title(lock)} has leaked"
-    return _build_release_step(label, group, [find_own_finding(lock)])
-
-
 def _list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
     """Return a proven leak, followed by the other proven leaks that the same session holds."""
     lease_id, lock = find_leaking_lease(finding), finding.lock
-    if lease_id is None or lock is None or not is_session_shared(lock):
+    if lease_id is None or lock is None:
         return [finding]
     held = report.findings_by_holder.get(lease_id, [])
     # Alertmanager receives the steps of every finding, and one session can leak thousands of locks.
@@ -256,8 +250,8 @@ def _list_session_leaks(finding: Finding, report: Report) -> list[Finding]:
     others = (
         other
         for other in held
-        if other.verdict.lock != lock.lock.id and find_leaking_lease(other) == lease_id
-        if other.lock and not other.lock.is_in_grace_period
+        if other.lock and other.lock.lock.id != lock.lock.id and not other.lock.is_in_grace_period
+        if find_leaking_lease(other) == lease_id
         if classify_finding(other) in RELEASABLE and not _may_be_healthy(other)
     )
     return [finding, *others]
@@ -277,8 +271,7 @@ def release_session(first: Finding, report: Report, *, is_named: bool = False) -
     """
     Return the step that frees a finding's lock and, if it is proven, its session's other leaks.
 
-    `revoke` asks only once for the locks of one session. So a hold that may be healthy gets a step
-    of its own, or the answer for a leak would also free a job.
+    A hold that may be healthy gets a step of its own, so that the user can choose among them.
 
     Args:
         is_named: Name the lock in a conditional label, since "it" could be another step's lock.
@@ -332,10 +325,6 @@ def _build_release_step(label: str, release: GroupRelease, findings: Sequence[Fi
     """Return a `revoke` step, with the most important caution as its note."""
     verdict, lock = underlying_leak(findings[0])
     note = "asks first"
-    if release.keeps_session and any(
-        other.lock and is_session_shared(other.lock) for other in findings
-    ):
-        note = f"asks first; deletes only the key{'s' if release.lock_count > 1 else ''}"
     if (lock and lock.leaks_sessions) or first_evidence([verdict], FreedBefore):
         note = "the next holder may leak too"
     if (running := first_evidence([verdict], StillRunning)) and not running.parked_in:

@@ -22,7 +22,7 @@ from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.messages.clients import HolderLine
 from lockdoctor.output.messages.code_lines import CODE, count_places, format_place
-from lockdoctor.output.messages.steps import Step
+from lockdoctor.output.messages.steps import Step, group_alternatives
 from lockdoctor.output.messages.summary import Message
 from lockdoctor.output.messages.unclassified import TITLE, list_unclassified
 from lockdoctor.output.terminal.layout import NoWrapText
@@ -197,13 +197,12 @@ class StepList(Struct, frozen=True):
     is_compact: bool = False
     """Whether a long label may stay out of line, so that the other commands fit on their lines."""
 
-    def _choose_column(self, width: int) -> int:
-        """Return the column in which the commands begin."""
-        starts = [_measure_label(step) for step in self.steps]
+    def _choose_column(self, steps: Sequence[Step], width: int) -> int:
+        """Return the column in which the commands of these steps begin."""
         if not self.is_compact:
-            return max(starts)
+            return max(map(_measure_label, steps), default=0)
         # A step that is too long anyway is stacked, and has no say.
-        fitting = [step for step in self.steps if _measure_label(step) + _measure(step) <= width]
+        fitting = [step for step in steps if _measure_label(step) + _measure(step) <= width]
         room = width - max(map(_measure, fitting), default=0)
         return max((start for start in map(_measure_label, fitting) if start <= room), default=0)
 
@@ -211,12 +210,17 @@ class StepList(Struct, frozen=True):
         if not self.steps:
             return
         yield Segment.line()
-        column = self._choose_column(options.max_width)
-        for step in self.steps:
+        groups = group_alternatives(self.steps)
+        aligned = [group[0] for group in groups if not group[0].is_choice]
+        column = self._choose_column(aligned, options.max_width)
+        for group in groups:
+            step = group[0]
             label = f"{INDENT}{step.label}:"
             label_width = max(column, _measure_label(step))
             text_width = options.max_width - label_width
-            if step.text:
+            if step.is_choice:
+                yield from _render_stacked(group, console, options)
+            elif step.text:
                 paragraph = LabeledText(label.ljust(label_width), step.text)
                 # On a narrow terminal, give up the alignment to leave more room for the text.
                 if text_width < MIN_TEXT_WIDTH:
@@ -231,7 +235,7 @@ class StepList(Struct, frozen=True):
                 yield Segment(f"{set_cell_size(label, label_width)}{step.command}\n")
                 yield Segment(f"{' ' * label_width}({step.note})\n")
             else:
-                yield from _render_stacked(step, console, options)
+                yield from _render_stacked(group, console, options)
 
 
 def _join_note(step: Step) -> str:
@@ -246,11 +250,14 @@ def _measure_label(step: Step) -> int:
     return cell_len(f"{INDENT}{step.label}:") + GUTTER
 
 
-def _render_stacked(step: Step, console: Console, options: ConsoleOptions) -> Iterator[Segment]:
-    """Render a step with its label on one line, and its long command indented under it."""
-    label = f"{step.label} ({step.note}):" if step.note else f"{step.label}:"
+def _render_stacked(
+    group: Sequence[Step], console: Console, options: ConsoleOptions
+) -> Iterator[Segment]:
+    """Render a label on its own line, and its commands indented under it."""
+    first = group[0]
+    label = f"{first.label} ({first.note}):" if first.note else f"{first.label}:"
     yield from LabeledText(INDENT, label).__rich_console__(console, options)
-    yield Segment(f"{INDENT * 2}{step.command}\n")
+    yield from (Segment(f"{INDENT * 2}{step.command}\n") for step in group)
 
 
 def unclassified_parts(

@@ -10,7 +10,6 @@ from msgspec.structs import replace
 from lockdoctor.core.evidence.fact import Evidence
 from lockdoctor.core.evidence.holds import Held
 from lockdoctor.core.evidence.renewals import NotRenewed
-from lockdoctor.core.evidence.shared_sessions import LeaseReused
 from lockdoctor.core.inference.ttl_resets import RenewalTrace
 from lockdoctor.core.locks.leases import LeaseId
 from lockdoctor.core.model.verdict import Confidence, Severity, VerdictKind
@@ -27,7 +26,6 @@ from tests.support.factories.reports import (
     a_verdict,
 )
 
-SHARED = LeaseReused(b"/other/key", is_same_key=False)
 NOT_RENEWED = NotRenewed(30.0, 30.0, 60, NOON + 75)
 
 

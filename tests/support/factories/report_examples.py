@@ -257,7 +257,7 @@ def a_deadlock(
     )
     rows = [(0, None, 3), (1, locks[0].id, None), (2, locks[1].id, None)]
 
-    def in_cycle(lock: Lock, awaited: bytes) -> LockReport:
+    def in_cycle(lock: Lock) -> LockReport:
         own = a_verdict(
             VerdictKind.SUSPECTED_LEAK,
             lock=lock,
@@ -268,12 +268,12 @@ def a_deadlock(
         if more := breaker_keys - 2:
             own = own.with_evidence(OtherKeys(more, (b"/services/web-1",)))
         names = dict.fromkeys(sorted((first, second)), b"/my-lock/")
-        cycle = CyclePart(locks=names, only_awaited=awaited)
+        cycle = CyclePart(locks=names, has_only_cycle_keys=not more)
         return replace(a_lock_report(lock, deadlock, replace(own, has_blocked=True)), cycle=cycle)
 
     return a_report(
-        in_cycle(locks[0], second),
-        in_cycle(locks[1], first),
+        in_cycle(locks[0]),
+        in_cycle(locks[1]),
         a_lock_report(locks[2], stuck),
         blocking=tuple(
             BlockedLock(

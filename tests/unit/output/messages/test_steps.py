@@ -223,7 +223,7 @@ def test_huge_lock_name_gives_a_short_report_that_selects_the_lease(details):
     (release,) = (step for step in next_steps(report) if step.is_revoke)
 
     assert len(page(scan_parts(report, View(details=details)))) < 3000
-    assert int(release.command.split()[-1], 16) == report.lock_groups[0].lock.holder.lease_id
+    assert int(release.command.split()[2], 16) == report.lock_groups[0].lock.holder.lease_id
 
 
 @pytest.mark.parametrize(
@@ -245,5 +245,5 @@ def test_flag_that_lost_to_a_table_is_left_out_when_a_deadlock_is_broken_by_name
 
     steps = next_steps(replace(a_deadlock(breaker_keys=3), user_flags=flags))
 
-    commands = {step.label: step.command for step in steps}
-    assert commands["If /my-lock/a has leaked"] == "lockdoctor revoke /my-lock/a --how release"
+    (command,) = (step.command for step in steps if "revoke /my-lock/a " in step.command)
+    assert "--max-hold" not in command

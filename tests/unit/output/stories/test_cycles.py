@@ -49,6 +49,10 @@ def start_cycle(incident, *names, elects=False):
     return sessions
 
 
+def both_steps(*names):
+    return [f"lockdoctor revoke {it} --how {how}" for how in ("revoke", "release") for it in names]
+
+
 def mail_later(incident):
     incident.cluster.clock.advance(CRON_S)
     return incident.run("check /shop/ --changes")
@@ -81,14 +85,14 @@ def test_lock_that_is_named_like_a_leader_gets_no_step(incident):
 
     screen = incident.run("scan /shop/")
 
-    assert revoke_steps(screen) == [f"lockdoctor revoke {LEAK}"]
+    assert revoke_steps(screen) == both_steps(LEAK)
     assert "Named like a leader: /shop/leader" in unwrapped(screen)
 
 
 def test_lock_within_a_wider_limit_has_a_step_whose_prompt_asks(incident):
     start_cycle(incident, JOB, LEAK)
 
-    step, _ = revoke_steps(incident.run("scan /shop/ --max-hold 90m"))
+    step, *_ = revoke_steps(incident.run("scan /shop/ --max-hold 90m"))
     prompt = unwrapped(incident.run(step, typed=""))
 
     assert "is not proven over its limit of 1h30m" in prompt
@@ -103,7 +107,7 @@ def test_steps_list_the_locks_over_their_limit_first_and_stop_at_twelve(incident
     screen = incident.run("scan")
 
     offered = [step.split()[2] for step in revoke_steps(screen)]
-    assert offered == ["/shop/zone", *names[: MAX_ROWS - 1]]
+    assert offered == ["/shop/zone", *names[: MAX_ROWS - 1]] * 2
 
 
 @pytest.mark.parametrize("jobs", ["", '[[lock]]\npattern = "/shop/job/*"\nmax_hold = "90m"\n'])
@@ -130,7 +134,7 @@ def test_mails_give_each_step_once_and_resolve_each_hold_once(incident, configur
         incident.cluster.revoke(session)
     resolved = "".join(mail_later(incident) for _ in range(4))
 
-    assert [step.split()[2] for step in revoke_steps(mail)] == sorted(names)
+    assert [step.split()[2] for step in revoke_steps(mail)] == sorted(names) * 2
     assert resolved.count("RESOLVED") <= len(names)
     assert not re.search(r"[34] findings", resolved)
     assert all(name in resolved for name in names)
@@ -212,21 +216,20 @@ def test_script_needs_force_for_a_job_within_its_own_limit(incident, configure, 
     assert (f"{JOB}/{sessions[JOB]:x}" in keys_of(incident)) is bool(status)
 
 
-def test_sharing_that_was_known_before_the_cycle_still_keeps_the_sessions(incident, configure):
-    configure(LIMITS)
+@pytest.mark.parametrize("is_compacted", [False, True])
+def test_deadlock_gets_its_steps_whatever_its_sessions_did_before(incident, is_compacted):
     sessions = {name: incident.cluster.session(15) for name in (OTHER_LEAK, LEAK)}
     for name, session in sessions.items():
         incident.job(name, session)
         incident.lock(name, session)
-    mail_later(incident)
-    assert "deletes only the key" in mail_later(incident)
-    incident.cluster.compact()
     queue_for_each_other(incident, sessions)
+    if is_compacted:
+        incident.cluster.compact()
 
-    screen = incident.run("scan")
+    screen = incident.run("scan /shop/")
 
-    assert "may be deadlocked" in unwrapped(screen)
-    assert revoke_steps(screen) == [f"lockdoctor revoke {name} --how release" for name in sessions]
+    assert revoke_steps(screen) == both_steps(*sessions)
+    assert "restart" not in screen
 
 
 def test_mail_in_a_grace_period_says_when_to_look_again(incident, configure):
@@ -247,7 +250,7 @@ def test_mail_in_a_grace_period_says_when_to_look_again(incident, configure):
 def test_deadlocked_session_loses_its_wait_together_with_its_hold(incident, monkeypatch):
     """Otherwise a fast winner could release the awaited lock before the session has ended."""
     sessions = start_cycle(incident, OTHER_LEAK, LEAK)
-    step, _ = revoke_steps(incident.run("scan /shop/"))
+    step, *_ = revoke_steps(incident.run("scan /shop/"))
     revoke, left = EtcdWriter.revoke, []
 
     def note_keys(_, lease_id):
@@ -271,8 +274,7 @@ def test_young_cycle_gets_no_step_that_would_leave_a_deadlocks_loser_running(inc
 
     assert f"{LEAK} is blocking" in young
     assert not revoke_steps(young)
-    assert revoke_steps(confirmed)
-    assert "--how release" not in confirmed
+    assert "--how revoke" in revoke_steps(confirmed)[0]
 
 
 def test_wait_in_a_cycle_counts_as_sharing_once_the_cycle_has_ended(incident):
@@ -286,19 +288,6 @@ def test_wait_in_a_cycle_counts_as_sharing_once_the_cycle_has_ended(incident):
 
     assert not keys_of(incident)
     assert sessions[LEAK] in incident.cluster.lease_ids
-
-
-@pytest.mark.parametrize("freed", ["/invoices/7", "/exports/daily"])
-def test_session_with_two_waits_stays_shared_when_one_is_left(incident, freed):
-    sessions = queue_for_each_other(incident, hold(incident, "/exports/daily", "/invoices/7", LEAK))
-    incident.run("scan /")
-    for session in sessions.values():
-        incident.unlock(freed, session)
-    incident.cluster.compact()
-
-    steps = revoke_steps(incident.run("scan /"))
-
-    assert f"lockdoctor revoke {LEAK} --how release" in steps
 
 
 def test_registration_that_may_not_be_read_hides_no_cycle_from_a_person(incident):
@@ -374,14 +363,26 @@ def test_later_mail_about_several_locks_of_a_cycle_gives_its_advice_once(inciden
     mail = mail_later(incident)
 
     assert f"{LEAK} is blocking" in mail
-    assert (len(revoke_steps(mail)), mail.count("If it is a deadlock")) == (2, 1)
+    assert (len(revoke_steps(mail)), mail.count("If it is a deadlock")) == (4, 1)
 
 
-def test_advice_on_a_deadlock_prefers_the_step_that_ends_a_session(incident):
-    sessions = start_cycle(incident, OTHER_LEAK, LEAK)
-    incident.cluster.put(b"/services/web-1", b"10.0.0.7:80", sessions[LEAK])
+@pytest.mark.parametrize("other_key", ["/services/web-1", "/shop/uncontended/%x"])
+def test_no_step_ends_a_session_that_has_a_key_outside_the_cycle(incident, other_key):
+    session = start_cycle(incident, OTHER_LEAK, LEAK)[LEAK]
+    incident.cluster.put(other_key.replace("%x", f"{session:x}").encode(), b"", session)
 
-    assert "run a step without --how release" in unwrapped(incident.run("scan /shop/"))
+    steps = [step for step in revoke_steps(incident.run("scan /shop/")) if "--how" in step]
+
+    assert steps == [it for it in both_steps(OTHER_LEAK, LEAK) if it != both_steps(LEAK)[0]]
+
+
+def test_self_deadlock_gets_the_step_that_ends_its_session(incident):
+    session = incident.lock("/shop/a/b")
+    incident.lock("/shop/a", session)
+
+    step, *_ = revoke_steps(incident.run("scan /shop/"))
+
+    assert step == f"lockdoctor revoke {session:016x} --how revoke"
 
 
 def test_journal_does_not_suggest_to_restore_the_wait_of_a_deadlocked_session(incident):

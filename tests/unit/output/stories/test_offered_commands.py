@@ -21,7 +21,6 @@ from lockdoctor.output.messages.suggested_commands import (
 )
 from tests.support.factories.offers import (
     NOT_RENEWED,
-    SHARED,
     a_hold,
     a_leak,
     offered,
@@ -83,22 +82,17 @@ def test_family_is_named_if_a_prefix_would_select_other_keys_or_skip_some():
     assert offered(*FAMILY, notes=(mistyped,)) == ["/l/job/1 /l/job/2"]
 
 
-@pytest.mark.parametrize("count", [2, 3], ids=["by name", "by prefix"])
-def test_one_shared_session_keeps_every_lease(count):
-    (step,) = offers(*FAMILY[: count - 1], a_leak(f"job/{count}", SHARED))
+@pytest.mark.parametrize("keys", [(), (b"/l/job/1/7", b"/services/web")], ids=["hidden", "shared"])
+def test_step_leaves_the_write_to_revoke_whatever_the_lease_has(keys):
+    holds = [with_lease_keys(hold, *keys) for hold in FAMILY]
 
-    assert step.command.endswith(" --how release")
-    assert step.note == "asks first; deletes only the keys"
-
-
-def test_family_keeps_its_leases_if_their_other_keys_cannot_be_listed():
-    assert offered(*map(with_lease_keys, FAMILY)) == [f"{BY_PREFIX} --how release"]
+    assert (offered(*holds), offered(holds[0])) == ([BY_PREFIX], ["/l/job/1"])
 
 
 def test_label_and_note_describe_only_the_locks_that_are_named():
     names = "abcdefghijklmnop"[:DEFAULT_MAX_TARGETS]
 
-    (step,) = offers(*map(a_leak, names), a_leak("z", SHARED))
+    (step,) = offers(*map(a_leak, names), a_leak("z", leaks_sessions=True))
 
     assert step.command.split()[2:] == [f"/l/{name}" for name in names]
     assert (step.label, step.note) == ("Free 10 of those over the limit", "asks first")
@@ -175,9 +169,9 @@ CLASH = SharedName(b"/elsewhere")
         (KEY_LOCK, (CLASH,), "--lock-key /l/a"),
         (single_key(LEAK, basis=Basis.NAME), (CLASH,), "/l/a"),
         (with_lock(KEY_LOCK, name=b"/l"), (), "--lock-key /l/a"),
-        (with_lease_keys(LEAK), (), "/l/a --how release"),
-        (a_leak(LONG_NAME, lease_id=7), (), f"{7:016x}"),
-        (a_leak(LONG_NAME, SHARED), (), None),
+        (with_lease_keys(LEAK), (), "/l/a"),
+        (a_leak(LONG_NAME, lease_id=7), (), f"{7:016x} --how release"),
+        (with_lease_keys(a_leak(LONG_NAME), b"/l/other", b"/services/web"), (), None),
         (without_lease(a_leak(LONG_NAME)), (), None),
     ],
 )
@@ -192,7 +186,7 @@ def test_longest_key_that_fits_is_selected_instead_of_its_lease():
 
 
 def test_locks_that_no_argument_selects_are_not_offered():
-    assert offered(a_leak(LONG_NAME, SHARED), a_leak(f"{LONG_NAME}x", SHARED)) == []
+    assert offered(*(with_lease_keys(a_leak(LONG_NAME + end)) for end in "ab")) == []
 
 
 def test_waiter_without_a_lease_is_freed_instead_of_the_holder():

@@ -19,7 +19,6 @@ from lockdoctor.output.messages.situations import Situation, classify_finding
 from lockdoctor.output.messages.steps import finding_steps
 from tests.support.factories.offers import (
     NOT_RENEWED,
-    SHARED,
     a_hold,
     a_leak,
     offered,
@@ -117,19 +116,6 @@ def test_step_for_all_suspects_has_room_for_each_lock_that_it_asks_about(suspect
     assert commands == ["/l/a", EACH + flag]
 
 
-@pytest.mark.parametrize(
-    ("hold", "flag"),
-    [
-        (a_hold("a", SUSPECT, SHARED), ""),
-        (a_hold("a", is_stored=False), ""),
-        (a_hold("a", SUSPECT, SHARED, is_stored=False), " --how release"),
-        (with_lease_keys(a_hold("a")), " --how release"),
-    ],
-)
-def test_step_for_all_suspects_keeps_the_sessions_if_the_prompt_could_not_tell(hold, flag):
-    assert offered(hold, a_hold("b")) == [EACH + flag]
-
-
 def test_prefix_is_not_suggested_if_it_would_refuse_every_suspect():
     polls_a_job = HolderWaits(b"/job", is_attempt=True, limit_s=600.0)
     holds = [a_waiting_hold(name, polls_a_job) for name in "ab"]
@@ -179,7 +165,20 @@ def test_each_lock_of_two_deadlocks_is_offered():
 
     commands = offered(*first.lock_groups[:2], *second.lock_groups[:2])
 
-    assert [line.split()[0] for line in commands] == ["/l/x", "/l/y", "/my-lock/a", "/my-lock/b"]
+    names = ["/l/x", "/l/y", "/my-lock/a", "/my-lock/b"]
+    assert [(line.split()[0], line.split()[-1]) for line in commands] == [
+        (name, how) for how in ("revoke", "release") for name in names
+    ]
+
+
+def test_cycle_without_a_session_to_end_gets_a_restart_beside_the_other_cycles_commands():
+    private, shared = a_deadlock(), a_deadlock(b"/l/x", b"/l/y", breaker_keys=3)
+
+    steps = next_steps(a_report(*private.lock_groups[:2], *shared.lock_groups[:2]))
+
+    ended = [step.command.split()[2] for step in steps if "--how revoke" in step.command]
+    assert ended == ["/my-lock/a", "/my-lock/b"]
+    assert [step.label for step in steps if "restart" in step.text] == ["For a deadlock of /l/x"]
 
 
 def test_weakest_offer_is_cut_from_a_long_list_of_steps():
@@ -198,7 +197,6 @@ def test_weakest_offer_is_cut_from_a_long_list_of_steps():
 @pytest.mark.parametrize(
     ("hold", "note"),
     [
-        (a_leak("a", SHARED), "asks first; deletes only the key"),
         (a_leak("a", leaks_sessions=True), "the next holder may leak too"),
         (a_leak("a", StillRunning("a.go", 9, "run")), "only if it is hung"),
         (a_leak("a", StillRunning("a.go", 9, "run", parked_in="select {}")), "asks first"),
@@ -242,31 +240,25 @@ def test_offer_shows_the_most_important_caution(hold, note):
     ],
 )
 def test_lock_is_freed_with_only_the_proven_leaks_of_its_session(first, second, label, command):
-    first, second = (on_one_session(hold, SHARED) for hold in (first, second))
+    first, second = (on_one_session(hold) for hold in (first, second))
 
-    assert own_offer(first, second) == (label, f"lockdoctor revoke {command} --how release")
-
-
-def test_lock_is_freed_alone_unless_its_session_is_known_to_be_shared():
-    holds = (on_one_session(a_leak(name)) for name in "ab")
-
-    assert own_offer(*holds) == ("Free the lock", "lockdoctor revoke /l/a")
+    assert own_offer(first, second) == (label, f"lockdoctor revoke {command}")
 
 
 def test_hold_in_its_grace_period_is_not_freed_by_the_prefix_of_its_session():
     holds = [a_leak("job/1"), a_leak("job/2"), a_leak("job/3", grace_ends_at=1e10)]
 
-    _, command = own_offer(*(on_one_session(hold, SHARED) for hold in holds))
+    _, command = own_offer(*(on_one_session(hold) for hold in holds))
 
-    assert command == "lockdoctor revoke /l/job/1 /l/job/2 --how release"
+    assert command == "lockdoctor revoke /l/job/1 /l/job/2"
 
 
-def on_one_session(hold, *evidence):
-    """Move a hold to lease 7, and add evidence to its verdict."""
+def on_one_session(hold):
+    """Move a hold to lease 7."""
     lease_id = LeaseId(7)
     trace = replace(hold.holder_trace, lease_id=lease_id)
     hold = with_lock(hold, holder=replace(hold.lock.holder, lease_id=lease_id))
-    verdict = replace(hold.verdict.with_evidence(*evidence), leases=(lease_id,))
+    verdict = replace(hold.verdict, leases=(lease_id,))
     return replace(hold, verdicts=(verdict,), traces={lease_id: trace})
 
 

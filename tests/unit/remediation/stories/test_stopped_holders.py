@@ -92,5 +92,5 @@ def test_step_frees_every_lock_of_the_stopped_session_and_no_other(incident):
     step, for_suspect = revoke_steps(incident.run("scan /shop/"))
 
     assert for_suspect == "lockdoctor revoke /shop/other"
-    assert step == f"{REVOKE} /shop/price --how release"
+    assert step == f"{REVOKE} /shop/price"
     assert "Refused" not in incident.run(f"{step} --dry-run")

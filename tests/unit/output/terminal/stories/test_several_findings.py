@@ -186,12 +186,11 @@ def test_stuck_hold_is_offered_neither_while_it_waits_nor_in_its_grace_period(in
 def test_deadlock_keeps_its_step_beside_a_worse_leak():
     report = incidents.sampled(incidents.mixed_locks, b"/mix/", runs=2)
 
-    revokes = [step.label for step in next_steps(report) if step.is_revoke]
+    revokes = [step.command.split(maxsplit=2)[2] for step in next_steps(report) if step.is_revoke]
 
     assert revokes == [
-        "Free the lock over the limit",
-        "If /mix/acct-a has leaked",
-        "If /mix/acct-b has leaked",
+        "/mix/billing",
+        *(f"/mix/acct-{name} --how {how}" for how in ("revoke", "release") for name in "ab"),
     ]
 
 

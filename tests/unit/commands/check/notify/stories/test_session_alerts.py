@@ -44,7 +44,7 @@ def test_first_alert_of_a_large_session_names_ten_locks_and_the_others_their_own
     first, second, *_ = list_alert_steps(incident)
 
     assert first.count("/shop/") == 10
-    assert second.startswith("lockdoctor revoke /shop/1 --how release")
+    assert second.startswith("lockdoctor revoke /shop/1")
 
 
 def test_each_alert_of_a_small_session_releases_all_its_locks(incident):
@@ -58,6 +58,6 @@ def test_step_for_another_machine_names_the_locks_and_needs_no_history(incident)
 
     step = list_alert_steps(incident)[0]
 
-    assert step.startswith("lockdoctor revoke /shop/0 /shop/1 /shop/2 --how release")
+    assert step.startswith("lockdoctor revoke /shop/0 /shop/1 /shop/2")
     assert "--max-hold" not in step
     assert "--prefix /shop/ --max-hold 1m" in revoke_steps(incident.run(CHECK))[0]
