@@ -42,7 +42,6 @@ from lockdoctor.remediation.old_holders import HolderIndex
 from lockdoctor.remediation.plan.approval import (
     FreshSamples,
     approve_candidate,
-    choose_action,
     list_attached_keys,
 )
 from lockdoctor.remediation.plan.candidates import Candidate
@@ -233,7 +232,7 @@ async def _read_again(
     """Re-read a candidate's keys, and look up the facts that a scan does not collect."""
     names = [contender.queued.key.key for contender in candidate.contenders]
     attached = list_attached_keys(lease)
-    if choose_action(candidate, selection) is Action.REVOKE and len(attached) <= selection.max_keys:
+    if selection.action is Action.REVOKE and len(attached) <= selection.max_keys:
         names += attached
     keys = await read_keys(context.key_writer, dict.fromkeys(names))
     guarded, overwritten = set(), set()

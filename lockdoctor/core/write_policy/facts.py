@@ -31,6 +31,9 @@ class OtherKey(NamedTuple):
     """
     is_companion: bool = False
     """Whether it is part of a selected hold, as an intent key or its one wait in a cycle is."""
+    is_wait: bool = False
+    """Whether it waits in the session's deadlock. Revoking the lease is meant to delete it."""
+    has_value: bool = False
 
 
 class LeaseFacts(Struct, frozen=True, kw_only=True):
@@ -41,6 +44,12 @@ class LeaseFacts(Struct, frozen=True, kw_only=True):
     key_count: int | None = 0
     """The number of keys on the lease; None if this etcd user may not list them."""
     other_keys: tuple[OtherKey, ...] = ()
+    is_shared: bool = False
+    """The lease is known to serve more than one hold."""
+    may_be_shared: bool = False
+    """The lease is shared, or a search for that ran out of time."""
+    is_retrying: bool = False
+    """The session is in a cycle of retries, whose keys change too often for a revoke."""
     alarm: str | None = None
     """The active alarm that blocks writes, if any. CORRUPT takes precedence over NOSPACE."""
 
