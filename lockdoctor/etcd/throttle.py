@@ -6,11 +6,12 @@ import math
 
 from lockdoctor.core.interfaces import Clock
 
-BURST_S = 0.002
+BURST_S = 0.01
 """
 How many seconds' worth of lookups are sent as one burst.
 
-Sleeping before every lookup would cost more than the lookup itself.
+Each burst wakes the event loop and gRPC's threads, which costs more than a lookup. See the CPU time
+of `scan` in `make bench`.
 """
 
 MAX_CATCH_UP_S = 0.1
@@ -54,13 +55,6 @@ class RateLimiter:
         self._next_at = -math.inf
         """When the next lookup is due. Consuming ahead of time moves this into the future."""
 
-    async def acquire(self) -> None:
-        """Reserve one lookup, and sleep if it is due more than one burst from now."""
-        wait_s = self.wait_s()
-        self.consume(1)
-        if wait_s > BURST_S:
-            await self._clock.sleep(wait_s)
-
     def available(self, max_count: int) -> int:
         """Return how many of `max_count` lookups may be sent now: all, at least a burst, or 0."""
         if not self._interval_s:
@@ -94,27 +88,25 @@ class ConcurrencyLimit:
     to the best latency seen, so a distant member is not penalized.
     """
 
-    def __init__(self, max_open: int = MAX_IN_FLIGHT) -> None:
+    def __init__(self) -> None:
         """Start with a small window, so that the first responses show the best latency."""
         self.size = INITIAL_IN_FLIGHT
-        self._max_open = max_open
         self._best_s = math.inf
         self._previous_best_s = math.inf
         self._rounds = 0
         self._was_slow = False
         self._begin_round()
 
-    def record_responses(self, count: int, took_s: float, *, was_full: bool) -> None:
+    def record_response(self, took_s: float, *, was_full: bool) -> None:
         """
-        Record responses that arrived together, and resize the window if a round is complete.
+        Record a response's latency, and resize the window if a round is complete.
 
         Args:
-            took_s: The latency of the slowest of them.
             was_full: Whether the window was holding back more lookups.
         """
         self._best_s = min(self._best_s, took_s)
-        self._response_count += count
-        self._total_latency_s += count * took_s
+        self._response_count += 1
+        self._total_latency_s += took_s
         self._was_full |= was_full
         if self._response_count >= self.size:
             self._end_round()
@@ -127,7 +119,7 @@ class ConcurrencyLimit:
             self._was_slow = True
         elif self._was_full:
             self.size = min(
-                self._max_open, self.size + (WINDOW_STEP if self._was_slow else self.size)
+                MAX_IN_FLIGHT, self.size + (WINDOW_STEP if self._was_slow else self.size)
             )
         self._rounds += 1
         if self._rounds % BEST_LATENCY_ROUNDS == 0:

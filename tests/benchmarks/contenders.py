@@ -15,7 +15,7 @@ from tests.support.go_programs import BuildError, NoGoError, build
 from tests.support.lock_clients import find_etcdctl
 
 OURS = "lockdoctor"
-PYTHON = (OURS, "lockdoctor_grpc", "grpc_aio")
+PYTHON = (OURS, "grpc_aio")
 GOROUTINES = (1, 16, 64, 256)
 
 ETCDCTL_SAMPLE = 50

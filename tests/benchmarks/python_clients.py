@@ -12,7 +12,6 @@ import math
 import sys
 import time
 from collections.abc import Awaitable, Callable
-from functools import partial
 from pathlib import Path
 from typing import Any
 
@@ -45,19 +44,17 @@ class Stopwatch:
         }
 
 
-async def lockdoctor(
-    address: str, leases: list[LeaseId], *, is_pipelined: bool = True
-) -> dict[str, float]:
+async def lockdoctor(address: str, leases: list[LeaseId]) -> dict[str, float]:
     """Look up the leases as a scan does, without a rate limit."""
     settings = ConnectionSettings(endpoints=(address,))
-    cluster = await connect(settings, SystemClock(), math.inf, is_pipelined=is_pipelined)
+    cluster = await connect(settings, SystemClock(), math.inf)
     try:
         async for _ in cluster.read_leases(leases[:1], with_keys=False):
             pass  # connects
         stopwatch = Stopwatch()
         answers = [answer async for answer in cluster.read_leases(leases, with_keys=False)]
         found = sum(isinstance(answer, LeaseSample) for answer in answers)
-        return stopwatch.result(0 if cluster.notes else found)  # a note indicates a fallback
+        return stopwatch.result(found)
     finally:
         await cluster.close()
 
@@ -79,7 +76,6 @@ async def grpc_aio(address: str, leases: list[LeaseId]) -> dict[str, float]:
 
 CLIENTS: dict[str, Callable[[str, list[LeaseId]], Awaitable[dict[str, float]]]] = {
     "lockdoctor": lockdoctor,
-    "lockdoctor_grpc": partial(lockdoctor, is_pipelined=False),
     "grpc_aio": grpc_aio,
 }
 

@@ -52,7 +52,7 @@ def test_no_option_uses_a_bare_classvar() -> None:
 
 def test_base_install_has_only_the_expected_dependencies() -> None:
     assert {_name(requirement) for requirement in PROJECT["dependencies"]} == {
-        *("etcd3", "grpcio", "hpack", "humanize", "prometheus-client", "protobuf", "rich", "tomli"),
+        *("etcd3", "grpcio", "humanize", "prometheus-client", "protobuf", "rich", "tomli"),
         *("msgspec", "typer"),
     }
 

@@ -54,7 +54,7 @@ async def inspect_cluster(
         steps: list[StepResult] = []
         alarms: tuple[ClusterAlarm, ...] | None = None
         if login.failure is None:
-            cluster = EtcdCluster(connection, clock, MAX_LOOKUPS_PER_S, is_pipelined=False)
+            cluster = EtcdCluster(connection, clock, MAX_LOOKUPS_PER_S)
             with contextlib.suppress(ClusterError):  # the steps below report what fails
                 alarms = (await cluster.status()).alarms
             steps = [step async for step in _try_scan_steps(connection, cluster, prefixes, stop)]

@@ -5,8 +5,9 @@ from __future__ import annotations
 import asyncio
 import logging
 from collections import Counter
-from collections.abc import Callable, Iterable, Iterator
+from collections.abc import Callable, Iterator
 from contextlib import contextmanager
+from contextvars import ContextVar
 from typing import Any
 
 import grpc
@@ -17,7 +18,10 @@ from lockdoctor.etcd.connection.errors import one_line
 
 LOG = logging.getLogger("lockdoctor.etcd")
 
-_STATUS_NAMES = {code.value[0]: code.name for code in grpc.StatusCode}
+_LOOKUP_METHOD = "Lease/LeaseTimeToLive"
+
+_lookup_log: ContextVar[LookupLog | None] = ContextVar("lookup_log", default=None)
+"""The summary that counts the current task's lookups, if it has one."""
 
 
 def is_logging() -> bool:
@@ -45,7 +49,10 @@ def logged_call(method: str, endpoint: Endpoint) -> Iterator[None]:
         outcome = type(error).__name__
         raise
     finally:
-        _log_call(method, endpoint, outcome, started_at)
+        if method == _LOOKUP_METHOD and (summary := _lookup_log.get()):
+            summary.add(endpoint, outcome)
+        else:
+            _log_call(method, endpoint, outcome, started_at)
 
 
 def logged_channel(channel: Any, endpoint: Endpoint) -> Any:
@@ -61,16 +68,19 @@ class LookupLog:
         self._started_at = _now()
         self._status_counts: dict[Endpoint, Counter[str]] = {}
 
-    def add(self, endpoint: Endpoint, statuses: Iterable[int]) -> None:
-        """Count an endpoint's responses by their numeric gRPC status."""
-        names = (_STATUS_NAMES.get(status, str(status)) for status in statuses)
-        self._status_counts.setdefault(endpoint, Counter()).update(names)
+    def collect(self) -> None:
+        """Count the current task's lookups here from now on, instead of logging each."""
+        _lookup_log.set(self)
 
-    def write(self, method: str) -> None:
-        """Log one line for each endpoint that responded."""
+    def add(self, endpoint: Endpoint, outcome: str) -> None:
+        """Count one lookup by its endpoint and outcome."""
+        self._status_counts.setdefault(endpoint, Counter())[outcome] += 1
+
+    def write(self) -> None:
+        """Log one line for each endpoint that was asked."""
         for endpoint, counts in self._status_counts.items():
             outcome = ", ".join(f"{count} {name}" for name, count in counts.most_common())
-            _log_call(f"{method} x {counts.total()}", endpoint, outcome, self._started_at)
+            _log_call(f"{_LOOKUP_METHOD} x {counts.total()}", endpoint, outcome, self._started_at)
 
 
 class _LoggedChannel:

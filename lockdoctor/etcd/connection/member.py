@@ -86,6 +86,8 @@ def _channel_options(dial_timeout_s: float) -> Options:
         # Always connect to etcd directly, ignoring any proxy in the environment.
         ("grpc.enable_http_proxy", 0),
         ("grpc.use_local_subchannel_pool", 1),
+        # Nothing reads these statistics, which cost CPU in every lookup (see `make bench`).
+        ("grpc.enable_channelz", 0),
         # A restarted member must be found within a call's timeout.
         ("grpc.initial_reconnect_backoff_ms", 100),
         ("grpc.min_reconnect_backoff_ms", int(dial_timeout_s * 1000)),

@@ -143,7 +143,9 @@ def test_swap_during_scan_window_exits_3_and_stores_nothing(pair: Pair) -> None:
 
 
 @pytest.mark.slow
-@pytest.mark.parametrize("marker", [b"KV/Range", b"Lease/LeaseLeases", b"Watch/Watch", PREFIX])
+@pytest.mark.parametrize(
+    "marker", [b"KV/Range", b"Lease/LeaseLeases", b"Lease/LeaseTimeToLive", b"Watch/Watch", PREFIX]
+)
 def test_swap_at_any_scan_request_exits_3_and_stores_nothing(pair: Pair, marker: bytes) -> None:
     pair.swap_at(marker)
     completed = pair.operator.here(*WHERE, "--window=5s", command="scan")
@@ -151,24 +153,6 @@ def test_swap_at_any_scan_request_exits_3_and_stores_nothing(pair: Pair, marker:
     assert (completed.status, completed.stdout) == (3, "")
     pair.assert_mismatch_error(completed.stderr)
     assert pair.runs == []
-
-
-@pytest.mark.slow
-def test_swap_of_only_the_ttl_connection_exits_3(pair: Pair) -> None:
-    """TTL requests use a second connection; the first one stays on the original cluster."""
-    connections: list[bytes] = []
-
-    def note(request: bytes) -> None:
-        if request.startswith(b"PRI * HTTP/2.0"):
-            connections.append(request)
-            pair.relay.upstream = pair.theirs.address
-
-    pair.relay.on_request = note
-    completed = pair.operator.here(*WHERE, "--window=5s", command="scan")
-
-    assert len(connections) >= 2
-    assert (completed.status, completed.stdout) == (3, "")
-    pair.assert_mismatch_error(completed.stderr)
 
 
 def test_swap_during_check_is_unknown_and_not_stored(pair: Pair) -> None:

@@ -153,14 +153,13 @@ def test_expired_token_is_refreshed_for_a_watch(
     run(scenario())
 
 
-@pytest.mark.parametrize("is_pipelined", [True, False])
 def test_prefix_role_can_read_its_keys_and_leases(
-    auth_server: EtcdServer, shared_lease: LeaseId, *, is_pipelined: bool
+    auth_server: EtcdServer, shared_lease: LeaseId
 ) -> None:
     """Access to the lease list and to a lease's other keys depends on the etcd version."""
 
     async def scenario() -> None:
-        async with connected(auth_server.endpoint, is_pipelined=is_pipelined, **READER) as cluster:
+        async with connected(auth_server.endpoint, **READER) as cluster:
             (key,) = (await cluster.keys(ALLOWED_PREFIX)).keys
             assert key.lease_id == shared_lease
             (sample,) = [r async for r in cluster.read_leases([shared_lease], with_keys=True)]

@@ -151,7 +151,7 @@ def test_channel_is_not_wrapped_when_logging_is_off(auth_server: EtcdServer) -> 
     run(scenario())
 
 
-def test_pipelined_lookups_log_one_line_per_batch(
+def test_lookups_log_one_line_per_batch(
     etcd: EtcdServer, prefix: bytes, caplog: pytest.LogCaptureFixture
 ) -> None:
 
@@ -159,18 +159,13 @@ def test_pipelined_lookups_log_one_line_per_batch(
         async with writing(etcd.address) as writer:
             lease_id = await writer.grant(600)
             await writer.put(prefix + b"key", VALUE, lease_id)
-        for is_pipelined in (True, False):
-            async with connected(etcd.endpoint, is_pipelined=is_pipelined) as cluster:
-                caplog.clear()
-                ids = [lease_id] * 300
-                assert len([r async for r in cluster.read_leases(ids, with_keys=True)]) == 300
-            lines = [record.getMessage() for record in caplog.records if record.name == LOG.name]
-            lookups = [line for line in lines if line.startswith("Lease/LeaseTimeToLive")]
-            if is_pipelined:
-                (line,) = lookups
-                assert re.match(r"Lease/LeaseTimeToLive x 300 at [\d.:]+: 300 OK after ", line)
-            else:
-                assert len(lookups) == 300
+        async with connected(etcd.endpoint) as cluster:
+            caplog.clear()
+            ids = [lease_id] * 300
+            assert len([r async for r in cluster.read_leases(ids, with_keys=True)]) == 300
+        lines = [record.getMessage() for record in caplog.records if record.name == LOG.name]
+        (line,) = [line for line in lines if line.startswith("Lease/LeaseTimeToLive")]
+        assert re.match(r"Lease/LeaseTimeToLive x 300 at [\d.:]+: 300 OK after ", line)
 
     with caplog.at_level(logging.INFO, logger=LOG.name):
         run(scenario())

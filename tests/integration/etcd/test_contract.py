@@ -86,22 +86,10 @@ ScenarioRunner = Callable[[Scenario], None]
 
 
 REAL = pytest.param("etcd", marks=pytest.mark.etcd)
-REAL_BY_GRPC = pytest.param("etcd, by gRPC's own client", marks=pytest.mark.etcd)
 
 
 @pytest.fixture(params=["fake", REAL])
 def run_scenario(request: pytest.FixtureRequest) -> ScenarioRunner:
-    """Run a scenario against each backend."""
-    return scenario_runner(request)
-
-
-@pytest.fixture(params=["fake", REAL, REAL_BY_GRPC])
-def run_lease_scenario(request: pytest.FixtureRequest) -> ScenarioRunner:
-    """Run a scenario against each backend, and on real etcd with both lease transports."""
-    return scenario_runner(request)
-
-
-def scenario_runner(request: pytest.FixtureRequest) -> ScenarioRunner:
     """Return a function that runs a scenario against the fixture's backend."""
 
     @asynccontextmanager
@@ -113,7 +101,7 @@ def scenario_runner(request: pytest.FixtureRequest) -> ScenarioRunner:
         server: EtcdServer = request.getfixturevalue("etcd")
         clock = SystemClock()
         settings = ConnectionSettings(endpoints=(server.endpoint,))
-        cluster = await connect(settings, clock, is_pipelined=request.param == "etcd")
+        cluster = await connect(settings, clock)
         async with grpc.aio.insecure_channel(server.address) as channel:
             yield RealBackend(cluster, clock, channel)
         await cluster.close()
@@ -278,7 +266,7 @@ def test_lease_list_includes_keyless_but_not_revoked_leases(
 
 
 def test_lease_sample_has_the_ttl_and_sorted_attached_keys(
-    run_lease_scenario: ScenarioRunner, prefix: bytes
+    run_scenario: ScenarioRunner, prefix: bytes
 ) -> None:
 
     async def scenario(backend: Backend) -> None:
@@ -296,11 +284,11 @@ def test_lease_sample_has_the_ttl_and_sorted_attached_keys(
         assert sample.raft_term >= 2
         assert sample.asked_at <= sample.answered_at
 
-    run_lease_scenario(scenario)
+    run_scenario(scenario)
 
 
 def test_attached_keys_are_none_unless_requested(
-    run_lease_scenario: ScenarioRunner, prefix: bytes
+    run_scenario: ScenarioRunner, prefix: bytes
 ) -> None:
 
     async def scenario(backend: Backend) -> None:
@@ -313,10 +301,10 @@ def test_attached_keys_are_none_unless_requested(
 
         assert (without.attached_keys, keyless.attached_keys) == (None, ())
 
-    run_lease_scenario(scenario)
+    run_scenario(scenario)
 
 
-def test_short_ttl_is_raised_to_two_seconds(run_lease_scenario: ScenarioRunner) -> None:
+def test_short_ttl_is_raised_to_two_seconds(run_scenario: ScenarioRunner) -> None:
     """The minimum TTL in etcd is 1.5 election timeouts."""
 
     async def scenario(backend: Backend) -> None:
@@ -324,10 +312,10 @@ def test_short_ttl_is_raised_to_two_seconds(run_lease_scenario: ScenarioRunner) 
 
         assert sample.granted_ttl_s == 2
 
-    run_lease_scenario(scenario)
+    run_scenario(scenario)
 
 
-def test_unknown_or_negative_lease_id_is_not_found(run_lease_scenario: ScenarioRunner) -> None:
+def test_unknown_or_negative_lease_id_is_not_found(run_scenario: ScenarioRunner) -> None:
 
     async def scenario(backend: Backend) -> None:
         samples = await read(backend, 0x7777, -7)
@@ -335,7 +323,7 @@ def test_unknown_or_negative_lease_id_is_not_found(run_lease_scenario: ScenarioR
         assert {sample.lease_id for sample in samples} == {0x7777, -7}
         assert all(isinstance(sample, LeaseNotFound) for sample in samples)
 
-    run_lease_scenario(scenario)
+    run_scenario(scenario)
 
 
 def test_lease_without_keepalive_expires_with_its_keys(
@@ -361,7 +349,7 @@ def test_lease_without_keepalive_expires_with_its_keys(
     run_scenario(scenario)
 
 
-def test_keepalive_resets_the_remaining_ttl(run_lease_scenario: ScenarioRunner) -> None:
+def test_keepalive_resets_the_remaining_ttl(run_scenario: ScenarioRunner) -> None:
     """The server rounds down, so the remaining TTL stays below the granted TTL."""
 
     async def scenario(backend: Backend) -> None:
@@ -376,7 +364,7 @@ def test_keepalive_resets_the_remaining_ttl(run_lease_scenario: ScenarioRunner) 
         assert after.remaining_ttl_s <= 4
         assert after.raft_term == before.raft_term
 
-    run_lease_scenario(scenario)
+    run_scenario(scenario)
 
 
 @pytest.mark.etcd
@@ -388,20 +376,19 @@ def test_lease_with_megabytes_of_keys_is_read_whole(etcd: EtcdServer, prefix: by
             lease_id = await writer.grant(60)
             for start in range(0, len(keys), 100):
                 await writer.put_all(keys[start : start + 100], lease_id)
-            for is_pipelined in (True, False):
-                async with connected(etcd.endpoint, is_pipelined=is_pipelined) as cluster:
-                    ids = [*map(LeaseId, range(1, 50)), lease_id, *map(LeaseId, range(50, 99))]
-                    samples = [a async for a in cluster.read_leases(ids, with_keys=True)]
-                    assert len(samples) == 99
-                    (sample,) = [a for a in samples if isinstance(a, LeaseSample)]
-                    assert sample.attached_keys == tuple(keys)
-                    assert cluster.notes == []
+            async with connected(etcd.endpoint) as cluster:
+                ids = [*map(LeaseId, range(1, 50)), lease_id, *map(LeaseId, range(50, 99))]
+                samples = [a async for a in cluster.read_leases(ids, with_keys=True)]
+                assert len(samples) == 99
+                (sample,) = [a for a in samples if isinstance(a, LeaseSample)]
+                assert sample.attached_keys == tuple(keys)
+                assert cluster.notes == []
             await writer.revoke(lease_id)
 
     run(scenario())
 
 
-def test_every_requested_lease_gets_exactly_one_result(run_lease_scenario: ScenarioRunner) -> None:
+def test_every_requested_lease_gets_exactly_one_result(run_scenario: ScenarioRunner) -> None:
 
     async def scenario(backend: Backend) -> None:
         ids = [await backend.grant(60) for _ in range(5)] + [LeaseId(n) for n in range(1, 500)]
@@ -410,11 +397,11 @@ def test_every_requested_lease_gets_exactly_one_result(run_lease_scenario: Scena
 
         assert sorted(sample.lease_id for sample in samples) == sorted(ids)
 
-    run_lease_scenario(scenario)
+    run_scenario(scenario)
 
 
 def test_cluster_stays_usable_after_closing_read_leases_early(
-    run_lease_scenario: ScenarioRunner,
+    run_scenario: ScenarioRunner,
 ) -> None:
 
     async def scenario(backend: Backend) -> None:
@@ -424,7 +411,7 @@ def test_cluster_stays_usable_after_closing_read_leases_early(
 
         assert await backend.cluster.status()
 
-    run_lease_scenario(scenario)
+    run_scenario(scenario)
 
 
 def test_watch_delivers_past_and_new_events_in_order(

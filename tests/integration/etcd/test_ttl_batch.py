@@ -1,102 +1,138 @@
-"""The pipelined lease reader against members that are unusual, broken or hostile."""
+"""Lease lookups over a real gRPC connection, also to members that hang or fail."""
 
 from __future__ import annotations
 
+import asyncio
 import math
 import random
-from collections.abc import Iterable, Sequence
-from itertools import accumulate
+import time
+from collections.abc import AsyncIterator, Iterable
+from contextlib import asynccontextmanager
 from typing import Any
 
+import grpc
 import pytest
 
 from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
 from lockdoctor.errors import ClusterTimeoutError
 from lockdoctor.etcd.client import EtcdCluster, connect
 from lockdoctor.etcd.connection.settings import ConnectionSettings
-from lockdoctor.etcd.http2 import frames as h2
-from lockdoctor.etcd.http2.frames import frame
-from lockdoctor.etcd.http2.pool import MAX_FAILED_CONNECTIONS
-from lockdoctor.etcd.throttle import INITIAL_IN_FLIGHT
-from lockdoctor.etcd.ttl_grpc import MAX_TIMEOUTS
+from lockdoctor.etcd.throttle import BURST_S, INITIAL_IN_FLIGHT, MAX_CATCH_UP_S
+from lockdoctor.etcd.ttl_batch import MAX_TIMEOUTS
 from lockdoctor.runtime.clock import SystemClock
-from tests.support.etcd.http2_server import (
-    RAFT_TERM,
-    Request,
-    greeting,
-    parse_ttl_request,
-    ttl_of,
-    ttl_response,
-)
-from tests.support.etcd.misbehaving_member import Script, ScriptedMember, Session, serving
+from tests.support.etcd.connections import connected, writing
+from tests.support.etcd.mock_member import RAFT_TERM, MockMember, serving, ttls_of
+from tests.support.etcd.relay import Relay
+from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import eventually, run
 
-IDS = range(0x7000, 0x7000 + 400)
-
-
-def answer_all(session: Session, requests: Sequence[Request]) -> None:
-    """Respond to every request, as etcd does."""
-    for request in requests:
-        session.answer(request)
-
-
-class ReadResult:
-    """The samples from a read, with the cluster's notes."""
-
-    def __init__(self, cluster: EtcdCluster, answers: list[Any]) -> None:
-        """Copy the notes before the cluster is closed."""
-        self.notes = list(cluster.notes)
-        self.answers = answers
-
-    def assert_complete(self, ids: Iterable[int] = IDS) -> None:
-        """Assert that each lease has exactly one sample, with the right TTLs and timestamps."""
-        assert sorted(answer.lease_id for answer in self.answers) == sorted(ids)
-        for answer in self.answers:
-            assert isinstance(answer, LeaseSample)
-            assert (answer.remaining_ttl_s, answer.granted_ttl_s) == ttl_of(answer.lease_id)
-            assert answer.raft_term == RAFT_TERM
-            assert answer.asked_at <= answer.answered_at
+IDS = [LeaseId(number) for number in range(0x7000, 0x7000 + 400)]
 
 
 async def read(
-    address: str,
-    ids: Iterable[int] = IDS,
-    *,
-    with_keys: bool = False,
-    times: int = 1,
-    clock: SystemClock | None = None,
-    per_s: float = math.inf,
-    **more: Any,
-) -> ReadResult:
-    """Connect and look up the leases."""
-    settings = ConnectionSettings(endpoints=(address,), **more)
-    cluster = await connect(settings, clock or SystemClock(), per_s)
-    try:
-        for _ in range(times):
-            leases = map(LeaseId, ids)
-            answers = [sample async for sample in cluster.read_leases(leases, with_keys=with_keys)]
-        return ReadResult(cluster, answers)
-    finally:
-        await cluster.close()
+    cluster: EtcdCluster, ids: Iterable[LeaseId] = IDS, *, with_keys: bool = False
+) -> list[Any]:
+    return [result async for result in cluster.read_leases(ids, with_keys=with_keys)]
 
 
-def serve(member: ScriptedMember, ids: Iterable[int] = IDS, **more: Any) -> ReadResult:
-    """Start the mock member and look up the leases on it."""
+@asynccontextmanager
+async def connected_to(
+    member: MockMember, max_rate: float = math.inf, **settings: Any
+) -> AsyncIterator[EtcdCluster]:
+    async with (
+        serving(member) as address,
+        connected(address, max_rate=max_rate, **settings) as cluster,
+    ):
+        yield cluster
 
-    async def scenario() -> ReadResult:
-        async with serving(member) as address:
-            return await read(address, ids, **more)
+
+def read_from(
+    member: MockMember, ids: Iterable[LeaseId] = IDS, *, with_keys: bool = False, **settings: Any
+) -> list[Any]:
+    async def scenario() -> list[Any]:
+        async with connected_to(member, **settings) as cluster:
+            return await read(cluster, ids, with_keys=with_keys)
 
     return run(scenario(), within_s=30)
 
 
-def test_repeated_reads_share_one_connection_without_fallback() -> None:
-    member = ScriptedMember(answer_all)
-    result = serve(member, times=3)
+def assert_complete(samples: list[Any], ids: Iterable[LeaseId] = IDS) -> None:
+    """Assert that each lease has exactly one sample, with the right TTLs and timestamps."""
+    assert sorted(sample.lease_id for sample in samples) == sorted(ids)
+    for sample in samples:
+        assert isinstance(sample, LeaseSample)
+        assert (sample.remaining_ttl_s, sample.granted_ttl_s) == ttls_of(sample.lease_id)
+        assert sample.raft_term == RAFT_TERM
+        assert sample.asked_at <= sample.answered_at
 
-    result.assert_complete()
-    assert result.notes == []
-    assert (member.sessions, len(member.asked), member.asked_by_rpc) == (1, 3 * len(IDS), [])
+
+class HangingMember(MockMember):
+    """Never answers about some leases, and records when the client gives those lookups up."""
+
+    def __init__(self, hanging: Iterable[LeaseId]) -> None:
+        super().__init__()
+        self.hanging = set(hanging)
+        self.given_up: set[int] = set()
+
+    async def on_lookup(self, lookup: Any, context: Any) -> None:
+        if lookup.ID in self.hanging:
+            context.add_done_callback(lambda _: self.given_up.add(lookup.ID))
+            await asyncio.Event().wait()
+
+
+def test_each_lease_is_requested_once_from_a_member_with_a_leader() -> None:
+    leader_flags = set()
+
+    class Member(MockMember):
+        async def on_lookup(self, _lookup: Any, context: Any) -> None:
+            leader_flags.add(dict(context.invocation_metadata()).get("hasleader"))
+
+    member = Member()
+    samples = read_from(member)
+
+    assert_complete(samples)
+    assert sorted(member.lookups) == [(lease_id, False) for lease_id in IDS]
+    assert {sample.attached_keys for sample in samples} == {None}
+    assert leader_flags == {"true"}
+
+
+class DenyingMember(MockMember):
+    """Denies the keys of every nth lease."""
+
+    def __init__(self, one_in: int) -> None:
+        super().__init__()
+        self.one_in = one_in
+
+    async def on_lookup(self, lookup: Any, context: Any) -> None:
+        if lookup.keys and lookup.ID % self.one_in == 0:
+            await context.abort(grpc.StatusCode.PERMISSION_DENIED, "etcdserver: permission denied")
+
+
+@pytest.mark.parametrize(("one_in", "count"), [(1, 1), (1, 400), (2, 400)])
+def test_denied_lookup_is_repeated_without_keys(one_in: int, count: int) -> None:
+    samples = read_from(DenyingMember(one_in), IDS[:count], with_keys=True)
+
+    assert_complete(samples, IDS[:count])
+    for sample in samples:
+        assert sample.attached_keys == ((b"a", b"b") if sample.lease_id % one_in else None)
+
+
+@pytest.mark.parametrize("is_denied", [False, True])
+def test_requests_stay_within_the_rate_limit(*, is_denied: bool) -> None:
+    per_s = 500
+    member = DenyingMember(1) if is_denied else MockMember()
+
+    async def scenario() -> float:
+        async with connected_to(member, per_s) as cluster:
+            started_at = time.monotonic()
+            await read(cluster, with_keys=True)
+            await read(cluster, IDS[:1])  # waits until all earlier requests are paid for
+            return time.monotonic() - started_at
+
+    took_s = run(scenario(), within_s=30)
+
+    assert len(member.lookups) == len(IDS) * (2 if is_denied else 1) + 1
+    assert len(member.lookups) <= (took_s + MAX_CATCH_UP_S + BURST_S) * per_s + 2
 
 
 class JumpingClock(SystemClock):
@@ -115,393 +151,151 @@ class JumpingClock(SystemClock):
 
 
 def test_rate_limit_that_clears_between_two_clock_reads_does_not_stall() -> None:
-    serve(ScriptedMember(answer_all), clock=JumpingClock(), per_s=100).assert_complete()
+
+    async def scenario() -> None:
+        async with serving(MockMember()) as address:
+            settings = ConnectionSettings(endpoints=(address,))
+            async with await connect(settings, JumpingClock(), 100) as cluster:
+                assert_complete(await read(cluster))
+
+    run(scenario(), within_s=30)
 
 
-def test_rate_limited_requests_are_sent_in_bursts() -> None:
-    """Waking up for each lookup would cost more than the lookup itself."""
-    batches: list[int] = []
+def test_result_is_not_held_back_while_the_next_lookup_waits_for_the_rate_limit() -> None:
 
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        batches.append(len(requests))
-        answer_all(session, requests)
+    async def scenario() -> None:
+        member = MockMember()
+        async with connected_to(member, max_rate=1 / 3600) as cluster:
+            samples = cluster.read_leases(IDS, with_keys=False)
+            assert_complete([await samples.__anext__()], IDS[:1])
+            await samples.aclose()  # type: ignore[attr-defined]  # it is a generator
+        assert len(member.lookups) == 1
 
-    ids = range(1, 801)
-    serve(ScriptedMember(script), ids, per_s=5000).assert_complete(ids)
-
-    arrived = list(accumulate(batches))
-    paced = [size for size, total in zip(batches, arrived, strict=True) if total > 550]
-    assert sum(paced) > 200
-    assert len(paced) <= sum(paced) / 5
+    run(scenario(), within_s=30)
 
 
-def test_requests_carry_few_headers_and_require_a_leader() -> None:
-    """Every header costs the server memory."""
-    headers: list[dict[str, str]] = []
+def test_retried_lookup_has_the_timestamps_of_the_attempt_that_succeeded() -> None:
+    clock = SystemClock()
+    failed_at: dict[int, float] = {}
 
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        headers.extend(request.headers for request in requests)
-        answer_all(session, requests)
+    class Member(MockMember):
+        async def on_lookup(self, lookup: Any, context: Any) -> None:
+            if lookup.ID % 10 == 3 and lookup.ID not in failed_at:
+                failed_at[lookup.ID] = clock.now()
+                await context.abort(grpc.StatusCode.UNAVAILABLE, "etcdserver: leader changed")
 
-    serve(ScriptedMember(script))
+    async def scenario() -> list[Any]:
+        async with (
+            serving(Member()) as address,
+            await connect(ConnectionSettings(endpoints=(address,)), clock) as cluster,
+        ):
+            return await read(cluster)
 
-    assert len({tuple(fields.items()) for fields in headers}) == 1
-    assert headers[0][":path"] == "/etcdserverpb.Lease/LeaseTimeToLive"
-    assert (headers[0]["te"], headers[0]["content-type"]) == ("trailers", "application/grpc")
-    assert headers[0]["hasleader"] == "true"
-    assert len(headers[0]) <= 8
-    assert "token" not in headers[0]
+    samples = run(scenario(), within_s=30)
 
-
-def in_small_bits(session: Session, requests: Sequence[Request]) -> None:
-    """Open each stream's window a few bytes at a time until its request is complete."""
-    answer_all(session, requests)
-    begun = [request.stream for request in session.peer.requests.values() if not request.is_whole]
-    session.write(b"".join(h2.window_update_frame(stream, 3) for stream in begun))
-
-
-@pytest.mark.parametrize(
-    ("settings", "script"),
-    [
-        ({h2.MAX_CONCURRENT_STREAMS: 1}, answer_all),
-        ({h2.MAX_CONCURRENT_STREAMS: 3, h2.HEADER_TABLE_SIZE: 0}, answer_all),
-        ({h2.INITIAL_WINDOW_SIZE: 5}, in_small_bits),
-        ({h2.HEADER_TABLE_SIZE: 70}, answer_all),
-    ],
-)
-def test_restrictive_http2_settings_are_respected(settings: dict[int, int], script: Script) -> None:
-
-    def watched(session: Session, requests: Sequence[Request]) -> None:
-        assert len(requests) <= settings.get(h2.MAX_CONCURRENT_STREAMS, 1000)
-        script(session, requests)
-
-    member = ScriptedMember(watched, greeting(settings))
-    result = serve(member, IDS[:30])
-
-    result.assert_complete(IDS[:30])
-    assert (result.notes, member.asked_by_rpc) == ([], [])
+    assert_complete(samples)
+    assert len(failed_at) == len(IDS) // 10
+    assert all(sample.asked_at >= failed_at.get(sample.lease_id, 0) for sample in samples)
 
 
-def test_goaway_retries_only_the_unprocessed_requests() -> None:
+@pytest.mark.parametrize("cut_at", [1, INITIAL_IN_FLIGHT, 200])
+def test_broken_connection_neither_loses_nor_duplicates_samples(cut_at: int) -> None:
+    class Member(MockMember):
+        relay: Relay
 
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        if session.number == 2:
-            answer_all(session, requests)
-        elif session.asked == len(requests):
-            last = requests[len(requests) // 2].stream
-            session.write(frame(h2.GOAWAY, 0, 0, h2.UINT32.pack(last) + b"\0\0\0\0"))
-            answer_all(session, [request for request in requests if request.stream <= last])
+        async def on_lookup(self, _lookup: Any, _context: Any) -> None:
+            if len(self.lookups) == cut_at:
+                self.relay.cut()
 
-    member = ScriptedMember(script)
-    result = serve(member)
+    member = Member()
 
-    result.assert_complete()
-    assert result.notes == []
-    assert member.sessions == 3
-    assert 0 < len(member.asked_by_rpc) < len(IDS) // 2
+    async def scenario() -> None:
+        async with serving(member) as address:
+            with Relay(address) as member.relay:
+                async with connected(member.relay.address) as cluster:
+                    assert_complete(await read(cluster))
 
-
-def test_reset_streams_are_retried_through_grpc() -> None:
-
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        for request in requests:
-            if parse_ttl_request(request)[0] % 10 == 3:
-                session.write(h2.reset_frame(request.stream, 7))
-            else:
-                session.answer(request)
-
-    member = ScriptedMember(script)
-    result = serve(member)
-
-    result.assert_complete()
-    assert result.notes == []
-    assert sorted(member.asked_by_rpc) == [lease for lease in IDS if lease % 10 == 3]
-
-
-@pytest.mark.parametrize("spoken", [0, 1, 9, 30, 60, 200, 500, 900])
-def test_broken_connection_neither_loses_nor_duplicates_samples(spoken: int) -> None:
-    ends: list[int] = []
-
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        responses = [
-            session.peer.answer(request.stream, ttl_response(parse_ttl_request(request)[0]))
-            for request in requests
-        ]
-        if session.number > 0 or not requests:
-            session.write(b"".join(responses))
-        elif session.asked == len(requests):
-            session.write(b"".join(responses)[:spoken])
-            session.close()
-            ends.extend(accumulate(map(len, responses)))
-
-    member = ScriptedMember(script)
-    result = serve(member)
-
-    result.assert_complete()
-    assert result.notes == []
-    assert member.sessions == 2
-    answered = sum(end <= spoken for end in ends)
-    assert set(member.asked_by_rpc) >= set(IDS[answered:INITIAL_IN_FLIGHT])
-    assert set(member.asked_by_rpc).isdisjoint(IDS[:answered])
-
-
-def test_repeatedly_broken_connections_fall_back_to_grpc_with_a_note() -> None:
-
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        if requests:
-            session.close()
-
-    member = ScriptedMember(script)
-    result = serve(member)
-
-    result.assert_complete()
-    (note,) = result.notes
-    assert f"accepted {MAX_FAILED_CONNECTIONS} connections without a response" in note
-    assert member.sessions == MAX_FAILED_CONNECTIONS
+    run(scenario(), within_s=30)
+    assert len(member.lookups) > len(IDS)
 
 
 def test_silent_member_raises_a_cluster_timeout() -> None:
-
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        """Never respond."""
-
-    async def scenario() -> None:
-        async with serving(ScriptedMember(script)) as address:
-            with pytest.raises(ClusterTimeoutError, match="timed out"):
-                await read(address, command_timeout_s=0.4)
-
-    run(scenario(), within_s=20)
+    with pytest.raises(ClusterTimeoutError, match="timed out"):
+        read_from(HangingMember(IDS), command_timeout_s=0.4)
 
 
-def test_few_unanswered_requests_time_out_and_are_reset() -> None:
-    lost = set(IDS[:: len(IDS) // (MAX_TIMEOUTS - 4)])
-    sessions = set()
+def test_few_unanswered_lookups_time_out_alone() -> None:
+    lost = IDS[: MAX_TIMEOUTS - 4]
 
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        sessions.add(session)
-        answer_all(
-            session, [request for request in requests if parse_ttl_request(request)[0] not in lost]
-        )
+    results = read_from(HangingMember(lost), command_timeout_s=1.5)
 
-    result = serve(ScriptedMember(script), command_timeout_s=1.5)
-
-    failed = {sample.lease_id for sample in result.answers if isinstance(sample, FailedSample)}
-    assert failed == lost
-    assert {sample.reason for sample in result.answers if isinstance(sample, FailedSample)} == {
-        NoSampleReason.TIMED_OUT
-    }
-    assert len(result.answers) == len(IDS)
-    assert sum(len(session.peer.resets) for session in sessions) == len(lost)
+    failed = {r.lease_id: r.reason for r in results if isinstance(r, FailedSample)}
+    assert failed == dict.fromkeys(lost, NoSampleReason.TIMED_OUT)
+    assert_complete([r for r in results if r.lease_id not in failed], set(IDS) - set(lost))
 
 
-def test_server_with_zero_concurrent_streams_falls_back_to_grpc() -> None:
-    member = ScriptedMember(answer_all, greeting({h2.MAX_CONCURRENT_STREAMS: 0}))
-    result = serve(member, IDS[:40])
-    result.assert_complete(IDS[:40])
-    assert len(member.asked_by_rpc) == 40
+def test_rejected_token_is_renewed_once_for_all_lookups() -> None:
+    class Member(MockMember):
+        async def on_lookup(self, _lookup: Any, context: Any) -> None:
+            if dict(context.invocation_metadata())["token"] == "token-1":
+                text = "etcdserver: invalid auth token"
+                await context.abort(grpc.StatusCode.UNAUTHENTICATED, text)
 
+    member = Member()
 
-@pytest.mark.parametrize(
-    "hello",
-    [
-        b"HTTP/1.1 400 Bad Request\r\nContent-Type: text/html\r\n\r\n<html>",
-        b"\0" * 9,
-        frame(h2.GOAWAY, 0, 0, b"\0" * 8),
-    ],
-)
-def test_non_http2_greeting_falls_back_to_grpc_with_a_note(hello: bytes) -> None:
-    member = ScriptedMember(answer_all, hello)
-    result = serve(member)
-
-    result.assert_complete()
-    (note,) = result.notes
-    assert note.startswith("Lease requests fell back to the slower gRPC client: the")
-    assert "does not speak HTTP/2" in note
-    assert (member.asked, sorted(member.asked_by_rpc)) == ([], list(IDS))
-
-
-def test_incomplete_greeting_falls_back_to_grpc_with_a_note() -> None:
-    member = ScriptedMember(answer_all, b"\0\0\0")
-    result = serve(member, dial_timeout_s=0.3)
-    result.assert_complete()
-    assert len(result.notes) == 1
-
-
-def wrong_lease(session: Session, request: Request) -> bytes:
-    """Return a response for a different lease."""
-    return session.peer.answer(request.stream, ttl_response(parse_ttl_request(request)[0] + 1))
-
-
-def no_message(session: Session, request: Request) -> bytes:
-    """Return a response that is not valid protobuf."""
-    return session.peer.answer(request.stream, b"\xff\xff\xff")
-
-
-def web_page(session: Session, request: Request) -> bytes:
-    """Return an HTML response."""
-    fields = ((":status", "200"), ("content-type", "text/html"))
-    head = frame(h2.HEADERS, h2.END_HEADERS, request.stream, session.peer.headers(fields))
-    return head + frame(h2.DATA, h2.END_STREAM, request.stream, b"<html>")
-
-
-def garbage(session: Session, request: Request) -> bytes:
-    """Return bytes that are not HTTP/2 frames."""
-    del session, request
-    return bytes(range(256)) * 4
-
-
-@pytest.mark.parametrize("broken", [wrong_lease, no_message, web_page, garbage])
-def test_malformed_response_falls_back_to_grpc_with_a_note(broken: Any) -> None:
-
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        for number, request in enumerate(requests):
-            if number == 5:
-                session.write(broken(session, request))
-            else:
-                session.answer(request)
-
-    member = ScriptedMember(script)
-    result = serve(member)
-
-    result.assert_complete()
-    (note,) = result.notes
-    assert note.endswith(", which the fast reader does not support.")
-    assert member.sessions == 1
-    assert member.asked_by_rpc
-
-
-@pytest.mark.parametrize("seed", range(8))
-def test_corrupted_bytes_give_one_result_per_lease_or_a_timeout(seed: int) -> None:
-    rng = random.Random(seed)  # noqa: S311  # no secret
-
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        for request in requests:
-            response = bytearray(
-                session.peer.answer(request.stream, ttl_response(parse_ttl_request(request)[0]))
-            )
-            if rng.random() < 0.02:
-                at = rng.randrange(len(response))
-                response[at : at + rng.randrange(9)] = rng.randbytes(rng.randrange(9))
-            session.write(bytes(response))
-
-    member = ScriptedMember(script)
-    try:
-        result = serve(member, command_timeout_s=1.0)
-    except ClusterTimeoutError as silent:
-        assert "timed out" in str(silent)  # noqa: PT017  # a timeout is also acceptable
-    else:
-        assert sorted(answer.lease_id for answer in result.answers) == list(IDS)
-
-
-@pytest.mark.parametrize(("one_in", "count"), [(1, 1), (1, 400), (2, 400)])
-def test_denied_lookup_is_retried_without_keys_on_the_same_connection(
-    one_in: int, count: int
-) -> None:
-
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        for request in requests:
-            lease_id, wants_keys = parse_ttl_request(request)
-            if wants_keys and lease_id % one_in == 0:
-                session.write(
-                    session.peer.refuse(request.stream, 7, "etcdserver: permission denied")
-                )
-            else:
-                session.answer(request, [b"b", b"a"] if wants_keys else [])
-
-    member = ScriptedMember(script)
-    result = serve(member, IDS[:count], with_keys=True, command_timeout_s=60.0)
-
-    result.assert_complete(IDS[:count])
-    for answer in result.answers:
-        assert answer.attached_keys == ((b"a", b"b") if answer.lease_id % one_in else None)
-    assert (member.sessions, member.asked_by_rpc) == (1, [])
-
-
-def test_rejected_token_is_refreshed_once() -> None:
-    carried: list[str] = []
-
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        for request in requests:
-            carried.append(request.headers["token"])
-            if carried[-1] == "token-1":
-                refusal = "etcdserver: invalid auth token"
-                session.write(session.peer.refuse(request.stream, 16, refusal))
-            else:
-                session.answer(request)
-
-    member = ScriptedMember(script)
-    result = serve(member, user="root", password="secret")
-
-    result.assert_complete()
-    assert (result.notes, member.tokens, member.sessions) == ([], 2, 1)
-    assert carried == sorted(carried)
-    assert set(carried) == {"token-1", "token-2"}
-    assert sorted(member.asked_by_rpc) == sorted(
-        lease for (lease, _), token in zip(member.asked, carried, strict=True) if token == "token-1"
-    )
-
-
-def test_exhausted_stream_ids_open_a_new_connection() -> None:
-    member = ScriptedMember(answer_all)
-
-    async def scenario() -> ReadResult:
-        async with serving(member) as address:
-            settings = ConnectionSettings(endpoints=(address,))
-            cluster = await connect(settings, SystemClock(), math.inf)
-            first = [a async for a in cluster.read_leases([LeaseId(IDS[0])], with_keys=False)]
-            (pipe,) = cluster._leases.pool._connections
-            pipe._calls._writer.next_stream = h2.MAX_INT31 - 8
-            rest = [a async for a in cluster.read_leases(map(LeaseId, IDS[1:]), with_keys=False)]
-            await cluster.close()
-            return ReadResult(cluster, first + rest)
-
-    run(scenario()).assert_complete()
-    assert (member.sessions, member.asked_by_rpc) == (2, [])
+    assert_complete(read_from(member, user="root", password="secret"))
+    assert member.token_count == 2
 
 
 def test_concurrent_reads_are_independent() -> None:
-    member = ScriptedMember(answer_all)
 
     async def scenario() -> None:
-        async with serving(member) as address:
-            settings = ConnectionSettings(endpoints=(address,))
-            cluster = await connect(settings, SystemClock(), math.inf)
-            first = cluster.read_leases(map(LeaseId, IDS), with_keys=False)
+        async with connected_to(MockMember()) as cluster:
+            first = cluster.read_leases(IDS, with_keys=False)
             begun = [await first.__anext__()]
-            abandoned = cluster.read_leases(map(LeaseId, IDS), with_keys=False)
+            abandoned = cluster.read_leases(IDS, with_keys=False)
             assert await abandoned.__anext__()
             await abandoned.aclose()  # type: ignore[attr-defined]  # it is a generator
-            second = [a async for a in cluster.read_leases(map(LeaseId, IDS), with_keys=False)]
-            ReadResult(cluster, second).assert_complete()
-            ReadResult(cluster, begun + [a async for a in first]).assert_complete()
-            await cluster.close()
+            assert_complete(await read(cluster))
+            assert_complete(begun + [sample async for sample in first])
 
-    run(scenario())
+    run(scenario(), within_s=30)
 
 
-def test_abandoned_read_resets_its_streams_and_keeps_the_connection() -> None:
-    sessions = set()
-
-    def script(session: Session, requests: Sequence[Request]) -> None:
-        sessions.add(session)
-        session.waiting += requests
-        if session.asked < 40:
-            answer_all(session, requests[:1])
-        else:
-            answer_all(session, requests)
+def test_canceled_read_gives_up_its_lookups_and_keeps_the_connection() -> None:
+    """Ctrl-C cancels a read that hangs."""
 
     async def scenario() -> None:
-        async with serving(ScriptedMember(script)) as address:
-            settings = ConnectionSettings(endpoints=(address,))
-            cluster = await connect(settings, SystemClock(), math.inf)
-            sample = cluster.read_leases(map(LeaseId, IDS[:16]), with_keys=False)
-            assert await sample.__anext__()
-            await sample.aclose()  # type: ignore[attr-defined]  # it is a generator
-            (session,) = sessions
-            await eventually(lambda: len(session.peer.resets) == 15, within_s=10)
-            session.asked = 100
-            answers = [a async for a in cluster.read_leases(map(LeaseId, IDS), with_keys=False)]
-            ReadResult(cluster, answers).assert_complete()
-            await cluster.close()
+        member = HangingMember(IDS)
+        async with connected_to(member, command_timeout_s=3600.0) as cluster:
+            reading = asyncio.ensure_future(read(cluster))
+            await eventually(lambda: len(member.lookups) == INITIAL_IN_FLIGHT, within_s=10)
+            reading.cancel()
+            await eventually(lambda: len(member.given_up) == INITIAL_IN_FLIGHT, within_s=10)
+            member.hanging.clear()
+            assert_complete(await read(cluster))
+            assert reading.cancelled()
+
+    run(scenario(), within_s=30)
+
+
+@pytest.mark.etcd
+def test_sample_timestamps_bound_the_true_lease_deadline(
+    etcd: EtcdServer
+) -> None:
+
+    async def scenario() -> None:
+        async with (
+            connected(etcd.endpoint, max_rate=1e9) as cluster,
+            writing(etcd.address) as writer,
+        ):
+            clock_started = await cluster.status()
+            leases = [await writer.grant(30) for _ in range(200)]
+            granted_by = (await cluster.status()).asked_at
+            async for sample in cluster.read_leases(leases, with_keys=False):
+                assert isinstance(sample, LeaseSample)
+                assert sample.asked_at + sample.remaining_ttl_s <= granted_by + 30
+                latest = sample.answered_at + sample.remaining_ttl_s + 1
+                assert latest >= clock_started.answered_at + 30
 
     run(scenario())

@@ -21,14 +21,11 @@ from tests.support.etcd.writer import Writer
 
 @asynccontextmanager
 async def connected(
-    *endpoints: str, max_rate: float = MAX_LOOKUPS_PER_S, is_pipelined: bool = True, **settings: Any
+    *endpoints: str, max_rate: float = MAX_LOOKUPS_PER_S, **settings: Any
 ) -> AsyncIterator[EtcdCluster]:
     """Connect to a cluster, and close the connection afterward."""
     cluster = await connect(
-        ConnectionSettings(endpoints=endpoints, **settings),
-        SystemClock(),
-        max_rate,
-        is_pipelined=is_pipelined,
+        ConnectionSettings(endpoints=endpoints, **settings), SystemClock(), max_rate
     )
     try:
         yield cluster

@@ -31,7 +31,8 @@ ANSWERS = st.lists(st.tuples(st.integers(1, 400), MOMENTS_S, st.booleans()), max
 def answer(window: ConcurrencyLimit, took_s: float, rounds: int = 1) -> int:
     """Complete full windows of requests at this latency, and return the new limit."""
     for _ in range(rounds):
-        window.record_responses(window.size, took_s, was_full=True)
+        for _ in range(window.size):
+            window.record_response(took_s, was_full=True)
     return window.size
 
 
@@ -39,7 +40,8 @@ def answer(window: ConcurrencyLimit, took_s: float, rounds: int = 1) -> int:
 def test_limit_stays_within_bounds(answers: list[tuple[int, float, bool]]) -> None:
     window = ConcurrencyLimit()
     for count, took_s, was_full in answers:
-        window.record_responses(count, took_s, was_full=was_full)
+        for _ in range(count):
+            window.record_response(took_s, was_full=was_full)
         assert MIN_IN_FLIGHT <= window.size <= MAX_IN_FLIGHT
 
 
@@ -86,8 +88,8 @@ def test_small_latency_increase_does_not_shrink_the_limit(took_s: float, more_s:
 def test_unused_limit_does_not_grow() -> None:
     """If the rate limiter allows fewer requests, the member's capacity is unknown."""
     window = ConcurrencyLimit()
-    for _ in range(100):
-        window.record_responses(INITIAL_IN_FLIGHT, 0.001, was_full=False)
+    for _ in range(100 * INITIAL_IN_FLIGHT):
+        window.record_response(0.001, was_full=False)
     assert window.size == INITIAL_IN_FLIGHT
 
 
@@ -117,7 +119,7 @@ def simulate_lookups(
             free_at = max(now, free_at) + 1 / (per_s if now < busy_from_s else busy_per_s)
             heapq.heappush(in_flight, (free_at, now))
         now, asked_at = heapq.heappop(in_flight)
-        window.record_responses(1, now - asked_at, was_full=True)
+        window.record_response(now - asked_at, was_full=True)
         sizes.append(window.size)
     return sizes
 
@@ -172,7 +174,8 @@ def test_late_timer_does_not_lower_the_rate(late_s: float) -> None:
             await clock.sleep(rate_limiter.wait_s() + late_s)
         return sent
 
-    assert run(scenario()) == pytest.approx(5000 * (1 + MAX_CATCH_UP_S), abs=30 + 5000 * late_s)
+    expected = 5000 * (1 + MAX_CATCH_UP_S + BURST_S)
+    assert run(scenario()) == pytest.approx(expected, abs=30 + 5000 * late_s)
 
 
 def test_idle_time_does_not_increase_the_burst() -> None:
@@ -187,25 +190,10 @@ def test_idle_time_does_not_increase_the_burst() -> None:
             rate_limiter.consume(due)
         return sent
 
-    assert run(scenario()) == pytest.approx(5000 * MAX_CATCH_UP_S, abs=11)
+    assert run(scenario()) == pytest.approx(5000 * (MAX_CATCH_UP_S + BURST_S), abs=1)
 
 
 def test_infinite_rate_never_waits() -> None:
     rate_limiter = RateLimiter(FakeClock(), math.inf)
     rate_limiter.consume(10**9)
     assert (rate_limiter.available(7), rate_limiter.wait_s()) == (7, 0)
-
-
-@pytest.mark.parametrize("per_s", [0.5, 5000.0])
-def test_acquire_and_consume_share_one_budget(per_s: float) -> None:
-    clock = FakeClock(0.0)
-    rate_limiter = RateLimiter(clock, per_s)
-
-    async def scenario() -> None:
-        rate_limiter.consume(math.floor(MAX_CATCH_UP_S * per_s))
-        for _ in range(100):
-            await rate_limiter.acquire()
-            rate_limiter.consume(1)
-
-    run(scenario())
-    assert clock.now() == pytest.approx(200 / per_s, abs=2.5 / per_s + 2 * BURST_S)

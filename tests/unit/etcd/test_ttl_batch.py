@@ -1,162 +1,129 @@
-"""The lease response decoder agrees with protobuf on every input."""
+"""Bulk lease lookups on a scripted connection: concurrency and failures."""
 
 from __future__ import annotations
 
+import asyncio
 from typing import Any
 
-from google.protobuf.message import DecodeError
-from hypothesis import given
-from hypothesis import strategies as st
+import pytest
 
-from lockdoctor.core.locks.leases import LeaseId, Sample
-from lockdoctor.etcd.connection.connection import Attempt
-from lockdoctor.etcd.http2.stream import DEADLINE_EXCEEDED, OK, UnaryCall
-from lockdoctor.etcd.protos import rpc, to_sample
-from lockdoctor.etcd.ttl_batch import decode_results, encode_request
-
-ATTEMPT: Any = None
-"""A placeholder, because nothing is retried here."""
-
-ASKED_AT, AT = 1.0, 2.0
-
-
-def any_cluster(_message: Any, _attempt: Attempt) -> None:
-    """Accept a response from any cluster."""
-
-
-IDS = (1, 127, 128, 16_384, 0x694D_0000_0000_0001, 2**63 - 1, -1)
-"""Lease IDs whose varints take from one to ten bytes."""
-
-headers = st.builds(
-    rpc.ResponseHeader, member_id=st.sampled_from([1, 2**62]), raft_term=st.sampled_from([0, 7])
+from lockdoctor.core.locks.leases import FailedSample, LeaseId, LeaseSample, NoSampleReason
+from lockdoctor.errors import (
+    AccessDeniedError,
+    ClusterError,
+    ClusterTimeoutError,
+    ClusterUnreachableError,
 )
-usual = st.builds(
-    rpc.LeaseTimeToLiveResponse,
-    header=st.one_of(st.none(), headers),
-    ID=st.sampled_from(IDS),
-    TTL=st.sampled_from([-1, 0, 300]),
-    grantedTTL=st.sampled_from([0, 600]),
-).map(lambda message: message.SerializeToString())
-oddities = st.sampled_from(
-    [b"", b"\x10\x01", b"\x18\x09", b"\x20\x00", b"\x2a\x01k", b"\x0a\x02\x20\x09", b"\x98\x06\x01"]
-)
-"""Extra fields to add to a response: an ID, TTLs, a key, a header, an unknown field."""
-odd = st.one_of(st.tuples(usual, oddities).map(b"".join), st.tuples(oddities, usual).map(b"".join))
-broken = st.one_of(
-    st.binary(max_size=40),
-    st.tuples(usual, st.integers(0, 40)).map(lambda cut: cut[0][: cut[1]]),
-)
+from lockdoctor.etcd.connection.connection import Connection, Method, Response
+from lockdoctor.etcd.protos import rpc
+from lockdoctor.etcd.throttle import MAX_IN_FLIGHT
+from lockdoctor.etcd.ttl_batch import MAX_TIMEOUTS, LeaseReader
+from tests.support.eventually import run
+from tests.support.fakes.cluster import FakeClock
 
 
-def answered(lease_id: int, body: bytes, *, with_keys: bool = False, status: int = OK) -> UnaryCall:
-    asked = LeaseId(lease_id)
-    attempt: Attempt = ATTEMPT
-    call = UnaryCall(encode_request(asked, with_keys=with_keys), (asked, with_keys, attempt))
-    call.asked_at, call.status, call.body = ASKED_AT, status, body
-    return call
+class ScriptedConnection(Connection):
+    """A connection whose response depends on the lease ID."""
+
+    def __init__(self, clock: FakeClock, errors: dict[int, ClusterError]) -> None:
+        """Set the error for each lease ID; the error at key 0 applies to all lookups with keys."""
+        self.most_outstanding = 0
+        self.outstanding: list[int] = []
+        self.answers_in_s = 0.01
+        self._outstanding = 0
+        self._fake_clock = clock
+        self._errors = errors
+
+    async def call(self, method: Method, request: Any, what: str) -> Response:
+        """Respond after a delay."""
+        del method
+        asked_at = self._fake_clock.now()
+        self._outstanding += 1
+        self.most_outstanding = max(self.most_outstanding, self._outstanding)
+        self.outstanding.append(self._outstanding)
+        await self._fake_clock.sleep(self.answers_in_s)
+        self._outstanding -= 1
+        error = self._errors.get(request.ID) or (self._errors.get(0) if request.keys else None)
+        if error is not None:
+            raise error
+        message = rpc.LeaseTimeToLiveResponse(TTL=5, grantedTTL=10, keys=[b"b", b"a"])
+        return Response(asked_at, self._fake_clock.now(), message, what)
 
 
-def decoded(call: UnaryCall) -> Sample | None:
-    """Decode the response with protobuf alone, as the reference."""
-    lease_id, with_keys, _ = call.context
-    try:
-        message = rpc.LeaseTimeToLiveResponse.FromString(call.body)
-    except DecodeError:
-        return None
-    if lease_id != message.ID:
-        return None
-    return to_sample(message, lease_id, ASKED_AT, AT, with_keys=with_keys)
+def read(errors: dict[int, ClusterError], ids: range, rate: float = 1e9) -> list[Any]:
+    """Look up leases on a scripted connection."""
+
+    async def scenario() -> list[Any]:
+        clock = FakeClock()
+        reader = LeaseReader(ScriptedConnection(clock, errors), clock, rate)
+        return [answer async for answer in reader.read(map(LeaseId, ids), with_keys=True)]
+
+    return run(scenario())
 
 
-@given(
-    st.lists(
-        st.tuples(
-            st.one_of(usual, usual, odd, broken), st.sampled_from([None, *IDS]), st.booleans()
-        ),
-        max_size=30,
-    )
-)
-def test_decoded_samples_match_protobuf(
-    conversation: list[tuple[bytes, int | None, bool]],
-) -> None:
-    calls = [
-        answered(other_id or id_in(body) or 1, body, with_keys=with_keys)
-        for body, other_id, with_keys in conversation
-    ]
-    samples, failed = decode_results(calls, AT, any_cluster)
+def test_requests_in_flight_and_tasks_are_bounded() -> None:
 
-    expected = {call: decoded(call) for call in calls}
-    assert samples == [sample for sample in expected.values() if sample is not None]
-    assert [failure.call for failure in failed] == [
-        call for call in calls if expected[call] is None
-    ]
-    assert all(failure.protocol_error is not None for failure in failed)
+    async def scenario() -> ScriptedConnection:
+        clock = FakeClock()
+        connection = ScriptedConnection(clock, {})
+        reader = LeaseReader(connection, clock, 1e9)
+        tasks = 0
+        async for _ in reader.read(map(LeaseId, range(1, 2000)), with_keys=False):
+            tasks = max(tasks, len(asyncio.all_tasks()))
+        assert tasks < MAX_IN_FLIGHT + 10
+        return connection
+
+    assert run(scenario()).most_outstanding == MAX_IN_FLIGHT
 
 
-def id_in(body: bytes) -> int:
-    """Return the lease ID in a response, or 1 if it does not parse."""
-    try:
-        return int(rpc.LeaseTimeToLiveResponse.FromString(body).ID)
-    except DecodeError:
-        return 1
+def test_concurrency_drops_while_responses_are_slow_and_recovers() -> None:
+
+    async def scenario() -> ScriptedConnection:
+        clock = FakeClock()
+        connection = ScriptedConnection(clock, {})
+        reader = LeaseReader(connection, clock, 1e9)
+        answered = 0
+        async for _ in reader.read(map(LeaseId, range(1, 9000)), with_keys=False):
+            answered += 1
+            connection.answers_in_s = 0.1 if 1000 < answered < 2000 else 0.01
+        assert answered == 8999
+        return connection
+
+    outstanding = run(scenario()).outstanding
+    assert max(outstanding[800:1000]) == MAX_IN_FLIGHT
+    assert max(outstanding[1940:1990]) <= 4
+    assert max(outstanding[8000:]) == MAX_IN_FLIGHT
 
 
-def etcd_response(lease_id: int, remaining_ttl_s: int = 55, granted_ttl_s: int = 60) -> bytes:
-    """Return a response as etcd would serialize it."""
-    header = rpc.ResponseHeader(cluster_id=2**63 + 5, member_id=2**62, revision=9, raft_term=4)
-    serialized: bytes = rpc.LeaseTimeToLiveResponse(
-        header=header, ID=lease_id, TTL=remaining_ttl_s, grantedTTL=granted_ttl_s
-    ).SerializeToString()
-    return serialized
+def test_lease_is_sampled_without_keys_when_keys_are_denied() -> None:
+    answers = read({0: AccessDeniedError("no")}, range(1, 5))
+
+    assert len(answers) == 4
+    assert all(isinstance(a, LeaseSample) and a.attached_keys is None for a in answers)
 
 
-def test_last_of_two_lease_id_fields_wins() -> None:
-    twice = [etcd_response(1) + b"\x10\x01", etcd_response(127) + b"\x10\x01"]
-    samples, failed = decode_results(map(answered, (1, 127), twice), AT, any_cluster)
+def test_failed_lookup_yields_a_failed_sample_and_the_rest_continue() -> None:
+    errors: dict[int, ClusterError] = {
+        1: AccessDeniedError("no"),
+        2: ClusterTimeoutError("slow"),
+        3: ClusterError("odd\nthing"),
+    }
+    answers = {answer.lease_id: answer for answer in read(errors, range(1, 10))}
 
-    assert [sample.lease_id for sample in samples] == [1]
-    assert [failure.call.context[0] for failure in failed] == [127]
-
-
-def test_response_for_another_lease_is_a_failure() -> None:
-    right, wrong = answered(7, etcd_response(7)), answered(7, etcd_response(8))
-    samples, failed = decode_results([right, wrong], AT, any_cluster)
-    assert (len(samples), [failure.call for failure in failed]) == (1, [wrong])
-
-
-def test_attached_keys_are_none_unless_requested() -> None:
-    without = answered(1, etcd_response(1))
-    body = without.body.replace(b"\x10\x01", b"\x10\x01\x10\x01")
-    samples, _ = decode_results([without, answered(1, body, with_keys=True)], AT, any_cluster)
-    assert [getattr(sample, "attached_keys", "gone") for sample in samples] == [None, ()]
+    failed = {n: a.reason for n, a in answers.items() if isinstance(a, FailedSample)}
+    assert failed == {1: NoSampleReason.DENIED, 2: NoSampleReason.TIMED_OUT, 3: "odd thing"}
+    assert len(answers) == 9
 
 
-def test_failed_call_yields_no_sample_despite_its_body() -> None:
-    whole, failed = (
-        answered(7, etcd_response(7)),
-        answered(7, etcd_response(7), status=DEADLINE_EXCEEDED),
-    )
-    samples, lookups = decode_results([whole, failed], AT, any_cluster)
-    assert (len(samples), lookups) == (1, [(failed, None)])
+def test_unreachable_cluster_fails_the_whole_read() -> None:
+    with pytest.raises(ClusterUnreachableError):
+        read({500: ClusterUnreachableError("gone")}, range(1, 1000))
 
 
-def test_cluster_id_is_checked_on_every_response() -> None:
-    """A response from another cluster may differ only in its header."""
-    bodies = [
-        rpc.LeaseTimeToLiveResponse(
-            header=rpc.ResponseHeader(cluster_id=cluster_id, member_id=1, raft_term=7),
-            ID=1,
-            TTL=3,
-            grantedTTL=9,
-        ).SerializeToString()
-        for cluster_id in (0xA, 0xB)
-    ]
-    asked: list[int] = []
+def test_many_consecutive_timeouts_fail_the_whole_read() -> None:
+    slow: dict[int, ClusterError] = {n: ClusterTimeoutError("slow") for n in range(1, 1000)}
+    with pytest.raises(ClusterTimeoutError):
+        read(slow, range(1, 1000))
 
-    def note(answer: Any, _attempt: Attempt) -> None:
-        asked.append(answer.header.cluster_id)
-
-    for body in (bodies[0], bodies[0], bodies[1], bodies[1]):
-        decode_results([answered(1, body)], AT, note)
-
-    assert asked == [0xA, 0xA, 0xB, 0xB]
+    few_timeouts = {n: slow[n] for n in range(1, MAX_TIMEOUTS)}
+    assert len(read(few_timeouts, range(1, 1000))) == 999

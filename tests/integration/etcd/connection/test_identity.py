@@ -8,6 +8,7 @@ from contextlib import asynccontextmanager
 from pathlib import Path
 from typing import Any
 
+import grpc
 import pytest
 
 from lockdoctor.core.locks.actions import WriteOutcome
@@ -21,8 +22,7 @@ from lockdoctor.etcd.writer import EtcdWriter
 from lockdoctor.runtime.clock import SystemClock
 from tests.support.etcd.connections import connected, writing
 from tests.support.etcd.grpc_proxy import grpc_proxy
-from tests.support.etcd.http2_server import Request
-from tests.support.etcd.misbehaving_member import ScriptedMember, Session, serving
+from tests.support.etcd.mock_member import MockMember, serving
 from tests.support.etcd.relay import Relay
 from tests.support.etcd.servers import EtcdServer
 from tests.support.eventually import run
@@ -142,15 +142,14 @@ ClusterCall = Callable[[EtcdCluster], Awaitable[Any]]
 
 
 @pytest.mark.etcd
-@pytest.mark.parametrize("is_pipelined", [True, False])
 @pytest.mark.parametrize("ask", READS)
 def test_swapped_cluster_fails_this_call_and_all_later_ones(
-    pair: tuple[EtcdServer, EtcdServer], ask: ClusterCall, *, is_pipelined: bool
+    pair: tuple[EtcdServer, EtcdServer], ask: ClusterCall
 ) -> None:
     ours, theirs = pair
 
     async def scenario(relay: Relay) -> None:
-        async with connected(relay.address, is_pipelined=is_pipelined) as cluster:
+        async with connected(relay.address) as cluster:
             cluster_id = (await cluster.status()).cluster_id
             await _look_up(cluster)
             relay.swap(theirs.address)
@@ -168,27 +167,6 @@ def test_swapped_cluster_fails_this_call_and_all_later_ones(
                 with pytest.raises(WrongClusterError):
                     await again(cluster)
             assert not any(b"etcdserverpb" in request for request in asked)
-
-    with Relay(ours.address) as relay:
-        run(scenario(relay))
-
-
-@pytest.mark.etcd
-def test_cluster_swap_seen_only_by_the_pipelined_reader_aborts_the_run(
-    pair: tuple[EtcdServer, EtcdServer],
-) -> None:
-    """The pipelined reader has its own connection, which may reach another server."""
-    ours, theirs = pair
-
-    async def scenario(relay: Relay) -> None:
-        async with connected(relay.address) as cluster:
-            await cluster.keys(b"/wrong/")
-            relay.upstream = theirs.address
-
-            with pytest.raises(WrongClusterError):
-                await _look_up(cluster)
-            with pytest.raises(WrongClusterError):
-                await cluster.keys(b"/wrong/")
 
     with Relay(ours.address) as relay:
         run(scenario(relay))
@@ -292,7 +270,7 @@ async def _revision(server: EtcdServer) -> int:
         return (await cluster.status()).revision
 
 
-class SplitClusterMember(ScriptedMember):
+class SplitClusterMember(MockMember):
     """A mock member that can report different cluster IDs for reads and writes."""
 
     def __init__(self, *, reads: int = OURS, write: Any = None) -> None:
@@ -303,21 +281,19 @@ class SplitClusterMember(ScriptedMember):
             reads: The cluster ID in read responses.
             write: The response to a write.
         """
-        super().__init__(lambda _session, _requests: None)
+        super().__init__()
         self.reads = reads
         self.write = write
         self.reads_after: int | None = None
         """The cluster ID in read responses after the first write."""
         self.writes = 0
 
-    def reply(self, request: Request) -> bytes:
-        """Respond to a call from the grpcio client."""
-        method = request.headers[":path"].rpartition("/")[2]
+    async def reply(self, method: str, _request: bytes, _context: Any) -> Any:
+        """Respond with the cluster ID that is set for this kind of call."""
         if method in {"Txn", "LeaseGrant", "LeaseRevoke"}:
             self.writes += 1
             self.reads = self.reads if self.reads_after is None else self.reads_after
-            written: bytes = self.write.SerializeToString()
-            return written
+            return self.write
         answers = {
             "Status": rpc.StatusResponse(
                 header=header(self.reads), version="3.5.0", leader=1, raftTerm=2
@@ -325,12 +301,11 @@ class SplitClusterMember(ScriptedMember):
             "Range": rpc.RangeResponse(header=header(self.reads)),
             "LeaseTimeToLive": rpc.LeaseTimeToLiveResponse(header=header(self.reads), TTL=-1),
         }
-        read: bytes = answers[method].SerializeToString()
-        return read
+        return answers[method]
 
 
 @asynccontextmanager
-async def _key_writer(member: ScriptedMember) -> AsyncIterator[EtcdWriter]:
+async def _key_writer(member: MockMember) -> AsyncIterator[EtcdWriter]:
     async with serving(member) as address, connected(address) as cluster:
         yield EtcdWriter(cluster.connection, SystemClock())
 
@@ -356,6 +331,23 @@ def test_write_answered_by_another_cluster_reports_its_outcome(answer: Any, beca
             with pytest.raises(WrongClusterError):
                 await key_writer.delete([_hold()])
             assert member.writes == 1
+
+    run(scenario())
+
+
+def test_lookup_answered_by_another_cluster_on_the_same_connection_aborts_the_run() -> None:
+    """A load balancer can send each request to a different server."""
+
+    async def scenario() -> None:
+        member = SplitClusterMember()
+        async with serving(member) as address, connected(address) as cluster:
+            await _look_up(cluster)
+            member.reads = THEIRS
+            with pytest.raises(WrongClusterError):
+                await _look_up(cluster)
+            member.reads = OURS
+            with pytest.raises(WrongClusterError):
+                await _keys(cluster)
 
     run(scenario())
 
@@ -390,16 +382,12 @@ def test_server_without_a_cluster_id_is_read_only() -> None:
 class LeaseNotFoundMember(SplitClusterMember):
     """Fails every revoke with "lease not found", an error that has no response header."""
 
-    def refuse(self, session: Session, request: Request) -> bool:
+    async def reply(self, method: str, request: bytes, context: Any) -> Any:
         """Fail the request if it is a revoke."""
-        if not request.headers[":path"].endswith("/LeaseRevoke"):
-            return False
-        self.writes += 1
-        self.reads = self.reads if self.reads_after is None else self.reads_after
-        session.write(
-            session.peer.refuse(request.stream, 5, "etcdserver: requested lease not found")
-        )
-        return True
+        response = await super().reply(method, request, context)
+        if method == "LeaseRevoke":
+            await context.abort(grpc.StatusCode.NOT_FOUND, "etcdserver: requested lease not found")
+        return response
 
 
 def test_lease_not_found_from_another_cluster_is_a_mismatch() -> None:

@@ -83,7 +83,7 @@ async def connects(endpoint: str, **settings: Any) -> None:
         ids = map(LeaseId, range(1, 300))
         samples = [answer async for answer in cluster.read_leases(ids, with_keys=True)]
         assert sum(isinstance(answer, LeaseNotFound) for answer in samples) == 299
-        assert cluster.notes == []  # the pipelined reader completed its handshake too
+        assert cluster.notes == []
 
 
 async def connect_error(endpoint: str, **settings: Any) -> str:
