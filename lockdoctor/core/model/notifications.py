@@ -21,7 +21,7 @@ class Notified(Struct, frozen=True, kw_only=True, omit_defaults=True):
     severity: int
     """The worst severity sent so far, so that a flapping finding escalates only once."""
     stage: int | None
-    """The `AlertStage` sent with that severity; None if imported from a `StoredNotification`."""
+    """The `AlertStage` sent with that severity; None if 1.x took it over from 0.5.0."""
     last_severity: int
     hold: Hold | None = None
     was_outlier: bool = False
@@ -45,7 +45,7 @@ class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """The status word of a verdict."""
     since_at: float
     cluster_id: int | None = None
-    """None if the finding is a failed check, or was imported from a `StoredNotification`."""
+    """None if the finding is a failed check, or if 1.x took it over from 0.5.0."""
     hold: Hold | None = None
     """The hold whose end resolves the finding; None if the finding is not about a hold."""
     held_s: float = 0.0
@@ -107,11 +107,7 @@ class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
     ended_count: int = 0
     """How many of the incident's findings ended while others were still open."""
     ended_names: tuple[bytes, ...] = ()
-    """
-    The last few locks of those findings that a message had reported, latest first.
-
-    1.1.0 and earlier drop them when they rewrite the record, and keep only the count.
-    """
+    """The last few locks of those findings that a message had reported, latest first."""
     closed_at: float | None = None
 
 
@@ -191,7 +187,7 @@ UpdateAlertRecord: TypeAlias = Callable[[AlertRecord | None], AlertRecord]
 
 
 class StoredNotification(Struct, frozen=True, kw_only=True):
-    """A finding as stored by 0.5.0 and earlier. It is imported into a job's first `AlertRecord`."""
+    """A finding as stored by 0.5.0 and earlier. A job's first check converts it."""
 
     subject: str
     lock_name: bytes | None

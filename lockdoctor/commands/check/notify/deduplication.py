@@ -32,6 +32,7 @@ from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
 from lockdoctor.core.model.notifications import (
     AlertRecord,
     ConfirmedRevoke,
+    StoredNotification,
     confirmed_revokes_scope,
 )
 from lockdoctor.errors import HistoryError
@@ -91,13 +92,12 @@ class RecordStore(contextlib.ExitStack):
         notes = self._history.notes if self._history else []
         return [make_lost_history_note(notes.pop()) for _ in range(len(notes))]
 
-    def load_old_record(self, scope: str, at: float, repeat_s: float) -> AlertRecord:
-        """Load the notifications that lockdoctor 0.5.0 or earlier sent, as an alert record."""
+    def load_old_notifications(self, scope: str) -> Sequence[StoredNotification]:
+        """Load what lockdoctor 0.5.0 or earlier has sent; nothing if the history is unusable."""
         with contextlib.suppress(HistoryError):
             if self._history and scope:
-                rows = self._history.load_old_notifications(scope)
-                return adopt_old_notifications(rows, at, repeat_s)
-        return _EMPTY
+                return self._history.load_old_notifications(scope)
+        return ()
 
     def load_confirmed_revokes(self, cluster_id: int) -> Sequence[ConfirmedRevoke]:
         """Load the revokes that people confirmed in a cluster; none if the history is unusable."""
@@ -111,10 +111,10 @@ class RecordStore(contextlib.ExitStack):
         """
         Let a job keep its alert record after the endpoints in its config file were edited.
 
-        A record's key (its scope) depends on the endpoints, so editing them changes the key. The
-        key's format has to stay as it is, because older releases may share the history. The job
-        therefore stores a second record, the pointer, under a key that does not depend on the
-        endpoints. The pointer names the alert record that is in use.
+        A record's key (its scope) depends on the endpoints, so editing them changes the key. No
+        other key would do in a shared history: hosts that check the same cluster must share a
+        record, and hosts whose files have the same path but other endpoints must not. So each host
+        also stores a pointer to its record, under a key that does not depend on the endpoints.
 
         Args:
             may_create: Whether to store the pointer if there is none yet.
@@ -208,7 +208,7 @@ class Topic(Struct, frozen=True, kw_only=True):
     cluster: str
     """The cluster's name or addresses, for messages."""
     scope: str
-    old_scope: str
+    old_scope: str = ""
     """The key under which lockdoctor 0.5.0 stored the same record; empty if there is none."""
     pointer_scope: str = ""
     """The key of the pointer that finds the record after an endpoint edit; see `follow_edit`."""
@@ -233,15 +233,11 @@ def list_topics(
         destination: The ID of a --notify URL; empty for --changes.
     """
 
-    def build_topic(
-        name: str, job_id: str, old_key: str | None, result: AnyCheckResult | None
-    ) -> Topic:
+    def build_topic(name: str, job_id: str, result: AnyCheckResult | None) -> Topic:
         notifications = collect_notifications(result, audience) if result else []
-        old_scope = digest((destination or job.old_id).encode(), (old_key or "").encode())
         return Topic(
             cluster=name,
             scope=digest(job_id.encode(), destination.encode()),
-            old_scope="" if old_key is None else old_scope,
             seen=Observation(
                 notifications=notifications,
                 check=result,
@@ -252,20 +248,26 @@ def list_topics(
             ),
         )
 
+    def find_old_scope(name: str) -> str:
+        return digest((destination or job.old_id).encode(), name.encode())
+
     if isinstance(check, ClusterChecks):
         reason = "; ".join(check.problems)
         failed = FailedCheck(at=at, took_s=0.0, reason=reason) if reason else None
-        yield build_topic("", job.id, None if destination else "", failed)
+        yield build_topic("", job.id, failed)
         for name, result in check.worst_first:
-            yield build_topic(name, job.clusters[name], name, result)
+            topic = build_topic(name, job.clusters[name], result)
+            yield replace(topic, old_scope=find_old_scope(name))
     elif job.clusters:
         ((name, job_id),) = job.clusters.items()
-        yield replace(build_topic(name, job.id, None, None), is_superseded=is_failing(check))
-        topic = build_topic(label, job_id, label if destination else "", check)
-        pointer_scope = job.file_id and digest(job.file_id.encode(), destination.encode())
-        yield replace(topic, pointer_scope=pointer_scope)
+        yield replace(build_topic(name, job.id, None), is_superseded=is_failing(check))
+        yield replace(
+            build_topic(label, job_id, check),
+            old_scope=find_old_scope(label if destination else ""),
+            pointer_scope=job.file_id and digest(job.file_id.encode(), destination.encode()),
+        )
     else:
-        yield build_topic(label, job.id, None if destination else "", check)
+        yield build_topic(label, job.id, check)
 
 
 class Claim:
@@ -294,8 +296,8 @@ class Claim:
             has_finding = any(one.severity is not Health.OK for one in seen.notifications)
             may_create = has_finding or not job.host
             store.follow_edit(topic.scope, topic.pointer_scope, may_create=may_create)
-        old = store.load_old_record(topic.old_scope, seen.at, job.repeat_s)
-        store.update(topic.scope, self._claim, old)
+        self._old_notifications = store.load_old_notifications(topic.old_scope)
+        store.update(topic.scope, self._claim, _EMPTY)
 
     def _claim(self, record: AlertRecord) -> AlertRecord:
         seen = self._seen
@@ -311,6 +313,9 @@ class Claim:
         if self._topic.is_superseded:
             others = (tracked for tracked in record.findings if tracked.subject != FAILURE_SUBJECT)
             record = replace(record, findings=tuple(others))
+        if self._old_notifications and not record.checked_at:
+            rows = self._old_notifications
+            record = adopt_old_notifications(record, rows, seen, self._job.repeat_s)
         self._plan = plan_alerts(record, seen, self._job.repeat_s)
         record = replace(self._plan.record, claimed_until=self._until if self._plan.alerts else 0.0)
         return replace(record, revision=revision, checked_at=seen.at) if seen.result else record

@@ -116,7 +116,7 @@ class OutcomeFinder:
         if (group := self._find_group(tracked)) is not None:
             return _follow_group(tracked, set(group), missing_s)
         if tracked.hold is None:
-            return self._end_without_hold(tracked)
+            return FindingOutcome(event=Event.ENDED)
         # An unrelated key that blocks a mutex is reported only while a client is waiting. If that
         # key still exists, it will block the next client, so keep the finding open.
         _, queue_name = self._check.policy.recipes.match_key(self._remaining.by_hold[tracked.hold])
@@ -265,10 +265,8 @@ class OutcomeFinder:
         if accepted := self._accepted.get(tracked.subject) or self._find_group_acceptance(tracked):
             return not_reported(f"is accepted until {accepted.until} ({safe(accepted.reason)})")
         lock = self._locks.get(tracked.lock_name or b"")
-        # Do not attribute the change to a setting in two cases:
-        # - The earlier settings are unknown, as in a record from 0.5.0.
-        # - The finding is really gone because the holder's lease is expiring.
-        if tracked.cluster_id is None or (lock and lock.verdict.kind is VerdictKind.EXPIRING):
+        # If the holder's lease is expiring, the finding is gone whatever the settings are.
+        if lock and lock.verdict.kind is VerdictKind.EXPIRING:
             return None
         before, now = tracked.settings, self.list_settings(tracked.subject, tracked.lock_name)
         changed = sorted(key for key in before.keys() | now if before.get(key) != now.get(key))
@@ -323,21 +321,6 @@ class OutcomeFinder:
                     event=Event.NO_LONGER_REPORTED, reason=reason, is_superseded=True
                 )
         return None
-
-    def _end_without_hold(self, tracked: TrackedFinding) -> FindingOutcome:
-        """Return the outcome of a finding that is about neither a known hold nor a group."""
-        name = tracked.lock_name
-        was_stuck = name is not None and tracked.incident == incident_of(
-            VerdictKind.LEAKED_LOCK, name
-        )
-        if name is None or not was_stuck or tracked.cluster_id is not None:
-            return FindingOutcome(event=Event.ENDED)
-        # This finding comes from 0.5.0, which stored neither its hold nor its cluster. Report it as
-        # ended only if the history has an ended hold from the time of the finding.
-        for past in self._past_holds_by_name.get(name, ()):
-            if past.ended_at - past.longest_s <= tracked.since_at <= past.ended_at:
-                return self.describe_end(name, past.hold, 0.0)
-        return not_reported("has no finding")
 
     @cached_property
     def _metrics(self) -> Mapping[str, str]:

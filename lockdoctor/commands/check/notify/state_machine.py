@@ -63,7 +63,6 @@ from lockdoctor.commands.check.notify.tracking import (
     track_finding,
     track_notes,
 )
-from lockdoctor.commands.check.notify.upgrade import adopt_incident
 from lockdoctor.commands.check.summary import find_recurrence
 from lockdoctor.core.locks.durations import HOUR_S, MINUTE_S
 from lockdoctor.core.model.notifications import (
@@ -198,7 +197,9 @@ def _advance_findings(record: AlertRecord, seen: Observation) -> tuple[AlertReco
             changes.append(_compare(findings[-1], notification, seen, finder))
     for before in stored.values():
         tracked, outcome = _follow_missing(before, seen, finder)
-        if finder and _is_dropped(tracked, outcome, finder):
+        # A lost lock is reported for only an hour. Its disappearance does not mean that the cause
+        # was fixed, so send no RESOLVED.
+        if outcome and tracked.subject == subject_of(VerdictKind.LOST_LOCK, tracked.lock_name):
             continue
         findings.append(tracked)
         if outcome:
@@ -268,20 +269,6 @@ def _follow_missing(
         tracked = replace(tracked, attempted_severity=0)
     remains = outcome is not None and not outcome.event.is_end
     return replace(tracked, missing_since_at=None if remains else since_at), outcome
-
-
-def _is_dropped(
-    tracked: TrackedFinding, outcome: FindingOutcome | None, finder: OutcomeFinder
-) -> bool:
-    """Return whether to remove a missing finding from the record without sending a message."""
-    # A lost lock is reported for only an hour. Its disappearance does not mean that the cause was
-    # fixed, so send no RESOLVED.
-    if tracked.subject == subject_of(VerdictKind.LOST_LOCK, tracked.lock_name):
-        return outcome is not None
-    # In 0.5.0, all jobs for the same cluster and destination shared one record. An imported entry
-    # that this check does not cover belongs to another job.
-    is_adopted = tracked.cluster_id is None and tracked.subject != FAILURE_SUBJECT
-    return is_adopted and finder.is_complete and not finder.covers(tracked)
 
 
 def _plan_by_finding(
@@ -396,6 +383,22 @@ def _was_revoked(
     return any(revoke.hold in ended or incident.told_at < revoke.at <= at for revoke in revokes)
 
 
+def _rebuild_incident(findings: Sequence[TrackedFinding], at: float) -> Incident | None:
+    """Build an incident for findings that were notified without one, or in another family."""
+    notified = [tracked.told for tracked in findings if tracked.told]
+    if not notified:
+        return None
+    return Incident(
+        id=findings[0].incident,
+        since_at=min(tracked.since_at for tracked in findings),
+        told_at=max(one.at for one in notified),
+        rank=max(one.rank for one in notified),
+        worst_at=at,
+        urgent_count=sum(one.rank > LOWEST_RANK for one in notified),
+        named=tuple(filter(None, (tracked.lock_name for tracked in findings if tracked.told))),
+    )
+
+
 def _reset_cap(incident: Incident) -> Incident:
     return replace(incident, further_messages=0, suspect_messages=0, returns=0)
 
@@ -430,7 +433,7 @@ class _IncidentPlanner:
         self._is_over = len(ends) == len(findings)
         self._may_be_known = any(tracked.may_be_known for tracked in findings)
         self._revoked = {revoke.hold for revoke in revokes}
-        incident = incident or adopt_incident(findings, at)
+        incident = incident or _rebuild_incident(findings, at)
         if incident and _was_revoked(incident, revokes, ends, at):
             # A closed incident is kept only to count how often it reopens, so forget it.
             incident = _reset_cap(incident) if incident.closed_at is None else None

@@ -23,7 +23,7 @@ from lockdoctor.commands.check.notify.model import (
     make_note,
 )
 from lockdoctor.commands.check.notify.outcomes import OutcomeFinder
-from lockdoctor.core.locks.durations import DAY_S, MINUTE_S
+from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.model.notifications import (
     AlertRecord,
     ConfirmedRevoke,
@@ -75,12 +75,7 @@ def track_finding(
     cluster_id = seen.result.report.cluster.cluster_id if seen.result and not is_failure else None
     lock = notification.finding and notification.finding.lock
     hold, holder = notification.hold, lock.lock.holder if lock else None
-    held_s = lock.held_s if lock else 0.0
-    if before and before.cluster_id is None and hold:
-        # In 0.5.0, two clusters could share a record. An imported entry that is older than this
-        # hold must have come from a different cluster.
-        before = before if seen.at - held_s <= before.since_at + MINUTE_S else None
-    elif before and before.cluster_id not in {None, cluster_id}:
+    if before and before.cluster_id not in {None, cluster_id}:
         before = None
     if before and holder and before.hold == holder.hold:
         # Keep the link to the hold. If a keepalive is late, a check may report only the blocked
@@ -91,9 +86,6 @@ def track_finding(
         # The lock was freed and has leaked again, so "still open since" starts over. For webhooks
         # and Alertmanager, this is still the same finding.
         since_at = seen.at
-    notified = before.told if before else None
-    if notified and notified.stage is None:
-        notified = replace(notified, stage=notification.stage.value, hold=hold)
     source = before.source if before else ""  # not every check can identify the source
     if notification.source_lock is not None:
         source = incident_of(VerdictKind.LEAKED_LOCK, notification.source_lock)
@@ -106,13 +98,13 @@ def track_finding(
         since_at=since_at,
         cluster_id=cluster_id,
         hold=hold,
-        held_s=held_s,
+        held_s=lock.held_s if lock else 0.0,
         settings=finder.list_settings(notification.subject, notification.lock_name)
         if finder
         else {},
         source=source,
         host=seen.host if is_failure else "",
-        told=notified,
+        told=before.told if before else None,
         attempted_severity=before.attempted_severity if before else 0,
         members=finder.list_members(notification, before) if finder else None,
     )

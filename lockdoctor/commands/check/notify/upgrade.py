@@ -1,19 +1,22 @@
 """
-Import the notifications that lockdoctor 0.5.0 and earlier sent.
+Convert what lockdoctor 0.5.0 or earlier has sent, in a job's first check.
 
-Those releases did not store incidents.
+A migration of the history cannot do this. Those releases stored their notifications under a digest
+of the command line, so only the job itself can tell which are its own.
 """
 
 from __future__ import annotations
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable
+
+from msgspec.structs import replace
 
 from lockdoctor.commands.check.health import Health
-from lockdoctor.commands.check.notify.model import LOWEST_RANK, incident_of, subject_of
-from lockdoctor.core.locks.durations import DAY_S
+from lockdoctor.commands.check.notify.model import Notification, incident_of
+from lockdoctor.commands.check.notify.tracking import Observation, track_finding
+from lockdoctor.core.locks.durations import DAY_S, MINUTE_S
 from lockdoctor.core.model.notifications import (
     AlertRecord,
-    Incident,
     Notified,
     StoredNotification,
     TrackedFinding,
@@ -22,50 +25,55 @@ from lockdoctor.core.model.notifications import (
 from lockdoctor.core.model.verdict import VerdictKind
 
 MAX_OLD_AGE_S = 2 * DAY_S
-"""An old notification is not imported if its reminder is overdue by more than this."""
+"""An old notification is not converted if its reminder is overdue by more than this."""
 
 
 def adopt_old_notifications(
-    rows: Iterable[StoredNotification], at: float, repeat_s: float
+    record: AlertRecord, rows: Iterable[StoredNotification], seen: Observation, repeat_s: float
 ) -> AlertRecord:
-    """Build a job's first alert record from the notifications that 0.5.0 or earlier has sent."""
-    findings, notes = [], []
+    """Return the record, with the old notifications that are about what this check has seen."""
+    current = {notification.subject: notification for notification in seen.notifications}
+    known = {tracked.subject for tracked in record.findings}
+    findings, notes = list(record.findings), list(record.notes)
     for row in rows:
-        if row.sent_at is None:
+        if row.sent_at is None or row.subject in known:
             continue
         if row.severity == Health.OK.value:
-            notes.append(TrackedNote(subject=row.subject, text="", seen_at=at, is_told=True))
-        elif at - row.sent_at < repeat_s + MAX_OLD_AGE_S:
-            name = row.lock_name
-            kinds = (kind for kind in VerdictKind if subject_of(kind, name) == row.subject)
-            kind = next(kinds, None)
-            tracked = TrackedFinding(
+            notes.append(TrackedNote(subject=row.subject, text="", seen_at=seen.at, is_told=True))
+            continue
+        notification = _find_ended(row, seen) or current.get(row.subject)
+        if notification is None or seen.at - row.sent_at >= repeat_s + MAX_OLD_AGE_S:
+            continue
+        tracked = track_finding(None, notification, seen, None)
+        if notification.finding and tracked.hold and _is_newer(tracked, row, seen.at):
+            continue
+        notified = Notified(
+            at=row.sent_at,
+            severity=row.severity,
+            stage=notification.stage.value,
+            last_severity=row.severity,
+            hold=tracked.hold,
+        )
+        findings.append(replace(tracked, since_at=row.since_at, told=notified))
+    return replace(record, findings=tuple(findings), notes=tuple(notes))
+
+
+def _is_newer(tracked: TrackedFinding, row: StoredNotification, at: float) -> bool:
+    """Return whether a row is older than a hold, and so is about another hold or cluster."""
+    return at - tracked.held_s > row.since_at + MINUTE_S
+
+
+def _find_ended(row: StoredNotification, seen: Observation) -> Notification | None:
+    """Return a row's notification if its hold has ended since, so that it gets its RESOLVED."""
+    for past in seen.result.report.ended_holds.values() if seen.result else ():
+        was_held = past.ended_at - past.longest_s <= row.since_at <= past.ended_at
+        if past.lock.name == row.lock_name and was_held:
+            return Notification(
                 subject=row.subject,
-                incident=incident_of(kind, name) if kind and name is not None else row.subject,
-                lock_name=name,
+                incident=incident_of(VerdictKind.LEAKED_LOCK, past.lock.name),
+                severity=Health(row.severity),
                 text=row.text,
-                since_at=row.since_at,
-                told=Notified(
-                    at=row.sent_at, severity=row.severity, stage=None, last_severity=row.severity
-                ),
+                lock_name=row.lock_name,
+                hold=past.hold,
             )
-            findings.append(tracked)
-    return AlertRecord(findings=tuple(findings), notes=tuple(notes))
-
-
-def adopt_incident(findings: Sequence[TrackedFinding], at: float) -> Incident | None:
-    """Build an incident for findings that were notified without one, as in lockdoctor 0.5.0."""
-    notified = {tracked.subject: tracked.told for tracked in findings if tracked.told}
-    if not notified:
-        return None
-    ranks = [one.rank for one in notified.values()]
-    names = (tracked.lock_name for tracked in findings if tracked.told)
-    return Incident(
-        id=findings[0].incident,
-        since_at=min(tracked.since_at for tracked in findings),
-        told_at=max(one.at for one in notified.values()),
-        rank=max(ranks),
-        worst_at=at,
-        urgent_count=sum(rank > LOWEST_RANK for rank in ranks),
-        named=tuple(filter(None, names)),
-    )
+    return None

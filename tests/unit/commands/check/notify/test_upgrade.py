@@ -87,7 +87,7 @@ def test_finding_of_another_cluster_in_the_shared_record_is_not_resolved(cron):
     cron.cluster = Locks(cron.cluster.clock)
     cron.cluster.cluster_id += 1
 
-    assert [mail.split(" on ")[0] for mail in cron.run_for(15).values()] == ["No longer reported"]
+    assert cron.run_for(15) == {}
 
 
 def test_finding_under_another_jobs_prefix_is_left_to_that_job(cron):
@@ -104,7 +104,20 @@ def test_failure_is_not_announced_again_and_recovers(cron):
     assert cron.run_for(5) == {}
     cron.cluster.unreachable = None
 
-    assert cron.run_for(5)[5].startswith("RESOLVED on prod: the check works again")
+    mail = cron.run_for(5)[5]
+
+    assert mail.startswith("RESOLVED on prod: the check works again")
+    assert "(new)" not in mail
+
+
+def test_failure_that_returns_is_not_taken_for_the_old_one(cron):
+    store(cron, subject=FAILURE, name=None, severity=3)
+    outage = ClusterUnreachableError("Cannot reach etcd")
+    for error in (outage, None, outage):
+        cron.cluster.unreachable = error
+        mails = cron.run_for(5)
+
+    assert "the check is failing (new)" in mails[5]
 
 
 def test_webhook_gets_the_end_of_a_finding_under_the_id_that_it_knows(cron):

@@ -286,19 +286,6 @@ def test_hold_that_turns_out_healthy_is_no_longer_reported_at_once():
     assert hook.events(healthy, 300) == ["no-longer-reported"]
 
 
-def test_partial_check_keeps_a_finding_of_0_5_0_that_it_could_not_look_for():
-    hook = Recipient(PROGRAM)
-    hook.events(a_check_result(session_verdicts=(SESSION_LEAK,)))
-    adopted = replace(hook.record.findings[0], cluster_id=None, members=None)
-    hook.record = AlertRecord(findings=(adopted,))
-    gap = CoverageGap(what=Part.LEASE_LIST, count=None, why="timed out", is_failure=True)
-    hook.events(a_check_result(coverage_gaps=(gap,)), 300, fails=True)
-
-    changes = hook.receive(FREE, NOON + 600).changes
-
-    assert adopted.subject in [change.notification.subject for change in changes]
-
-
 def test_clock_that_is_set_back_silences_neither_reminders_nor_a_claimed_warning(tmp_path):
     cron = CronJob(tmp_path)
     claim(cron, LEAKED, PEOPLE, NOON, is_killed=True)
