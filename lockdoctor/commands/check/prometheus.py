@@ -41,7 +41,7 @@ from lockdoctor.remediation.plan.unattended import UnattendedResult
 NO_PREFIX = ""
 """The `prefix` label for findings about keyless leases, which belong to no prefix."""
 
-RESERVED_LABELS = frozenset({"alarm", "prefix", "result", "severity", "verdict"})
+RESERVED_LABELS = frozenset({"alarm", "lock", "prefix", "result", "severity", "verdict"})
 """The label names that the gauges use themselves, and that --label therefore cannot set."""
 
 MAX_LOCK_SERIES = 100
@@ -95,7 +95,7 @@ def write_prometheus(check: CheckOutcome, out: TextIO, labels: Mapping[str, str]
 def _add_check(gauges: CheckGauges, check: AnyCheckResult, labels: Mapping[str, str]) -> None:
     gauges.add(check, labels)
     gauges.set("duration_seconds", "Duration of the last check.", check.took_s)
-    if isinstance(check, CheckResult) and "lock" not in labels:  # --label lock=... is allowed
+    if isinstance(check, CheckResult):
         # Within each severity, export the longest holds. An order by hold time is stable, unlike
         # one by the number of waiters, so the same locks keep their series from one check to the
         # next.

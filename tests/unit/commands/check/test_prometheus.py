@@ -139,14 +139,6 @@ def test_only_the_worst_and_oldest_findings_name_their_lock() -> None:
     }
 
 
-def test_a_label_named_lock_is_kept_in_place_of_the_lock_names() -> None:
-    out = io.StringIO()
-    write_prometheus(a_check_result(a_leak()), out, {"lock": "orders"})
-
-    assert 'lockdoctor_up{lock="orders"} 1' in out.getvalue()
-    assert "lockdoctor_lock_finding" not in out.getvalue()
-
-
 @pytest.mark.parametrize("prefix", [*HOSTILE, b""])
 def test_any_prefix_yields_parseable_label(prefix: bytes) -> None:
     lock = a_lock(prefix + b"x")

@@ -68,6 +68,7 @@ def test_labels_and_cluster_are_recovered_from_invalid_command_line() -> None:
         ("1st=x", "Write NAME=VALUE"),
         ("__name__=x", "Write NAME=VALUE"),
         ("verdict=x", "this label is reserved"),
+        ("lock=orders", "this label is reserved"),
     ],
 )
 def test_invalid_or_reserved_label_is_rejected(label: str, why: str) -> None:
