@@ -21,6 +21,7 @@ from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.model.verdict import HARMLESS_VERDICTS, Severity, VerdictKind
 from lockdoctor.core.report.findings import LockReport
 from lockdoctor.core.report.report import Report
+from lockdoctor.remediation.plan.unattended import UnattendedResult
 from tests.project.docs.alerts import MATCHER, Sample, assert_firing, rules, run_promtool, samples
 from tests.project.docs.operating import dashboard
 from tests.project.docs.pages import Page
@@ -89,6 +90,16 @@ VALUES = {
     for sample in EXPORTED
     for label in sample.labels
 }
+
+
+def test_every_metric_is_documented() -> None:
+    treated = page(replace(a_check_result(), remediation=UnattendedResult()))
+    names = {sample.name for sample in (*EXPORTED, *treated)} - {"up"}
+    metrics = {re.sub(r"_(bucket|count|sum)$", "", name) for name in names}
+
+    text = Page(ROOT / "docs" / "reference" / "metrics.md").prose
+
+    assert metrics - set(WORD.findall(text)) == set()
 
 
 def expressions() -> Iterator[str]:
