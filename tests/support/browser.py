@@ -89,6 +89,22 @@ class Browser:
         assert "exceptionDetails" not in evaluation, evaluation
         return evaluation["result"].get("value")
 
+    def press(self, key: str, code: int, text: str = "") -> None:
+        """Press a key, given its name, its Windows key code and the text that it types."""
+        for event in ("keyDown", "keyUp"):
+            self.call(
+                "Input.dispatchKeyEvent", type=event, key=key, windowsVirtualKeyCode=code, text=text
+            )
+
+    def click(self, element: str) -> None:
+        """Scroll to the element that an expression returns, and click it with the mouse."""
+        self.js(f"{element}.scrollIntoView({{block: 'center'}})")
+        box = self.js(f"{element}.getBoundingClientRect().toJSON()")
+        place = {"x": box["x"] + box["width"] / 2, "y": box["y"] + box["height"] / 2}
+        self.call("Input.dispatchMouseEvent", type="mouseMoved", **place)
+        for event in ("mousePressed", "mouseReleased"):
+            self.call("Input.dispatchMouseEvent", type=event, button="left", clickCount=1, **place)
+
     def call(self, method: str, **params: Any) -> Any:
         """Call a DevTools method, and return its result."""
         request_id = next(self._request_ids)

@@ -8,6 +8,7 @@ import json
 import time
 from collections.abc import Callable
 from functools import partial
+from http import HTTPStatus
 from importlib import resources
 from typing import TypeAlias
 from urllib.parse import parse_qsl, unquote_to_bytes
@@ -24,7 +25,13 @@ from lockdoctor.commands.serve.board import Board
 from lockdoctor.commands.serve.event_stream import EventStreams
 from lockdoctor.commands.serve.metrics import NO_REPORT
 from lockdoctor.commands.serve.monitors import Monitors
-from lockdoctor.commands.serve.render import PageView, fleet_page, lock_page, overview_page
+from lockdoctor.commands.serve.render import (
+    PageView,
+    fleet_page,
+    lock_page,
+    not_found_page,
+    overview_page,
+)
 from lockdoctor.core.formatting import display_name, safe
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.html.page import read_asset
@@ -115,7 +122,7 @@ def create_app(board: Board, monitors: Monitors) -> Starlette:
     }
     app = Starlette(
         routes=[Route(path, handler) for path, handler in routes.items()],
-        exception_handlers={HTTPException: _handle_error},
+        exception_handlers={HTTPException: handlers.error},
     )
     # Starlette would build the redirect from the host name that the client sent.
     app.router.redirect_slashes = False
@@ -169,7 +176,7 @@ class _Handlers:
         return Response(page, headers=SECURITY_HEADERS, media_type=HTML)
 
     async def lock(self, request: Request) -> Response:
-        view, name = self._build_view(request, root="../"), _requested_lock_name(request)
+        view, name = self._build_view(request), _requested_lock_name(request)
         self._monitors.record_view(view.cluster)
 
         def render() -> bytes:
@@ -178,7 +185,7 @@ class _Handlers:
 
         page = await self._cache.get(("lock", view.cluster, name), render)
         if not page:
-            raise _lock_not_found(name)
+            raise _lock_not_found(name) if view.live_state.report else HTTPException(404, NO_REPORT)
         return Response(page, headers=SECURITY_HEADERS, media_type=HTML)
 
     async def static(self, request: Request) -> Response:
@@ -224,15 +231,30 @@ class _Handlers:
     async def openapi(self, _request: Request) -> Response:
         return JSONResponse(openapi())
 
-    def _build_view(self, request: Request, root: str = "") -> PageView:
-        """Return the state to render. `root` is the relative path to the home page."""
-        events, live_states = self._board.events, self._board.live_states
-        is_named = "cluster" in request.query_params
+    async def error(self, request: Request, error: Exception) -> Response:
+        """Render an HTTPException as JSON under /api/, as a browser's 404 page, or as text."""
+        if not isinstance(error, HTTPException):
+            raise error
+        text = safe(error.detail)
+        if request.url.path.startswith("/api/"):
+            return JSONResponse({"error": text}, error.status_code, error.headers)
+        is_browser = "text/html" in request.headers.get("accept", "")
+        if not (is_browser and error.status_code == HTTPStatus.NOT_FOUND):
+            return PlainTextResponse(f"{text}\n", error.status_code, error.headers)
+        page = not_found_page(self._build_view(request, ignores_unknown_cluster=True), text)
+        return Response(page, error.status_code, SECURITY_HEADERS, HTML)
+
+    def _build_view(self, request: Request, *, ignores_unknown_cluster: bool = False) -> PageView:
+        """Return the state to render, or raise 404 if the URL names an unknown cluster."""
+        live_states, name = self._board.live_states, request.query_params.get("cluster")
+        is_named = name in live_states if ignores_unknown_cluster else name is not None
         cluster = self._requested_cluster(request) if is_named else next(iter(live_states))
+        root = "../" * (request.scope["raw_path"].count(b"/") - 1)
         return PageView(
             cluster=cluster,
             live_states=live_states,
-            events=events(cluster),
+            events=self._board.events(cluster),
+            has_dropped_events=self._board.has_dropped_events(cluster),
             shows_all_clusters=len(live_states) > 1 and not is_named and not root,
             root=root,
             reload_error=self._board.reload_error,
@@ -287,13 +309,3 @@ def _load_static_files() -> dict[str, tuple[bytes, str]]:
     style = read_asset("page.css").encode() + (package / "live.css").read_bytes()
     script = read_asset("page.js").encode() + (package / "live.js").read_bytes()
     return {"page.css": (style, "text/css"), "live.js": (script, "text/javascript")}
-
-
-async def _handle_error(request: Request, error: Exception) -> Response:
-    """Render an HTTPException as JSON under /api/, and as plain text elsewhere."""
-    if not isinstance(error, HTTPException):
-        raise error
-    text = safe(error.detail)
-    if request.url.path.startswith("/api/"):
-        return JSONResponse({"error": text}, error.status_code, error.headers)
-    return PlainTextResponse(f"{text}\n", error.status_code, error.headers)

@@ -24,12 +24,13 @@ class _EventBuffer:
 
     def __init__(self, start_after: int) -> None:
         self.recent: deque[LockEvent] = deque(maxlen=MAX_EVENTS)
+        self.has_dropped = False
         self.dropped_through = start_after
         """The number of the newest event that is no longer in the buffer."""
 
     def append(self, event: LockEvent) -> None:
         if len(self.recent) == MAX_EVENTS:
-            self.dropped_through = self.recent[0].number
+            self.has_dropped, self.dropped_through = True, self.recent[0].number
         self.recent.append(event)
 
 
@@ -106,6 +107,10 @@ class Board:
         """Return a cluster's events with a number above `after`, newest first."""
         recent = self._events[cluster].recent
         return [event for event in reversed(recent) if event.number > after]
+
+    def has_dropped_events(self, cluster: str) -> bool:
+        """Return whether any of a cluster's events had to make room for newer ones."""
+        return self._events[cluster].has_dropped
 
     def has_all_after(self, cluster: str, number: int) -> bool:
         """Return whether all of a cluster's events after this number are still buffered."""

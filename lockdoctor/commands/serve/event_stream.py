@@ -78,7 +78,7 @@ class EventStreams:
 
 
 def _format_updates(board: Board, cluster: str, after: int) -> str:
-    """Format the events after a given one as SSE, then a `change` event that refreshes pages."""
+    """Format the events after a given one as SSE, then a `change` event for the report."""
     parts = [] if board.has_all_after(cluster, after) else ["event: reset\ndata: {}\n\n"]
     for event in reversed(board.events(cluster, after)):
         data = dump_json(event_json(event))

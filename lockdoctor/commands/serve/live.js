@@ -1,122 +1,128 @@
-// Refreshes <main> whenever the server reports a change. Without this script the page is complete but static.
+// Keeps the page up to date, and says when it is not. Without this script the page is complete but static.
 // It is served after page.js, as one file.
 
-const PAUSE_MS = 2000; // the minimum time between refreshes
-const RETRY_MS = 10000; // after an error response; the browser itself retries a dropped connection
+const POLL_MS = 2000;
+const TIMEOUT_MS = 20000; // a hung server keeps its connections open, so only a timeout reveals it
+const STALE_MS = 25000; // the server can also keep answering while its scan is stuck
+const POINTER_PAUSE_MS = 2000;
+const SELECTION_PAUSE_MS = 10000; // a command stays selected long after it was pasted
 
-const state = document.getElementById("live");
-let source = null;
-let timer = null;
-let pointedAt = -Infinity; // when the pointer last moved over the table
+const TONES = { live: "good", paused: "neutral", stale: "warning", lost: "critical" };
 
-// Identifies an element across refreshes, to restore what was open or focused. Numbers are
-// ignored, because counts change.
-function identity(element) {
-  const article = element.closest("article");
-  const summary = element.querySelector("summary") || element;
-  const title = article ? (article.querySelector("h3") || article.querySelector(".status") || article).textContent : "";
-  const tone = element.closest("tr")?.querySelector(".warning, .critical") ? "finding" : ""; // a family can have two rows
-  const text = element.matches("button") ? element.previousElementSibling.textContent : summary.textContent;
-  return [element.tagName, title, tone, text.replace(/[\d,]+/g, ""), element.getAttribute("href")].join("|");
+const indicator = document.getElementById("live");
+const main = document.querySelector("main");
+let scan = { at: main.dataset.at, receivedAt: performance.now() }; // the newest one that the server sent
+let pointedAt = -Infinity;
+let selectedAt = -Infinity;
+
+// Identifies a node among its siblings, across updates. Nodes with equal keys are paired in order.
+function keyOf(node) {
+  if (!(node instanceof Element)) {
+    return node.nodeName;
+  }
+  const subject = (node.matches("tr, dl > div") && node.querySelector("a, .command")) || node;
+  const command = subject.matches(".command") && subject.querySelector("pre").textContent;
+  const name = subject.id || subject.dataset.key || command || subject.getAttribute("href");
+  return `${node.nodeName} ${name || node.getAttribute("class")}`;
 }
 
-function hasSelection() {
-  const selection = document.getSelection(); // the user may be copying a command
-  return selection && !selection.isCollapsed && document.activeElement.id !== "filter";
+// Makes `node` look like `next`. What is still on the page stays the same node, and so keeps its focus,
+// its selection and its scroll position. A Copy button is never reused for another command.
+function update(node, next) {
+  if (!(node instanceof Element)) {
+    if (node.data !== next.data) {
+      node.data = next.data;
+    }
+  } else if (!node.isEqualNode(next) && !node.matches(".command")) { // its button may say "Copied"
+    updateAttributes(node, next);
+    updateChildren(node, next);
+  }
 }
 
-// The rows of busy locks come and go, and must not move under a pointer that is aiming at one.
+function updateAttributes(element, next) {
+  for (const name of new Set([...element.getAttributeNames(), ...next.getAttributeNames()])) {
+    if (next.hasAttribute(name)) {
+      element.setAttribute(name, next.getAttribute(name));
+    } else if (name !== "open") { // the user opened this section
+      element.removeAttribute(name);
+    }
+  }
+}
+
+function updateChildren(parent, nextParent) {
+  const unused = new Map([...parent.childNodes].map((child) => [keyOf(child), []]));
+  parent.childNodes.forEach((child) => unused.get(keyOf(child)).push(child));
+  const children = [...nextParent.childNodes].map((next) => {
+    const child = unused.get(keyOf(next))?.shift();
+    if (child) {
+      update(child, next);
+    }
+    return child ?? next;
+  });
+  [...unused.values()].flat().forEach((child) => child.remove());
+  let position = parent.firstChild;
+  for (const child of children) {
+    // Moving a node would drop its focus and its selection, so the others move around it.
+    if (child === position || child.contains(document.activeElement) || child.contains(getSelection().anchorNode)) {
+      position = child.nextSibling;
+    } else {
+      parent.insertBefore(child, position);
+    }
+  }
+}
+
+// Rows and commands must not move under a pointer that aims at one, nor change while they are being selected.
 function isInUse() {
-  return hasSelection() || performance.now() - pointedAt < PAUSE_MS;
+  const now = performance.now();
+  const hasSelection = !getSelection().isCollapsed && document.activeElement.id !== "filter";
+  return now - pointedAt < POINTER_PAUSE_MS || (hasSelection && now - selectedAt < SELECTION_PAUSE_MS);
 }
 
+function statusOf(page) {
+  return [page.querySelector(".health strong")?.textContent, Boolean(page.querySelector(".outage"))].join();
+}
+
+// Updates the page if it can, and returns the state to indicate.
 async function refresh() {
-  timer = null;
-  let text;
-  try {
-    const response = await fetch(location.href, { headers: { Accept: "text/html" } });
-    text = response.ok ? await response.text() : null;
-  } catch {
-    text = null; // the event stream's error handler shows that the server is gone
+  const options = { headers: { Accept: "text/html" }, cache: "no-store", signal: AbortSignal.timeout(TIMEOUT_MS) };
+  const response = await fetch(location.href, options);
+  const page = new DOMParser().parseFromString(await response.text(), "text/html");
+  if (!page.getElementById("live")) { // a proxy's error page. Our own 404 is shown like any other page.
+    return "lost";
   }
-  const page = text && new DOMParser().parseFromString(text, "text/html");
-  const next = page && page.querySelector("main");
-  if (!next) {
-    return;
+  const next = page.querySelector("main");
+  if (next.dataset.at !== scan.at) {
+    scan = { at: next.dataset.at, receivedAt: performance.now() };
   }
-  const main = document.querySelector("main");
+  if (isInUse() && statusOf(main) === statusOf(next)) { // a change of status never waits
+    return "paused";
+  }
   document.title = page.title;
-  const isOutage = (parent) => parent.querySelector(".outage") !== null;
-  if (isInUse() && isOutage(main) === isOutage(next)) { // the rest waits, but a change of status never does
-    const [banner, nextBanner] = [main, next].map((parent) => parent.querySelector(".health"));
-    if (banner && nextBanner && banner.firstChild.textContent !== nextBanner.firstChild.textContent) {
-      banner.replaceWith(nextBanner);
-    }
-    scheduleRefresh();
-    return;
-  }
-  const open = new Set([...main.querySelectorAll("details[open]")].map(identity));
-  const focused = main.contains(document.activeElement) ? identity(document.activeElement) : null;
-  next.querySelectorAll("details").forEach((details) => (details.open = open.has(identity(details))));
-  // Update the page around the filter, which would otherwise lose its text and cursor.
-  const toolbar = main.querySelector(".toolbar");
-  const nextToolbar = next.querySelector(".toolbar");
-  if (toolbar && nextToolbar) {
-    const parts = [...next.children];
-    const index = parts.indexOf(nextToolbar);
-    [...main.children].forEach((part) => part === toolbar || part.remove());
-    toolbar.before(...parts.slice(0, index));
-    toolbar.after(...parts.slice(index + 1));
-  } else {
-    main.replaceChildren(...next.children);
-  }
+  update(document.getElementById("clusters"), page.getElementById("clusters"));
+  update(main, next);
   applyFilter();
-  const clusters = document.querySelector("nav");
-  if (clusters && !clusters.contains(document.activeElement)) {
-    clusters.replaceWith(page.querySelector("nav") || "");
-  }
-  const toFocus = [...main.querySelectorAll("a, summary, button")].find((element) => identity(element) === focused);
-  if (focused !== null && toFocus) {
-    toFocus.focus({ preventScroll: true });
+  return performance.now() - scan.receivedAt < STALE_MS ? "live" : "stale";
+}
+
+function indicate(state) {
+  if (indicator.className !== TONES[state]) { // a screen reader announces every change
+    indicator.textContent = indicator.dataset[state];
+    indicator.className = TONES[state];
   }
 }
 
-function scheduleRefresh() {
-  timer = timer || setTimeout(refresh, PAUSE_MS);
-}
-
-function connect() {
-  if (source) {
-    source.close();
-  }
-  source = new EventSource(state.dataset.stream);
-  source.addEventListener("open", () => {
-    state.textContent = state.dataset.live;
-    state.className = "good";
-  });
-  source.addEventListener("error", () => {
-    state.textContent = state.dataset.lost;
-    state.className = "critical";
-    if (source.readyState === EventSource.CLOSED && !document.hidden) {
-      setTimeout(connect, RETRY_MS);
-    }
-  });
-  source.addEventListener("change", scheduleRefresh);
+// A hidden tab sends no requests, because the server samples etcd more often while it has viewers.
+async function poll() {
+  indicate(document.hidden ? "paused" : await refresh().catch(() => "lost"));
+  setTimeout(poll, POLL_MS);
 }
 
 document.addEventListener("pointermove", (event) => {
-  if (event.target.closest(".locks")) {
+  if (event.target.closest(".locks, .command")) {
     pointedAt = performance.now();
   }
 });
-
-// Browsers allow only six connections per server, so a hidden tab closes its stream.
-document.addEventListener("visibilitychange", () => {
-  if (document.hidden) {
-    source.close();
-  } else {
-    connect();
-    scheduleRefresh();
-  }
-});
-connect();
+document.addEventListener("selectionchange", () => (selectedAt = performance.now()));
+document.addEventListener("visibilitychange", () => document.hidden && indicate("paused"));
+indicate("live");
+setTimeout(poll, POLL_MS);

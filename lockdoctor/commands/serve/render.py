@@ -44,6 +44,7 @@ from lockdoctor.output.html.status import report_banner, status_badge, status_ba
 from lockdoctor.output.status import Tone
 
 UNREADABLE = "Cannot scan etcd"
+NOT_FOUND = "Not found"
 
 NO_HISTORY = (
     "Without a history, only the clusters that this server watches are shown, and only today."
@@ -132,6 +133,8 @@ class PageView(Struct, frozen=True, kw_only=True):
     """The latest state of every cluster that the server scans, by name."""
     events: Sequence[LockEvent]
     """The recent events of `cluster`, newest first."""
+    has_dropped_events: bool = False
+    """Whether older events of `cluster` had to make room for those in `events`."""
     shows_all_clusters: bool = False
     """Whether the page shows all clusters, in which case `cluster` is arbitrary."""
     root: str = ""
@@ -144,10 +147,14 @@ class PageView(Struct, frozen=True, kw_only=True):
         return self.live_states[self.cluster]
 
     @property
+    def clusters(self) -> Iterable[str]:
+        """Return the names of the clusters that the page shows."""
+        return self.live_states if self.shows_all_clusters else [self.cluster]
+
+    @property
     def health(self) -> Health:
         """Return the status that `check` gives the page's cluster, or the worst of all clusters."""
-        clusters = self.live_states if self.shows_all_clusters else [self.cluster]
-        return max(map(self.health_of, clusters), key=lambda health: health.weight)
+        return max(map(self.health_of, self.clusters), key=lambda health: health.weight)
 
     def health_of(self, cluster: str) -> Health:
         """Return a cluster's status, the same as in /metrics."""
@@ -185,7 +192,7 @@ def overview_page(
         report_title(name, report, prefixes_text(report)),
         *render_overview(report, partial(_lock_link, view)),
         *ended_section(report, resolved, history.ended, link),
-        collapsed_section("Recent events", _event_list(view.events)),
+        collapsed_section("Recent events", _event_list(view, view.events)),
     )
 
 
@@ -255,48 +262,67 @@ def lock_page(view: PageView, lock_name: bytes, history: LockHistory) -> bytes |
         view,
         title,
         _outage_banner(view),
-        tag("p", tag("a", "← All locks", href=f"{view.home}{view.query}")),
+        _link_back(view),
         report_title(title, report, _short_name(view.cluster)) if report else page_title(title),
         *articles,
         *holds_section(history, {key.hold for lock in held for key in lock.lock.keys}),
         tag("h2", "Events"),
-        _event_list(events),
+        _event_list(view, events),
     )
 
 
+def not_found_page(view: PageView, reason: str) -> bytes:
+    """Render the page for a URL that has no content, with a link back."""
+    return _render_page(
+        view,
+        NOT_FOUND,
+        _outage_banner(view),
+        _link_back(view),
+        page_title(NOT_FOUND),
+        tag("p", reason),
+    )
+
+
+def _link_back(view: PageView) -> Markup:
+    return tag("p", tag("a", "← All locks", href=f"{view.home}{view.query}"))
+
+
 def _render_page(view: PageView, title: str, *content: Markup | None) -> bytes:
-    """Wrap content in the page layout. live.js replaces its <main> after each change."""
+    """Wrap content in the page layout. live.js keeps its <nav> and <main> up to date."""
     connection_status = tag(
         "p",
         id="live",
         role="status",
-        data_stream=f"{view.root}api/v1/events{view.query}",
         data_live="Live",
+        data_paused="Paused: resumes in a few seconds",
+        data_stale="Stale: the server has no newer scan",
         data_lost="Disconnected: showing the last known state",
     )
     header = tag(
         "header",
         tag("a", BRAND, href=view.home, class_="brand"),
-        _cluster_nav(view),
+        tag("nav", *_cluster_links(view), id="clusters", aria_label="Clusters"),
         connection_status,
     )
     report = None if view.shows_all_clusters else view.live_state.report
     rejected = banner(view.reload_error, Tone.WARNING, role="alert") if view.reload_error else None
-    body = tag("body", header, tag("main", rejected, *content, render_footer(None, report)))
+    scanned_at = min(view.live_states[name].health.last_success_at or 0 for name in view.clusters)
+    main = tag("main", rejected, *content, render_footer(None, report), data_at=f"{scanned_at:.1f}")
     # The status comes first, where a narrow tab still shows it.
     status = "" if view.root or view.health is Health.OK else f"{view.health.name} · "
     head = tag("title", f"{status}lockdoctor: {title}")
-    return _PAGE_TEMPLATE.format(title=head, root=view.root, body=body).encode()
+    return _PAGE_TEMPLATE.format(
+        title=head, root=view.root, body=tag("body", header, main)
+    ).encode()
 
 
-def _cluster_nav(view: PageView) -> Markup | None:
-    """Return the navigation bar with each cluster's status; None if there is only one cluster."""
+def _cluster_links(view: PageView) -> list[Markup]:
+    """Return the navigation bar's links with each cluster's status; none for only one cluster."""
     if len(view.live_states) == 1:
-        return None
+        return []
     current = "page" if view.shows_all_clusters else None
     all_link = tag("a", ALL_CLUSTERS, href=view.home, aria_current=current)
-    links = (_cluster_link(view, name) for name in view.live_states)
-    return tag("nav", all_link, *links, aria_label="Clusters")
+    return [all_link, *(_cluster_link(view, name) for name in view.live_states)]
 
 
 def _cluster_link(view: PageView, cluster: str) -> Markup:
@@ -349,12 +375,25 @@ def _lock_url(view: PageView, lock: bytes | None) -> str:
     return f"{view.root}locks/?name={quote(lock, safe='')}{view.query.replace('?', '&')}"
 
 
-def _event_list(events: Sequence[LockEvent]) -> Markup:
+def _event_list(view: PageView, events: Sequence[LockEvent]) -> Markup:
     """Build the list of the latest events with repeats folded, newest first."""
     folds = fold_events(reversed(events))  # folding needs the oldest first
     lines = [
         tag("li", tag("time", format_time(fold.last.at)), f" {fold.text()}")
         for fold in reversed(folds[-MAX_EVENTS:])
     ]
-    placeholder = tag("p", "None since the server started.", class_="dim")
-    return tag("ul", *lines, class_="events") if lines else placeholder
+    remark = "" if lines else "None since the server started."
+    if folds[MAX_EVENTS:]:
+        remark = "Older events are not shown."
+    elif view.has_dropped_events:
+        since = format_time(view.events[-1].at)
+        remark = (
+            f"Events before {since} were dropped:"
+            f" the server keeps the last {len(view.events):,} of all locks."
+        )
+    return join_markup(
+        (
+            tag("ul", *lines, class_="events") if lines else None,
+            tag("p", remark, class_="dim") if remark else None,
+        )
+    )

@@ -2,9 +2,10 @@
 
 from __future__ import annotations
 
+import hashlib
 import html
 import re
-from collections.abc import Collection, Iterable, Sequence
+from collections.abc import Collection, Iterable, Mapping, Sequence
 
 from lockdoctor.output.rows import EMPTY_CELL
 from lockdoctor.output.status import Tone
@@ -61,9 +62,19 @@ def definition_list(fields: Iterable[tuple[str, str]], kind: str | None = None) 
     return tag("dl", *pairs, class_=kind)
 
 
-def collapsed_section(title: str, *content: str | None) -> Markup:
-    """Build a collapsed `<details>` section. The stylesheet expands it for printing."""
-    return tag("details", tag("summary", title), *content)
+def collapsed_section(title: str, *content: str | None, key: str | None = None) -> Markup:
+    """
+    Build a collapsed `<details>` section. The stylesheet expands it for printing.
+
+    Args:
+        key: Tells it from the sections beside it, so that it stays open when a live page updates.
+    """
+    return tag("details", tag("summary", title), *content, data_key=key)
+
+
+def stable_id(*identity: object) -> str:
+    """Return an ID that depends only on what an element is about, and not on its position."""
+    return hashlib.sha256(repr(identity).encode()).hexdigest()[:12]
 
 
 def badge(text: str, tone: Tone) -> Markup:
@@ -79,12 +90,12 @@ def html_table(
     headings: Sequence[str], rows: Iterable[Sequence[str]], *, optional: Collection[str] = ()
 ) -> Markup:
     """Build a table. See `grouped_table`."""
-    return grouped_table(headings, [list(rows)], optional=optional)
+    return grouped_table(headings, {None: list(rows)}, optional=optional)
 
 
 def grouped_table(
     headings: Sequence[str],
-    groups: Iterable[Sequence[Sequence[str]]],
+    groups: Mapping[str | None, Sequence[Sequence[str]]],
     *,
     optional: Collection[str] = (),
     kind: str | None = None,
@@ -96,12 +107,12 @@ def grouped_table(
     Each cell gets its heading as a CSS class, and as a label for narrow screens.
 
     Args:
+        groups: The rows, by the key that identifies their group when a live page updates.
         optional: The headings of columns to omit if they are empty or zero in every row.
         kind: The table's own CSS class.
         open_groups: If given, the groups after this many get the class "rest".
     """
-    groups = list(groups)
-    full_rows = [row for group in groups for row in group if len(row) > 1]
+    full_rows = [row for group in groups.values() for row in group if len(row) > 1]
     # The Status column gets the class "state", because "status" is the class of badges.
     shown = [
         (index, heading, "state" if heading == "Status" else heading.lower().replace(" ", "-"))
@@ -122,10 +133,16 @@ def grouped_table(
     head = tag("tr", *(tag("th", heading, class_=css) for _, heading, css in shown))
     first_rest = len(groups) if open_groups is None else open_groups
     bodies = (
-        tag("tbody", *map(table_row, group), class_="rest" if index >= first_rest else None)
-        for index, group in enumerate(groups)
+        tag(
+            "tbody",
+            *map(table_row, rows),
+            class_="rest" if index >= first_rest else None,
+            data_key=key,
+        )
+        for index, (key, rows) in enumerate(groups.items())
     )
-    return tag("div", tag("table", tag("thead", head), *bodies, class_=kind), class_="table")
+    table = tag("table", tag("thead", head), *bodies, class_=kind)
+    return tag("div", table, class_="table", data_key=kind)
 
 
 def _allow_breaks_after_slashes(name: str) -> Markup:

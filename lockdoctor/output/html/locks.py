@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import heapq
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import Callable, Iterator, Sequence
 from itertools import islice
 from typing import NamedTuple, TypeAlias
@@ -18,6 +18,7 @@ from lockdoctor.output.html.builder import (
     collapsed_section,
     grouped_table,
     join_markup,
+    stable_id,
     tag,
 )
 from lockdoctor.output.html.status import recurrence_text
@@ -53,13 +54,17 @@ _HEADINGS = (
 )
 _OPTIONAL_HEADINGS = ("Usual", "Releases", "Kind", "Holder")
 
+_Parts: TypeAlias = list[tuple[LockReport, list[Lock]]]
+"""Locks, grouped by the report that covers them."""
+
 
 class _Family(NamedTuple):
     """The locks of one family that share a row. They have the same problem, or none at all."""
 
+    key: str
+    """Identifies the row when a live page updates."""
     pattern: bytes
-    parts: list[tuple[LockReport, list[Lock]]]
-    """The locks, grouped by the report that covers them."""
+    parts: _Parts
 
     @property
     def size(self) -> int:
@@ -93,7 +98,7 @@ def lock_table(
     rest = shown[OPEN_FAMILIES:] if is_folded and len(shown) > OPEN_FAMILIES + 1 else []
     yield grouped_table(
         _HEADINGS,
-        map(table.family_rows, shown),
+        {family.key: table.family_rows(family) for family in shown},
         optional=_OPTIONAL_HEADINGS,
         kind="locks",
         open_groups=len(shown) - len(rest),
@@ -101,7 +106,11 @@ def lock_table(
     if rest:
         yield tag("details", tag("summary", _describe_rest(rest)), class_="all-rows")
     yield tag("p", "No lock on this page matches the filter.", id="no-match", hidden="")
-    if hidden := sum(family.size for family in families[MAX_FAMILIES:]):
+    hidden = sum(family.size for family in families[MAX_FAMILIES:])
+    if unlisted := hidden + sum(max(0, family.size - max_members) for family in shown):
+        text = f"The filter does not search the {count(unlisted, 'lock')} that this page omits."
+        yield tag("p", text, id="not-searched", hidden="")
+    if hidden:
         yield tag("p", and_more(hidden, "more lock", JSON_HINT))
     yield tag("p", tag("small", '"+" means at least.'), class_="dim")
 
@@ -121,17 +130,18 @@ def _group_by_family(report: Report) -> list[_Family]:
     The rest are sorted by name and not by status. A busy lock's status changes with every refresh
     of a live page, and its row must not jump around.
     """
-    notable: dict[tuple[bytes, str, Tone], _Family] = {}
-    quiet: dict[bytes, _Family] = {}
+    notable: dict[tuple[bytes, str, Tone], _Parts] = defaultdict(list)
+    quiet: dict[bytes, _Parts] = defaultdict(list)
     for group in report.listed_groups:
         for pattern, locks in split_by_family(group):
-            family = _Family(pattern, [])
             if _is_notable(group):
-                family = notable.setdefault((pattern, lock_status(group), lock_tone(group)), family)
+                notable[pattern, lock_status(group), lock_tone(group)].append((group, locks))
             else:
-                family = quiet.setdefault(pattern, family)
-            family.parts.append((group, locks))
-    return [*notable.values(), *(quiet[pattern] for pattern in sorted(quiet))]
+                quiet[pattern].append((group, locks))
+    return [
+        *(_Family(stable_id(*key), key[0], parts) for key, parts in notable.items()),
+        *(_Family(stable_id(pattern), pattern, quiet[pattern]) for pattern in sorted(quiet)),
+    ]
 
 
 def _is_notable(lock: LockReport) -> bool:

@@ -25,6 +25,7 @@ function applyFilter() {
     family.classList.toggle("matched", hasMatch);
   }
   document.getElementById("no-match").hidden = families.some((family) => !family.hidden);
+  document.getElementById("not-searched")?.toggleAttribute("hidden", words.length === 0);
 }
 
 async function copy(button) {

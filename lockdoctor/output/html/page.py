@@ -233,6 +233,7 @@ def render_lock_article(lock: LockReport, report: Report) -> Markup:
         ),
         _collapsed_list("Keys on the holder's lease", lock_texts.list_attached_keys(lock)),
         class_=lock_tone(lock).value,
+        data_key=lock.lock.recipe.value,  # locks of different recipes can share a name and a page
     )
 
 
@@ -257,13 +258,12 @@ def _finding_sections(report: Report, title: LockTitleRenderer) -> Iterator[Mark
     """Yield a card for each lock with findings, and for each finding that names no lock."""
     blocks = list_blocks(report)
     yield tag("h2", "Findings")
-    for index, block in enumerate(blocks[:MAX_FINDINGS]):
-        yield _finding_card(block, title, finding_anchor(index))
+    yield from (_finding_card(block, title) for block in blocks[:MAX_FINDINGS])
     if blocks[MAX_FINDINGS:]:
         yield tag("p", and_more(len(blocks) - MAX_FINDINGS, "more finding", JSON_HINT))
 
 
-def _finding_card(block: Block, title: LockTitleRenderer, anchor: str | None = None) -> Markup:
+def _finding_card(block: Block, title: LockTitleRenderer) -> Markup:
     (verdict, lock), report = block.finding, block.report
     lines = [*explain_cycle(block.members), *block.holder, *block.code, *block.also]
     fields = _line_fields(lines, report)
@@ -280,7 +280,7 @@ def _finding_card(block: Block, title: LockTitleRenderer, anchor: str | None = N
             _evidence_list(lock.verdicts if lock else [verdict]),
         ),
         class_=tone.value,
-        id=anchor,
+        id=finding_anchor(block.finding),
     )
 
 
@@ -385,4 +385,5 @@ def _collapsed_list(title: str, lines: Iterable[str]) -> Markup:
     more = [and_more(len(lines) - MAX_LINES, "more line")] if lines[MAX_LINES:] else []
     if not lines:
         return Markup()
-    return collapsed_section(f"{title} ({len(lines):,})", bullet_list(lines[:MAX_LINES] + more))
+    items = bullet_list(lines[:MAX_LINES] + more)
+    return collapsed_section(f"{title} ({len(lines):,})", items, key=title)

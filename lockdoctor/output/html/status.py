@@ -9,7 +9,7 @@ from lockdoctor.core.formatting import count
 from lockdoctor.core.model.verdict import Severity, first_evidence
 from lockdoctor.core.report.findings import Finding, LockReport, count_covered_locks
 from lockdoctor.core.report.report import Report
-from lockdoctor.output.html.builder import Markup, badge, join_markup, tag
+from lockdoctor.output.html.builder import Markup, badge, join_markup, stable_id, tag
 from lockdoctor.output.messages.block import list_blocks
 from lockdoctor.output.messages.findings import build_headline
 from lockdoctor.output.messages.next_warning import (
@@ -106,14 +106,17 @@ def recurrence_text(lock: LockReport) -> str:
 def _problems(report: Report) -> Iterator[str]:
     """Yield etcd's alarms, then each lock's worst finding and the findings that name no lock."""
     yield from map(alarm_text, report.cluster.alarms or ())
-    for index, block in enumerate(list_blocks(report)):
-        yield tag("a", _name_finding(block.finding, report), href=f"#{finding_anchor(index)}")
+    for block in list_blocks(report):
+        link = f"#{finding_anchor(block.finding)}"
+        yield tag("a", _name_finding(block.finding, report), href=link)
     yield from map(similar_prefix_text, report.similar_prefixes)
 
 
-def finding_anchor(index: int) -> str:
-    """Return the ID of the card for an item of `list_blocks`."""
-    return f"finding-{index + 1}"
+def finding_anchor(finding: Finding) -> str:
+    """Return the ID of a finding's card. It stays the same while other findings come and go."""
+    verdict, lock = finding
+    subject = lock.lock.id if lock else (verdict.kind, verdict.key, min(verdict.leases, default=0))
+    return f"finding-{stable_id(subject)}"
 
 
 def _name_finding(finding: Finding, report: Report) -> Markup:

@@ -9,7 +9,7 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.core.locks.leases import hex_id
-from lockdoctor.output.html.locks import OPEN_FAMILIES
+from lockdoctor.output.html.locks import MAX_MEMBERS, OPEN_FAMILIES
 from lockdoctor.output.messages.steps import finding_steps
 from tests.support.browser import Browser
 from tests.support.factories.report_examples import (
@@ -25,6 +25,7 @@ from tests.support.factories.reports import (
 )
 from tests.support.factories.shared_cluster import a_shared_cluster
 from tests.support.output.html_page import COMMAND, write_page
+from tests.support.scan.cycles import scan_cycle
 
 EVIL = b"/</h3><script>alert(1)</script><img src=x onerror=alert(1)>\" onclick='x' {{7*7}} &lt;"
 COLORS = "getComputedStyle(document.body).backgroundColor"
@@ -150,6 +151,30 @@ def test_filter_finds_locks_by_name_status_or_lease_inside_closed_families(brows
     assert not browser.js("document.getElementById('no-match').checkVisibility()")
     assert type_filter(browser, "nothing-like-it") == []
     assert browser.js("document.getElementById('no-match').checkVisibility()")
+
+
+@pytest.mark.parametrize("omitted", [0, 100])
+def test_filter_says_how_many_locks_it_did_not_search(omitted, browser, tmp_path):
+    names = [b"/my-lock/%04d" % number for number in range(MAX_MEMBERS + omitted)]
+    locks = (a_lock_report(a_lock(name, holder=a_key(lock=name))) for name in names)
+    browser.open(write_page(tmp_path, a_report(*locks)))
+    remark = "does not search the 100 locks"
+    assert remark not in browser.js("document.body.innerText")
+
+    assert type_filter(browser, "0599") == []
+
+    assert (remark in browser.js("document.body.innerText")) == bool(omitted)
+
+
+def test_cycle_over_its_limit_fits_a_phone(browser, tmp_path):
+    cycle = scan_cycle([b"/names/shard-%d" % number for number in range(6)])
+    browser.open(write_page(tmp_path, cycle), 390)
+    browser.js("document.querySelectorAll('details').forEach(details => details.open = true)")
+
+    widths = browser.js("[...document.querySelectorAll('article dd')].map(dd => dd.offsetWidth)")
+
+    assert min(widths) > 150
+    assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
 
 
 @pytest.mark.parametrize("scheme", ["light", "dark"])

@@ -9,15 +9,18 @@ from urllib.parse import quote
 import pytest
 from msgspec.structs import replace
 
+from lockdoctor.commands.serve.board import MAX_EVENTS
 from tests.support.browser import Browser
 from tests.support.factories.live_states import an_event
-from tests.support.factories.report_examples import a_healthy_lock, everything
-from tests.support.factories.reports import a_key, a_lock, a_lock_report, a_report
+from tests.support.factories.report_examples import a_healthy_lock, a_leak, everything
+from tests.support.factories.reports import NOON, a_key, a_lock, a_lock_report, a_report
 from tests.support.factories.shared_cluster import a_shared_cluster
+from tests.support.scan.cycles import scan_cycle
 from tests.support.serve.site import RunningSite
 
 ORDERS = b"/my-lock/orders"
 EVIL = b'/\xff\x00</h1><script>alert(1)</script>"><img src=x onerror=alert(1)>?a=1#b/../%2f'
+SHARDS = [b"/names/shard-%d" % number for number in (1, 2, 3)]
 WITHIN_S = 100.0
 
 
@@ -27,11 +30,51 @@ def site() -> Iterator[RunningSite]:
         yield started
 
 
+@pytest.fixture(autouse=True)
+def fast_page_clock(browser: Browser) -> Iterator[None]:
+    """Run the page's timers faster, so that no test waits for real pauses and timeouts."""
+    source = """{
+      const speed = 10, now = performance.now.bind(performance);
+      const [later, timeout] = [setTimeout, AbortSignal.timeout.bind(AbortSignal)];
+      performance.now = () => speed * now();
+      window.setTimeout = (action, ms) => later(action, ms / speed);
+      AbortSignal.timeout = (ms) => timeout(ms / speed);
+    }"""
+    script = browser.call("Page.addScriptToEvaluateOnNewDocument", source=source)
+    browser.call("Emulation.setFocusEmulationEnabled", enabled=True)
+    yield
+    browser.call("Page.removeScriptToEvaluateOnNewDocument", **script)
+
+
+def open_live(browser: Browser, url: str) -> None:
+    """Open a page, and record each state of its indicator in `states`, however briefly it shows."""
+    browser.open(url)
+    wait_until(lambda: bool(browser.js("live.textContent")))
+    browser.js(
+        "var states = [live.textContent]; new MutationObserver(() => states.push(live.textContent))"
+        ".observe(live, {childList: true})"
+    )
+
+
+def wait_for_state(browser: Browser, state: str) -> None:
+    wait_until(lambda: browser.js(f"states.some(state => state.startsWith('{state}'))"))
+
+
+def wait_for_text(browser: Browser, text: str) -> None:
+    wait_until(lambda: text in browser.js("document.querySelector('main').textContent"))
+
+
+def command_for(name: str) -> str:
+    """Return an expression for the first `revoke` command of a lock, with its button."""
+    commands = "[...document.querySelectorAll('.command')]"
+    return f"{commands}.find(command => command.textContent.includes('revoke {name}'))"
+
+
 def wait_until(condition: Callable[[], bool]) -> None:
     deadline = time.monotonic() + WITHIN_S
     while not condition():
         assert time.monotonic() < deadline
-        time.sleep(0.1)
+        time.sleep(0.05)
 
 
 @pytest.mark.parametrize("width", [375, 1600])
@@ -39,7 +82,7 @@ def test_pages_fit_viewport_and_load_nothing_external(
     width: int, browser: Browser, site: RunningSite
 ) -> None:
     site.show(everything(), an_event(lock=ORDERS), an_event(lock=b"/" + 200 * b"x"))
-    for path in ("/", f"/locks/{quote(ORDERS, safe='')}"):
+    for path in ("/", f"/locks/?name={quote(ORDERS, safe='')}"):
         browser.open(site.url + path, width)
 
         assert browser.js("document.documentElement.scrollWidth - innerWidth") <= 0
@@ -84,7 +127,7 @@ def test_live_update_keeps_the_filter_and_open_families_until_the_server_is_gone
     wait_until(lambda: browser.js(color) != connected)
 
 
-def test_selected_text_delays_the_update_but_not_the_banner(
+def test_change_of_status_shows_at_once_and_keeps_the_selection(
     browser: Browser, site: RunningSite
 ) -> None:
     site.show(a_shared_cluster(has_leaks=False))
@@ -96,6 +139,119 @@ def test_selected_text_delays_the_update_but_not_the_banner(
     wait_until(lambda: browser.js("document.querySelector('strong').innerText") == "CRITICAL")
 
     assert browser.js("getSelection().toString()").strip() == "/locks/scheduler"
+
+
+def test_focused_copy_button_copies_its_own_command_after_an_update(browser, site) -> None:
+    cycle = scan_cycle(SHARDS)
+    site.show(cycle)
+    open_live(browser, site.url + "/")
+    browser.js("document.querySelectorAll('details').forEach(details => details.open = true)")
+    browser.js("navigator.clipboard.writeText = async (text) => { window.copied = text }")
+    command = browser.js(f"{command_for('/names/shard-3')}.firstChild.textContent")
+    browser.js(f"{command_for('/names/shard-3')}.querySelector('button').focus()")
+
+    site.show(cycle, an_event(lock=b"/new"))
+    wait_for_text(browser, "/new")
+    browser.press("Enter", 13, "\r")
+
+    assert browser.js("copied") == command
+
+
+@pytest.mark.parametrize("later", [SHARDS[::-1], SHARDS[1:], SHARDS[:1]])
+def test_focus_and_link_follow_a_finding_while_others_come_and_go(browser, site, later) -> None:
+    site.show(a_report(*map(a_leak, SHARDS[:2])))
+    open_live(browser, site.url + "/")
+    browser.js("document.querySelectorAll('details').forEach(details => details.open = true)")
+    link = browser.js("document.querySelectorAll('.health a')[1].hash")
+    browser.js(f"{command_for('/names/shard-2')}.querySelector('button').focus()")
+
+    site.show(a_report(*map(a_leak, later)), an_event(lock=b"/new"))
+    wait_for_text(browser, "/new")
+
+    expected = "/names/shard-2" if SHARDS[1] in later else None
+    focused = "document.activeElement.closest('article')?.querySelector('h3').textContent"
+    assert browser.js(focused) == expected
+    assert browser.js(f"document.querySelector('{link} h3')?.textContent") == expected
+    assert browser.js("document.querySelectorAll('article').length") == len(later)
+
+
+@pytest.mark.parametrize("is_freed", [True, False])
+def test_clicked_command_pauses_the_page_which_says_so_and_resumes(browser, site, is_freed) -> None:
+    site.show(a_report(*map(a_leak, SHARDS)))
+    open_live(browser, site.url + "/")
+    browser.js("document.querySelectorAll('details').forEach(details => details.open = true)")
+
+    def is_paused_by_a_click() -> bool:
+        """Select the command anew each time: on a busy machine, a pause can end before a poll."""
+        browser.js("getSelection().removeAllRanges()")
+        browser.click(f"{command_for('/names/shard-2')}.firstChild")
+        return bool(browser.js("live.textContent").startswith("Paused"))
+
+    wait_until(is_paused_by_a_click)
+    command = browser.js("getSelection().toString()")
+    assert "revoke /names/shard-2" in command
+
+    site.show(a_report(*map(a_leak, SHARDS[2 if is_freed else 1 :])), an_event(lock=b"/new"))
+    wait_for_text(browser, "/new")
+
+    assert browser.js("getSelection().toString()") == ("" if is_freed else command)
+
+
+def test_hung_server_is_indicated_within_30s_until_it_answers_again(browser, site) -> None:
+    site.show(everything())
+    open_live(browser, site.url + "/")
+    browser.js("scrollTo(0, document.body.scrollHeight)")
+
+    with site.hanging():
+        wait_for_state(browser, "Disconnected")
+        assert browser.js("live.getBoundingClientRect().top") > 0
+        browser.js("states.length = 0")
+    site.show(everything(), last_success_at=NOON + 1)
+
+    wait_for_state(browser, "Live")
+    assert browser.js("POLL_MS + TIMEOUT_MS") < 30_000
+
+
+def test_page_is_stale_while_the_server_answers_without_scanning(browser, site) -> None:
+    site.show(everything())
+    open_live(browser, site.url + "/")
+
+    wait_for_state(browser, "Stale")
+    browser.js("states.length = 0")
+    site.show(everything(), last_success_at=NOON + 1)
+
+    wait_for_state(browser, "Live")
+
+
+def test_page_of_a_lock_that_is_gone_says_so_and_links_back(browser, site) -> None:
+    site.show(a_report(a_leak(ORDERS)))
+    open_live(browser, f"{site.url}/locks/?name={quote(ORDERS)}")
+
+    site.show(a_report())
+    wait_for_text(browser, "No such lock: /my-lock/orders")
+
+    assert browser.js("document.querySelectorAll('.command').length") == 0
+
+
+@pytest.mark.parametrize("path", ["/locks/?name=/gone", "/?cluster=gone", "/a/b/c"])
+def test_unknown_url_is_a_page_with_a_link_back(browser, site, path) -> None:
+    site.show(a_report())
+
+    browser.open(site.url + path)
+
+    assert site.get(path, Accept="text/html").status == 404
+    assert browser.js("document.querySelector('main a').href") == site.url + "/"
+    assert browser.js("document.styleSheets[0].cssRules.length") > 0
+
+
+@pytest.mark.parametrize(("others", "says"), [(MAX_EVENTS, "dropped"), (1, "None since")])
+def test_lock_without_events_says_whether_older_ones_were_dropped(browser, site, others, says):
+    site.show(a_report(a_leak(ORDERS)), an_event(lock=b"/busy"))
+    site.show(a_report(a_leak(ORDERS)), *others * [an_event(lock=b"/busy")])
+
+    browser.open(f"{site.url}/locks/?name={quote(ORDERS)}")
+
+    assert says in browser.js("document.querySelector('footer').previousSibling.innerText")
 
 
 def test_hostile_lock_name_is_escaped_and_its_link_works(

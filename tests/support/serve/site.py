@@ -6,7 +6,8 @@ import asyncio
 import threading
 import urllib.error
 import urllib.request
-from collections.abc import AsyncIterator, Iterable, Sequence
+from collections.abc import AsyncIterator, Iterable, Iterator, Sequence
+from contextlib import contextmanager
 from pathlib import Path
 from typing import NamedTuple, final
 
@@ -77,6 +78,16 @@ class RunningSite:
             self._loop.call_soon_threadsafe(self._stop.request, "SIGTERM")
         self._thread.join(TIMEOUT_S)
         assert not self._thread.is_alive()
+
+    @contextmanager
+    def hanging(self) -> Iterator[None]:
+        """Block the server's event loop, so that its connections stay open and silent."""
+        resumed = threading.Event()
+        self._loop.call_soon_threadsafe(resumed.wait)
+        try:
+            yield
+        finally:
+            resumed.set()
 
     def reload(self) -> None:
         """Request a reload, as SIGHUP does."""

@@ -18,7 +18,7 @@ def test_outage_replaces_the_findings_in_the_banner(site, path):
 
     site.show(everything(), error="etcd has no leader.")
 
-    (banner,) = re.findall('<main><div class="outage">(.*?)</section>', site.get(path).text)
+    (banner,) = re.findall('<main[^>]*><div class="outage">(.*?)</section>', site.get(path).text)
     assert re.findall("<li>(.*?)</li>", banner) == ["Cannot scan etcd"]
     assert "as of" in banner
 
