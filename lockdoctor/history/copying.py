@@ -17,12 +17,7 @@ from lockdoctor.errors import HistoryError
 from lockdoctor.files.history_location import HistoryLocation
 from lockdoctor.history.database import queries
 from lockdoctor.history.database.queries import Connection, sql, transaction
-from lockdoctor.history.database.sqlite import (
-    connect,
-    connect_read_only,
-    create_additional_tables,
-    translating_errors,
-)
+from lockdoctor.history.database.sqlite import connect, connect_read_only, translating_errors
 
 COPY_WAIT_S = 5.0
 """How long a copy waits for another run's write lock."""
@@ -91,10 +86,7 @@ def copy_history(source: HistoryLocation, target: HistoryLocation) -> CopyResult
         _open_database(target) as target_db,
         source_db.begin(),
     ):
-        source_tables = {row["name"] for row in source_db.connection.execute(sql("tables"))}
-        tables = {
-            name: columns for name, columns in _schema_tables().items() if name in source_tables
-        }
+        tables = _schema_tables()
         expected = source_db.fingerprints(tables)
         with target_db.begin():
             existing = target_db.fingerprints(tables)
@@ -126,7 +118,6 @@ def _schema_tables() -> Tables:
     """Return the current schema's tables and columns, read from an in-memory database."""
     with closing(sqlite3.connect(":memory:", isolation_level=None)) as model:
         queries.migrate(model)
-        create_additional_tables(model)
         names = [name for (name,) in model.execute(sql("tables")).fetchall()]
         return {
             name: [column[1] for column in model.execute(f"PRAGMA table_info({name})")]
@@ -147,7 +138,13 @@ def _open_database(place: HistoryLocation, *, only_reads: bool = False) -> Itera
     from lockdoctor.history.database import postgres  # noqa: PLC0415  # optional extra
 
     kind = "ISOLATION LEVEL REPEATABLE READ" + " READ ONLY" * only_reads
-    with closing(postgres.connect(place, only_reads=only_reads)) as database:
+    # Rows are copied as they are, so the source needs the current schema too.
+    database = (
+        postgres.connect_read_only(place, len(queries.STEPS))
+        if only_reads
+        else postgres.connect(place)
+    )
+    with closing(database):
         begin = partial(database.transaction, kind, timeout_s=MAX_COPY_S)
         yield _Database(connection=database, rows=database.stream, begin=begin)
 

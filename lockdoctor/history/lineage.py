@@ -30,19 +30,12 @@ MAX_RUN_ID = 2**63 - 1
 class Lineages:
     """The lineages of one cluster ID, and the addresses at which runs reached them."""
 
-    def __init__(
-        self, connection: Connection, cluster_id: int, *, has_addresses: bool = True
-    ) -> None:
-        """Load them. A history that only earlier releases have written has no addresses."""
+    def __init__(self, connection: Connection, cluster_id: int) -> None:
         self._connection = connection
         cluster = {"cluster_id": encode_id(cluster_id)}
         newest = connection.execute(sql("newest_lineage"), cluster).fetchone()
         self._newest: int | None = newest["id"]
-        self._visits = (
-            connection.execute(sql("lineage_addresses"), cluster).fetchall()
-            if has_addresses
-            else []
-        )
+        self._visits = connection.execute(sql("lineage_addresses"), cluster).fetchall()
         self._latest = {visit["address"]: visit for visit in self._visits}
 
     def list_own(self, addresses: Collection[str]) -> list[int]:

@@ -22,6 +22,7 @@ COMMITS = {
     "1.1.0": "f8039b82",
     "1.2.0": "9f1b815d",
     "1.3.0": "a50f85f4",
+    "1.4.0": "ea76ee17",
 }
 """The commits of releases, oldest first."""
 PREVIOUS = list(COMMITS)[-1]

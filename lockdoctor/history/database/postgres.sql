@@ -33,19 +33,12 @@ SELECT pg_advisory_xact_lock(hashtextextended('lockdoctor ' || :what, 0));
 SELECT pg_try_advisory_xact_lock(hashtextextended('lockdoctor ' || :what, 0)) AS is_free;
 
 -- name: has_schema
--- Check whether the schema, the history and its additional tables exist.
+-- Check whether the schema and the history exist.
 -- This reads the catalog, because to_regclass() can miss what a concurrent run has just created.
-SELECT
-    count(*) > 0 AS has_schema,
-    count(CASE relname WHEN 'layout' THEN 1 END) > 0 AS has_history,
-    count(CASE WHEN relname = ANY(:additions) THEN 1 END) AS additions
+SELECT count(*) > 0 AS has_schema, count(pg_class.oid) > 0 AS has_history
 FROM pg_namespace
-LEFT JOIN pg_class ON relnamespace = pg_namespace.oid
+LEFT JOIN pg_class ON relnamespace = pg_namespace.oid AND relname = 'layout'
 WHERE nspname = 'lockdoctor';
-
--- name: tables
--- List the history's tables.
-SELECT tablename AS name FROM pg_tables WHERE schemaname = 'lockdoctor';
 
 -- name: layout
 -- Get the schema version: the number of migrations applied.

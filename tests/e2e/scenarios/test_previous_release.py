@@ -1,96 +1,133 @@
-"""Hosts that share a history in PostgreSQL are not upgraded together."""
+"""An upgrade in the middle of an incident, from the last release that wrote format 11."""
 
 from __future__ import annotations
 
 import contextlib
-import json
 import os
-import shutil
-import sqlite3
 import subprocess
+from collections.abc import Callable, Iterator
 from pathlib import Path
 
 import pytest
 
 from lockdoctor.commands.demo.clients import LockClient, Mutex
-from lockdoctor.history.copying import copy_history
-from tests.support.commands.check import Checker
+from lockdoctor.files.history_location import HistoryLocation
+from tests.support.commands.check import Checked, Checker, finish_check
 from tests.support.commands.scan import PROGRAM
 from tests.support.etcd.servers import EtcdServer
-from tests.support.factories.history import a_run, stored
-from tests.support.factories.past_holds import a_past_hold
-from tests.support.paths import ROOT
-from tests.support.postgres_server import PostgresServer
+from tests.support.history.released import read_tables
+from tests.support.lock_clients import eventually
+from tests.support.postgres_server import PASSWORD, PostgresServer
 from tests.support.releases import NoCommitError, unpack_release
 
-pytestmark = pytest.mark.slow
+pytestmark = [pytest.mark.slow, pytest.mark.etcd]
 
-RELEASE = "0.4.0"
+RELEASE = "1.4.0"
+CRON = ("--max-hold=1s", "--no-sessions", "--changes")
 
-
-def test_schema_of_the_previous_release_only_gains_tables(
-    postgres: PostgresServer, tmp_path: Path
-) -> None:
-    files = ROOT / "tests" / "project" / "release" / "files" / RELEASE
-    old_file = Path(shutil.copy(files / "history.sqlite3", tmp_path))  # a read leaves a -wal file
-    place = postgres.new_database()
-    copy_history(old_file, place)
-    stored(place, a_run(ended=[a_past_hold()], expiries_before="0"))
-
-    def ask(query: str) -> list[tuple[object, ...]]:
-        return postgres.ask(query, str(place).rpartition("/")[2].partition("?")[0])
-
-    columns = "SELECT column_name FROM information_schema.columns WHERE table_name = '{}'"
-    with contextlib.closing(sqlite3.connect(f"file:{old_file}?immutable=1", uri=True)) as old:
-        assert ask("SELECT max(step) FROM lockdoctor.layout") == list(
-            old.execute("PRAGMA user_version")
-        )
-        tables = "SELECT name FROM sqlite_master WHERE type = 'table' AND name NOT LIKE 'sqlite%'"
-        for (table,) in old.execute(tables).fetchall():
-            names = {(column[1],) for column in old.execute(f"PRAGMA table_info({table})")}
-            assert set(ask(columns.format(table))) - {("stored_at",)} == names
+RunOld = Callable[..., Checked]
 
 
 @pytest.fixture
-def previous_release(tmp_path: Path) -> Path:
-    """A directory with the package of the previous release, from the repository's history."""
+def run_old(tmp_path: Path) -> RunOld:
+    """A function that runs a command of RELEASE, from the repository's history."""
     try:
-        return unpack_release(RELEASE, tmp_path)
+        source = unpack_release(RELEASE, tmp_path / "old")
     except NoCommitError as error:
         (pytest.fail if os.environ.get("CI") else pytest.skip)(str(error))
 
-
-@pytest.mark.etcd
-def test_previous_release_works_on_a_history_that_this_one_writes_to(
-    previous_release: Path, postgres: PostgresServer, etcd: EtcdServer, prefix: bytes
-) -> None:
-    url = postgres.new_database().full_url
-    checker = Checker(endpoint=etcd.endpoint, prefix=prefix, history=url)
-
-    def run_old(*args: str) -> str:
-        environ = {**os.environ, "PYTHONPATH": str(previous_release)}
-        command = [*PROGRAM, *args, "--history", url]
-        return subprocess.check_output(command, cwd=previous_release, env=environ, text=True)
-
-    def check_old() -> None:
-        run_old(
-            "check", "--endpoints", etcd.endpoint, "--prefix-hex", prefix.hex(), "--no-sessions"
+    def run(*args: str) -> Checked:
+        environ = {**os.environ, "PYTHONPATH": str(source)}
+        done = subprocess.run(
+            [*PROGRAM, *args], env=environ, capture_output=True, text=True, check=False
         )
+        return Checked(status=done.returncode, stdout=done.stdout, stderr=done.stderr)
 
-    def check_new() -> None:
-        assert checker.here("--no-sessions").status == 0
+    return run
 
-    check_old()
+
+@pytest.fixture(autouse=True)
+def leak(
+    etcd: EtcdServer, prefix: bytes, tmp_path: Path, monkeypatch: pytest.MonkeyPatch
+) -> Iterator[None]:
+    monkeypatch.chdir(tmp_path)  # outside the checkout, whose package `python -m` would find
+    monkeypatch.setenv("PGPASSWORD", PASSWORD)
     with contextlib.closing(LockClient(etcd.address)) as client:
-        for check in (check_new, check_old, check_new):
-            session = client.open_session(60)
-            Mutex(session, prefix + b"orders").enqueue()
-            check_new()
-            session.close()
-            check()
-    exported = [json.loads(line) for line in run_old("history", "export").splitlines()]
-    run_old("history", "prune", "--older-than", "1ms")
-    check_new()
+        Mutex(client.open_session(2), prefix + b"orders").enqueue()
+        yield
 
-    assert sum(record["record"] == "run" for record in exported) == 7
-    assert [record.get("ending") for record in exported if record["record"] == "hold"] == [None] * 3
+
+@pytest.fixture(params=["sqlite", "postgres"])
+def history(request: pytest.FixtureRequest, tmp_path: Path) -> HistoryLocation:
+    """A place without a history, so that RELEASE creates it."""
+    if request.param == "sqlite":
+        return tmp_path / "history.sqlite3"
+    return request.getfixturevalue("postgres").new_database()
+
+
+def mail_leak_with_old(run_old: RunOld, checker: Checker) -> None:
+    mailed = eventually(lambda: run_old(*checker.list_args(*CRON)).stdout, within_s=60)
+    assert mailed.startswith("WARNING"), mailed
+    assert max(row["step"] for row in read_tables(checker.history)["layout"]) == 11
+
+
+def test_open_incident_is_not_mailed_again_by_two_checks_that_start_at_once(
+    run_old: RunOld, history: HistoryLocation, etcd: EtcdServer, prefix: bytes
+) -> None:
+    checker = Checker(endpoint=etcd.endpoint, prefix=prefix, history=history)
+    mail_leak_with_old(run_old, checker)
+    runs = len(read_tables(history)["run"])
+
+    checks = [*map(finish_check, [checker.started(*CRON), checker.started(*CRON)])]
+    checks.append(checker.by_cron(*CRON))
+
+    assert checks == [Checked(status=1, stdout="", stderr="")] * 3
+    assert len(read_tables(history)["run"]) == runs + 3
+
+
+def test_earlier_release_leaves_a_migrated_history_unchanged(
+    run_old: RunOld, history: HistoryLocation, etcd: EtcdServer, prefix: bytes
+) -> None:
+    checker = Checker(endpoint=etcd.endpoint, prefix=prefix, history=history)
+    mail_leak_with_old(run_old, checker)
+    checker.by_cron(*CRON)
+    migrated = read_tables(history)
+    scan = ("scan", "--endpoints", etcd.endpoint, "--prefix-hex", prefix.hex(), "--window=0")
+
+    results = [
+        run_old(*checker.list_args(*CRON)),
+        run_old(*scan, "--history", str(history)),
+        run_old("history", "prune", "--older-than=1ms", "--history", str(history)),
+    ]
+
+    for result in results:
+        assert "from a newer lockdoctor" in " ".join((result.stdout + result.stderr).split())
+    assert read_tables(history) == migrated
+    assert not list(Path().glob("*.corrupt-*"))
+
+
+def test_role_that_may_not_migrate_is_told_once_and_does_not_mail_the_leak_again(
+    run_old: RunOld, postgres: PostgresServer, etcd: EtcdServer, prefix: bytes
+) -> None:
+    owned = postgres.new_database()
+    database = owned.full_url.rpartition("/")[2]
+    role = f"cron_{database}"
+    owner = Checker(endpoint=etcd.endpoint, prefix=prefix, history=owned)
+    cron = Checker(endpoint=etcd.endpoint, prefix=prefix, history=postgres.address(database, role))
+    run_old(*owner.list_args())
+    postgres.ask(
+        f"""CREATE ROLE {role} LOGIN PASSWORD '{PASSWORD}';
+        GRANT USAGE ON SCHEMA lockdoctor TO {role};
+        GRANT SELECT, INSERT, UPDATE, DELETE ON ALL TABLES IN SCHEMA lockdoctor TO {role}""",
+        database,
+    )
+    mail_leak_with_old(run_old, cron)
+
+    refused = [cron.by_cron(*CRON) for _ in range(4)]
+    owner.by_cron()
+    afterwards = [cron.by_cron(*CRON) for _ in range(2)]
+
+    assert [check.status for check in (*refused, *afterwards)] == [3, 3, 3, 3, 1, 1]
+    (mail,) = (check.stdout for check in refused if check.stdout)
+    assert "run one check of this version as that role" in " ".join(mail.split())
+    assert all(check.line.startswith("RESOLVED") for check in afterwards if check.stdout)

@@ -13,7 +13,6 @@ import pytest
 
 from lockdoctor.errors import ConfigError, HistoryBusyError, HistoryError, HistoryTooNewError
 from lockdoctor.files.history_location import DatabaseAddress, parse_history_location
-from lockdoctor.history.database import queries
 from lockdoctor.history.database.columns import encode_id
 from lockdoctor.history.database.dialect import translate_for_postgres
 from lockdoctor.history.database.paths import resolve_place
@@ -152,50 +151,12 @@ def test_read_only_role_can_read_but_not_write(
         stored(DatabaseAddress(reader + name), a_run())
 
 
-def test_role_that_does_not_own_the_tables_is_told_the_grant_after_an_upgrade(
-    postgres: PostgresServer, place: DatabaseAddress
-) -> None:
-    name = database(place)
-    role = f"Writer-{name}"
-    postgres.ask(
-        f"""DROP TABLE lockdoctor.blocked_hold; CREATE ROLE "{role}" LOGIN PASSWORD '{PASSWORD}';
-        GRANT ALL ON SCHEMA lockdoctor TO "{role}";
-        GRANT ALL ON ALL TABLES IN SCHEMA lockdoctor TO "{role}";""",
-        name,
-    )
-    writer = postgres.address(name, role)
-
-    with pytest.raises(HistoryError, match=r"must be owner .* run one check .* `GRANT "):
-        stored(writer, a_run())
-    stored(place, a_run())
-    with pytest.raises(HistoryError, match="permission denied for table blocked_hold") as caught:
-        load_prior_runs_at(writer, NOON + 60)
-    postgres.ask(str(caught.value).split("`")[1], name)
-    stored(writer, a_run(NOON + 60))
-
-    assert load_prior_runs_at(writer, NOON + 120).runs == 2
-
-
 def test_newer_schema_is_refused(postgres: PostgresServer, place: DatabaseAddress) -> None:
     postgres.ask("INSERT INTO lockdoctor.layout VALUES (999)", database(place))
 
     for use in (open_history, open_reader):
         with pytest.raises(HistoryTooNewError, match="has format 999 from a newer lockdoctor"):
             use(place, a_clock())
-
-
-def test_older_schema_is_migrated_by_a_run_but_not_a_reader(
-    postgres: PostgresServer, monkeypatch: pytest.MonkeyPatch
-) -> None:
-    place = postgres.new_database()
-    with monkeypatch.context() as earlier:
-        earlier.setattr(queries, "STEPS", queries.STEPS[:-1])
-        open_history(place, a_clock()).close()
-
-    with pytest.raises(HistoryError, match="from an older lockdoctor"):
-        open_reader(place, a_clock())
-    stored(place, a_run())
-    open_reader(place, a_clock()).close()
 
 
 def test_prune_deletes_old_runs_one_cluster_at_a_time(

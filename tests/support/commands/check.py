@@ -44,14 +44,15 @@ class Checker:
 
     def started(self, *flags: str) -> subprocess.Popen[str]:
         """Start a check in a subprocess."""
-        args = [*PROGRAM, *self._args(*flags)]
+        args = [*PROGRAM, *self.list_args(*flags)]
         return subprocess.Popen(args, stdout=subprocess.PIPE, stderr=subprocess.PIPE, text=True)
 
     def here(self, *flags: str) -> Checked:
         """Run a check in this process, which avoids the startup cost."""
-        return Checked(**run_in_process(self._args(*flags)))
+        return Checked(**run_in_process(self.list_args(*flags)))
 
-    def _args(self, *flags: str) -> list[str]:
+    def list_args(self, *flags: str) -> list[str]:
+        """Return the arguments of a check."""
         target_flags = ("--endpoints", self.endpoint, "--prefix-hex", self.prefix.hex())
         return ["check", *target_flags, "--history", str(self.history), *flags]
 

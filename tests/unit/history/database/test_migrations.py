@@ -50,14 +50,13 @@ def test_every_schema_version_migrates_to_current(tmp_path: Path, taken: int) ->
     assert load_prior_runs_at(old, NOON + 300).runs == 1
 
 
-def test_failed_migration_keeps_previous_schema() -> None:
+def test_failed_step_undoes_the_steps_before_it() -> None:
     steps = (("CREATE TABLE one (id)",), ("CREATE TABLE two (id)", "CREATE TABLE one (id)"))
     with contextlib.closing(sqlite3.connect(":memory:", isolation_level=None)) as connection:
         with pytest.raises(sqlite3.OperationalError):
             migrate(connection, steps)
 
-        assert [name for name, _ in schema(connection)] == ["one"]
-        assert schema_version(connection) == 1
+        assert (schema(connection), schema_version(connection)) == ([], 0)
         assert not connection.in_transaction
 
 

@@ -428,19 +428,3 @@ def test_contention_and_hold_end_rows_are_swept(tmp_path: Path) -> None:
         history.record(run_at(SWEEP_AFTER_RUNS))
 
     assert (before, rows()) == ([1, 1], [0, 0])
-
-
-def test_missing_tables_are_created_without_schema_bump(tmp_path: Path) -> None:
-    """An earlier version with the same schema number must still be able to use the file."""
-    path = tmp_path / "history.sqlite3"
-    stored(path, run_at(0))
-    with contextlib.closing(sqlite3.connect(path)) as connection:
-        layout = connection.execute("PRAGMA user_version").fetchone()
-        for table in ("ended_hold", "expiry_count", "hold_end", "kept_out"):
-            connection.execute(f"DROP TABLE {table}")
-    for run in (run_at(1, 0), run_at(2)):
-        stored(path, run)
-
-    assert required_record(path).longest_s > 0
-    with contextlib.closing(sqlite3.connect(path)) as connection:
-        assert connection.execute("PRAGMA user_version").fetchone() == layout
