@@ -445,8 +445,6 @@ CREATE TABLE IF NOT EXISTS hold_process_id (  -- valid for the hold_process row 
     PRIMARY KEY (lineage_id, key, create_revision)
 ) WITHOUT ROWID;
 
-CREATE INDEX IF NOT EXISTS hold_process_id_last_run ON hold_process_id (last_run_id);
-
 CREATE TABLE IF NOT EXISTS keyless_count (  -- runs whose `sessions` counts every keyless lease
     last_run_id INTEGER NOT NULL REFERENCES run (id) ON DELETE CASCADE,
     counted_at REAL NOT NULL,  -- on the run's clock
@@ -530,3 +528,21 @@ CREATE TABLE IF NOT EXISTS blocked_hold (  -- holds whose holder waited behind a
 ) WITHOUT ROWID;
 
 CREATE INDEX IF NOT EXISTS blocked_hold_last_run ON blocked_hold (last_run_id);
+
+-- What identifies a local process: the boot and the namespaces, the PID, and its start time.
+ALTER TABLE hold_process ADD COLUMN scope TEXT;
+
+ALTER TABLE hold_process ADD COLUMN pid INTEGER;
+
+ALTER TABLE hold_process ADD COLUMN start_ticks INTEGER;
+
+-- When the process was first found gone.
+ALTER TABLE hold_process ADD COLUMN exited_at REAL;
+
+UPDATE hold_process SET (scope, pid, start_ticks, exited_at) = (
+    SELECT scope, pid, start_ticks, exited_at FROM hold_process_id
+    WHERE lineage_id = hold_process.lineage_id AND key = hold_process.key
+        AND create_revision = hold_process.create_revision AND last_run_id = hold_process.last_run_id
+);
+
+DROP TABLE hold_process_id;

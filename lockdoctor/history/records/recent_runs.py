@@ -23,6 +23,9 @@ from lockdoctor.history.records.run_writer import RunWriter
 MAX_RECENT_RUNS = 20
 """How many runs' facts are kept per cluster."""
 
+_NO_PROCESS_ID = dict.fromkeys(ProcessId._fields)
+"""The columns of a process that is not a local one."""
+
 _UNCHECKED = LeaseReused(b"", is_same_key=True)
 """How SharingUnchecked is stored. Versions up to 1.3.0 can read that, and keep the session too."""
 
@@ -40,20 +43,12 @@ def write_recent_run(writer: RunWriter, run: RunRecord) -> None:
             "process": holder.process,
             "host": holder.host,
             "seen_at": writer.to_stored_clock(holder.seen_at),
+            **(holder.process_id._asdict() if holder.process_id else _NO_PROCESS_ID),
+            "exited_at": holder.exited_at and writer.to_stored_clock(holder.exited_at),
         }
         for lease_id, holder in run.holders
     )
     writer.put("put_hold_process", holders)
-    process_ids = (
-        {
-            **holder.hold._asdict(),
-            **holder.process_id._asdict(),
-            "exited_at": holder.exited_at and writer.to_stored_clock(holder.exited_at),
-        }
-        for _, holder in run.holders
-        if holder.process_id
-    )
-    writer.put("put_hold_process_id", process_ids)
     writer.run_sql("sweep_shared_holds")
     # The json module escapes a path that is not UTF-8, which msgspec rejects. It is slow, but a
     # session's holds have the same few facts (`make bench`, leaks).

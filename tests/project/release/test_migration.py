@@ -9,6 +9,7 @@ import sys
 import time
 from collections.abc import Callable
 from contextlib import closing
+from operator import itemgetter
 from pathlib import Path
 
 import pytest
@@ -33,8 +34,8 @@ RELEASES = sorted(path.name for path in FILES.iterdir())
 LAST_OF_FORMAT_11 = "1.4.0"
 NOW = a_clock(time.time(), boot_id="later")
 
-UNREAD_TABLES = {"hold_record", "released_hold"}
-"""What 0.3.0 and 0.4.0 derived from their runs. No later release has read it."""
+DROPPED_TABLES = {"hold_record", "released_hold", "hold_process_id"}
+"""No release since 0.4.0 has read the first two. The third is merged into hold_process."""
 
 OPEN_HISTORY = """
 import os, signal, sys
@@ -94,7 +95,7 @@ def test_migration_keeps_every_row(released: Released, release: str, tmp_path: P
 
     after = read_tables(place)
     assert max(row["step"] for row in after.pop("layout")) == len(STEPS)
-    for table in before.keys() - UNREAD_TABLES - {"layout"}:
+    for table in before.keys() - DROPPED_TABLES - {"layout"}:
         assert len(after.get(table, ())) == len(before[table]), table
     (tmp_path / "original").mkdir()
     original = exported(copy_released_history(release, tmp_path / "original"))
@@ -112,6 +113,30 @@ def test_migrated_file_has_the_schema_of_a_new_one(release: str, tmp_path: Path)
             return {name: file.execute(f"PRAGMA table_info({name})").fetchall() for name in names}
 
     assert describe(copy_released_history(release, tmp_path)) == describe(tmp_path / "new")
+
+
+def test_process_keeps_its_id_only_if_one_run_stored_both(released: Released) -> None:
+    """0.5.0 stored no ID, so it could replace a process and leave the ID of the one before."""
+    place = released(
+        LAST_OF_FORMAT_11,
+        """
+        INSERT INTO hold_process VALUES
+            (1, x'61', 5, 7, 'local', 'web-1', 1, 10.0, 2),
+            (1, x'61', 6, 7, 'replaced', 'web-1', 1, 10.0, 2),
+            (1, x'62', 5, 7, 'remote', 'web-2', 1, 10.0, 2);
+        INSERT INTO hold_process_id VALUES
+            (1, x'61', 5, 'boot', 812, 99, 20.0, 2), (1, x'61', 6, 'boot', 813, 99, NULL, 1);
+        """,
+    )
+
+    open_history(place, NOW).close()
+
+    read_id = itemgetter("scope", "pid", "start_ticks", "exited_at")
+    assert {row["process"]: read_id(row) for row in read_tables(place)["hold_process"]} == {
+        "local": ("boot", 812, 99, 20.0),
+        "replaced": (None,) * 4,
+        "remote": (None,) * 4,
+    }
 
 
 def test_runs_that_start_at_once_are_all_stored(released: Released) -> None:

@@ -2,9 +2,6 @@
 
 from __future__ import annotations
 
-import sqlite3
-from contextlib import closing
-
 import pytest
 from msgspec.structs import replace
 
@@ -191,15 +188,6 @@ def test_holder_has_exited_only_if_every_process_with_its_lease_has(incident, pi
     incident.exited |= pids
 
     assert has_exited(incident.run(LIMITED, 0.5)) is (len(pids) == 2)
-
-
-def test_process_that_an_earlier_version_stored_since_is_not_checked(incident):
-    incident.run(SHOW)
-    with closing(sqlite3.connect(incident.history)) as database, database:
-        database.execute("UPDATE hold_process SET process = 'other', last_run_id = 2")
-    incident.exited.add(4711)
-
-    assert not has_exited(incident.run(SHOW))
 
 
 def release(incident):
