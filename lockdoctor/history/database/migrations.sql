@@ -546,3 +546,9 @@ UPDATE hold_process SET (scope, pid, start_ticks, exited_at) = (
 );
 
 DROP TABLE hold_process_id;
+
+-- was_reported becomes a boolean. It was 2 for a reported hold. Version 0.5.0 wrote 1 for any finding,
+-- even a suspect of 40s in a scan, which counts only if it lasted long enough for `check` to warn.
+UPDATE ended_hold
+SET was_reported = CASE WHEN was_reported = 2 OR at_least_s >= 600 THEN 1 ELSE 0 END
+WHERE was_reported <> 0;

@@ -18,7 +18,6 @@ from lockdoctor.core.model.hold_lengths import (
     select_kept_holds,
 )
 from lockdoctor.core.model.run_record import RunRecord
-from lockdoctor.core.rules.outlier_rules import BLOCKING_WARNS_AFTER_S
 from lockdoctor.history.clocks import ClockTranslator
 from lockdoctor.history.database.columns import decode_lock_id
 from lockdoctor.history.database.queries import Connection, Row, sql
@@ -26,14 +25,6 @@ from lockdoctor.history.records.run_writer import RunWriter
 
 MAX_PAST_HOLDS = 20_000
 """The most holds that are kept per lineage, over all families."""
-
-_FLAGGED, _REPORTED = 1, 2
-"""
-The values of the column `was_reported`.
-
-Version 0.5.0 writes the first for any finding, even a suspect of 40 seconds in a scan. Such a hold
-counts as reported only if it lasted long enough for `check` to warn.
-"""
 
 _ENDINGS = {ending.value: ending for ending in Ending}
 
@@ -105,13 +96,12 @@ def _decode(row: Row, timeline: ClockTranslator, now: float) -> PastHold:
     return PastHold(
         lock=decode_lock_id(row["lock_name"], row["recipe"]),
         hold=Hold(row["key"], row["create_revision"]),
-        ending=_ENDINGS.get(row["ending"], Ending.UNKNOWN),  # a later version may add endings
+        ending=_ENDINGS.get(row["ending"], Ending.UNKNOWN),
         ended_at=min(now, timeline.translate_joined(row, row["ended_at"])),
         at_least_s=float(row["at_least_s"]),
         at_most_s=None if row["at_most_s"] is None else float(row["at_most_s"]),
         watch_revision=int(row["watch_revision"]),
-        was_reported=row["was_reported"] == _REPORTED
-        or (row["was_reported"] == _FLAGGED and row["at_least_s"] >= BLOCKING_WARNS_AFTER_S),
+        was_reported=bool(row["was_reported"]),
         count=int(row["holds"]),
     )
 
@@ -125,6 +115,6 @@ def _encode(writer: RunWriter, past: PastHold) -> dict[str, Any]:
         "at_least_s": past.at_least_s,
         "at_most_s": past.at_most_s,
         "watch_revision": past.watch_revision,
-        "was_reported": _REPORTED if past.was_reported else 0,
+        "was_reported": int(past.was_reported),
         "holds": past.count,
     }

@@ -139,6 +139,23 @@ def test_process_keeps_its_id_only_if_one_run_stored_both(released: Released) ->
     }
 
 
+@pytest.mark.parametrize(
+    ("column", "length_s", "was_reported"),
+    [(0, 600, False), (1, 599, False), (1, 600, True), (2, 40, True)],
+)
+def test_hold_that_0_5_0_flagged_is_reported_only_if_a_check_would_have_warned(
+    released: Released, column: int, length_s: int, *, was_reported: bool
+) -> None:
+    script = f"UPDATE ended_hold SET was_reported = {column}, at_least_s = {length_s}"  # noqa: S608
+    place = released(LAST_OF_FORMAT_11, script)
+
+    open_history(place, NOW).close()
+
+    with open_reader(place, NOW) as reader:
+        records = reader.hold_records(reader.runs()[0].cluster_id).values()
+    assert {past.was_reported for record in records for past in record.holds} == {was_reported}
+
+
 def test_runs_that_start_at_once_are_all_stored(released: Released) -> None:
     place = released(LAST_OF_FORMAT_11)
     before = count_runs(place)

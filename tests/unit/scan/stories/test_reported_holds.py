@@ -177,15 +177,6 @@ def test_hold_that_reaches_the_warning_and_ends_within_one_scan_is_reported(
     assert (past.was_reported, past.is_healthy) == (was_reported, not was_reported)
 
 
-@pytest.mark.parametrize(("length_s", "was_reported"), [(40, False), (599, False), (600, True)])
-def test_flag_that_0_5_0_stored_is_judged_again(site, length_s, was_reported):
-    run_jobs(site, 5 * MINUTE)
-    with contextlib.closing(sqlite3.connect(site.history)) as database, database:
-        database.execute("UPDATE ended_hold SET was_reported = 1, at_least_s = ?", [length_s])
-
-    assert {past.was_reported for past in site.record().holds} == {was_reported}
-
-
 def test_treat_says_that_reported_holds_set_no_example(site):
     treat = TreatSettings(how=Action.RELEASE, min_held_s=600.0, min_runs=1)
     policy = Policy(
