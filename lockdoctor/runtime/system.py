@@ -11,7 +11,6 @@ import contextlib
 import errno
 import fcntl
 import sys
-import tempfile
 import time
 from pathlib import Path
 
@@ -79,22 +78,6 @@ def lock_file(fd: int, *, is_shared: bool = False) -> None:
 
 def unlock_file(fd: int) -> None:
     fcntl.flock(fd, fcntl.LOCK_UN)
-
-
-def file_locks_block_sqlite(directory: Path) -> bool:
-    """
-    Return whether `lock_file` on a database in this directory would lock SQLite out of it.
-
-    SQLite uses fcntl's locks. On Linux's local disks they are independent of flock. On macOS the
-    two conflict, even within one process.
-    """
-    with contextlib.suppress(OSError), tempfile.TemporaryFile(dir=directory) as probe:
-        try_lock_file(probe.fileno())
-        try:
-            fcntl.lockf(probe, fcntl.LOCK_SH | fcntl.LOCK_NB)
-        except (BlockingIOError, PermissionError):  # POSIX allows both for a conflict
-            return True
-    return False
 
 
 def build_launch_command() -> list[str]:

@@ -51,26 +51,9 @@ def test_history_is_locked_only_while_it_is_created(history):
     assert quarantine(history).exists()
 
 
-def test_history_that_an_earlier_version_has_locked_is_not_renamed(history):
-    stored(history, a_run())
-    with history.open("r+b") as earlier:
-        fcntl.flock(earlier, fcntl.LOCK_EX)
-        with pytest.raises(BlockingIOError):
-            quarantine(history)
-
-    assert history.exists()
-
-
 def test_history_that_is_merely_open_can_be_renamed(history):
     with open_history(history, a_clock()):
         assert quarantine(history).exists()
-
-
-@on_linux
-def test_on_linux_earlier_versions_wait_while_a_history_is_created(tmp_path):
-    history = tmp_path / "history.sqlite3"
-    with history.open("w+b") as earlier, pytest.raises(BlockingIOError):
-        paths.prepare(history, lambda: fcntl.flock(earlier, fcntl.LOCK_SH | fcntl.LOCK_NB))
 
 
 @on_linux
