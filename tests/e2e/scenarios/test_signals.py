@@ -49,11 +49,14 @@ each_signal = pytest.mark.parametrize(
 class Gate:
     """Holds back requests that contain a marker until the gate is opened."""
 
-    def __init__(self, relay: Relay, marker: bytes) -> None:
-        """Install the closed gate on a relay."""
+    def __init__(
+        self, relay: Relay, marker: bytes, only_if: Callable[[], bool] = lambda: True
+    ) -> None:
+        """Install the closed gate on a relay. It lets everything pass until `only_if` is true."""
         self.opened = threading.Event()
         self._reached = threading.Event()
         self._marker = marker
+        self._only_if = only_if
         relay.on_request = self._pass
 
     def wait(self) -> None:
@@ -61,7 +64,7 @@ class Gate:
         assert self._reached.wait(WITHIN_S)
 
     def _pass(self, request: bytes) -> None:
-        if self._marker in request:
+        if self._marker in request and self._only_if():
             self._reached.set()
             self.opened.wait(WITHIN_S)
 
@@ -246,6 +249,7 @@ def test_signal_while_planning_reports_etcd_unchanged(
     assert (held(etcd, prefix), operator.lines) == (2, [])
 
 
+ANY_REQUEST = b""
 WRITES = [
     ("revoke", b"KV/Txn"),
     ("revoke", b"Lease/LeaseRevoke"),
@@ -255,7 +259,7 @@ WRITES = [
 ]
 
 
-@pytest.mark.parametrize(("how", "marker"), [("revoke", b"Lease/LeaseTimeToLive"), *WRITES])
+@pytest.mark.parametrize(("how", "marker"), [("revoke", ANY_REQUEST), *WRITES])
 def test_signal_during_a_write_finishes_only_the_current_target(
     etcd: EtcdServer,
     relay: Relay,
@@ -265,7 +269,7 @@ def test_signal_during_a_write_finishes_only_the_current_target(
     marker: bytes,
 ) -> None:
     acquire_locks(etcd, prefix)
-    gate = Gate(relay, marker)
+    gate = Gate(relay, marker, lambda: operator.has_journaled)
     running = operator.start("--format=json", *prefix_flags(prefix), "--yes", f"--how={how}")
     completed = signal_at_gate(running, gate, signal.SIGHUP)
 

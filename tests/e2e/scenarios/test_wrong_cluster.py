@@ -58,6 +58,16 @@ class Pair:
         """Swap clusters when a request that contains the marker arrives."""
         self.relay.on_request = lambda request: self.swap() if marker in request else None
 
+    def swap_after_intent(self) -> None:
+        """Swap clusters at the first request after a write was journaled."""
+
+        def swap_once(_request: bytes) -> None:
+            if self.operator.has_journaled:
+                self.relay.on_request = lambda _: None
+                self.swap()
+
+        self.relay.on_request = swap_once
+
     def assert_mismatch_error(self, text: str, *, wanted: int | None = None) -> None:
         """Assert that the error is at most two lines, with the endpoint and both cluster IDs."""
         assert len(text.splitlines()) <= 2
@@ -221,7 +231,7 @@ def test_swap_during_a_write_journals_unknown_and_stops(
 @pytest.mark.parametrize("how", ["revoke", "release"])
 def test_swap_before_a_write_journals_failed_and_writes_nothing(pair: Pair, how: str) -> None:
     before = contents(pair.ours), contents(pair.theirs)
-    pair.swap_at(b"Lease/LeaseTimeToLive")
+    pair.swap_after_intent()
     completed = pair.operator.here("--format=json", *ALL, f"--how={how}")
 
     assert completed.status == 3
@@ -233,7 +243,7 @@ def test_swap_before_a_write_journals_failed_and_writes_nothing(pair: Pair, how:
 
 def test_swap_before_quarantine_grants_no_lease(pair: Pair) -> None:
     before = contents(pair.ours), contents(pair.theirs)
-    pair.swap_at(b"Lease/LeaseTimeToLive")
+    pair.swap_after_intent()
     completed = pair.operator.here("--format=json", *ALL, "--how=quarantine")
 
     assert completed.status == 3

@@ -82,6 +82,11 @@ class Operator:
         return Run(**run_in_process(args, **self._state))
 
     @property
+    def has_journaled(self) -> bool:
+        """Whether the journal has content. Unlike `lines`, this works during a write to it."""
+        return self.journal.exists() and self.journal.stat().st_size > 0
+
+    @property
     def lines(self) -> list[dict[str, Any]]:
         """The parsed lines of the journal."""
         text = self.journal.read_text(encoding="utf-8") if self.journal.exists() else ""
