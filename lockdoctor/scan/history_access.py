@@ -231,6 +231,15 @@ class RunHistory:
             notes=(*report.notes, *map(HistoryReplaced, self._history.notes), *notes),
         )
 
+    def record_early(self, data: ScanData, report: Report) -> bool:
+        """Store a run that is still in progress; False on an error, which `record` will report."""
+        if self._history is not None and self.prior_runs is not None and self._request.prefixes:
+            try:
+                self._history.record(self._build_record(data, report))
+            except HistoryError:
+                return False
+        return True
+
     def _build_record(self, data: ScanData, report: Report) -> RunRecord:
         """Build the record to store, with accepted findings applied."""
         request = self._request

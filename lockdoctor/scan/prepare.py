@@ -114,6 +114,7 @@ class Run(Generic[_Flags_co]):
         if self.mode.is_alerting and not getattr(self.history, "has_password", False):
             configured = self.config.history if repeated.config else None
             repeated = repeated.with_history(find_unusual_history(self.history, configured))
+            repeated = replace(repeated, has_history=self.history is not None)
         # Suggested commands repeat the prefixes from the command line, but not those from the
         # config.
         prefixes: tuple[bytes, ...] = ()

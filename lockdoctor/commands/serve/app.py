@@ -169,7 +169,7 @@ class _Handlers:
             if view.shows_all_clusters:
                 return fleet_page(view, self._monitors.load_fleet(), time.time())
             history = self._monitors.load_lock_history(view.cluster, view.live_state.report, None)
-            return overview_page(view, self._board.resolved.get(view.cluster, ()), history)
+            return overview_page(view, self._board.ended.get(view.cluster, ()), history)
 
         cache_key = ("fleet",) if view.shows_all_clusters else ("overview", view.cluster)
         page = await self._cache.get(cache_key, render)

@@ -10,8 +10,7 @@ from msgspec.structs import replace
 
 from lockdoctor.commands.serve.ended_findings import keep_recent
 from lockdoctor.commands.serve.metrics import Exporter
-from lockdoctor.core.analysis.live_events import LiveState, LockEvent, ScanHealth
-from lockdoctor.core.model.prior_runs import ResolvedFinding
+from lockdoctor.core.analysis.live_events import EndedFinding, LiveState, LockEvent, ScanHealth
 
 MAX_EVENTS = 1000
 """How many events are kept per cluster, for the pages and for clients that reconnect."""
@@ -60,7 +59,7 @@ class Board:
         self.reload_error: str | None = None
         """Why the last config reload failed, if it did. Older settings are then still in effect."""
         self.exporter = exporter
-        self.resolved: dict[str, tuple[ResolvedFinding, ...]] = {}
+        self.ended: dict[str, tuple[EndedFinding, ...]] = {}
         """The findings that each cluster's scans saw end in the last day."""
         self._events: dict[str, _EventBuffer] = {}
         self.last_event_number = int(started_at * 1000)
@@ -89,7 +88,8 @@ class Board:
             self.last_event_number += 1
             self._events[cluster].append(replace(event, number=self.last_event_number))
         if live_state.report:
-            self.resolved[cluster] = keep_recent(self.resolved.get(cluster, ()), live_state.report)
+            known = (*self.ended.get(cluster, ()), *live_state.ended)
+            self.ended[cluster] = keep_recent(known, live_state.report)
         # A restarted scan has no report at first. Keep showing the previous one until it does.
         shown = live_state if live_state.report else replace(live_state, report=previous.report)
         self.live_states = {**self.live_states, cluster: shown}

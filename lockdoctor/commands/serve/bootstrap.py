@@ -31,7 +31,7 @@ from lockdoctor.scan.request import ScanMode, ScanRequest
 from lockdoctor.scan.stream import stream_live_states
 
 HISTORY_CACHE_S = 30.0
-"""How long a read of the history is cached; runs are stored every 5 minutes."""
+"""How long a read of the history is cached."""
 
 HISTORY_BUSY_TIMEOUT_S = 0.5
 """How long a page request waits for a locked history."""

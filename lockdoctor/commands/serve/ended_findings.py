@@ -4,13 +4,11 @@ from __future__ import annotations
 
 from collections.abc import Callable, Iterable, Iterator
 
-from msgspec.structs import replace
-
+from lockdoctor.core.analysis.live_events import EndedFinding
 from lockdoctor.core.formatting import and_more, format_timestamp
 from lockdoctor.core.locks.durations import DAY_S
 from lockdoctor.core.locks.policy import is_under_prefix
 from lockdoctor.core.model.hold_lengths import PastHold
-from lockdoctor.core.model.prior_runs import ResolvedFinding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.html.builder import Markup, html_table, tag
 from lockdoctor.output.html.charts import format_hold_length
@@ -20,19 +18,23 @@ MAX_KEPT = 1000
 MAX_SHOWN = 20
 
 
-def keep_recent(kept: Iterable[ResolvedFinding], report: Report) -> tuple[ResolvedFinding, ...]:
+def keep_recent(known: Iterable[EndedFinding], report: Report) -> tuple[EndedFinding, ...]:
     """Add the findings that a report resolves, each once, and drop those older than a day."""
-    findings: dict[object, ResolvedFinding] = {}
-    for finding in (*kept, *report.resolved):
-        ended_at = finding.ended_at or report.ended_at
-        if report.ended_at - ended_at < DAY_S:
-            findings.setdefault(finding.hold or finding.leases, replace(finding, ended_at=ended_at))
+    # These include what ended while the server was not running.
+    resolved = (EndedFinding(it, it.ended_at or report.ended_at, None) for it in report.resolved)
+    findings: dict[object, EndedFinding] = {}
+    for ended in (*known, *resolved):
+        if report.ended_at - ended.ended_at < DAY_S:
+            # A session leak gains leases while it lasts, so only its oldest identifies it.
+            key = ended.finding.hold or min(ended.finding.leases, default=0)
+            if ended.past or key not in findings:
+                findings[key] = ended
     return tuple(findings.values())[-MAX_KEPT:]
 
 
 def ended_section(
     report: Report,
-    resolved: Iterable[ResolvedFinding],
+    ended: Iterable[EndedFinding],
     holds: Iterable[PastHold],
     link: Callable[[bytes], Markup],
 ) -> Iterator[Markup]:
@@ -40,23 +42,33 @@ def ended_section(
     Yield the table, newest first, if any finding has ended.
 
     Args:
-        resolved: What this server saw end. The history has it only after a few minutes.
+        ended: What this server saw end. The history may not have it yet.
         holds: The cluster's ended holds in the history, which outlast a restart of the server.
     """
     stored = {
         past.hold: past
         for past in holds
-        if past.was_reported and report.ended_at - past.ended_at < DAY_S
+        if report.ended_at - past.ended_at < DAY_S
         if any(is_under_prefix(past.lock.name, prefix) for prefix in report.prefixes)
     }
-    rows: list[tuple[float, str, str, str]] = [
+    rows: list[tuple[float, str, str, str]] = []
+    for finding, ended_at, watched in ended:
+        past = stored.pop(finding.hold, None) if finding.hold else None
+        # The watch timed the hold, but only the history knows whether `revoke` ended it.
+        timed, explained = watched or past, past or watched
+        rows.append(
+            (
+                timed.ended_at if timed else ended_at,
+                link(finding.lock.name) if finding.lock else finding.kind.value,
+                format_hold_length(timed) if timed else EMPTY_CELL,
+                explained.ending.value if explained else EMPTY_CELL,
+            )
+        )
+    rows += (
         (past.ended_at, link(past.lock.name), format_hold_length(past), past.ending.value)
         for past in stored.values()
-    ]
-    for finding in resolved:
-        if finding.hold not in stored:
-            name = link(finding.lock.name) if finding.lock else finding.kind.value
-            rows.append((finding.ended_at or report.ended_at, name, EMPTY_CELL, EMPTY_CELL))
+        if past.was_reported
+    )
     if not rows:
         return
     rows.sort(reverse=True)

@@ -14,7 +14,7 @@ from lockdoctor.commands.fleet.render import ALL_CLUSTERS, fleet_sections
 from lockdoctor.commands.serve.ended_findings import ended_section
 from lockdoctor.commands.serve.hold_bars import LockHistory, holds_section
 from lockdoctor.commands.serve.metrics import NO_REPORT, as_check_result
-from lockdoctor.core.analysis.live_events import LiveState, LockEvent
+from lockdoctor.core.analysis.live_events import EndedFinding, LiveState, LockEvent
 from lockdoctor.core.formatting import (
     count,
     display_name,
@@ -26,7 +26,6 @@ from lockdoctor.core.formatting import (
 from lockdoctor.core.locks.locks import Lock
 from lockdoctor.core.model.fleet import TREND_DAYS, FleetCluster, sort_worst_first
 from lockdoctor.core.model.history_rows import StoredFinding
-from lockdoctor.core.model.prior_runs import ResolvedFinding
 from lockdoctor.core.report.findings import Finding
 from lockdoctor.core.report.report import Report
 from lockdoctor.output.events import fold_events
@@ -171,9 +170,7 @@ class PageView(Struct, frozen=True, kw_only=True):
         return _cluster_query(self.cluster) if len(self.live_states) > 1 else ""
 
 
-def overview_page(
-    view: PageView, resolved: Iterable[ResolvedFinding], history: LockHistory
-) -> bytes:
+def overview_page(view: PageView, ended: Iterable[EndedFinding], history: LockHistory) -> bytes:
     """Render the page that shows all locks of one cluster."""
     report, name = view.live_state.report, _short_name(view.cluster)
     status, outage = view.health.name, _outage_banner(view)
@@ -184,14 +181,14 @@ def overview_page(
     def link(lock: bytes) -> Markup:
         return tag("a", display_name(lock), href=_lock_url(view, lock))
 
-    report = replace(report, user_flags=report.user_flags.for_page())
+    report = replace(report, user_flags=report.user_flags.for_live_page())
     return _render_page(
         view,
         name,
         outage or report_banner(report, status),
         report_title(name, report, prefixes_text(report)),
         *render_overview(report, partial(_lock_link, view)),
-        *ended_section(report, resolved, history.ended, link),
+        *ended_section(report, ended, history.ended, link),
         collapsed_section("Recent events", _event_list(view, view.events)),
     )
 
@@ -256,7 +253,7 @@ def lock_page(view: PageView, lock_name: bytes, history: LockHistory) -> bytes |
     title, held = display_name(lock_name), [lock for lock in locks if not lock.is_released]
     articles: Iterable[Markup] = [tag("p", "The last scan found no keys of this lock.")]
     if report and locks:
-        report = replace(report, user_flags=report.user_flags.for_page())
+        report = replace(report, user_flags=report.user_flags.for_live_page())
         articles = [render_lock_article(lock, report) for lock in locks]
     return _render_page(
         view,

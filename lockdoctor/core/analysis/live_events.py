@@ -5,6 +5,7 @@ from __future__ import annotations
 import enum
 from collections import deque
 from collections.abc import Iterator, Mapping, Sequence
+from typing import NamedTuple
 
 from msgspec import Struct
 from msgspec.structs import replace
@@ -25,7 +26,8 @@ from lockdoctor.core.locks.grouping import build_released_lock
 from lockdoctor.core.locks.leases import NO_LEASE, LeaseId
 from lockdoctor.core.locks.locks import CONTENDED_KINDS, Lock, LockId
 from lockdoctor.core.locks.policy import Policy
-from lockdoctor.core.model.prior_runs import KeySightings, PriorRuns
+from lockdoctor.core.model.hold_lengths import PastHold
+from lockdoctor.core.model.prior_runs import KeySightings, PriorFinding, PriorRuns
 from lockdoctor.core.report.report import Report
 
 
@@ -104,6 +106,15 @@ class ScanHealth(Struct, frozen=True, kw_only=True):
     """Why etcd cannot be read at the moment; None if it can."""
 
 
+class EndedFinding(NamedTuple):
+    """A finding that a continuous scan has shown, and whose hold or leases have ended since."""
+
+    finding: PriorFinding
+    ended_at: float
+    past: PastHold | None
+    """The hold's length and ending; None unless the watch saw it end."""
+
+
 class LiveState(Struct, frozen=True, kw_only=True):
     """The state of a continuous scan at one moment."""
 
@@ -112,6 +123,8 @@ class LiveState(Struct, frozen=True, kw_only=True):
     """The latest report, which is stale while etcd cannot be read; None until one is ready."""
     events: tuple[LockEvent, ...] = ()
     """The events since the previous state."""
+    ended: tuple[EndedFinding, ...] = ()
+    """The findings that have ended since the previous state."""
     health: ScanHealth
 
 

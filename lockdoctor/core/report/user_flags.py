@@ -42,6 +42,8 @@ class UserFlags(Struct, frozen=True):
     """Connection flags that use the config file and work from any directory; may be empty."""
     history: tuple[str, ...] = ()
     """The --history flag for a shell that would not find this run's history by itself."""
+    has_history: bool = False
+    """Whether this is `check` or `serve`, with a history that a command on its host can open."""
     is_portable: bool = False
     """Whether the commands are for another account or host, which lacks our history and secrets."""
     credentials: str = ""
@@ -94,6 +96,18 @@ class UserFlags(Struct, frozen=True):
         """
         flags = (*self.configured, *self.history) if self.configured else self.portable
         return replace(self.for_other_machine(), lockdoctor=flags)
+
+    def for_live_page(self) -> UserFlags:
+        """
+        Like `for_page`, but for a shell on the server's host, which shares its history.
+
+        That history proves how old a hold is, so `revoke` can keep the server's limits.
+        """
+        flags = (*(self.configured or self.portable), *self.history)
+        is_portable = not self.has_history
+        return replace(
+            self.for_page(), lockdoctor=flags, is_portable=is_portable, is_in_project=False
+        )
 
     def for_lock(self, name: bytes) -> UserFlags:
         """

@@ -86,6 +86,15 @@ def _merge(stored: dict[Hold, PastHold], added: Iterable[PastHold]) -> Iterable[
             merged[past.hold] = replace(past, count=0) if is_counted else past
         elif past.ending is Ending.FORCE_RELEASED:
             merged[past.hold] = replace(known, ending=past.ending, count=1)
+        elif known.ending is Ending.FORCE_RELEASED and past.watch_revision > known.watch_revision:
+            # `revoke` knows how the hold ended, but only the watch knows how long it lasted.
+            merged[past.hold] = replace(
+                known,
+                at_least_s=max(known.at_least_s, past.at_least_s),
+                at_most_s=past.at_most_s and max(known.at_least_s, past.at_most_s),
+                watch_revision=past.watch_revision,
+                was_reported=known.was_reported or past.was_reported,
+            )
         elif known.ending is Ending.UNKNOWN and past.ending is not Ending.UNKNOWN:
             was_reported = known.was_reported or past.was_reported
             merged[past.hold] = replace(past, count=1, was_reported=was_reported)

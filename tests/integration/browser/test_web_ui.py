@@ -10,6 +10,11 @@ import pytest
 from msgspec.structs import replace
 
 from lockdoctor.commands.serve.board import MAX_EVENTS
+from lockdoctor.commands.serve.hold_bars import LockHistory
+from lockdoctor.core.analysis.live_events import EndedFinding
+from lockdoctor.core.evidence.queue import Ending
+from lockdoctor.core.model.hold_lengths import PastHold
+from lockdoctor.core.model.prior_runs import PriorFinding
 from tests.support.browser import Browser
 from tests.support.factories.live_states import an_event
 from tests.support.factories.report_examples import a_healthy_lock, a_leak, everything
@@ -252,6 +257,34 @@ def test_lock_without_events_says_whether_older_ones_were_dropped(browser, site,
     browser.open(f"{site.url}/locks/?name={quote(ORDERS)}")
 
     assert says in browser.js("document.querySelector('footer').previousSibling.innerText")
+
+
+def test_freed_leak_gets_a_row_with_the_length_that_the_server_saw(browser, site) -> None:
+    leak = a_leak(ORDERS)
+    lock, hold = leak.lock.id, leak.lock.holder.hold
+    finding = PriorFinding(kind=leak.verdict.kind, lock=lock, hold=hold, since_at=NOON, runs=1)
+    by_revoke = PastHold(
+        lock=lock,
+        hold=hold,
+        ending=Ending.FORCE_RELEASED,
+        ended_at=NOON,
+        at_least_s=6.0,
+        at_most_s=None,
+    )
+    watched = replace(
+        by_revoke, ending=Ending.RELEASED, at_least_s=71.0, at_most_s=73.0, watch_revision=9
+    )
+    site.show(a_report(leak))
+    open_live(browser, site.url + "/")
+
+    site.history = LockHistory(ended=[by_revoke])
+    site.show(a_report(), ended=(EndedFinding(finding, NOON, watched),))
+    wait_for_text(browser, "Findings that ended")
+
+    cells = browser.js(
+        "[...document.querySelectorAll('td.held, td.ending')].map(td => td.innerText)"
+    )
+    assert cells == ["72s", Ending.FORCE_RELEASED.value]
 
 
 def test_hostile_lock_name_is_escaped_and_its_link_works(

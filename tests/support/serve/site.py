@@ -17,7 +17,7 @@ from lockdoctor.commands.serve.public_url import parse_public_url
 from lockdoctor.commands.serve.reload import Reloader, ServerSetup
 from lockdoctor.commands.serve.server import listen, serve
 from lockdoctor.commands.serve.web_config import WebConfig, read_web_config
-from lockdoctor.core.analysis.live_events import LiveState, LockEvent, ScanHealth
+from lockdoctor.core.analysis.live_events import EndedFinding, LiveState, LockEvent, ScanHealth
 from lockdoctor.core.interfaces import StopRequest
 from lockdoctor.core.model.fleet import FleetCluster
 from lockdoctor.core.report.report import Report
@@ -98,6 +98,7 @@ class RunningSite:
         report: Report | None,
         *events: LockEvent,
         cluster: str = "prod",
+        ended: tuple[EndedFinding, ...] = (),
         **health: object,
     ) -> None:
         """Publish a live state for a cluster and wait until the server has received it."""
@@ -106,6 +107,7 @@ class RunningSite:
             at=NOON,
             report=report,
             events=events,
+            ended=ended,
             health=ScanHealth(**health_fields),  # type: ignore[arg-type]  # of any field
         )
         received = threading.Event()

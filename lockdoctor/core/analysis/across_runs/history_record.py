@@ -22,7 +22,7 @@ from lockdoctor.core.model.hold_lengths import MAX_WATCH_JITTER_S, PastHold
 from lockdoctor.core.model.prior_runs import PriorRuns, RevisionTime, merge_sightings
 from lockdoctor.core.model.run_record import FindingSeen, HoldSeen, ListedLeases, RunRecord
 from lockdoctor.core.model.verdict import VerdictKind, first_evidence
-from lockdoctor.core.report.findings import expand_locks
+from lockdoctor.core.report.findings import LockReport, expand_locks
 from lockdoctor.core.report.report import Report
 from lockdoctor.core.rules.outlier_rules import is_past_warning_age, select_reporting_policy
 
@@ -45,7 +45,7 @@ def build_run_record(data: ScanData, report: Report, command: str, judged_by: st
         endpoint=data.cluster.endpoint,
         probes=data.probes,
         holds=tuple(_list_holds(data, report)),
-        ended=(*_list_ended_holds(data, report), *report.unknown_short_holds),
+        ended=(*list_ended_holds(data, report.lock_groups), *report.unknown_short_holds),
         blocking_since=dict(_find_blocking_holds(data, report)),
         blocked_holds=report.blocked_holds,
         reported=list_reported_holds(report) | data.prior_runs.reported,
@@ -85,10 +85,10 @@ def list_reported_holds(report: Report) -> frozenset[Hold]:
     return frozenset(lock.holder.hold for lock in locks if lock.holder)
 
 
-def _list_ended_holds(data: ScanData, report: Report) -> Iterator[PastHold]:
-    """Yield the holds of locks and elections that the watch saw end."""
+def list_ended_holds(data: ScanData, groups: Iterable[LockReport]) -> Iterator[PastHold]:
+    """Yield the holds of these locks and elections that the watch saw end."""
     first_reads = {prefix.prefix: prefix.first for prefix in data.prefixes}
-    for group in report.lock_groups:
+    for group in groups:
         for ended in group.activity.ended if group.lock.kind in CONTENDED_KINDS else ():
             at_least_s, at_most_s = _bound_length(ended, first_reads[group.prefix], data.prior_runs)
             yield PastHold(

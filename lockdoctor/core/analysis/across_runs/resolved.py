@@ -81,7 +81,7 @@ class FindingResolver:
         ]
         for finding in earlier:
             if finding.lock is None:
-                if not self._other_findings and self._have_leases_ended(finding):
+                if not self._other_findings and have_leases_ended(finding, data):
                     self.resolved.append(ResolvedFinding(**asdict(finding)))
             # If the lock has a new finding, that replaces the old one.
             elif finding.hold is not None and finding.lock not in self._locks_with_findings:
@@ -223,26 +223,28 @@ class FindingResolver:
         reports = self._reports
         return {lock.lock.id for lock in reports if lock.verdict.kind is VerdictKind.EXPIRING}
 
-    def _have_leases_ended(self, finding: PriorFinding) -> bool:
-        """Return whether each lease of a finding is gone or overdue; False if that is unknown."""
-        sessions = self._data.sessions
-        if not (sessions.was_listed and finding.leases):
-            return False
-        # A lease that etcd no longer lists is gone. The others need a sample.
-        listed = set(finding.leases).intersection(sessions.listed)
-        # These findings are about leases that are already dead but still listed, so they end only
-        # when the leases leave the list.
-        if finding.kind in {VerdictKind.OVERDUE, VerdictKind.GHOST_LEASE}:
-            return not listed
-        return all(map(self._is_dead, listed))
 
-    def _is_dead(self, lease_id: LeaseId) -> bool:
-        trace = self._data.traces.get(lease_id)
-        if trace is None:
-            return False
-        if trace.is_gone or trace.has_client_exited:
-            return True
-        # `is_overdue` is a heuristic, and with few samples it may misjudge a client that always
-        # renews late. So also require that the lease has gone without a keepalive for longer than
-        # this client is known to take between keepalives.
-        return is_overdue(trace) and trace.unrenewed_for_s > (trace.renewed_within_s or 0.0)
+def have_leases_ended(finding: PriorFinding, data: ScanData) -> bool:
+    """Return whether each lease of a finding is gone or overdue; False if that is unknown."""
+    sessions = data.sessions
+    if not (sessions.was_listed and finding.leases):
+        return False
+    # A lease that etcd no longer lists is gone. The others need a sample.
+    listed = set(finding.leases).intersection(sessions.listed)
+    # These findings are about leases that are already dead but still listed, so they end only
+    # when the leases leave the list.
+    if finding.kind in {VerdictKind.OVERDUE, VerdictKind.GHOST_LEASE}:
+        return not listed
+    return all(_is_dead(lease_id, data) for lease_id in listed)
+
+
+def _is_dead(lease_id: LeaseId, data: ScanData) -> bool:
+    trace = data.traces.get(lease_id)
+    if trace is None:
+        return False
+    if trace.is_gone or trace.has_client_exited:
+        return True
+    # `is_overdue` is a heuristic, and with few samples it may misjudge a client that always
+    # renews late. So also require that the lease has gone without a keepalive for longer than
+    # this client is known to take between keepalives.
+    return is_overdue(trace) and trace.unrenewed_for_s > (trace.renewed_within_s or 0.0)

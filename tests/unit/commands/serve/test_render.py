@@ -7,16 +7,19 @@ from html import unescape
 from urllib.parse import quote
 
 import pytest
+from msgspec.structs import replace
 
 from lockdoctor.commands.check.health import Health
 from lockdoctor.commands.serve.hold_bars import LockHistory
 from lockdoctor.commands.serve.render import NO_HISTORY
 from lockdoctor.core.locks.locks import Hold
+from lockdoctor.core.report.user_flags import UserFlags
 from tests.support.factories.live_states import an_event
 from tests.support.factories.report_examples import everything
 from tests.support.factories.reports import a_report
 from tests.support.factories.shared_cluster import a_shared_cluster
 from tests.support.factories.stored import a_cluster, a_stored_hold
+from tests.support.scan.scans import leak, scanned, with_limit
 from tests.support.serve.site import RunningSite
 
 ORDERS = b"/my-lock/orders"
@@ -37,6 +40,19 @@ def test_pages_are_complete_without_javascript(site: RunningSite) -> None:
     assert 'class="chart"' in lock_page
     assert "Previous holds" in lock_page
     assert lock_page.count("<time>") == 1
+
+
+@pytest.mark.parametrize("has_history", [True, False])
+def test_revoke_command_keeps_the_limit_only_with_the_history_that_proves_it(site, has_history):
+    history = ("--history", "/var/lib/locks.db") if has_history else ()
+    flags = UserFlags(limits=("--max-hold", "10s"), history=history, has_history=has_history)
+    site.show(replace(scanned(leak, with_limit(10.0)), user_flags=flags))
+
+    blocks = re.findall("<pre>(.*?)</pre>", site.get("/").text)
+    (command,) = (re.sub("<.*?>", "", block) for block in blocks if "revoke" in block)
+
+    assert ("--max-hold 10s" in command) == has_history
+    assert command.endswith(" ".join(history))
 
 
 def test_only_html_requests_enable_per_second_sampling(site):
