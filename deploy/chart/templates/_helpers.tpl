@@ -1,6 +1,6 @@
 {{/*
-`helm upgrade --reuse-values` ignores this chart's values.yaml. So a value that 0.13.0 lacks may be absent, and needs
-its default in the template. `(.Values.service).port` is empty if there is no `service`.
+`helm upgrade --reuse-values` ignores this chart's values.yaml. So a value that the last release lacks needs its default
+in the template.
 */}}
 
 {{- define "lockdoctor.appName" -}}
@@ -15,7 +15,7 @@ its default in the template. `(.Values.service).port` is empty if there is no `s
 
 {{/* Empty for the namespace's default account. */}}
 {{- define "lockdoctor.serviceAccountName" -}}
-{{- if or (.Values.serviceAccount).create (.Values.serviceAccount).name }}
+{{- if or .Values.serviceAccount.create .Values.serviceAccount.name }}
 {{- .Values.serviceAccount.name | default (include "lockdoctor.name" .) }}
 {{- end }}
 {{- end }}
@@ -91,7 +91,7 @@ timeoutSeconds: 5
 {{- with include "lockdoctor.serviceAccountName" $root }}
 serviceAccountName: {{ . | quote }}
 {{- end }}
-automountServiceAccountToken: {{ ($root.Values.serviceAccount).automount | default false }}
+automountServiceAccountToken: {{ $root.Values.serviceAccount.automount }}
 enableServiceLinks: false
 {{- with $root.Values.imagePullSecrets }}
 imagePullSecrets:

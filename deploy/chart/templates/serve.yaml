@@ -6,7 +6,7 @@ metadata:
   labels:
     {{- include "lockdoctor.labels" . | nindent 4 }}
 spec:
-  {{- with (.Values.service).type }}
+  {{- with .Values.service.type }}
   type: {{ . }}
   {{- end }}
   selector:
@@ -14,7 +14,7 @@ spec:
     app.kubernetes.io/component: serve
   ports:
     - name: http
-      port: {{ (.Values.service).port | default 9817 }}
+      port: {{ .Values.service.port }}
       targetPort: http
 ---
 apiVersion: apps/v1

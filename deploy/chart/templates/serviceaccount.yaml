@@ -1,4 +1,4 @@
-{{- if (.Values.serviceAccount).create }}
+{{- if .Values.serviceAccount.create }}
 apiVersion: v1
 kind: ServiceAccount
 metadata:
@@ -9,5 +9,5 @@ metadata:
   annotations:
     {{- toYaml . | nindent 4 }}
   {{- end }}
-automountServiceAccountToken: {{ .Values.serviceAccount.automount | default false }}
+automountServiceAccountToken: {{ .Values.serviceAccount.automount }}
 {{- end }}

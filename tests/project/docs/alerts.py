@@ -13,10 +13,10 @@ from typing import Any
 import yaml
 from prometheus_client.parser import text_string_to_metric_families
 
-from tests.project.docs.pages import OPERATING
+from tests.project.docs.operating import find_example
 from tests.support.terminal import program
 
-RULES = OPERATING / "prometheus-rules.yaml"
+RULES = find_example("prometheus-rules.yaml")
 MATCHER = re.compile(r'(\w+)(=~|!~|!=|=)"([^"]*)"')
 
 

@@ -1,20 +1,33 @@
-"""Readers for the example deployment files in docs/operating."""
+"""Readers for the example deployment files in deploy and docs/operating."""
 
 from __future__ import annotations
 
 import configparser
 import json
 from collections.abc import Iterator
+from pathlib import Path
 from typing import Any
 
 from tests.project.docs.pages import OPERATING
+from tests.support.paths import ROOT
 
 PROGRAM = "/opt/lockdoctor/bin/lockdoctor"
 
+DIRECTORIES = (
+    OPERATING,
+    *(ROOT / "deploy" / name for name in ("cron", "systemd", "nagios", "prometheus")),
+)
+
+
+def find_example(name: str) -> Path:
+    """Return the path of the one example file with this name."""
+    (path,) = (directory / name for directory in DIRECTORIES if (directory / name).exists())
+    return path
+
 
 def text(name: str) -> str:
-    """Return the content of a file in docs/operating."""
-    return (OPERATING / name).read_text(encoding="utf-8")
+    """Return the content of an example file."""
+    return find_example(name).read_text(encoding="utf-8")
 
 
 def statements(name: str) -> Iterator[str]:
@@ -37,7 +50,7 @@ def unit(name: str) -> configparser.ConfigParser:
     return parser
 
 
-DASHBOARD = OPERATING / "grafana-dashboard.json"
+DASHBOARD = find_example("grafana-dashboard.json")
 
 
 def dashboard() -> dict[str, Any]:

@@ -16,7 +16,8 @@ from jsonschema import Draft7Validator, Draft202012Validator
 
 from lockdoctor import __version__
 from lockdoctor.cli import main
-from tests.project.docs.pages import OPERATING, Page
+from tests.project.docs.operating import find_example
+from tests.project.docs.pages import Page
 from tests.support.paths import ROOT
 
 CHART = ROOT / "deploy" / "chart"
@@ -60,7 +61,7 @@ def test_schema_lists_exactly_the_chart_values() -> None:
 def test_chart_rules_are_a_copy_of_the_documented_rules() -> None:
     rules = CHART / "files" / "prometheus-rules.yaml"
 
-    assert rules.read_text() == (OPERATING / "prometheus-rules.yaml").read_text()
+    assert rules.read_text() == find_example("prometheus-rules.yaml").read_text()
 
 
 def test_copy_of_the_chart_renders_the_same(tmp_path: Path) -> None:
@@ -255,18 +256,6 @@ def test_account_and_token_exist_only_on_request(account: dict[str, Any], name: 
         assert pod["spec"]["automountServiceAccountToken"] is ("automount" in account)
 
 
-def test_reused_values_of_0_13_render_like_the_defaults(tmp_path: Path) -> None:
-    """`helm upgrade --reuse-values` replaces values.yaml with that of the installed chart."""
-    released = {"image", "imagePullSecrets", "nodeSelector", "tolerations", "podAnnotations"}
-    released |= {"config", "files", "env", "persistence", "check", "serve"}
-    released |= {"serviceMonitor", "prometheusRule", "networkPolicy"}
-    values = yaml.safe_load((CHART / "values.yaml").read_text())
-    copy = shutil.copytree(CHART, tmp_path / "chart")
-    (copy / "values.yaml").write_text(yaml.safe_dump({key: values[key] for key in released}))
-
-    assert rendered(BOTH, chart=copy) == rendered(BOTH)
-
-
 def test_longest_name_with_dots_gives_a_valid_hostname() -> None:
     hostname = render_check_hostname(f"--set=fullnameOverride=a.{'b' * 61}")
 
@@ -275,7 +264,7 @@ def test_longest_name_with_dots_gives_a_valid_hostname() -> None:
 
 def test_helm_leaves_prometheus_templates_unexpanded() -> None:
     manifests = rendered("--values", str(CHART / "ci" / "serve-values.yaml"))
-    written = yaml.safe_load((OPERATING / "prometheus-rules.yaml").read_text())["groups"]
+    written = yaml.safe_load(find_example("prometheus-rules.yaml").read_text())["groups"]
 
     groups = manifests["PrometheusRule"]["spec"]["groups"]
     renamed = json.dumps(written).replace(

@@ -49,24 +49,13 @@ def test_every_verdict_has_a_section_in_the_docs(kind: VerdictKind) -> None:
     assert section.lstrip().startswith("**Meaning.**")
 
 
-def test_operating_page_keeps_the_anchors_of_released_alert_rules() -> None:
-    """Today's rules link to the two other pages, so a new verdict adds nothing here."""
-    moved, verdicts, runbook = (
-        Page(ROOT / "docs" / name).anchors()
-        for name in ("operating.md", "verdicts.md", "runbook.md")
-    )
-    released_anchor_count = 29
-
-    assert len(moved & (verdicts | runbook)) == released_anchor_count
-
-
 @pytest.mark.parametrize(
     ("page", "heading"),
     [
         ("runbook.md", "etcd-has-raised-an-alarm"),
         ("runbook.md", "the-check-is-unknown"),
         ("runbook.md", "the-check-does-not-run"),
-        ("serve.md", "reloading"),
+        ("guides/serve.md", "reloading"),
     ],
 )
 def test_link_of_a_released_alert_resolves(page: str, heading: str) -> None:

@@ -23,7 +23,7 @@ from lockdoctor.core.locks.recipes.declaration import MATCHING_FIELDS, PRODUCT_F
 from lockdoctor.options.formats import OutputFormat
 from lockdoctor.options.typer_adapter import Job
 from lockdoctor.remediation.plan.unattended import MAX_KEEPALIVE_WAIT_S
-from tests.project.docs.operating import PROGRAM, cron_command, statements, text, unit
+from tests.project.docs.operating import DIRECTORIES, PROGRAM, cron_command, statements, text, unit
 from tests.project.docs.pages import OPERATING, Page, arguments
 from tests.support.paths import ROOT
 from tests.support.programs import installed
@@ -251,28 +251,9 @@ def test_parsed_job_exposes_its_flags(words: list[str]) -> None:
     assert "flags" in getattr(parsed, "keywords", {})
 
 
-def list_deployed_files() -> dict[Path, Path]:
-    """Return each file that moved to deploy/, by its path in earlier releases."""
-    directories = (ROOT / "deploy" / name for name in ("cron", "systemd", "nagios", "prometheus"))
-    return {
-        OPERATING / file.relative_to(directory): file
-        for directory in directories
-        for file in directory.rglob("*")
-        if file.is_file()
-    }
-
-
 def test_checks_guide_links_every_example_file() -> None:
-    guide, moved = Page(ROOT / "docs/guides/checks.md"), list_deployed_files()
+    guide = Page(ROOT / "docs/guides/checks.md")
     linked = {Path(os.path.normpath(guide.path.parent / link)) for link in guide.links()}
-    files = {moved.get(path, path) for path in OPERATING.rglob("*") if path.is_file()}
+    files = {path for directory in DIRECTORIES for path in directory.rglob("*") if path.is_file()}
 
-    assert files.union(moved.values()) - linked == set()
-
-
-def test_files_in_deploy_are_also_at_their_old_paths() -> None:
-    """All are links but the systemd drop-in, whose directory people copy with `cp -r`."""
-    moved = list_deployed_files()
-
-    assert len(moved) == 12
-    assert [old for old, new in moved.items() if old.read_bytes() != new.read_bytes()] == []
+    assert files - linked == set()

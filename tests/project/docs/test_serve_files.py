@@ -17,8 +17,7 @@ from jsonschema import Draft202012Validator
 
 from lockdoctor.cli import main
 from lockdoctor.commands.serve.options import ServeFlags
-from tests.project.docs.operating import PROGRAM, text, unit
-from tests.project.docs.pages import OPERATING
+from tests.project.docs.operating import PROGRAM, find_example, text, unit
 
 MAX_EXPOSURE = 2.0
 """The highest acceptable `systemd-analyze security` score, out of 10."""
@@ -55,7 +54,7 @@ def test_systemd_unit_runs_serve_on_the_documented_address() -> None:
 
 
 def test_systemd_unit_has_a_low_exposure_score() -> None:
-    file = OPERATING / "lockdoctor-serve.service"
+    file = find_example("lockdoctor-serve.service")
     result = run("systemd-analyze", "security", "--offline=true", "--no-pager", file)
 
     (exposure,) = re.findall(r"Overall exposure level for \S+: ([\d.]+)", result.stdout)
@@ -63,7 +62,7 @@ def test_systemd_unit_has_a_low_exposure_score() -> None:
 
 
 def test_scrape_config_is_valid_and_targets_the_default_address() -> None:
-    file = OPERATING / "prometheus-scrape.yaml"
+    file = find_example("prometheus-scrape.yaml")
     (job,) = yaml.safe_load(file.read_text())["scrape_configs"]
     assert job["static_configs"] == [{"targets": [flags(["serve"]).listen]}]
 

@@ -13,15 +13,13 @@ from tests.support.paths import ROOT
 ENGLISH = Page(ROOT / "README.md")
 CHINESE = Page(ROOT / "docs" / "README.zh-CN.md")
 COMMENT = re.compile(r"\s+# .*")
-FORWARDING = ("operating.md", "serve.md")
-"""Pages that exist only because released alert rules link to them."""
 
 
 def test_index_links_every_page() -> None:
     index = Page(ROOT / "docs" / "README.md").links()
     pages = {str(page.relative_to(ROOT / "docs")) for page in (ROOT / "docs").rglob("*.md")}
 
-    assert pages - {"README.md", *FORWARDING} <= set(index)
+    assert pages - {"README.md"} <= set(index)
 
 
 @pytest.mark.parametrize("index", [ROOT / "docs" / "README.md", ENGLISH.path], ids=["docs", "root"])

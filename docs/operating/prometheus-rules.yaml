@@ -1,1 +1,0 @@
-../../deploy/prometheus/prometheus-rules.yaml

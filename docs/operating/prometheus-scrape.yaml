@@ -1,1 +1,0 @@
-../../deploy/prometheus/prometheus-scrape.yaml
