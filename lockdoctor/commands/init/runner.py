@@ -235,10 +235,7 @@ def _list_file_notes(families: list[Family], file: ConfigFile, *, is_other: bool
         return
     if file.cluster is not None:
         which = safe(file.cluster) or "runs against none of its [clusters.NAME]"
-        yield (
-            f"{file.name} has several clusters, so new tables apply only to {which}. Every host"
-            " that reads the file then needs lockdoctor 0.6.0 or later."
-        )
+        yield f"{file.name} has several clusters, so new tables apply only to {which}."
     if is_other:
         yield (
             f"The [connection] in {file.name} has other endpoints than this run, and new tables"

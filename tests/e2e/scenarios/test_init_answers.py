@@ -151,7 +151,7 @@ def test_table_names_its_cluster_if_the_file_has_several(team, names):
 
     limits_s = [team.limits("export", name).max_hold_s for name in names]
     assert limits_s == [10 * MINUTE_S, None][: len(names)]
-    assert ("0.6.0" in screen) is ("cluster =" in team.file.read_text()) is (len(names) > 1)
+    assert ("several" in screen) is ("cluster =" in team.file.read_text()) is (len(names) > 1)
 
 
 def test_file_that_connects_elsewhere_gets_no_limit_without_an_answer(team):
