@@ -98,6 +98,8 @@ class Incident(Struct, frozen=True, kw_only=True, omit_defaults=True):
     """How many messages announced more locks of the family that were worse than suspect."""
     suspect_messages: int = 0
     """How many messages announced more locks of the family that were only suspect."""
+    cycle_messages: int = 0
+    """How many messages announced more cycles of waits in the family."""
     outlier_messages: int = 0
     """How many messages since the last reminder were about an unusually long hold."""
     returns: int = 0

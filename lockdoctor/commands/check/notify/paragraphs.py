@@ -228,15 +228,22 @@ def describe_family(alert: Alert, advise: Callable[[Change], Sequence[str]]) -> 
 def describe_incident(alert: Alert) -> Iterator[str]:
     """Yield lines on the family's ended findings, and on its limit of messages once it is hit."""
     yield from _count_ended(alert)
-    incident = alert.incident
-    if incident and incident.further_messages + incident.suspect_messages >= MAX_FURTHER_MESSAGES:
-        finding = alert.lead.notification.finding
-        is_any = incident.further_messages >= MAX_FURTHER_MESSAGES or (finding and finding.cycle)
-        locks = "locks" if is_any else "suspect locks"
+    if capped := _name_capped(alert):
         yield (
-            f"More {locks} of this family may be reported {format_duration(OVERDUE_INTERVAL_S)}"
+            f"More {capped} of this family may be reported {format_duration(OVERDUE_INTERVAL_S)}"
             f" late, or only with the next reminder while {MIN_PILE} or more are open."
         )
+
+
+def _name_capped(alert: Alert) -> str:
+    """Name the findings for which an incident has used up its messages; "" if there are none."""
+    incident, finding = alert.incident, alert.lead.notification.finding
+    if incident is None:
+        return ""
+    if incident.further_messages + incident.suspect_messages < MAX_FURTHER_MESSAGES:
+        return "deadlocks" if incident.cycle_messages >= MAX_FURTHER_MESSAGES else ""
+    is_any = incident.further_messages >= MAX_FURTHER_MESSAGES or (finding and finding.cycle)
+    return "locks" if is_any else "suspect locks"
 
 
 def _count_ended(alert: Alert) -> Iterator[str]:

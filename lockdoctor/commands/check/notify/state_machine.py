@@ -82,7 +82,8 @@ or a reminder is due.
 
 Messages about suspect locks do not count against locks that are blocking or leaked. Otherwise three
 healthy long jobs would delay the next outage in their family. The same goes for the locks of a
-cycle, whose messages would delay the next deadlock's.
+cycle. Messages about cycles themselves are counted separately, so that neither a cycle nor a lock
+delays the other.
 """
 
 OVERDUE_AFTER_S = 10 * MINUTE_S
@@ -361,9 +362,24 @@ def _is_part_of_cycle(change: Change) -> bool:
     return finding is not None and finding.is_part_of_cycle
 
 
+def _is_cycle(change: Change) -> bool:
+    finding = change.notification.finding
+    return finding is not None and finding.is_cycle
+
+
 def _is_urgent(change: Change) -> bool:
     """Return whether a change counts toward the cap of blocking and leaked locks."""
-    return change.notification.rank > LOWEST_RANK and not _is_part_of_cycle(change)
+    finding = change.notification.finding
+    return change.notification.rank > LOWEST_RANK and not (finding and finding.cycle)
+
+
+def _list_leads(changes: Iterable[Change]) -> list[Change]:
+    """Return the first news of a cycle and the first of a lock, since each has its own cap."""
+    leads: dict[bool, Change] = {}
+    for change in changes:
+        if change.event not in {Event.STILL_OPEN, Event.OUTLASTED}:
+            leads.setdefault(_is_cycle(change), change)
+    return list(leads.values())
 
 
 def _is_new_suspect(change: Change) -> bool:
@@ -400,7 +416,7 @@ def _rebuild_incident(findings: Sequence[TrackedFinding], at: float) -> Incident
 
 
 def _reset_cap(incident: Incident) -> Incident:
-    return replace(incident, further_messages=0, suspect_messages=0, returns=0)
+    return replace(incident, further_messages=0, suspect_messages=0, cycle_messages=0, returns=0)
 
 
 def _add_ended(incident: Incident, silent_ends: Sequence[Change]) -> Incident:
@@ -518,7 +534,7 @@ class _IncidentPlanner:
         has_outlier = any(change.is_new_outlier for change in self.present)
         if has_outlier and self.incident.outlier_messages < MAX_FURTHER_MESSAGES:
             return Event.OUTLASTED
-        if lead.event is Event.OUTLASTED or self._is_capped(self.incident, lead):
+        if all(self._is_capped(self.incident, change) for change in _list_leads(self.present)):
             return None
         if lead.notification.rank == LOWEST_RANK and not any(map(_is_new_suspect, self.present)):
             return None  # another key with a long TTL, for example, can wait for the reminder
@@ -530,7 +546,8 @@ class _IncidentPlanner:
             sent = incident.further_messages
             has_doubled = self._count_urgent() >= 2 * incident.urgent_count
         else:
-            sent = incident.further_messages + incident.suspect_messages
+            about_locks = incident.further_messages + incident.suspect_messages
+            sent = incident.cycle_messages if _is_cycle(change) else about_locks
             has_doubled = self._count_locks() >= 2 * max(incident.lock_count, incident.urgent_count)
         return sent >= MAX_FURTHER_MESSAGES and not has_doubled
 
@@ -611,8 +628,8 @@ class _IncidentPlanner:
         )
         if before and self.is_open:
             outliers = before.outlier_messages + (event is Event.OUTLASTED)
-            is_further = event in {Event.SPREAD, Event.CAME_BACK}
-            is_urgent = _is_urgent(changes[0])
+            leads = _list_leads(changes) if event in {Event.SPREAD, Event.CAME_BACK} else []
+            urgent, cycles = sum(map(_is_urgent, leads)), sum(map(_is_cycle, leads))
             # Only a reminder lowers the count. Otherwise a family that alternates between one
             # blocking lock and two suspects would escalate or double in every check.
             most_locks = max(before.lock_count, after.lock_count)
@@ -621,8 +638,9 @@ class _IncidentPlanner:
                 outlier_messages=0 if event is Event.STILL_OPEN else outliers,
                 lock_count=after.lock_count if event is Event.STILL_OPEN else most_locks,
                 since_at=before.since_at,
-                further_messages=before.further_messages + (is_further and is_urgent),
-                suspect_messages=before.suspect_messages + (is_further and not is_urgent),
+                further_messages=before.further_messages + urgent,
+                suspect_messages=before.suspect_messages + len(leads) - urgent - cycles,
+                cycle_messages=before.cycle_messages + cycles,
                 returns=before.returns,
                 ended_count=before.ended_count,
                 ended_names=before.ended_names,
@@ -633,5 +651,5 @@ class _IncidentPlanner:
             # happened MAX_FURTHER_MESSAGES times, treat the whole series as one incident that has
             # reached its message limit.
             further = returns if returns >= MAX_FURTHER_MESSAGES else 0
-            after = replace(after, further_messages=further, returns=returns)
+            after = replace(after, further_messages=further, cycle_messages=further, returns=returns)
         return Alert(event=event, changes=changes, incident=after)

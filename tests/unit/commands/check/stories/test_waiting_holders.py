@@ -37,11 +37,11 @@ def start_cycle(incident, *names):
     return sessions
 
 
-def run_cron(incident, runs=1):
+def run_cron(incident, runs=1, every_s=CRON_S):
     """Run the cron line several times, and return all that it has printed."""
     mails = []
     for _ in range(runs):
-        incident.cluster.clock.advance(CRON_S)
+        incident.cluster.clock.advance(every_s)
         mails.append(incident.run("check --changes"))
     return "".join(mails)
 
@@ -108,3 +108,31 @@ def test_self_deadlock_keeps_its_revoke_command(incident, configure):
     run_cron(incident, runs=2)
 
     assert dict(notify_webhook(incident))["/shop/cart"].startswith("lockdoctor revoke ")
+
+
+@pytest.mark.parametrize("is_cycle", [False, True])
+def test_cycle_takes_no_message_from_the_next_leak_of_its_family(incident, configure, is_cycle):
+    configure(LIMITS)
+    sessions = hold(incident, "/shop/1", "/shop/2", "/shop/3", "/shop/4")
+    run_cron(incident, runs=2)
+    for joined, name in enumerate(sessions):
+        for other in list(sessions)[:joined]:
+            incident.lock(name, sessions[other] if is_cycle else None)
+            incident.lock(other, sessions[name] if is_cycle else None)
+        run_cron(incident, runs=2)
+    incident.lock("/shop/99")
+
+    assert "/shop/99 is leaked" in run_cron(incident, runs=2)
+
+
+def test_deadlocks_have_a_cap_of_their_own_that_holds_back_no_leak(incident, configure):
+    configure(f'{SCOPE}[[lock]]\nname = "/shop/99"\nmax_hold = "2m"\n')
+    mails = []
+    for number in range(0, 10, 2):
+        start_cycle(incident, f"/shop/{number}", f"/shop/{number + 1}")
+        mails.append(run_cron(incident, runs=2, every_s=40))
+    incident.lock("/shop/99")
+
+    assert ["may be deadlocked" in mail for mail in mails] == [True, True, True, True, False]
+    assert "More deadlocks of this family may be reported" in mails[3]
+    assert "/shop/99 is leaked" in run_cron(incident, runs=2, every_s=130)
