@@ -49,6 +49,8 @@ class TrackedFinding(Struct, frozen=True, kw_only=True, omit_defaults=True):
     hold: Hold | None = None
     """The hold whose end resolves the finding; None if the finding is not about a hold."""
     held_s: float = 0.0
+    cycle_holds: tuple[Hold, ...] = ()
+    """For a cycle of waits, all its holds. The end of any one breaks it."""
     members: frozenset[int] | None = None
     """
     The leases or keys that can keep this entry open after checks stop reporting the finding.

@@ -3,7 +3,8 @@ Decide what happened to a finding that an earlier check reported and the current
 
 A missing finding does not mean that the problem has ended. A finding also disappears when a limit
 is raised, and for a run or two after etcd elects a leader or the holder stops its keepalives. So a
-finding on a hold counts as ended only if the holder's key is gone.
+finding on a hold counts as ended only if the holder's key is gone, and a cycle of waits only if one
+of its holders' keys is.
 """
 
 from __future__ import annotations
@@ -115,7 +116,7 @@ class OutcomeFinder:
             return outcome
         if (group := self._find_group(tracked)) is not None:
             return _follow_group(tracked, set(group), missing_s)
-        if tracked.hold is None:
+        if tracked.hold is None or any(map(self._remaining.has_ended, tracked.cycle_holds)):
             return FindingOutcome(event=Event.ENDED)
         # An unrelated key that blocks a mutex is reported only while a client is waiting. If that
         # key still exists, it will block the next client, so keep the finding open.

@@ -24,6 +24,7 @@ from lockdoctor.commands.check.notify.model import (
 )
 from lockdoctor.commands.check.notify.outcomes import OutcomeFinder
 from lockdoctor.core.locks.durations import DAY_S
+from lockdoctor.core.locks.locks import Hold
 from lockdoctor.core.model.notifications import (
     AlertRecord,
     ConfirmedRevoke,
@@ -77,6 +78,9 @@ def track_finding(
     hold, holder = notification.hold, lock.lock.holder if lock else None
     if before and before.cluster_id not in {None, cluster_id}:
         before = None
+    cycle_holds = _list_cycle_holds(notification, seen)
+    if before and seen.audience.is_people and _is_other_cycle(before.cycle_holds, cycle_holds):
+        before = None
     if before and holder and before.hold == holder.hold:
         # Keep the link to the hold. If a keepalive is late, a check may report only the blocked
         # queue, and that finding has no hold of its own.
@@ -99,6 +103,7 @@ def track_finding(
         cluster_id=cluster_id,
         hold=hold,
         held_s=lock.held_s if lock else 0.0,
+        cycle_holds=cycle_holds,
         settings=finder.list_settings(notification.subject, notification.lock_name)
         if finder
         else {},
@@ -108,6 +113,24 @@ def track_finding(
         attempted_severity=before.attempted_severity if before else 0,
         members=finder.list_members(notification, before) if finder else None,
     )
+
+
+def _list_cycle_holds(notification: Notification, seen: Observation) -> tuple[Hold, ...]:
+    finding = notification.finding
+    if not (finding and finding.cycle and finding.is_cycle and seen.result):
+        return ()
+    locks = seen.result.report.cycles[finding.cycle.first_lock]
+    return tuple(sorted(lock.lock.keys[0].hold for lock in locks))
+
+
+def _is_other_cycle(before: Sequence[Hold], now: Sequence[Hold]) -> bool:
+    """
+    Return whether a cycle has replaced another, instead of only growing or shrinking.
+
+    A cycle is identified by one of its locks. That may be a long job, which first forms a cycle
+    with one leak, and then with the next.
+    """
+    return not (set(before) <= set(now) or set(now) <= set(before))
 
 
 def build_missing_change(tracked: TrackedFinding, event: Event, outcome: FindingOutcome) -> Change:

@@ -29,11 +29,15 @@ def hold(incident, *names):
     return {name: incident.lock(name) for name in names}
 
 
+def wait_for_each_other(incident, sessions, *names):
+    for name, other in itertools.permutations(names, 2):
+        incident.lock(name, sessions[other])
+
+
 def start_cycle(incident, *names):
     """Let one session hold each lock, and queue for all the others."""
     sessions = hold(incident, *names)
-    for name, other in itertools.permutations(sessions, 2):
-        incident.lock(name, sessions[other])
+    wait_for_each_other(incident, sessions, *names)
     return sessions
 
 
@@ -135,4 +139,50 @@ def test_deadlocks_have_a_cap_of_their_own_that_holds_back_no_leak(incident, con
 
     assert ["may be deadlocked" in mail for mail in mails] == [True, True, True, True, False]
     assert "More deadlocks of this family may be reported" in mails[3]
-    assert "/shop/99 is leaked" in run_cron(incident, runs=2, every_s=130)
+    assert "lockdoctor revoke /shop/99 " in run_cron(incident, runs=2, every_s=130)
+
+
+@pytest.mark.parametrize("config", [LIMITS, SCOPE], ids=["declared job", "no limits"])
+def test_cycle_is_resolved_with_its_leak_and_the_next_is_mailed(incident, configure, config):
+    configure(config)
+    sessions = start_cycle(incident, JOB, LEAK)
+    assert "may be deadlocked" in run_cron(incident, runs=2, every_s=70)
+    incident.cluster.revoke(sessions[LEAK])
+    incident.unlock(LEAK, sessions[JOB])
+
+    resolved = run_cron(incident, every_s=40)
+    sessions |= hold(incident, OTHER_LEAK)
+    wait_for_each_other(incident, sessions, JOB, OTHER_LEAK)
+    second = run_cron(incident, runs=2, every_s=40)
+
+    assert resolved.startswith("RESOLVED")
+    assert second.startswith("CRITICAL")
+    assert OTHER_LEAK in second.splitlines()[0]
+
+
+def test_cycle_with_another_lock_is_mailed_although_no_hold_has_ended(incident, configure):
+    configure(SCOPE)
+    sessions = start_cycle(incident, JOB, LEAK)
+    run_cron(incident, runs=2, every_s=40)
+    incident.unlock(LEAK, sessions[JOB])
+    incident.unlock(JOB, sessions[LEAK])
+    sessions |= hold(incident, OTHER_LEAK)
+    wait_for_each_other(incident, sessions, JOB, OTHER_LEAK)
+
+    mail = run_cron(incident, runs=2, every_s=40)
+
+    assert mail.startswith("CRITICAL")
+    assert OTHER_LEAK in mail.splitlines()[0]
+
+
+def test_cycle_that_only_grows_and_shrinks_is_mailed_once(incident, configure):
+    configure(SCOPE)
+    sessions = start_cycle(incident, JOB, OTHER_LEAK) | hold(incident, LEAK)
+    assert "may be deadlocked" in run_cron(incident, runs=2, every_s=40)
+
+    wait_for_each_other(incident, sessions, JOB, LEAK)
+    grown = run_cron(incident, runs=2, every_s=40)
+    incident.cluster.revoke(sessions[LEAK])
+    incident.unlock(LEAK, sessions[JOB])
+
+    assert grown + run_cron(incident, runs=2, every_s=40) == ""
