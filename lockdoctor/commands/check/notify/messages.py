@@ -3,7 +3,7 @@
 from __future__ import annotations
 
 import re
-from collections.abc import Callable, Iterator, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from typing import NamedTuple
 
 from msgspec.structs import replace
@@ -122,8 +122,9 @@ def _fit(
     def fits(blocks: Sequence[str], included_count: int) -> bool:
         return len(build(blocks, included_count)) <= max_chars
 
+    cycles = assign_cycles(message)
     lines = write_paragraph(first, message).lines
-    details, own_command = _list_details(first, message, is_chat=is_chat)
+    details, own_command = _list_details(first, message, cycles, is_chat=is_chat)
     choices: Sequence[list[str]] = (
         [*lines, *details],
         [*lines[:1], *own_command],
@@ -145,7 +146,7 @@ def _fit(
         included += 1
     with_commands, in_full = [], []
     for index, alert in enumerate(others[:included], start):
-        details, own_command = _list_details(alert, message, is_chat=is_chat)
+        details, own_command = _list_details(alert, message, cycles, is_chat=is_chat)
         label, headline, lines, _ = write_paragraph(alert, message)
         with_commands.append((index, [blocks[index], *own_command]))
         in_full.append((index, [f"\n{label}: {headline}", *lines, *details]))
@@ -189,18 +190,21 @@ def _describe_still_open(message: Message) -> Iterator[str]:
         yield and_more(len(alerts) - MAX_STILL_OPEN, "more open incident")
 
 
-def _list_details(alert: Alert, message: Message, *, is_chat: bool) -> tuple[list[str], list[str]]:
+def _list_details(
+    alert: Alert, message: Message, cycles: Mapping[str, Change | None], *, is_chat: bool
+) -> tuple[list[str], list[str]]:
     """
     Return the lines to print under an open alert, in a full and a short version.
 
     The full version has the advice and the other locks of the family. The short version has only
     the steps that inspect and free the lock. In a mail, both list the new locks that they do not
     describe. A chat message has no room for that.
+
+    Args:
+        cycles: The result of `assign_cycles`, which reads the whole message.
     """
     if message.check is None or alert.event.is_end:
         return [], []
-
-    cycles = assign_cycles(message) if message.check.report.cycles else {}
 
     def advise(change: Change, *, is_brief: bool = True) -> list[str]:
         subject = cycles.get(change.notification.subject, change)

@@ -651,5 +651,7 @@ class _IncidentPlanner:
             # happened MAX_FURTHER_MESSAGES times, treat the whole series as one incident that has
             # reached its message limit.
             further = returns if returns >= MAX_FURTHER_MESSAGES else 0
-            after = replace(after, further_messages=further, cycle_messages=further, returns=returns)
+            after = replace(
+                after, further_messages=further, cycle_messages=further, returns=returns
+            )
         return Alert(event=event, changes=changes, incident=after)

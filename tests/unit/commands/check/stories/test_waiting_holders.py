@@ -4,9 +4,11 @@ from __future__ import annotations
 
 import itertools
 from pathlib import Path
+from unittest.mock import Mock
 
 import pytest
 
+from lockdoctor.commands.check.notify import messages
 from tests.support.http_sink import http_sink
 
 JOB, LEAK, OTHER_LEAK = "/shop/export", "/shop/wallet", "/shop/invoice"
@@ -186,3 +188,14 @@ def test_cycle_that_only_grows_and_shrinks_is_mailed_once(incident, configure):
     incident.unlock(LEAK, sessions[JOB])
 
     assert grown + run_cron(incident, runs=2, every_s=40) == ""
+
+
+def test_mail_about_many_deadlocks_assigns_their_steps_once(incident, configure, monkeypatch):
+    configure(SCOPE)
+    for name in ("cart", "stock", "wallet"):
+        start_cycle(incident, f"/shop/{name}-in", f"/shop/{name}-out")
+    assign_cycles = Mock(wraps=messages.assign_cycles)
+    monkeypatch.setattr(messages, "assign_cycles", assign_cycles)
+
+    assert run_cron(incident, runs=2).count("may be deadlocked") == 3
+    assert assign_cycles.call_count == 1
